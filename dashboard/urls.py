@@ -12,6 +12,7 @@ from fencewatch.dashboard.pages.job_types import urls as job_types
 from fencewatch.dashboard.pages.overview import urls as overview
 from fencewatch.dashboard.pages.reports import urls as reports
 from fencewatch.dashboard.pages.retention import urls as retention
+from fencewatch.dashboard.pages.reviews import urls as reviews
 from fencewatch.dashboard.pages.sign_in import urls as sign_in
 from fencewatch.dashboard.pages.status import urls as status
 from fencewatch.dashboard.pages.status.errors import server_error
@@ -33,6 +34,7 @@ urlpatterns = [
     *job_types.urlpatterns,
     *retention.urlpatterns,
     *audit.urlpatterns,
+    *reviews.urlpatterns,
     *sign_in.urlpatterns,
 ]
 

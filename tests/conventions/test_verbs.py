@@ -18,6 +18,7 @@ WITHOUT_BUTTON = {
     "legal_hold",
     "read_audit",
     "export_audit",
+    "sign_off",
     "reveal_payload",
     "review_data_flow",
 }  # the verbs about failovers have none either

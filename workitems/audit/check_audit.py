@@ -1,12 +1,14 @@
 #!/usr/bin/env python3
 """
-Check entries of a Fencewatch audit log without Fencewatch: from a proof document, or from an exported ZIP.
+Check entries of a Fencewatch audit log without Fencewatch: from a proof, an export, or a review's evidence bundle.
 
     python3 check_audit.py proof.json --key 'ops.example/audit+1a2b3c4d+AQ...'
     python3 check_audit.py audit-export.zip --keys keys.txt
+    python3 check_audit.py review-2026-11/ --keys keys.txt
 
 Computes each entry's leaf from its fields, the root of its batch from its path, and the chain of seals up to the
 checkpoint; then checks the checkpoint's signature. Reports each restore of the database that the document records.
+For a bundle, also checks the sign-offs and the summary, and lists what the bundle cannot prove.
 Exit code: 0 everything fits, 1 something does not fit, 2 it could not be checked.
 Needs only the standard library, and for signatures the package cryptography.
 """
@@ -17,7 +19,10 @@ import base64
 import binascii
 import bisect
 import codecs
+import collections
+import datetime
 import hashlib
+import html
 import io
 import itertools
 import json
@@ -63,6 +68,44 @@ DAMAGED = (
 )
 STRING = re.compile(r'"[^"]*"')
 
+# The rules and the summary of a bundle belong to its format. Earlier bundles verify only while these stay the same.
+BUNDLE = "fencewatch-bundle 1"
+BUNDLE_FILES = ("entries.jsonl", "review.jsonl", "neighbours.jsonl", "seals.jsonl", "rights.csv", "summary.html")
+CLUTTER = re.compile(r"(^|/)(__MACOSX/|\._|\.DS_Store$|Thumbs\.db$|desktop\.ini$|__pycache__)", re.IGNORECASE)
+KINDS = {
+    "refusals": "Refusals",
+    "reveals": "Reveals",
+    "overrides": "Overrides",
+    "verdicts": "Verdicts against the system",
+    "rights": "Changes of rights",
+    "doubles": "Double effects",
+}
+VERBS_OF_KIND = {
+    "reveals": "reveal export_ids search export_audit",
+    "overrides": "confirm_lossless end_resend_period lift_legal_hold",
+    "rights": "member_add member_remove member_change team_add team_remove team_change right_give right_take"
+    " right_change rights_limit account_deactivate account_activate account_delete worker_allow worker_withdraw"
+    " worker_change producer_add producer_revoke producer_change",
+    "doubles": "double_effect close_double",
+}
+KIND_OF_VERB = {verb: kind for kind, verbs in VERBS_OF_KIND.items() for verb in verbs.split()}
+EXCEPTIONS_LISTED = 500
+EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)  # noqa: UP017
+SUMMARY_HEAD = """<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta http-equiv="Content-Security-Policy" content="default-src 'none'; style-src 'unsafe-inline'">
+<style>
+body { max-width: 62rem; margin: 2rem auto; padding: 0 1rem; font: 10pt/1.45 system-ui, sans-serif; color: #141b24 }
+h2 { margin: 1.6em 0 0.4em; font-size: 12pt; break-after: avoid }
+p { margin: 0.3em 0; overflow-wrap: anywhere }
+table { width: 100%; border-collapse: collapse }
+th, td { padding: 0.25em 1em 0.25em 0; border-bottom: 1px solid #c5ccd6; text-align: left; vertical-align: top }
+td { unicode-bidi: isolate; max-width: 22rem; overflow-wrap: break-word }
+tr { break-inside: avoid }
+</style>"""
+
 
 class Wrong(Exception):
     """An audit proof or export failed verification because it is inconsistent. The message says where."""
@@ -101,6 +144,36 @@ class ZipInPieces(io.BufferedReader):
         if size is not None and size > MAX_BYTES:
             raise Unchecked("the ZIP's list of files is larger than 1 MiB")
         return super().read(size)
+
+
+class Files:
+    """The files of an export, in a ZIP or a folder, at its top or in the one folder that has a manifest.
+
+    `members` has a pair of a path and a size for each file, and `opens` opens such a path.
+    """
+
+    def __init__(self, members, opens):
+        members = [(path.replace("\\", "/"), path, size) for path, size in members]
+        members = [one for one in members if not (one[0].endswith("/") or CLUTTER.search(one[0]))]
+        tops = {name[: -len("manifest.json")] for name, _, _ in members if name.split("/")[-1] == "manifest.json"}
+        if not tops:
+            raise Wrong("this is no export and no bundle: it has no manifest.json. If it holds a ZIP, check that ZIP")
+        if len(tops) > 1:
+            raise Unchecked("it holds several exports or bundles: check each of their folders on its own")
+        top, self.members, self.opens = tops.pop(), {}, opens
+        for name, path, size in members:
+            inside = name[len(top) :] if name.startswith(top) else "../" + name
+            if inside in self.members:
+                raise Wrong(f"the ZIP has two files named {inside}")
+            self.members[inside] = path, size
+
+    def member(self, name):
+        if name not in self.members:
+            raise Wrong(f"{name} is missing")
+        return self.members[name]
+
+    def open(self, name):
+        return self.opens(self.member(name)[0])
 
 
 def blocks_of(file):
@@ -142,7 +215,7 @@ def json_of(text, name, first_line=1):
 
 
 def lines_of(archive, name):
-    """Yield each parsed line of the JSON Lines file `name` in the ZIP file `archive`."""
+    """Yield each parsed line of the JSON Lines file `name` among the Files `archive`."""
     with archive.open(name) as file:
         lines = io.BufferedReader(file, 1 << 16)
         for number, line in enumerate(iter(lambda: lines.readline(MAX_BYTES + 1), b""), 1):
@@ -240,9 +313,13 @@ def facts_of(line):
 def check_restore(line, seals):
     """Verify an audit entry that records a database restore, and return its description, preceded by a newline."""
     check_entry(line, seals)
+    return "\n" + restore_words(line)
+
+
+def restore_words(line):
     facts = facts_of(line)
     words = LOST_SEALS if "last_seal" in facts else LOST_PERIOD if facts.get("lost_since") else LOSSLESS
-    return "\n" + printable(f"entry {line['entry']['entry_id']}: {words.format_map(facts)}")
+    return printable(f"entry {line['entry']['entry_id']}: {words.format_map(facts)}")
 
 
 def read_signed(text):
@@ -375,9 +452,327 @@ def check_proof(document, keys):
     return f"entry {number} is in seal {document['seal']}, and so in the checkpoint of seal {seal}, {signed}{told}"
 
 
+def subject_of(entry):
+    found = json_of(entry["subject"] or "{}", f"the subject of entry {entry['entry_id']}")
+    return found if isinstance(found, dict) else {}
+
+
+def time_of(entry):
+    return EPOCH + datetime.timedelta(microseconds=int(entry["at"]))
+
+
+def months_of(period):
+    """Return the months of a period such as `2026-11` or `2026-Q4`."""
+    if not re.fullmatch(r"[0-9]{4}-(0[1-9]|1[0-2]|Q[1-4])", period):
+        raise Wrong(f"{period} is no month and no quarter")
+    if period[5] != "Q":
+        return [period]
+    return [f"{period[:4]}-{3 * int(period[6]) - back:02}" for back in (2, 1, 0)]
+
+
+def kind_of(entry):
+    """Return the kind of exception that an audit entry is, or None for a routine entry."""
+    verb = entry["verb"]
+    if entry["outcome"] != "applied":
+        return "refusals" if entry["outcome"] == "refused" else None
+    if verb in ("cut_over", "approve"):
+        return "overrides" if ("missing" if verb == "cut_over" else "payload") in subject_of(entry) else None
+    if verb == "verdict":
+        facts = subject_of(entry)
+        hinted = entry["second_person"] is not None and facts.get("verdict") not in (None, "did_not_happen")
+        return "verdicts" if facts.get("against_system", hinted) is True else None
+    return KIND_OF_VERB.get(verb)
+
+
+def table(headings, rows):
+    def row(tag, cells):
+        shown = (f"{cell:,}" if isinstance(cell, int) else cell for cell in cells)
+        return "<tr>" + "".join(f"<{tag}>{html.escape(cell)}</{tag}>" for cell in shown) + "</tr>"
+
+    body = [row("td", cells) for cells in rows]
+    return ["<table><thead>", row("th", headings), "</thead>", *body, "</table>"] if body else paragraphs("None.")
+
+
+def paragraphs(*texts):
+    return [f"<p>{html.escape(text)}</p>" for text in texts if text]
+
+
+class Review:
+    """The figures of a bundle. Fencewatch writes the summary from them, and this script writes it again to compare.
+
+    `lines` has the period's marks and sign-offs. Pass each of the period's entries to `add`.
+    """
+
+    def __init__(self, period, lines):
+        self.period, self.months = period, months_of(period)
+        self.sign_offs = [(line, subject_of(line["entry"])) for line in lines if line["entry"]["verb"] == "sign_off"]
+        self.marks = [(line, subject_of(line["entry"])) for line in lines if line["entry"]["verb"] == "mark_entry"]
+        self.signed_seals = sorted({facts["seal"] for _, facts in self.sign_offs})
+        self.people = {line["entry"]["actor"] for line in lines}
+        self.actions, self.kinds, self.by_seal, self.signed = (collections.Counter() for _ in range(4))
+        self.exceptions, self.entries = [], 0
+
+    def add(self, line):
+        entry = line["entry"]
+        kind, month = kind_of(entry), f"{time_of(entry):%Y-%m}"
+        self.entries += 1
+        self.people.add(entry["actor"])
+        self.actions[entry["actor"], entry["verb"], kind] += 1
+        self.by_seal[line["seal"]] += 1
+        for tenant in {None, entry["tenant_digest"]}:
+            self.signed[tenant, month, bisect.bisect_left(self.signed_seals, line["seal"])] += 1
+        if kind:
+            self.kinds[kind] += 1
+            if self.kinds[kind] <= EXCEPTIONS_LISTED:
+                self.exceptions.append((kind, {**line, "entry": {**entry, "subject": None}, "path": None}))
+
+    def sealed_by(self, seal, tenant, month):
+        """Count the entries of a month and a tenant (None: all) up to a seal that a sign-off names."""
+        return sum(self.signed[tenant, month, at] for at in range(self.signed_seals.index(seal) + 1))
+
+    def summary(self, manifest):
+        """Return the printable summary as an HTML document."""
+
+        def who(actor):
+            return "commands and processes" if actor is None else name_of(actor, manifest)
+
+        def facts_in(line):
+            entry = line["entry"]
+            return entry["entry_id"], f"{time_of(entry):%Y-%m-%d %H:%M}", who(entry["actor"])
+
+        def words(line):
+            return line["text"]["reason"] if line["text"] else "(erased)" if line["entry"]["text_hash"] else ""
+
+        signed = []
+        for line, facts in self.sign_offs:
+            number, at, name = facts_in(line)
+            signed += paragraphs(
+                f"{name} signed off {facts['of']} for {tenant_of(line['entry']['tenant_digest'], manifest)} at {at}"
+                f" (entry {number}, {'in seal ' + str(line['seal']) if line['seal'] else 'not sealed yet'})."
+                f" Entries: {facts['entries']:,}. The reviewer's own: {facts['own_entries']:,}."
+                f" Still to follow up then: {facts['follow_ups']:,}.",
+                f"It covers the log up to seal {facts['seal']}, whose chained hash is {facts['chained']}.",
+                words(line) and f"Note: {words(line)}",
+            )
+        actions = {}
+        for (actor, verb, kind), entries in self.actions.items():
+            actions.setdefault((who(actor), verb), collections.Counter())[kind] += entries
+        by_action = [
+            (
+                *key,
+                sum(counts.values()),
+                ", ".join(f"{KINDS[kind]}: {counts[kind]:,}" for kind in KINDS if counts[kind]),
+            )
+            for key, counts in sorted(actions.items(), key=lambda one: (one[1][None] - sum(one[1].values()), one[0]))
+        ]
+        newest = {str(facts["entry"]): facts["mark"].replace("_", " ") for _, facts in self.marks}
+        listed = [
+            (
+                KINDS[kind],
+                *facts_in(line),
+                line["entry"]["verb"],
+                words(line),
+                newest.get(line["entry"]["entry_id"], ""),
+            )
+            for kind, line in sorted(self.exceptions, key=lambda one: list(KINDS).index(one[0]))
+        ]
+        marks = [
+            (str(facts["entry"]), facts["mark"].replace("_", " "), *facts_in(line)[1:], words(line))
+            for line, facts in self.marks
+        ]
+        tenants = [None] if manifest["tenants"] == "every" else manifest["tenants"]
+        title = html.escape(f"Audit review {self.period}")
+        parts = [
+            SUMMARY_HEAD,
+            f"<title>{title}</title>",
+            f"<h1>{title}</h1>",
+            *paragraphs(
+                f"Tenants: {', '.join(tenant_of(one, manifest) for one in tenants)}. Entries: {self.entries:,}."
+                " Times are UTC.",
+                manifest["database"] and f"Database: {manifest['database']}. Other databases have logs of their own.",
+                f"Downloaded by {manifest['by']['name']} at {manifest['began'][:16].replace('T', ' ')}."
+                f" Reason: {manifest['reason']}",
+                not self.has_ended(manifest) and "The period had not ended.",
+                manifest["note"] is None and "No seal was ever published, so no signature protects these entries.",
+                *(restore_words(line) for line in manifest.get("restores", ())),
+                "This page proves nothing by itself. check_audit.py checks it against the entries and their seals.",
+            ),
+            "<h2>Sign-offs</h2>",
+            *(signed or paragraphs("Not signed off.")),
+            "<h2>Exceptions</h2>",
+            *table(KINDS.values(), [[self.kinds[kind] for kind in KINDS]]),
+            "<h2>By person and action</h2>",
+            *table(("Who", "Action", "Entries", "Exceptions"), by_action),
+            "<h2>Marks</h2>",
+            *table(("Entry", "Mark", "When", "By", "Note"), marks),
+            "<h2>Each exception</h2>",
+            *paragraphs(len(listed) < sum(self.kinds.values()) and f"The first {EXCEPTIONS_LISTED} of each kind."),
+            *table(("Kind", "Entry", "When", "Who", "Action", "Reason", "Mark"), listed),
+            "<h2>Rights</h2>",
+            *paragraphs("rights.csv lists who had which right during the period."),
+        ]
+        return "\n".join([*parts, "</html>", ""])
+
+    def has_ended(self, manifest):
+        return manifest["began"][:7] > self.months[-1]
+
+
+def name_of(actor, manifest):
+    name = manifest["names"].get(actor)
+    return f"{name} (user {actor})" if name else f"user {actor}"
+
+
+def tenant_of(digest, manifest):
+    return "all tenants" if digest is None else f"{manifest['labels'].get(digest, 'tenant')} ({digest[:12]})"
+
+
+def read_review(archive, manifest, seals):
+    """Verify a bundle's marks, sign-offs and entries. Return (a Review, the number of entries without their text)."""
+
+    def require_in_scope(entry):
+        if manifest["tenants"] != "every" and entry["tenant_digest"] not in manifest["tenants"]:
+            raise Wrong(f"entry {entry['entry_id']} is of another tenant than the bundle")
+
+    lines, last, months = [], 0, set(months_of(manifest["period"]))
+    for line in lines_of(archive, "review.jsonl"):
+        entry, facts = line["entry"], subject_of(line["entry"])
+        if line["seal"] is not None:
+            check_entry(line, seals)
+        require_in_scope(entry)
+        about = {"mark_entry": [facts.get("month")], "sign_off": facts.get("by_month", ())}.get(entry["verb"], ())
+        if entry["outcome"] != "applied" or months.isdisjoint(about) or int(entry["entry_id"]) <= last:
+            raise Wrong(f"entry {entry['entry_id']} is repeated, or is no mark and no sign-off of {manifest['period']}")
+        last = int(entry["entry_id"])
+        lines.append(line)
+    review, before, erased = Review(manifest["period"], lines), (0, 0), 0
+    for line in lines_of(archive, "entries.jsonl"):
+        entry = line["entry"]
+        check_entry(line, seals)
+        require_in_scope(entry)
+        if f"{time_of(entry):%Y-%m}" not in months:
+            raise Wrong(f"entry {entry['entry_id']} is not of {review.period}")
+        if (int(entry["at"]), int(entry["entry_id"])) <= before:
+            raise Wrong(f"entry {entry['entry_id']} is repeated or out of order")
+        before = int(entry["at"]), int(entry["entry_id"])
+        erased += entry["text_hash"] is not None and line["text"] is None
+        review.add(line)
+    if review.entries != manifest["rows"]:
+        raise Wrong(f"the bundle has {review.entries} entries, its manifest says {manifest['rows']}")
+    return review, erased
+
+
+def check_sign_off(line, facts, review, seals):
+    """Verify that a sign-off names a seal of the chain, and that the entries and marks that it counted are there."""
+    number, tenant = line["entry"]["entry_id"], line["entry"]["tenant_digest"]
+    seal = seals.get(facts["seal"])
+    if seal is None or seal[3].hex() != facts["chained"]:
+        raise Wrong(f"the sign-off (entry {number}) was given for another seal {facts['seal']} than the bundle has")
+    for month in sorted(set(review.months) & set(facts["by_month"])):
+        signed, found = facts["by_month"][month], review.sealed_by(facts["seal"], tenant, month)
+        if found != signed["entries"]:
+            raise Wrong(f"the sign-off (entry {number}) covers {signed['entries']} entries of {month}, not {found}")
+        marks = sum(
+            about["month"] == month
+            and tenant in (None, mark["entry"]["tenant_digest"])
+            and int(mark["entry"]["entry_id"]) < int(number)
+            and (mark["seal"] is not None or line["seal"] is None)
+            for mark, about in review.marks
+        )
+        if marks < signed["marks"]:
+            raise Wrong(f"the sign-off (entry {number}) followed {signed['marks']} marks of {month}, not {marks}")
+
+
+def check_whole_seals(archive, review, seals):
+    """Verify that a bundle of all tenants has every entry of its seals, with the help of the neighbouring entries.
+
+    Return the first and the last of these seals, or None unless they reach from before the period to after it.
+    """
+    counts, before, sides = collections.Counter(review.by_seal), (0, 0), set()
+    for line in lines_of(archive, "neighbours.jsonl"):
+        check_entry(line, seals)
+        month = f"{time_of(line['entry']):%Y-%m}"
+        if month in review.months or (line["seal"], line["place"]) <= before:
+            raise Wrong(f"entry {line['entry']['entry_id']} is repeated, or is an entry of {review.period}")
+        before = line["seal"], line["place"]
+        counts[line["seal"]] += 1
+        sides.add("before" if month < review.months[0] else "after")
+    if not counts:
+        return None
+    first, last = min(counts), max(counts)
+    for number in seals.numbers:
+        if first <= number <= last and counts[number] != seals.get(number)[0]:
+            raise Wrong(f"seal {number} has {seals.get(number)[0]} entries, and the bundle {counts[number]} of them")
+    is_first_of_log = seals.get(first)[0] == seals.get(first)[1]
+    return (first, last) if "after" in sides and ("before" in sides or is_first_of_log) else None
+
+
+def check_bundle(archive, manifest, seals, covered, keys):
+    """Verify a review's evidence bundle, whose checkpoint is seal `covered`. Return the result as lines of text."""
+    if manifest["format"] != BUNDLE:
+        raise Unchecked(f"this script knows no bundle of the format {manifest['format']}: use a newer one")
+    if set(manifest["files"]) != set(BUNDLE_FILES):
+        raise Wrong("the manifest does not list the files of a bundle")
+    review, erased = read_review(archive, manifest, seals)
+    for line, facts in review.sign_offs:
+        check_sign_off(line, facts, review, seals)
+    whole = check_whole_seals(archive, review, seals) if manifest["tenants"] == "every" else None
+    if sha256(review.summary(manifest).encode()).hex() != manifest["files"]["summary.html"]["sha256"]:
+        raise Wrong("summary.html does not say what the entries say")
+
+    def is_proved(seal):
+        return seal is not None and (keys is None or seal <= covered)
+
+    later = sum(entries for seal, entries in review.by_seal.items() if not is_proved(seal))
+    if later and review.has_ended(manifest):
+        raise Unchecked(
+            f"{later} entries are in seals later than the published checkpoint: download the bundle again after the"
+            " next publication; --without-signature checks the rest"
+        )
+    proved = [f"{review.period}: {review.entries} entries are as they were sealed, and the summary matches them"]
+    unproved, counted = [], set()
+    if keys is not None:
+        proved.append(f"the checkpoint of seal {covered} is signed by a given key")
+    elif covered is None:
+        unproved.append("that the seals are real: none was ever published, so anybody could have made them")
+    else:
+        unproved.append("that the seals are real: the signature was not checked")
+    if later:
+        unproved.append(f"{later} of the entries: no signature covers their seals yet")
+    for line, facts in review.sign_offs:
+        entry = line["entry"]
+        name = f"the sign-off of {facts['of']} by {name_of(entry['actor'], manifest)}"
+        name += f" for {tenant_of(entry['tenant_digest'], manifest)}"
+        if is_proved(line["seal"]):
+            proved.append(f"{name} is bound to seal {facts['seal']}, and no entry that it counted here is missing")
+            counted |= {(entry["tenant_digest"], month) for month in facts["by_month"]}
+        else:
+            waits = "it is not sealed yet" if line["seal"] is None else "no signature covers its seal yet"
+            unproved.append(f"{name}: {waits}. Download the bundle again in a few minutes")
+    if not review.sign_offs:
+        unproved.append("a sign-off: the bundle has none")
+    if whole and is_proved(whole[1]):
+        proved.append(f"no entry is missing from seals {whole[0]} to {whole[1]}, which span the period")
+    elif manifest["tenants"] == "every":
+        unproved.append("that the seals span the whole period: no signed entry from before or after it is here")
+    else:
+        rests = "that rests on the database's count in the sign-off" if counted else "some could have been left out"
+        unproved.append(f"that these are all entries of the tenants: seals hide other tenants' entries, so {rests}")
+    waiting = sum(not is_proved(line["seal"]) for line, _ in review.marks)
+    if waiting:
+        unproved.append(f"{waiting} of the marks: they are not in a signed seal yet")
+    if erased:
+        unproved.append(f"the reasons of {erased} entries: they were erased, or left out")
+    unproved.append("that no later mark or sign-off exists")
+    unproved.append("rights.csv, the names of users and tenants, and who downloaded the bundle: no seal covers them")
+    others = sorted(set(archive.members) - {*BUNDLE_FILES, "manifest.json", "check_audit.py"})
+    if others:
+        unproved.append(f"files that are no part of the bundle: {', '.join(others[:10])}")
+    return "\n".join(map(printable, [*proved, *(f"not proved: {text}" for text in unproved)]))
+
+
 def check_export(archive, keys):
-    """Verify a ZIP export of the audit log against the public `keys`, and return the result as a sentence."""
-    if archive.getinfo("seals.jsonl").file_size > MAX_SEALS_BYTES:
+    """Verify the Files of an export or a bundle against the public `keys`, and return the result as text."""
+    if archive.member("seals.jsonl")[1] > MAX_SEALS_BYTES:
         raise Unchecked("seals.jsonl is larger than 2 GiB")
     with archive.open("manifest.json") as file:
         manifest = json_of(text_of(file, "manifest.json", MAX_DOCUMENT_BYTES), "manifest.json")
@@ -396,6 +791,8 @@ def check_export(archive, keys):
         raise Unchecked(
             "the export holds no signed checkpoint, because none was published yet; --without-signature checks the rest"
         )
+    if "summary.html" in archive.members or str(manifest.get("format")).startswith("fencewatch-bundle"):
+        return check_bundle(archive, manifest, seals, covered, keys) + told
     if "entries.jsonl" not in manifest["files"]:
         return f"the files are the exported ones; a CSV allows no further check, an export as JSON Lines does{told}"
     rows = later = 0
@@ -410,17 +807,41 @@ def check_export(archive, keys):
 
 
 def check_file(path, keys):
-    """Verify a file that holds an audit entry's proof or an audit log export. Return the result as a sentence."""
+    """Verify a proof, or the ZIP or folder of an export or a bundle. Return the result as text."""
+    if os.path.isdir(path):
+        return check_export(files_in(path), keys)
+    if os.path.basename(path) in (*BUNDLE_FILES, "manifest.json"):
+        raise Unchecked("this is one file of an export or a bundle: name its folder, or the ZIP")
     if not (os.path.isfile(path) and zipfile.is_zipfile(path)):
+        if os.path.isfile(path):
+            with open(path, "rb") as file:
+                if file.read(4) == b"PK\x03\x04":
+                    raise Wrong("the ZIP is cut short or damaged: download it again")
         return check_proof(json_of(read_file(path, MAX_DOCUMENT_BYTES), "the proof"), keys)
     with ZipInPieces(io.FileIO(path)) as file, zipfile.ZipFile(file) as archive:
         members = archive.infolist()
         methods = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)  # zipfile enforces the declared sizes only for these
         if any(one.compress_type not in methods or one.flag_bits & 1 for one in members):
-            raise Unchecked("the ZIP is encrypted, or packed by another method than an export is")
+            raise Unchecked("the ZIP is encrypted, or packed by another method than an export is: check it unpacked")
         if sum(one.file_size for one in members) > max(MAX_UNPACKED_BYTES, MAX_RATIO * os.path.getsize(path)):
             raise Unchecked(f"the ZIP unpacks to more than 64 MiB, and to more than {MAX_RATIO} times its size")
-        return check_export(archive, keys)
+        return check_export(Files([(one.filename, one.file_size) for one in members], archive.open), keys)
+
+
+def files_in(folder):
+    """Return the Files of an unpacked export, which may lie up to two folders deeper."""
+    members = []
+    for place, deeper, names in os.walk(folder):
+        inside = os.path.relpath(place, folder)
+        if os.sep in inside:
+            deeper.clear()
+        paths = (os.path.normpath(os.path.join(inside, name)) for name in names)
+        members += [
+            (path, os.path.getsize(os.path.join(folder, path)))
+            for path in paths
+            if os.path.isfile(os.path.join(folder, path))
+        ]
+    return Files(members, lambda path: io.FileIO(os.path.join(folder, path)))
 
 
 def printable(text):
@@ -429,7 +850,7 @@ def printable(text):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n\n", 1)[0].strip())
-    parser.add_argument("file", help="a proof document, or an exported ZIP")
+    parser.add_argument("file", help="a proof, or the ZIP or the unpacked folder of an export or a bundle")
     parser.add_argument("--key", action="append", default=[], metavar="LINE", help="a public line: name+mark+key")
     parser.add_argument("--keys", action="append", default=[], metavar="FILE", help="a file of public lines")
     parser.add_argument("--rotation", action="append", default=[], metavar="FILE", help="a published key rotation")

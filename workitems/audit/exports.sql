@@ -39,7 +39,7 @@ BEGIN
                         AND (of_tenant IS NULL OR t = of_tenant));
     up_to_seal := fencewatch.sealed_up_to();
     because := CASE WHEN NOT every_tenant AND cardinality(tenants) = 0 THEN 'not_permitted'
-                    WHEN coalesce(of_format NOT IN ('csv', 'jsonl'), true)
+                    WHEN coalesce(of_format NOT IN ('csv', 'jsonl', 'bundle'), true)
                          OR coalesce(pg_column_size(of_filter) > 4000, true)
                     THEN 'not_understood'
                     WHEN given_reason = '' THEN 'no_reason'

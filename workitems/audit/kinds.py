@@ -27,7 +27,7 @@ _KINDS = (
         code="reveals",
         label="Reveals",
         meaning="Ids or payloads shown, exported or searched for, and exports of this log",
-        condition=_applied("reveal", "export_keys", "search", "export_audit"),
+        condition=_applied("reveal", "export_ids", "search", "export_audit"),
     ),
     Kind(
         code="overrides",
@@ -53,10 +53,11 @@ _KINDS = (
     Kind(
         code="rights",
         label="Changes of rights",
-        meaning="Roles, teams, permissions, workers’ tenants and producers’ tokens",
+        meaning="Roles, teams, permissions, accounts, workers’ tenants and producers’ tokens",
         condition=_applied(
             *("member_add", "member_remove", "member_change", "team_add", "team_remove", "team_change"),
             *("right_give", "right_take", "right_change", "rights_limit"),
+            *("account_deactivate", "account_activate", "account_delete"),
             *("worker_allow", "worker_withdraw", "worker_change", "producer_add", "producer_revoke", "producer_change"),
         ),
     ),

@@ -94,6 +94,10 @@ DECLARE
     code text := press.given ->> 'outcome_code';
 BEGIN
     press.because := fencewatch.verdict_fault(of_verdict, code);
+    PERFORM set_config('fencewatch.action', jsonb_set(current_setting('fencewatch.action')::jsonb,
+                                                      '{subject,against_system}', to_jsonb(against))::text, true)
+       FROM fencewatch.is_against_system(press.item, of_verdict) against
+      WHERE against IS NOT NULL;
     UPDATE fencewatch.work_item w
        SET state = CASE of_verdict WHEN 'happened' THEN 'succeeded' ELSE w.state END,
            fence = w.fence + 1,
@@ -111,6 +115,16 @@ BEGIN
         PERFORM fencewatch.keep_verdict(press.item, press.person, of_verdict);
     END IF;
 END $$;
+
+-- For the audit entry of a verdict that needs two persons: true if it contradicts the target system's answer, false if
+-- the job type demands them. Null for any other verdict.
+CREATE OR REPLACE FUNCTION fencewatch.is_against_system(of_item bytea, of_verdict text) RETURNS boolean
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.system_denies(w) AND of_verdict <> 'did_not_happen'
+      FROM fencewatch.work_item w
+     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
+       AND fencewatch.takes_two('verdict', w)
+$$;
 
 -- The refusal code for invalid verdict input, or null.
 CREATE OR REPLACE FUNCTION fencewatch.verdict_fault(of_verdict text, code text) RETURNS text
@@ -155,5 +169,6 @@ GRANT SELECT ON job_type TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION
     fencewatch.context_sees_all, fencewatch.context_tenants, fencewatch.fence_base, fencewatch.held_types,
     fencewatch.started_unstamped, fencewatch.with_start_stamped, fencewatch.still_cleared, fencewatch.moved_since,
-    fencewatch.may_be_lost, fencewatch.cleared_by_answer, fencewatch.keep_verdict, fencewatch.verdict_fault
+    fencewatch.may_be_lost, fencewatch.cleared_by_answer, fencewatch.keep_verdict, fencewatch.verdict_fault,
+    fencewatch.is_against_system
     TO fencewatch_actions;

@@ -157,10 +157,14 @@ BEGIN
 END $$;
 
 -- Record the double effects of an item and its replacements. A replacement has its own idempotency key, so its effect
--- adds to those of the operations before it. A further effect reopens a closed entry.
+-- adds to those of the operations before it. A further effect reopens a closed entry. Each finding is audited, so that
+-- the review of its month shows it even if nobody has closed it.
 CREATE OR REPLACE FUNCTION fencewatch.note_double_effects(of_item bytea) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_nestloop = on AS $$
+DECLARE
+    noted record;
 BEGIN
+    FOR noted IN
     INSERT INTO fencewatch.double_effect AS d (op_digest, tenant_digest, job_type, effects)
     WITH RECURSIVE line (last, digest) AS (
         SELECT n.digest, n.digest FROM unnest(of_item || fencewatch.replacements_of(ARRAY[of_item])) n (digest)
@@ -181,5 +185,9 @@ BEGIN
     HAVING sum(c.effects) > 1 AND bool_or(l.digest = l.last AND c.effects > 0)
     ON CONFLICT (op_digest) DO UPDATE
        SET effects = excluded.effects, at = clock_timestamp(), closed_at = NULL, closed_by = NULL
-     WHERE excluded.effects > d.effects;
+     WHERE excluded.effects > d.effects
+    RETURNING d.op_digest, d.tenant_digest, d.job_type, d.effects LOOP
+        PERFORM fencewatch.enter('double_effect', 'applied', NULL, noted.tenant_digest, noted.op_digest,
+                                 of_subject => jsonb_build_object('of', noted.job_type, 'effects', noted.effects));
+    END LOOP;
 END $$;

@@ -75,20 +75,32 @@ class ExportFile:
         whole = False
         try:
             with closing(self._zip):
-                yield from self._write(f"entries.{self._form}", self._entries(), self._digest)
-                with self._context():
-                    published, note = exports.covering_checkpoint(self._export.up_to_seal)
-                    last = max(self._export.up_to_seal, published or 0)
-                    restored = [line for line in restores(using=DASHBOARD) if line["seal"] <= last]
-                first = min(last, published or last, self._first_seal or last, *(line["seal"] for line in restored))
-                previous: list[str] = []
-                yield from self._write("seals.jsonl", self._seals(first, last, previous), hashlib.sha256())
-                self._add("manifest.json", self._manifest(previous=previous[0], note=note, restored=restored))
+                manifest = yield from self._contents()
+                self._add("manifest.json", (json.dumps(manifest, indent=1, ensure_ascii=False) + "\n").encode())
                 self._add(CHECKER, (settings.ROOT / "workitems/audit" / CHECKER).read_bytes())
             yield self._sink.take()
             whole = True
         finally:
             self._end(whole=whole)
+
+    def _contents(self) -> Generator[bytes, None, dict[str, Any]]:
+        """Write the data files, and return the manifest."""
+        yield from self._write(f"entries.{self._form}", self._entries(), self._digest)
+        return (yield from self._chain())
+
+    def _chain(self) -> Generator[bytes, None, dict[str, Any]]:
+        """Write the seals from the first that an entry needs to the checkpoint, and return the manifest."""
+        with self._context():
+            published, note = exports.covering_checkpoint(self._export.up_to_seal)
+            last = max(self._export.up_to_seal, published or 0)
+            restored = [line for line in restores(using=DASHBOARD) if line["seal"] <= last]
+        first = min(last, published or last, self._first_seal or last, *(line["seal"] for line in restored))
+        previous: list[str] = []
+        yield from self._write("seals.jsonl", self._seals(first, last, previous), hashlib.sha256())
+        return self._manifest(previous=previous[0], note=note, restored=restored)
+
+    def _as_jsonl(self, lines: list[dict[str, Any]]) -> str:
+        return exports.as_jsonl(lines)
 
     def _end(self, *, whole: bool) -> None:
         self._slot = None
@@ -132,7 +144,7 @@ class ExportFile:
             self._first_seal = min((*seals, *([self._first_seal] if self._first_seal else [])), default=None)
             self._rows += len(found)
             if found:
-                yield exports.as_csv(rows, names) if rows else exports.as_jsonl(lines)
+                yield exports.as_csv(rows, names) if rows else self._as_jsonl(lines)
             if len(found) < ENTRIES_AT_A_TIME:
                 return
             position = position_of(found[-1])
@@ -148,9 +160,9 @@ class ExportFile:
                 return
             first = found[-1][0][0] + 1
 
-    def _manifest(self, *, previous: str, note: str | None, restored: list[dict[str, Any]]) -> bytes:
+    def _manifest(self, *, previous: str, note: str | None, restored: list[dict[str, Any]]) -> dict[str, Any]:
         scope = self._export.scope
-        manifest = {
+        return {
             "format": exports.MANIFEST,
             "export": str(self._export.export_id),
             "by": {"user": self._user_id, "name": self._username},
@@ -167,7 +179,6 @@ class ExportFile:
             "at": "times in entries.jsonl are microseconds since 1970, UTC",
             "check": f"python3 {CHECKER} THIS.zip --key PUBLIC-LINE",
         }
-        return (json.dumps(manifest, indent=1, ensure_ascii=False) + "\n").encode()
 
     def _add(self, name: str, data: bytes) -> None:
         self._zip.writestr(self._named(name), data)

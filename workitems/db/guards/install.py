@@ -47,6 +47,7 @@ FILES = (
     "audit/publication.sql",
     "audit/restores.sql",
     "audit/exports.sql",
+    "audit/reviews.sql",
     "alerting/notifications/notifier.sql",
     "alerting/notifications/health.sql",
     "operations/administration.sql",

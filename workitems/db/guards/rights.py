@@ -7,13 +7,16 @@ from typing import Any
 
 from fencewatch.workitems.verbs import VERBS
 
-RIGHTS = tuple((role, verb.code) for verb in VERBS.values() for role in verb.roles)
+RIGHTS = (
+    *((role, verb.code) for verb in VERBS.values() for role in verb.roles),
+    ("auditor", "sign_off"),  # not in VERBS, but it too has an SQL function of its name (audit/reviews.sql)
+)
 
 
 def known_verbs(cursor: Any) -> set[str]:
     """Return the names of the operator actions, such as `redrive`, whose SQL function is installed in this database."""
     cursor.execute("SELECT p.proname FROM pg_proc p WHERE p.pronamespace = 'fencewatch'::regnamespace")
-    return {name for (name,) in cursor.fetchall()} & VERBS.keys()
+    return {name for (name,) in cursor.fetchall()} & {*VERBS, *(verb for _, verb in RIGHTS)}
 
 
 def give_first(cursor: Any) -> None:

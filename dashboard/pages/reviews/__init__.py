@@ -1,0 +1,1 @@
+"""Reviews of the audit log: a period's summary, marks, the sign-off and the evidence bundle."""

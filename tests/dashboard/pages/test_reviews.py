@@ -1,0 +1,175 @@
+"""Reviews: the summary of a period, marks, sign-offs and overdue periods."""
+
+import datetime
+import json
+import re
+from html import unescape
+from typing import Any
+
+import pytest
+from django.db import connections
+from django.test import Client
+from django.urls import reverse
+
+from fencewatch.dashboard.people.access import operator_context
+from fencewatch.workitems.audit import seals
+from fencewatch.workitems.audit.entries import audit_scope
+from fencewatch.workitems.audit.periods import Period
+from fencewatch.workitems.audit.sign_offs import Calendar
+from fencewatch.workitems.db.tenancy import add_membership, take_right
+from tests.factories.items import add_job_type, enqueue
+from tests.factories.people import add_person, digest_of, signed_in
+from tests.factories.reviews import MONTH, NORTH, SOUTH, mark, past_entry, past_month, sign_off, sign_off_form
+
+pytestmark = pytest.mark.usefixtures("tenants")
+REVIEW = f"/audit/reviews/{MONTH}/"
+
+
+def auditor(name: str, *tenants: str | None) -> tuple[int, Client]:
+    user = add_person(name, *tenants, role="auditor")
+    return user.pk, signed_in(user)
+
+
+def logged(verb: str) -> list[tuple[Any, ...]]:
+    """Return the outcome, its reason, the tenant and the subject of each entry of a verb."""
+    with connections["owner"].cursor() as cursor:
+        cursor.execute(
+            "SELECT e.outcome, e.outcome_reason, t.tenant_id, e.subject::text FROM audit_entry e"
+            " LEFT JOIN tenant t USING (tenant_digest) WHERE e.verb = %s ORDER BY e.entry_id",
+            [verb],
+        )
+        return [(*row[:3], row[3] and json.loads(row[3])) for row in cursor.fetchall()]
+
+
+def listed(client: Client, address: str) -> set[int]:
+    return {int(number) for number in re.findall(r'<tr id="a-(\d+)"', client.get(address).text)}
+
+
+def statuses(user: int, at: str, *periods: str) -> list[str]:
+    with operator_context(user):
+        calendar = Calendar(audit_scope(), datetime.datetime.fromisoformat(at))
+    return [calendar.standing(Period.parse(period)).status for period in periods]
+
+
+def test_each_number_leads_to_its_entries_and_none_counts_another_tenant() -> None:
+    user, north = auditor("noor", NORTH)
+    made = past_month(user)
+    page = north.get(REVIEW).text
+    assert listed(north, REVIEW) == {made["reveal"], made["refusal"]}
+    links = re.findall(r'href="([^"]+\?(?:kind|actor)=[^"]+)"[^>]*>(?:<strong>|[\w ]+: )?(\d+)', page)
+    assert len(links) == 1 + 6 + 2 + 3  # the total, the kinds, and the table's exceptions and entries
+    assert [len(listed(north, unescape(address))) for address, _ in links] == [int(number) for _, number in links]
+    assert "3 entries" in page
+    assert "&lt;b&gt;ticket 7" in page
+    assert "southern secret" not in north.get(REVIEW + "?kind=any").text
+    _, every = auditor("eva", None)
+    assert len(listed(every, "/audit/reviews/2025-Q1/?kind=any")) == 6
+    for query in ("kind=all", "actor=0", "mark=x", "verb=%00", "cursor=x", "sort=x", "month=3"):
+        assert north.get(f"{REVIEW}?{query}").status_code == 400
+    assert north.get(REVIEW + "?sort=-entries").status_code == 200
+    assert north.get("/audit/reviews/2025-13/").status_code == 404
+
+
+def test_only_reviewers_read_mark_and_sign_off() -> None:
+    made = past_month()
+    _, north = auditor("noor", NORTH)
+    form = sign_off_form(north)
+    for client in (signed_in(add_person("olga", NORTH)), signed_in(add_person("sam"))):
+        answers = [client.get(reverse("reviews")), client.get(REVIEW), mark(client, made["reveal"])]
+        answers += [sign_off(client, form=form), client.post(REVIEW + "bundle/", {"reason": "x"})]
+        assert [answer.status_code for answer in answers] == [403] * 5
+    take_right(role="auditor", verb="sign_off", reason="test")
+    assert not sign_off_form(north)
+    assert (sign_off(north, form=form).status_code, mark(north, made["reveal"]).status_code) == (403, 403)
+    assert {row[:2] for row in logged("sign_off") + logged("mark_entry")} == {("refused", "not_permitted")}
+
+
+def test_the_newest_mark_counts_and_a_repeat_writes_nothing() -> None:
+    add_job_type()
+    enqueue(NORTH, "canary-4711")
+    made, (_, north) = past_month(), auditor("noor", NORTH)
+    of_item = past_entry(NORTH, "reveal", item=bytes.fromhex(digest_of(NORTH, "canary-4711")))
+    for _ in range(2):
+        assert mark(north, made["reveal"], of_item, mark="follow_up", note="ask Olga").status_code == 303
+    mark(north, of_item)
+    assert [row[3]["mark"] for row in logged("mark_entry")] == ["follow_up", "follow_up", "fine"]
+    assert listed(north, REVIEW + "?mark=follow_up") == {made["reveal"]}
+    assert listed(north, REVIEW + "?kind=exceptions&mark=none") == {made["refusal"]}
+    refused = [
+        mark(north, made["refusal"], made["south"]),
+        mark(north, made["right"]),
+        mark(north, 10**17),
+        mark(north),
+        mark(north, of_item, mark="great"),
+        mark(north, of_item, mark="follow_up", note=" "),
+        mark(north, of_item, note="x" * 2001),
+        mark(north, of_item, note="see CANARY-4711"),
+    ]
+    assert {answer.status_code for answer in refused} == {422}
+    assert [row[1] for row in logged("mark_entry")[3:]] == [
+        *["no_such_entry"] * 3,
+        *("nothing_chosen", "no_such_mark", "note_missing", "note_too_long", "note_names_the_item"),
+    ]
+    assert "canary-4711" not in north.get(REVIEW).text.lower()
+
+
+def test_a_sign_off_names_its_seal_and_its_tenants_once() -> None:
+    user, both = auditor("noor", NORTH, SOUTH)
+    made = past_month(user)
+    mark(both, made["reveal"], mark="follow_up", note="why?")
+    form = sign_off_form(both)
+    assert "2 are your own" in both.get(REVIEW).text
+    assert sign_off(both, form=form).status_code == 303
+    seals.seal()
+    assert [sign_off(both, form=form).status_code, sign_off(both).status_code] == [303, 303]
+    with connections["owner"].cursor() as cursor:
+        cursor.execute("SELECT encode(chained, 'hex') FROM audit_seal WHERE seal_id = 3")
+        bound = {"of": MONTH, "covers": "this tenant", "seal": 3, "chained": cursor.fetchone()[0]}
+    assert len(logged("sign_off")) == 2
+    assert {tenant: subject for _, _, tenant, subject in logged("sign_off")} == {
+        NORTH: bound
+        | {"entries": 3, "own_entries": 2, "follow_ups": 1, "by_month": {MONTH: {"entries": 3, "marks": 1}}},
+        SOUTH: bound
+        | {"entries": 1, "own_entries": 0, "follow_ups": 0, "by_month": {MONTH: {"entries": 1, "marks": 0}}},
+    }
+    every, _ = auditor("eva", None)
+    assert statuses(user, "2025-05-01T00:00Z", MONTH) == ["signed"]
+    assert statuses(every, "2025-05-01T00:00Z", MONTH) == ["overdue"]
+    past_entry(NORTH)
+    assert "1 entry of this period arrived after the sign-off" in both.get(REVIEW).text
+
+
+def test_a_sign_off_is_refused_unless_the_period_is_over_sealed_and_as_seen() -> None:
+    made, (user, north) = past_month(), auditor("noor", NORTH)
+    form = sign_off_form(north)
+    assert not sign_off_form(north, "2999-Q4")
+    assert sign_off(north, "2999-Q4", form).status_code == 409
+    assert sign_off(north, form=form | {"chained": "0" * 64}).status_code == 409
+    assert sign_off(north, form=form | {"seal": "9" * 30, "figures": "x"}).status_code == 409
+    past_entry(NORTH)
+    assert not sign_off_form(north)
+    assert sign_off(north, form=form).status_code == 409
+    seals.seal()
+    assert sign_off(north, form=form).status_code == 409
+    form = sign_off_form(north)
+    mark(north, made["reveal"])
+    assert sign_off(north, form=form).status_code == 409
+    form = sign_off_form(north)
+    add_membership(user_id=user, tenant_id=SOUTH, role="auditor", reason="test")
+    assert "changed after you opened the page" in sign_off(north, form=form).text
+    changed = "changed_meanwhile"
+    assert [row[1] for row in logged("sign_off")] == ["not_ended", changed, changed, "not_sealed", *[changed] * 3]
+
+
+def test_periods_are_overdue_after_the_grace_time_and_a_quarter_covers_its_months() -> None:
+    past_month()
+    user, every = auditor("eva", None)
+    periods = ("2025-01", "2025-02", "2025-03", "2025-Q1", "2025-04")
+    assert statuses(user, "2025-04-14T23:59Z", *periods) == ["empty", "overdue", "due", "due", "running"]
+    assert statuses(user, "2025-04-15T00:00Z", *periods) == ["empty", "overdue", "overdue", "overdue", "running"]
+    assert re.search(r"The reviews of \d+ months are overdue", every.get(reverse("audit")).text)
+    sign_off(every, "2025-Q1")
+    assert statuses(user, "2025-07-14T00:00Z", *periods) == ["signed", "signed", "signed", "signed", "due"]
+    assert statuses(user, "2025-07-15T00:00Z", "2025-04") == ["overdue"]
+    rows = re.findall(r'<tr[^>]* id="p-([\w-]+)"', every.get(reverse("reviews")).text)
+    assert rows[-7:] == ["2025-Q2", "2025-06", "2025-05", "2025-04", "2025-Q1", "2025-03", "2025-02"]

@@ -1,0 +1,159 @@
+"""The summary of a period's audit entries, and reviewers' marks. Call everything here inside `operator_context`."""
+
+import datetime
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from fencewatch.workitems.audit.entries import EntryFilters
+from fencewatch.workitems.audit.kinds import KIND_OF, KINDS
+from fencewatch.workitems.audit.periods import Period
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, fetch_row
+from fencewatch.workitems.queries.scope import Scope
+
+MARKS = {"fine": "Fine", "follow_up": "Follow up"}
+EXCEPTIONS = "exceptions"  # the `kind` that selects the entries of all kinds
+
+
+@dataclass(kw_only=True)
+class Activity:
+    """The entries of one person and action. `actor` is None for commands and processes."""
+
+    actor: int | None
+    verb: str
+    entries: int = 0
+    kinds: Counter[str] = field(default_factory=Counter)
+
+    @property
+    def exceptions(self) -> int:
+        """The number of entries that are of any kind."""
+        return self.kinds.total()
+
+    @property
+    def by_kind(self) -> list[tuple[str, int]]:
+        """The code and number of each kind that occurs."""
+        return [(code, self.kinds[code]) for code in KINDS if self.kinds[code]]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Summary:
+    """A period's entries, counted. `by_month` has a count for each month and tenant, or None for a scope of all."""
+
+    activities: tuple[Activity, ...]
+    by_month: dict[tuple[Period, bytes | None], int]
+
+    @property
+    def entries(self) -> int:
+        """The number of entries in the period."""
+        return sum(self.by_month.values())
+
+    @property
+    def kinds(self) -> Counter[str]:
+        """The number of exceptions by kind."""
+        return sum((one.kinds for one in self.activities), Counter())
+
+
+@dataclass(frozen=True, kw_only=True)
+class Mark:
+    """The newest mark of an entry. `entry_id` is the mark's own entry, and `note` is None if absent or erased."""
+
+    entry_id: int
+    at: datetime.datetime
+    actor: int
+    mark: str
+    note: str | None
+
+
+@dataclass(frozen=True, kw_only=True)
+class ReviewFilters(EntryFilters):
+    """The filters of a review's list: those of the log, a kind (or EXCEPTIONS), and a mark (or `none`)."""
+
+    of_kind: str = ""
+    mark: str = ""
+    marked: tuple[int, ...] = ()  # the entries that have that mark; for `none`, those that have any
+
+    @property
+    def text(self) -> dict[str, str]:
+        """The active filters as strings, for pagination cursors."""
+        return super().text | {"kind": self.of_kind, "mark": self.mark}
+
+    @property
+    def conditions(self) -> list[str]:
+        """The filters as SQL conditions on the entry alias `e`."""
+        found = list(super().conditions)
+        if self.of_kind:
+            kinds = KINDS.values() if self.of_kind == EXCEPTIONS else [KINDS[self.of_kind]]
+            found.append(f"({' OR '.join(kind.condition for kind in kinds)})")
+        if self.mark:
+            found.append(f"e.entry_id {'<> ALL' if self.mark == 'none' else '= ANY'} (%(marked)s::bigint[])")
+        return found
+
+    @property
+    def params(self) -> dict[str, Any]:
+        """The query parameters for `conditions`."""
+        return super().params | {"marked": list(self.marked)}
+
+
+def summary(scope: Scope, period: Period) -> Summary:
+    """Count a period's entries by person, action and kind, with one statement for each month."""
+    tenant = "NULL::bytea" if scope.sees_all else "e.tenant_digest"
+    sql = (
+        f"SELECT e.actor, e.verb, {KIND_OF}, {tenant}, count(*) FROM fencewatch.audit_entry e"  # noqa: S608
+        f" WHERE e.at >= %(since)s AND e.at < %(until)s AND {_within(scope)} GROUP BY 1, 2, 3, 4"
+    )
+    activities: dict[tuple[int | None, str], Activity] = {}
+    by_month: Counter[tuple[Period, bytes | None]] = Counter()
+    for month in period.months:
+        for actor, verb, kind, digest, entries in fetch_all(sql, _params(scope, month), using=DASHBOARD):
+            activity = activities.setdefault((actor, verb), Activity(actor=actor, verb=verb))
+            activity.entries += entries
+            activity.kinds.update({kind: entries} if kind else {})
+            by_month[month, digest and bytes(digest)] += entries
+    ordered = sorted(activities.values(), key=lambda one: (-one.exceptions, -one.entries, one.verb, one.actor or 0))
+    return Summary(activities=tuple(ordered), by_month=dict(by_month))
+
+
+def marks(scope: Scope, period: Period) -> dict[int, Mark]:
+    """Return the newest mark of each marked entry of a period, by the id of the marked entry."""
+    rows = fetch_all(
+        "SELECT (e.subject ->> 'entry')::bigint, e.entry_id, e.at, e.actor, e.subject ->> 'mark', t.reason"  # noqa: S608
+        " FROM fencewatch.audit_entry e LEFT JOIN fencewatch.audit_text t ON t.entry_id = e.entry_id"
+        " WHERE e.verb = 'mark_entry' AND e.outcome = 'applied' AND e.at >= %(since)s"
+        f" AND e.subject ->> 'month' = ANY (%(months)s) AND {_within(scope)} ORDER BY e.entry_id",
+        _params(scope, period),
+        using=DASHBOARD,
+    )
+    return {
+        marked: Mark(entry_id=entry_id, at=at, actor=actor, mark=mark, note=note)
+        for marked, entry_id, at, actor, mark, note in rows
+    }
+
+
+def review_entries(scope: Scope, period: Period) -> list[int]:
+    """Return the ids of all marks and sign-offs that concern a period, in order."""
+    rows = fetch_all(
+        "SELECT e.entry_id FROM fencewatch.audit_entry e"  # noqa: S608
+        f" WHERE e.verb IN ('mark_entry', 'sign_off') AND e.outcome = 'applied' AND e.at >= %(since)s AND {_within(scope)}"
+        " AND (e.subject ->> 'month' = ANY (%(months)s) OR e.subject -> 'by_month' ?| %(months)s) ORDER BY e.entry_id",
+        _params(scope, period),
+        using=DASHBOARD,
+    )
+    return [entry_id for (entry_id,) in rows]
+
+
+def mark_entries(entries: Sequence[int], mark: str, note: str) -> str | None:
+    """Give these entries one of MARKS. Return the code of the refusal, or None if they are marked."""
+    sql = "SELECT because FROM fencewatch.mark_entries(%s::bigint[], %s, %s)"
+    (because,) = fetch_row(sql, [list(entries), mark, note], using=DASHBOARD)
+    return None if because is None else str(because)
+
+
+def _within(scope: Scope) -> str:
+    return "true" if scope.sees_all else "e.tenant_digest = ANY (%(tenants)s::bytea[])"
+
+
+def _params(scope: Scope, period: Period) -> dict[str, Any]:
+    months = [month.code for month in period.months]
+    return {**scope.params, "since": period.since, "until": period.until, "months": months}

@@ -1,0 +1,200 @@
+-- Reviews of the audit log. Marks and sign-offs are audit entries themselves, so they are sealed, kept and restored
+-- with the log. Both need the permissions `sign_off` and `read_audit`.
+
+-- The months of a period such as 2026-11 or 2026-Q4, in UTC. Any other text gives no rows.
+CREATE OR REPLACE FUNCTION fencewatch.months_of(of_period text)
+RETURNS TABLE (month text, since timestamptz, until timestamptz)
+LANGUAGE sql STABLE ROWS 3 SET search_path = pg_catalog, pg_temp AS $$
+    SELECT to_char(d.day, 'YYYY-MM'), d.day AT TIME ZONE 'UTC', (d.day + interval '1 month') AT TIME ZONE 'UTC'
+      FROM regexp_match(of_period, '^(2[0-9]{3})-(?:(0[1-9]|1[0-2])|Q([1-4]))$') p (part),
+           generate_series(coalesce(p.part[2]::int, 3 * p.part[3]::int - 2),
+                           coalesce(p.part[2]::int, 3 * p.part[3]::int)) n,
+           make_timestamp(p.part[1]::int, n, 1, 0, 0, 0) d (day)
+$$;
+
+-- The tenants that the user may review. A reviewer of all tenants gets an array of one null.
+CREATE OR REPLACE FUNCTION fencewatch.reviewed_tenants() RETURNS bytea[]
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN fencewatch.person_may('sign_off', NULL) AND fencewatch.person_may('read_audit', NULL)
+                THEN ARRAY[NULL::bytea]
+                ELSE ARRAY(SELECT unnest(fencewatch.tenants_open_to('sign_off'))
+                           INTERSECT
+                           SELECT unnest(fencewatch.tenants_open_to('read_audit'))
+                           ORDER BY 1) END
+$$;
+
+-- The figures that the user would sign for a period: an array with one object for each of reviewed_tenants(). Plans
+-- are made for each call, so that a tenant's entries are read by that tenant's index.
+CREATE OR REPLACE FUNCTION fencewatch.review_figures(of_period text) RETURNS jsonb
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET plan_cache_mode = force_custom_plan AS $$
+DECLARE
+    person bigint := fencewatch.context_user();
+    figures jsonb := '[]';
+    tenant bytea;
+    m record;
+    counted record;
+    marked record;
+    by_month jsonb;
+    totals bigint[];
+BEGIN
+    FOREACH tenant IN ARRAY fencewatch.reviewed_tenants() LOOP
+        by_month := '{}';
+        totals := '{0,0,0}';
+        FOR m IN SELECT * FROM fencewatch.months_of(of_period) LOOP
+            SELECT count(*) AS entries, count(*) FILTER (WHERE person IN (e.actor, e.second_person)) AS own
+              INTO counted
+              FROM fencewatch.audit_entry e
+             WHERE e.at >= m.since AND e.at < m.until AND (tenant IS NULL OR e.tenant_digest = tenant);
+            SELECT coalesce(sum(k.marks), 0) AS marks, count(*) FILTER (WHERE k.newest = 'follow_up') AS follow_ups
+              INTO marked
+              FROM (SELECT count(*) AS marks, (array_agg(e.subject ->> 'mark' ORDER BY e.entry_id DESC))[1] AS newest
+                      FROM fencewatch.audit_entry e
+                     WHERE e.verb = 'mark_entry' AND e.outcome = 'applied' AND e.at >= m.since
+                       AND e.subject ->> 'month' = m.month AND (tenant IS NULL OR e.tenant_digest = tenant)
+                     GROUP BY e.subject -> 'entry') k;
+            by_month := by_month || jsonb_build_object(
+                m.month, jsonb_build_object('entries', counted.entries, 'marks', marked.marks));
+            totals := ARRAY[totals[1] + counted.entries, totals[2] + counted.own, totals[3] + marked.follow_ups];
+        END LOOP;
+        figures := figures || jsonb_build_object(
+            'tenant', encode(tenant, 'hex'), 'entries', totals[1], 'own_entries', totals[2], 'follow_ups', totals[3],
+            'by_month', by_month);
+    END LOOP;
+    RETURN figures;
+END $$;
+
+-- The code of the reason why the user cannot sign off a period up to this seal, or null.
+CREATE OR REPLACE FUNCTION fencewatch.sign_off_fault(of_period text, of_seal bigint, of_chained bytea) RETURNS text
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET plan_cache_mode = force_custom_plan AS $$
+DECLARE
+    tenants bytea[] := fencewatch.reviewed_tenants();
+    p record;
+BEGIN
+    SELECT min(m.since) AS since, max(m.until) AS until INTO p FROM fencewatch.months_of(of_period) m;
+    RETURN CASE
+        WHEN cardinality(tenants) = 0 THEN 'not_permitted'
+        WHEN p.until IS NULL THEN 'no_such_period'
+        WHEN p.until > clock_timestamp() THEN 'not_ended'
+        WHEN fencewatch.suspension() IS NOT NULL THEN 'suspended'
+        ELSE coalesce(
+            (SELECT min(n.fault)
+               FROM (SELECT u.entry_id, 'not_sealed' AS fault FROM fencewatch.audit_unsealed u
+                     UNION ALL
+                     SELECT l.entry_id, 'changed_meanwhile' FROM fencewatch.audit_leaf l WHERE l.seal_id > of_seal) n
+               JOIN fencewatch.audit_entry e ON e.entry_id = n.entry_id
+              WHERE e.at >= p.since AND e.at < p.until AND (tenants[1] IS NULL OR e.tenant_digest = ANY (tenants))),
+            CASE WHEN fencewatch.sealed_up_to() IS NULL THEN 'not_sealed'
+                 WHEN NOT EXISTS (SELECT FROM fencewatch.audit_seal s
+                                   WHERE s.seal_id = of_seal AND s.chained = of_chained)
+                 THEN 'changed_meanwhile' END) END;
+END $$;
+
+-- True if the user has signed off the same figures before, whatever the seal was then.
+CREATE OR REPLACE FUNCTION fencewatch.has_signed(of_tenant bytea, figures jsonb) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM fencewatch.audit_entry e
+                    WHERE e.verb = 'sign_off' AND e.outcome = 'applied' AND e.subject @> figures
+                      AND e.actor = (SELECT fencewatch.context_user())
+                      AND e.tenant_digest IS NOT DISTINCT FROM of_tenant)
+$$;
+
+-- Sign off a period, provided that the seal and review_figures() are still those that the user saw. Each tenant gets an
+-- entry with its own figures; a reviewer of all tenants gets one entry without a tenant. A repeat writes nothing.
+CREATE OR REPLACE FUNCTION fencewatch.sign_off(
+    of_period text, seen_seal bigint, seen_chained bytea, seen_figures bytea, why text,
+    OUT outcome text, OUT because text)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    note text := nullif(btrim(why, E' \t\r\n'), '');
+    tenants bytea[] := fencewatch.reviewed_tenants();
+    figures jsonb;
+BEGIN
+    PERFORM pg_advisory_xact_lock(hashtextextended('fencewatch.review', fencewatch.context_user()));
+    -- One statement, so that the figures and the fault come from one snapshot.
+    SELECT f.fault, CASE WHEN f.fault IS NULL THEN fencewatch.review_figures(of_period) END INTO because, figures
+      FROM fencewatch.sign_off_fault(of_period, seen_seal, seen_chained) f (fault);
+    because := coalesce(because, CASE WHEN char_length(note) > 2000 THEN 'note_too_long'
+                                      WHEN sha256(convert_to(figures::text, 'UTF8')) IS DISTINCT FROM seen_figures
+                                      THEN 'changed_meanwhile' END);
+    IF because IS NOT NULL THEN
+        outcome := CASE because WHEN 'changed_meanwhile' THEN 'changed' ELSE 'refused' END;
+        PERFORM fencewatch.enter('sign_off', outcome, because, CASE cardinality(tenants) WHEN 1 THEN tenants[1] END,
+                                 of_subject => (SELECT jsonb_build_object('of', of_period)
+                                                  FROM fencewatch.months_of(of_period) LIMIT 1));
+        RETURN;
+    END IF;
+    outcome := 'applied';
+    PERFORM fencewatch.enter('sign_off', outcome, NULL, t.tenant, why => note,
+                             of_subject => t.signed || jsonb_build_object('seal', seen_seal,
+                                                                          'chained', encode(seen_chained, 'hex')))
+       FROM (SELECT decode(f ->> 'tenant', 'hex') AS tenant,
+                    (f - 'tenant') || jsonb_build_object(
+                        'of', of_period,
+                        'covers', CASE WHEN f ->> 'tenant' IS NULL THEN 'all tenants' ELSE 'this tenant' END) AS signed
+               FROM jsonb_array_elements(figures) f) t
+      WHERE NOT fencewatch.has_signed(t.tenant, t.signed);
+END $$;
+
+-- Those of these entries that the user may review. `is_repeated`: the newest mark is this user's, with this note.
+CREATE OR REPLACE FUNCTION fencewatch.entries_to_mark(of_entries bigint[], of_mark text, note text)
+RETURNS TABLE (entry_id bigint, month text, tenant_digest bytea, op_digest bytea, is_repeated boolean)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT e.entry_id, to_char(e.at AT TIME ZONE 'UTC', 'YYYY-MM'), e.tenant_digest, e.op_digest,
+           (SELECT (k.actor, k.subject ->> 'mark', t.reason) IS NOT DISTINCT FROM (r.person, of_mark, note)
+              FROM fencewatch.audit_entry k
+              LEFT JOIN fencewatch.audit_text t ON t.entry_id = k.entry_id
+             WHERE k.verb = 'mark_entry' AND k.outcome = 'applied' AND k.at >= e.at
+               AND k.subject -> 'entry' = to_jsonb(e.entry_id)
+             ORDER BY k.at DESC
+             LIMIT 1) IS TRUE
+      FROM (SELECT fencewatch.reviewed_tenants() AS tenants, fencewatch.context_user() AS person OFFSET 0) r
+      JOIN fencewatch.audit_entry e ON r.tenants = ARRAY[NULL::bytea] OR e.tenant_digest = ANY (r.tenants)
+     WHERE e.entry_id = ANY (of_entries)
+     ORDER BY e.entry_id
+$$;
+
+-- Mark 1 to 100 entries as `fine` or `follow_up`: all or none. The newest mark of an entry counts. A mark has the
+-- tenant and the item of its entry, so that an erasure finds its note. A repeat writes nothing.
+CREATE OR REPLACE FUNCTION fencewatch.mark_entries(of_entries bigint[], of_mark text, why text,
+    OUT outcome text, OUT because text)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    note text := nullif(btrim(why, E' \t\r\n'), '');
+    tenants bytea[] := fencewatch.reviewed_tenants();
+BEGIN
+    PERFORM pg_advisory_xact_lock(hashtextextended('fencewatch.review', fencewatch.context_user()));
+    because := CASE WHEN cardinality(tenants) = 0 THEN 'not_permitted'
+                    WHEN coalesce(of_mark NOT IN ('fine', 'follow_up'), true) THEN 'no_such_mark'
+                    WHEN coalesce(cardinality(of_entries) NOT BETWEEN 1 AND 100, true) THEN 'nothing_chosen'
+                    WHEN of_mark = 'follow_up' AND note IS NULL THEN 'note_missing'
+                    WHEN char_length(note) > 2000 THEN 'note_too_long' END;
+    IF because IS NULL THEN
+        SELECT CASE WHEN count(*) <> (SELECT count(DISTINCT n) FROM unnest(of_entries) n) THEN 'no_such_entry'
+                    WHEN bool_or(fencewatch.names_the_item(e.op_digest, note)) THEN 'note_names_the_item' END
+          INTO because
+          FROM fencewatch.entries_to_mark(of_entries, of_mark, note) e;
+    END IF;
+    outcome := CASE WHEN because IS NULL THEN 'applied' ELSE 'refused' END;
+    IF because IS NOT NULL THEN
+        PERFORM fencewatch.enter('mark_entry', outcome, because, CASE cardinality(tenants) WHEN 1 THEN tenants[1] END);
+        RETURN;
+    END IF;
+    PERFORM fencewatch.enter('mark_entry', outcome, NULL, e.tenant_digest, e.op_digest, why => note,
+                             of_subject => jsonb_build_object('entry', e.entry_id, 'month', e.month, 'mark', of_mark))
+       FROM fencewatch.entries_to_mark(of_entries, of_mark, note) e
+      WHERE NOT e.is_repeated;
+END $$;
+
+GRANT EXECUTE ON FUNCTION
+    fencewatch.months_of, fencewatch.reviewed_tenants, fencewatch.review_figures, fencewatch.sign_off_fault,
+    fencewatch.has_signed, fencewatch.entries_to_mark
+    TO fencewatch_actions;
+GRANT EXECUTE ON FUNCTION
+    fencewatch.review_figures, fencewatch.sign_off_fault, fencewatch.sign_off, fencewatch.mark_entries
+    TO fencewatch_web;
+GRANT CREATE ON SCHEMA fencewatch TO fencewatch_actions;
+ALTER FUNCTION fencewatch.sign_off OWNER TO fencewatch_actions;
+ALTER FUNCTION fencewatch.mark_entries OWNER TO fencewatch_actions;
+REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_actions;
