@@ -2,8 +2,10 @@
 
 import datetime
 import json
+from urllib.parse import urlencode
 
 from django import template
+from django.urls import reverse
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
@@ -86,3 +88,11 @@ def claim_bar(claim: ClaimEpisode, item: Item) -> SafeString:
 def evidence(detail: object) -> str:
     """Format the evidence recorded in an item's history as indented JSON. The result is not yet HTML-escaped."""
     return json.dumps(detail, indent=2, ensure_ascii=False, sort_keys=True)
+
+
+@register.filter
+def worker_link(name: str | None) -> str:
+    """Link a worker's name to the list of the items that it has claimed."""
+    if not name:
+        return ""
+    return format_html('<a class="mono" href="{}?{}">{}</a>', reverse("work"), urlencode({"worker": name}), name)

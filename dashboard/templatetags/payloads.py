@@ -6,11 +6,15 @@ from urllib.parse import urlencode
 
 from django import template
 
+from fencewatch.workitems.jobs.payloads.differences import MASK
 from fencewatch.workitems.jobs.payloads.explanations import broken_rule, quarantined_because
+from fencewatch.workitems.queries.diagnosis import Diagnosis, problems_of
 from fencewatch.workitems.queries.inbox import Group
+from fencewatch.workitems.queries.payload_checks import CheckRun
 
 register = template.Library()
 
+_NAMED = 3
 _COUNTED = {"object": "key", "array": "element", "string": "character", "integer": "digit", "number": "digit"}
 
 
@@ -24,6 +28,34 @@ def reason_word(code: str | None, fault: str = "") -> str:
 def fault_words(fault: Mapping[str, str]) -> str:
     """Describe one schema violation found by a payload check."""
     return broken_rule(fault.get("path", ""), fault["rule"], fault.get("detail", ""))
+
+
+@register.filter
+def problem_words(check: CheckRun) -> str:
+    """Name the first few problems that a payload check found, such as `/amount wrong type, /lines missing`."""
+    problems = [f"{problem.path} {problem.kind.lower()}".strip() for problem in problems_of(check)]
+    more = f" and {len(problems) - _NAMED} more" if len(problems) > _NAMED else ""
+    return f"{', '.join(problems[:_NAMED])}{more}" or quarantined_because(check.reason)
+
+
+@register.filter
+def tally(diagnosis: Diagnosis) -> str:
+    """Count a group's payloads by the result of their checks, such as `12 invalid, 2 not checked`."""
+    counts = {
+        "invalid": diagnosis.invalid,
+        "valid now": diagnosis.valid,
+        "being checked": diagnosis.under_way,
+        "to check again": diagnosis.examined - diagnosis.valid - diagnosis.invalid,
+        "not checked": diagnosis.total - diagnosis.examined - diagnosis.under_way,
+    }
+    words = ", ".join(f"{count} {word}" for word, count in counts.items() if count)
+    return f"All {words}" if diagnosis.total > 1 and diagnosis.total in counts.values() else words
+
+
+@register.filter
+def has_masked_keys(diagnosis: Diagnosis) -> bool:
+    """Return whether a path of a diagnosis contains a key that is hidden because no schema declares it."""
+    return any(f"/{MASK}" in line.problem.path for line in diagnosis.lines)
 
 
 @register.filter

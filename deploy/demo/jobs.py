@@ -8,7 +8,7 @@ from django.db import connections
 
 from fencewatch.demo import end_with_parent  # noqa: F401  # connects its signal
 from fencewatch.demo.company import ANY_KEY, LEDGER_TABLE, REGION, url_of
-from fencewatch.demo.schemas import MONEY, TEXT, schema
+from fencewatch.demo.schemas import MONEY, SPLITS, TEXT, schema
 from fencewatch.workitems.errors import Terminal
 from fencewatch.workitems.jobs.reconcile import Answer, did_not_happen, happened
 from fencewatch.workitems.jobs.registry import job_type
@@ -80,7 +80,13 @@ def find_posting(work: Work) -> Answer:
     backoff=2,
     reconcile=find_posting,
     reasons=("The ledger was down for maintenance",),
-    schema=schema(account=TEXT, amount=MONEY, lines={"type": "integer", "minimum": 1, "maximum": 20}),
+    schema=schema(
+        account=TEXT,
+        amount=MONEY,
+        lines={"type": "integer", "minimum": 1, "maximum": 20},
+        splits=SPLITS,
+        optional=("splits",),
+    ),
 )
 def post(work: Work) -> str:
     """Simulate work with progress reports, then write one entry to the ledger. The ledger checks the fence."""

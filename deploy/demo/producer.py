@@ -9,6 +9,8 @@ import json
 import os
 import random
 import time
+from collections import Counter
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Any
@@ -72,6 +74,7 @@ class Producer:
         self._last: Order | None = None
         self._is_full: dict[str, bool] = {}
         self._has_few_items = True
+        self._spoilt: Counter[str] = Counter()
         self._count_interval = Interval(first=0, every=3)
         self._intervals = {
             self.send_unknown_version: Interval(first=3, every=45),
@@ -238,16 +241,31 @@ class Producer:
 
     # -- operations with errors ---------------------------------------------------------------------------------------
     def send_unknown_version(self) -> None:
-        self._send_invalid(version=7)
+        """Send postings as a newer release of the order desk would: all with amounts as text, some with more changes."""
+        for number, order in self._invalid_orders("posting", at_first=6):
+            amount = f"{order.payload['amount'] / 100:.2f}"
+            payload = order.payload | {"version": 7, "amount": amount}
+            if number % 2:
+                payload["splits"] = [{"account": name, "amount": amount} for name in ("tax", "sales")]
+            if number % 3 == 2:
+                payload[f"customer{number}@example.org"] = {"notify": True}
+            self.send(replace(order, payload=payload))
 
     def send_outside_schema(self) -> None:
-        self._send_invalid(amount="a lot")
+        """Send payouts whose amount is text. Some also have a negative pace."""
+        for number, order in self._invalid_orders("payout", at_first=3):
+            payload = order.payload | {"amount": "a lot"}
+            if number % 3 == 2:
+                payload["pace"] = -1
+            self.send(replace(order, payload=payload))
 
-    def _send_invalid(self, **members: Any) -> None:
+    def _invalid_orders(self, series: str, *, at_first: int) -> Iterator[tuple[int, Order]]:
+        """Yield numbered orders to spoil: several on the first call, so that a new demo has a group, and then one."""
         if self._is_full.get("quarantined"):
             return
-        order = self.order(series=self._random.choice(["posting", "payout"]))
-        self.send(replace(order, payload=order.payload | members))
+        for _ in range(1 if self._spoilt[series] else at_first):
+            self._spoilt[series] += 1
+            yield self._spoilt[series], self.order(series=series)
 
     def send_hash_mismatch(self) -> None:
         if not self._is_full.get("quarantined"):

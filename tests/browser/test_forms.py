@@ -18,7 +18,7 @@ from tests.fixtures.processes import Pages
 
 pytestmark = pytest.mark.browser
 
-TICKED = ".members input:checked"
+TICKED = ".group-members input:checked"
 GROUP = "/inbox/items/?type=test.job&because=schema_invalid&fault=%2Famount+type"
 
 
@@ -94,10 +94,10 @@ def test_a_tick_belongs_to_its_item_over_reload_back_and_a_sign_in(
         superuser.execute("UPDATE work_item SET state = 'succeeded' WHERE operation_id = 'group-0'")
         superuser.execute("UPDATE work_item SET fence = fence + 1 WHERE operation_id = 'group-3'")
     page.reload()
-    expect(page.locator(".members > li")).to_have_count(7)
+    expect(page.locator(".group-members tbody tr")).to_have_count(7)
     expect(page.locator(TICKED)).to_have_count(1)
     expect(page.locator(box(eight[1]))).to_be_checked()
-    page.click(".members a.digest >> nth=4")
+    page.click(".group-members a.digest >> nth=4")
     page.wait_for_selector("#item")
     page.go_back()
     expect(page.locator(TICKED)).to_have_count(1)

@@ -77,7 +77,7 @@ def test_a_producer_opens_the_inbox_and_decides_and_a_second_person_agrees(
     # one is rejected
     page.goto(f"{pages.url}/inbox/")
     page.click("a.group:has-text('/currency')")
-    page.check(".members input[type=checkbox]")
+    page.check(".group-members input[type=checkbox]")
     expect(page.locator("[data-ticked]")).to_have_text("1 selected")
     decide(page, "Reject", "sent by mistake")
     run(4, superuser=superuser)
@@ -86,7 +86,7 @@ def test_a_producer_opens_the_inbox_and_decides_and_a_second_person_agrees(
     # one is replaced, on its own page
     page.goto(f"{pages.url}/inbox/")
     page.click("a.group:has-text('/deep')")
-    page.click(".members a.digest")
+    page.click(".group-members a.digest")
     page.click("#act-replace > summary")
     page.fill("#payload-replace", '{"version": 1}')
     page.fill("#operation-replace", "mended-b")

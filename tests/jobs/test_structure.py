@@ -110,11 +110,20 @@ def test_a_preview_lists_every_fault_and_the_structure_of_what_parses() -> None:
     assert shown.version == 1
 
 
-def test_of_an_unknown_version_only_the_version_key_is_shown() -> None:
-    shown = preview(b'{"version": 9, "amount": 1}', SCHEMA)
+def test_an_unknown_version_shows_the_keys_that_any_version_declares() -> None:
+    shown = preview(b'{"version": 9, "amount": 1, "cents": 1, "zebra": 1}', {**SCHEMA, 2: {"required": ["cents"]}})
 
     assert shown.structure is not None
-    assert [member["key"] for member in shown.structure["members"]] == ["version", "undeclared key of 6 characters"]
+    keys = [member["key"] for member in shown.structure["members"]]
+    assert keys == ["version", "amount", "cents", "undeclared key of 5 characters"]
+
+
+@pytest.mark.parametrize(
+    ("body", "is_cut_off"),
+    [(b'{"a": [1, 2', True), (b'{"a": "x', True), (b'{"a": {}, ', True), (b'{"a": 1,}', False), (b"", False), (b"a{", False)],
+)  # fmt: skip
+def test_a_preview_tells_a_payload_that_was_cut_off_from_other_invalid_json(body: bytes, is_cut_off: bool) -> None:
+    assert preview(body, SCHEMA).ends_early is is_cut_off
 
 
 def test_of_a_payload_that_is_too_large_only_the_size_is_shown() -> None:

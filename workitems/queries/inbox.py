@@ -113,13 +113,10 @@ class Members:
     more: bool
 
     @property
-    def understood(self) -> int:
-        """The number of items in this inbox group whose payload passed a check recently enough to allow approval."""
-        return sum(
-            1
-            for member in self.members
-            if member.payload_check is not None and member.payload_check.valid_until is not None
-        )
+    def stamp(self) -> str:
+        """A hash of the displayed data, which polling uses to detect changes."""
+        shown = [(member.seen, member.payload_check) for member in self.members]
+        return stamp_of(self.at, shown, self.more, bucket_seconds=60)
 
 
 def inbox(scope: Scope, teams: tuple[str, ...] = ()) -> Inbox:

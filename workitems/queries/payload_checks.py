@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from fencewatch.workitems.models import PayloadCheck, WorkItem
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import QuarantineReason, State
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -29,6 +29,7 @@ class CheckRun:
     size_bytes: int | None
     findings: Mapping[str, Any]
     valid_until: datetime.datetime | None  # until when an approval can rely on it; None if it cannot
+    is_outdated: bool = False  # the job type has changed since, or the result lacks the comparison with its schemas
 
     @property
     def is_under_way(self) -> bool:
@@ -39,6 +40,16 @@ class CheckRun:
     def understood(self) -> bool:
         """True if the check passed: the payload matched its hash and was valid for the code deployed at the time."""
         return self.status == "checked" and self.reason is None
+
+    @property
+    def is_invalid(self) -> bool:
+        """True if the check found a fault, and another check against the same job type would find it again."""
+        return self.status == "checked" and self.reason is not None and not self.is_outdated
+
+    @property
+    def has_result(self) -> bool:
+        """True if the check still says that the payload is valid, or that it is invalid."""
+        return self.is_invalid or self.valid_until is not None
 
     @property
     def faults(self) -> Sequence[Mapping[str, str]]:
@@ -84,14 +95,26 @@ def newest_checks(items: Sequence[Any], *, at: datetime.datetime) -> Mapping[int
 
 def _check_run(check: PayloadCheck, item: Any, at: datetime.datetime) -> CheckRun:
     status = check.ended_as or ("expired" if check.expires_at <= at else "checks" if check.checked_at else "waits")
-    plain = set(CheckRun.__dataclass_fields__) - {"status", "hash_found", "findings", "valid_until"}
+    plain = set(CheckRun.__dataclass_fields__) - {"status", "hash_found", "findings", "valid_until", "is_outdated"}
     return CheckRun(
         **{name: getattr(check, name) for name in plain},
         status=status,
         hash_found=bytes(check.hash_found).hex() if check.hash_found else "",
         findings=check.findings or {},
         valid_until=_valid_until(check, item, at),
+        is_outdated=_is_outdated(check, item),
     )
+
+
+def _is_outdated(check: PayloadCheck, item: Any) -> bool:
+    registered, findings = item.registered, check.findings or {}
+    if check.ended_as != "checked" or check.checked_at is None or registered is None:
+        return False
+    if check.fence != item.fence or registered.outdates(job_type=check.job_type, asked_at=check.checked_at):
+        return True
+    if check.reason == QuarantineReason.UNKNOWN_VERSION and "comparison" not in findings:
+        return True
+    return bool(findings.get("fingerprint", registered.fingerprint) != registered.fingerprint)
 
 
 def _valid_until(check: PayloadCheck, item: Any, at: datetime.datetime) -> datetime.datetime | None:

@@ -112,7 +112,7 @@ def land(taken: TakenCheck, checked: Checked, *, using: str = "reconciler") -> b
 
 
 def findings_of(body: bytes | None, found: Mapping[str, Any] | NotUnderstood, job: JobType) -> Mapping[str, Any]:
-    """Describe a checked payload as JSON: its structure and broken rules, but none of its values or undeclared keys."""
+    """Describe a checked payload as JSON: its structure and differences, but none of its values or undeclared keys."""
     shown = preview(body, job.schema)
     facts: dict[str, Any] = {
         "encoding": shown.encoding,
@@ -122,6 +122,9 @@ def findings_of(body: bytes | None, found: Mapping[str, Any] | NotUnderstood, jo
         "is_cut": shown.is_cut,
         "structure": shown.structure,
         "faults": [asdict(fault) for fault in shown.faults],
+        "ends_early": shown.ends_early,
+        "comparison": shown.comparison and asdict(shown.comparison),
+        "fingerprint": job.fingerprint,
     }
     if isinstance(found, NotUnderstood):
         facts |= {name: found.detail.get(name) for name in ("path", "rule", "known", "found")}

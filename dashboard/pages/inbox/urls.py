@@ -6,5 +6,6 @@ urlpatterns = [
     path("inbox/", views.inbox_page, name="inbox"),
     path("inbox/mark-as-seen/", refusals.mark_seen, name="see-to"),
     path("inbox/items/", views.group, name="group"),
+    path("inbox/check/", views.check_group, name="check-group"),
     path("inbox/twins/", duplicates.duplicates_page, name="twins"),
 ]

@@ -1,25 +1,29 @@
 """Views of the inbox, which groups quarantined items by payload error. A batch can act on a whole group."""
 
-from typing import Any
 from urllib.parse import urlencode
+from uuid import uuid4
 
+from django.contrib import messages
 from django.http import HttpResponse, QueryDict
+from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import posted_text
 from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
-from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, not_modified, page
+from fencewatch.dashboard.pages.common.rendering import SeeOther, is_unchanged, live, not_modified, page
+from fencewatch.dashboard.pages.inbox.group_page import group_context
 from fencewatch.dashboard.pages.inbox.refusals import inbox_context
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
+from fencewatch.dashboard.people.signed_out import is_poll
+from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
+from fencewatch.workitems.operations.actions import ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.operations.perform import perform_action, wake_for
 from fencewatch.workitems.queries import inbox, merging
 from fencewatch.workitems.queries.inbox import GroupName
-from fencewatch.workitems.verbs import VERBS
-from fencewatch.workitems.verbs.payloads import ON_PAYLOADS
-
-GROUP_VERBS = tuple(verb.code for verb in ON_PAYLOADS if verb.for_many)
+from fencewatch.workitems.queries.rows import Row
 
 
 def _read(request: PersonRequest) -> inbox.Inbox:
@@ -42,21 +46,41 @@ def inbox_page(request: PersonRequest, parts: Parts[inbox.Inbox]) -> HttpRespons
 @operator_view
 @accepts_filters("type", "because", "fault", "first")
 def group(request: PersonRequest) -> HttpResponse:
-    """Show the quarantined items that share one payload error, each with its latest validation result."""
+    """Show what is wrong with the payloads of the items that share one error, and what would make them valid."""
     named = group_in(request.GET)
     found = inbox.members(request.person.scope, named)
-    not_theirs = dict(inbox.refusals(GROUP_VERBS, job_type=named.job_type))
-    if found.facts.has_unread_payloads:
-        not_theirs["check"] = "payload_unread"
-    context: dict[str, Any] = {
-        "group": found,
-        "at": found.at,
-        "named": named,
-        "query": _query(named),
-        "verbs": [(VERBS[verb], refusal_message(not_theirs[verb])) for verb in GROUP_VERBS],
-        "many_tenants": request.person.sees_all or len(request.person.tenants) > 1,
-    }
+    if is_unchanged(request, found.stamp):
+        return not_modified(request, found.stamp, at=found.at)
+    context = group_context(request, found) | {"named": named, "query": _query(named)}
+    if context["diagnosis"].under_way or is_poll(request):
+        return live(request, "group", context, stamp=found.stamp)
     return page(request, "group", context)
+
+
+@post_only
+@operator_view
+def check_group(request: PersonRequest) -> HttpResponse:
+    """Start payload checks for the items on a group's page: the selected ones, else those without a result, else all."""
+    named = group_in(request.POST)
+    ticked = {text.partition(":")[0] for text in request.POST.getlist("item")}
+    shown = inbox.members(request.person.scope, named).members
+    idle = [one for one in shown if not (one.payload_check and one.payload_check.is_under_way)]
+    if ticked:
+        chosen = [one for one in idle if one.row.full in ticked]
+    else:
+        chosen = [one for one in idle if not (one.payload_check and one.payload_check.has_result)]
+        chosen = chosen or (idle if len(idle) == len(shown) else [])
+    answers = [perform_action("check", one.row.digest, _as_read(one.row)) for one in chosen]
+    wake_for("check")
+    if refused := [answer for answer in answers if answer.outcome != "applied"]:
+        why = refusal_message(refused[0].because)
+        messages.warning(request, f"{len(refused)} of {len(answers)} not checked. {why}")
+    return SeeOther(f"{reverse('group')}?{_query(named)}")
+
+
+def _as_read(row: Row) -> ExpectedState:
+    # A check changes no item, so it needs neither the state that the page showed nor a form's token.
+    return ExpectedState(state=row.state, fence=row.fence, reason="Checked with its inbox group", token=uuid4())
 
 
 def group_in(data: QueryDict) -> GroupName:

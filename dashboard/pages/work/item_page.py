@@ -13,9 +13,13 @@ from fencewatch.dashboard.pages.common.action_forms import (
     forms_of,
     inapplicable_actions,
 )
+from fencewatch.dashboard.pages.inbox.tables import DifferencesTable
+from fencewatch.dashboard.pages.work.history_table import HistoryTable
+from fencewatch.dashboard.pages.work.next_action import primary_action, refusals
 from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.operations import actions, approvals
+from fencewatch.workitems.queries.diagnosis import diagnose
 from fencewatch.workitems.queries.overview import Item
 from fencewatch.workitems.queries.reading import in_parts
 from fencewatch.workitems.telemetry import traces
@@ -40,12 +44,21 @@ def item_context(
     own = reverse("item", args=[item.full])
     user_id = request.person.user_id
     trace_id = traces.trace_id(item.stored.traceparent)
+    forms = forms_of(item, offers, user_id=user_id, tried=tried, fault=fault, wrong=wrong, given=given)
+    diagnosis = diagnose([item.payload_check])
+    primary = primary_action(item, forms, diagnosis)
+    refusal, others = refusals(forms, inapplicable_actions(item, offers), said=fault)
     return {
         "item": item,
         "at": item.at,
-        "forms": forms_of(item, offers, user_id=user_id, tried=tried, fault=fault, wrong=wrong, given=given),
+        "forms": sorted(forms, key=lambda form: form.verb.code != primary),
+        "primary": primary,
+        "refusal": refusal,
+        "diagnosis": diagnosis,
+        "differences": lambda: DifferencesTable(diagnosis),
+        "history": lambda: HistoryTable(item.lines),
         "close_double": closing_form(item, user_id=user_id, tried=tried, fault=fault, wrong=wrong, given=given),
-        "others": inapplicable_actions(item, offers),
+        "others": others,
         "left_out": item.left_out + (parts.left_out if item.has_details else (_OFFERS,)),
         "is_read_only": bool(offers) and all(offer.because == "not_permitted" for offer in offers),
         "names": names_of(_user_ids(item)),

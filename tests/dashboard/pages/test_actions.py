@@ -169,7 +169,7 @@ def test_refused_keeps_what_was_typed_and_says_why(ada: Any, tenants: tuple[str,
     assert "contains the item&#x27;s real id" in page
     assert "the desk said: op-1-canary is &lt;b&gt;gone&lt;/b&gt;" in page
     assert re.search(r'value="did_not_happen" checked', page)
-    assert '<details class="verb verb-verdict" name="act" id="act-verdict" open>' in page
+    assert '<details class="verb verb-verdict next-action" name="act" id="act-verdict" open>' in page
     again = form_on(page, "verdict")  # and the form can be corrected and sent
     assert press(client, digest, "verdict", again, verdict="did_not_happen").status_code == 303
 
@@ -199,8 +199,8 @@ def test_what_is_not_offered_says_why(ada: Any, tenants: tuple[str, str]) -> Non
     add_job_type(settle_seconds=0)
     make_item(State.UNKNOWN, tenants[0])
     said = text(signed_in(ada).get(f"/work/{digest_of(tenants[0])}/"))
-    assert "Run again Reconcile first. This needs a valid answer that the effect did not happen." in said
-    assert "Record verdict Reconcile first." in said
+    assert "Run again, Abandon Reconcile first. This needs a valid answer that the effect did not happen." in said
+    assert "Record verdict If the system does not answer, you can record a verdict." in said
     assert "Revoke No worker has claimed it." in said
 
 

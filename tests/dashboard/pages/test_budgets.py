@@ -52,7 +52,7 @@ BUDGETS = {
 FORMS = {
     *("take", "leave", "act", "request", "see-to", "decide", "report-verdicts", "batch-new", "batch-decide", "hold"),
     *("release_hold", "confirm", "prove", "cut_over", "switch_back", "place-hold", "lift-hold", "erase", "sign-in"),
-    *("erasure-start", "erasure-agree", "erasure-cancel", "sign-out", "close-double"),
+    *("erasure-start", "erasure-agree", "erasure-cancel", "sign-out", "close-double", "check-group"),
 }
 FILES = {
     "health",

@@ -18,7 +18,7 @@ import rfc8785
 from jsonschema.exceptions import ValidationError, best_match
 
 from fencewatch.workitems.errors import BadItem
-from fencewatch.workitems.jobs.payloads.validator import broken_rules
+from fencewatch.workitems.jobs.payloads.validator import EXPECTED_CHARS, broken_rules, expected_by, shown_version
 from fencewatch.workitems.states import QuarantineReason
 
 type JsonSchema = Mapping[str, Any]
@@ -35,17 +35,7 @@ _SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]")
 _TOO_LARGE = "holds a whole number beyond 2^53 - 1, which not every reader keeps; send it as text"
 _SAFE = 2**53 - 1  # the largest integer that every JSON parser keeps exact
 _EXACT_DIGITS = 800  # a double has at most 767 significant decimal digits
-_FAULT_DETAIL_CHARS = 200
 _WANTED_CHARS = 80  # limit for the schema's value in an item's stored violation
-_LARGEST_SHOWN_VERSION = 999
-# Keywords whose value states what was expected. The values of other keywords are whole schemas.
-_SAYS_ITSELF = frozenset(
-    re.findall(
-        r"\w+",
-        "type const enum pattern format minimum maximum exclusiveMinimum exclusiveMaximum multipleOf"
-        " minLength maxLength minItems maxItems uniqueItems minProperties maxProperties minContains maxContains",
-    )
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,9 +103,8 @@ def version_of(value: Mapping[str, Any], schemas: Mapping[int, JsonSchema]) -> i
 
 def _found_version(value: Mapping[str, Any]) -> Mapping[str, Any]:
     """Return `{"found": version}` for an error report if the payload's version is a small integer, or else `{}`."""
-    version = value.get("version")
-    # Any other value is left out because it may be sensitive.
-    return {"found": version} if type(version) is int and 0 <= version <= _LARGEST_SHOWN_VERSION else {}
+    version = shown_version(value)
+    return {} if version is None else {"found": version}
 
 
 def parse(body: bytes) -> Any:
@@ -270,14 +259,12 @@ def _schema_fault(value: Mapping[str, Any], schema: JsonSchema) -> Mapping[str, 
 
 def _fault(error: ValidationError, keys: AbstractSet[str]) -> Fault:
     rule = _rule(error)
-    detail = ""
-    if rule in _SAYS_ITSELF:
-        detail = json.dumps(error.validator_value, default=str)
-    elif rule == "required":
+    detail = expected_by(error)
+    if rule == "required":
         listed: Any = error.validator_value
         names = [name for name in listed if error.message.startswith(f"{name!r} is a required")]
         detail = ", ".join(json.dumps(name) for name in names)
-    return Fault(path=_path(error, keys), rule=rule, detail=detail[:_FAULT_DETAIL_CHARS])
+    return Fault(path=_path(error, keys), rule=rule, detail=detail[:EXPECTED_CHARS])
 
 
 def _rule(error: ValidationError) -> str:

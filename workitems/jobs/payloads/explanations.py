@@ -77,6 +77,12 @@ _BROKEN_WITHOUT_VALUE = {
     "hexadecimal": "must be 64 hexadecimal digits",
     "reference": "must be a valid payload reference",
 }
+_EXPECTED_WITHOUT_VALUE = {
+    "uniqueItems": "no element twice",
+    "anyOf": "one of the allowed forms",
+    "oneOf": "exactly one of the allowed forms",
+    "false": "nothing",
+}
 # Parses `/amount minimum 1`. A key in the path may contain a space, so the keyword is matched by name.
 _RULE = "|".join([*_BROKEN, *_BROKEN_WITHOUT_VALUE, "known"])
 _VALUE = rf"{'|'.join([*JSON_TYPES, 'true', 'false'])}|[-0-9\"\[{{].*"
@@ -126,6 +132,19 @@ def broken_rule(path: str, rule: str, value: str = "") -> str:
     else:
         texts = [name if isinstance(name, str) and rule != "enum" else json.dumps(name) for name in values]
     return f"{subject} {with_value.format(_any_of(texts))}"
+
+
+def expected(rule: str, value: str = "") -> str:
+    """Say what a schema's keyword expects, such as `an integer` or `at most 20 characters`. `value` is JSON."""
+    if rule in _BROKEN and value:
+        return broken_rule("/", rule, value).split(" ", 3)[3]  # after "Payload must be", "… have" or "… match"
+    return _EXPECTED_WITHOUT_VALUE.get(rule, "")
+
+
+def broken(rule: str) -> str:
+    """Say how a value violates a schema's keyword, such as `too small`, without quoting the schema or the value."""
+    text = _BROKEN[rule][1] if rule in _BROKEN else _BROKEN_WITHOUT_VALUE.get(rule, f"breaks the rule {rule}")
+    return re.sub("^(is|has) ", "", text)
 
 
 def _values(text: str) -> list[Any]:

@@ -52,6 +52,14 @@ def is_too_deep(body: bytes) -> bool:
     return _offset_of(body, "depth") is not None
 
 
+def ends_early(body: bytes) -> bool:
+    """Return whether the payload `body` ends inside a JSON object or array, as one does that was cut off."""
+    depth = 0
+    for token in _TOKEN.finditer(body):
+        depth += (token[0] in b"[{") - (token[0] in b"]}")
+    return depth > 0 and body.lstrip()[:1] in b"[{" and body.rstrip()[-1:] != b"}"
+
+
 def _offset_of(body: bytes, rule: str) -> int | None:
     """Return the byte offset at which `body` first breaks the strict JSON rule named `rule`, or None."""
     keys: list[set[str]] = []  # of each open object or array

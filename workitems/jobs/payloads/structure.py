@@ -9,12 +9,12 @@ from fencewatch.workitems.jobs.payloads import (
     Fault,
     JsonSchema,
     Unparseable,
-    declared,
     faults,
     parse,
     version_of,
 )
-from fencewatch.workitems.jobs.payloads.json_errors import Place, place_of
+from fencewatch.workitems.jobs.payloads.differences import Comparison, compare, known_keys
+from fencewatch.workitems.jobs.payloads.json_errors import Place, ends_early, place_of
 from fencewatch.workitems.states import QuarantineReason
 
 DEPTH = 8
@@ -50,10 +50,12 @@ class Preview:
     version: int | None = None
     faults: tuple[Fault, ...] = ()
     structure: Node | None = None
+    ends_early: bool = False
+    comparison: Comparison | None = None
 
 
 def preview(body: bytes | None, schemas: Mapping[int, JsonSchema]) -> Preview:
-    """Return a payload's structure and schema violations. If its version is unknown, all keys are masked."""
+    """Return a payload's structure and its differences from the nearest of its job type's `schemas`."""
     if body is None:
         return Preview(size=0, reason=QuarantineReason.PAYLOAD_MISSING, rule="exists")
     encoding = encoding_of(body)
@@ -69,10 +71,10 @@ def preview(body: bytes | None, schemas: Mapping[int, JsonSchema]) -> Preview:
             rule=refused.rule,
             region=region_of(refused.offset, len(body)),
             place=place_of(body, refused),
+            ends_early=refused.rule == "json" and ends_early(body),
         )
     version = version_of(value, schemas) if isinstance(value, dict) else None
-    schema: JsonSchema = {"properties": {"version": True}} if version is None else schemas[version]
-    found = () if version is None else faults(value, schema)
+    found = () if version is None else faults(value, schemas[version])
     reason, rule = _why_not(value, version, found)
     return Preview(
         size=len(body),
@@ -81,17 +83,18 @@ def preview(body: bytes | None, schemas: Mapping[int, JsonSchema]) -> Preview:
         rule=rule,
         version=version,
         faults=found,
-        structure=structure(value, schema),
+        structure=structure(value, {"required": ["version"]}, *schemas.values()),
+        comparison=compare(value, schemas) if isinstance(value, dict) else None,
     )
 
 
-def structure(value: Any, schema: JsonSchema) -> Node:
-    """Describe a JSON value by its types, lengths and declared keys. Undeclared keys show only their length.
+def structure(value: Any, *schemas: JsonSchema) -> Node:
+    """Describe a JSON value by its types, lengths and keys. A key that no schema declares shows only its length.
 
     The result has at most DEPTH levels, MEMBERS per object, ELEMENTS per array and NODES in total. A truncated object
     or array has a `cut` entry that says what was omitted.
     """
-    return _Walk(declared(schema)).node(value, depth=1)
+    return _Walk(known_keys(schemas)).node(value, depth=1)
 
 
 def encoding_of(body: bytes) -> str:

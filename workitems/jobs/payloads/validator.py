@@ -5,6 +5,7 @@ controls.
 """
 
 import json
+import re
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from typing import Any
@@ -50,6 +51,16 @@ _PLAIN = {
     *("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum"),
     *("minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties"),
 }
+EXPECTED_CHARS = 200
+_LARGEST_SHOWN_VERSION = 999
+# Keywords whose value states what was expected. The values of other keywords are whole schemas.
+_SAYS_ITSELF = frozenset(
+    re.findall(
+        r"\w+",
+        "type const enum pattern format minimum maximum exclusiveMinimum exclusiveMaximum multipleOf"
+        " minLength maxLength minItems maxItems uniqueItems minProperties maxProperties minContains maxContains",
+    )
+)
 _quick: dict[int, tuple[Mapping[str, Any], Callable[[Any], bool]]] = {}
 
 
@@ -63,6 +74,17 @@ def broken_rules(value: Any, schema: Mapping[str, Any]) -> list[ValidationError]
     except (ArithmeticError, RecursionError):
         # A number that is too large to divide, or a pattern or a nesting that the validator cannot follow.
         return [ValidationError("", validator="checkable", validator_value=True, instance=None, schema=True)]
+
+
+def expected_by(error: ValidationError) -> str:
+    """Return the schema's value that a violation refers to, as JSON, or "" if that value is a whole schema."""
+    return json.dumps(error.validator_value, default=str)[:EXPECTED_CHARS] if error.validator in _SAYS_ITSELF else ""
+
+
+def shown_version(value: Mapping[str, Any]) -> int | None:
+    """Return a payload's `version` if it is a small integer. Any other value may be sensitive."""
+    version = value.get("version")
+    return version if type(version) is int and 0 <= version <= _LARGEST_SHOWN_VERSION else None
 
 
 def _surely_follows(value: Any, schema: Mapping[str, Any]) -> bool:

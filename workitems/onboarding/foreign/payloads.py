@@ -13,7 +13,8 @@ from referencing.exceptions import Unresolvable
 from referencing.jsonschema import DRAFT202012
 
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, JsonSchema, Unparseable, faults, parse
-from fencewatch.workitems.jobs.payloads.json_errors import place_of
+from fencewatch.workitems.jobs.payloads.differences import compare_with
+from fencewatch.workitems.jobs.payloads.json_errors import ends_early, place_of
 from fencewatch.workitems.jobs.payloads.schemas import faults_of_schema, keywords
 from fencewatch.workitems.jobs.payloads.structure import encoding_of, region_of, structure
 from fencewatch.workitems.onboarding.foreign.sources import Bucket, Query, SourceError, TooLarge, Url, source_in
@@ -93,16 +94,14 @@ class Payloads:
                 return None, {}
             place = place_of(body, refused)
             where = {"region": region_of(refused.offset, len(body)), **(asdict(place) if place else {})}
-            return QuarantineReason.UNPARSEABLE, {"rule": refused.rule, **where}
+            cut_off = {"ends_early": True} if refused.rule == "json" and ends_early(body) else {}
+            return QuarantineReason.UNPARSEABLE, {"rule": refused.rule, **where, **cut_off}
         broken = [asdict(fault) for fault in faults(value, self.schema)] if self.schema else []
-        findings = {"structure": structure(value, _with_required(self.schema or {}))}
-        return (QuarantineReason.SCHEMA_INVALID, {**findings, "faults": broken}) if broken else (None, findings)
-
-
-def _with_required(schema: JsonSchema) -> JsonSchema:
-    """Add a JSON schema's `required` keys to its `properties`, so that a payload's preview treats them as declared."""
-    lists = [names for keyword, names in keywords(schema) if keyword == "required" and isinstance(names, list)]
-    return {"allOf": [schema], "properties": {str(name): True for names in lists for name in names}}
+        findings = {"structure": structure(value, self.schema or {})}
+        if not broken:
+            return None, findings
+        comparison = asdict(compare_with(value, self.schema or {}))
+        return QuarantineReason.SCHEMA_INVALID, {**findings, "faults": broken, "comparison": comparison}
 
 
 def _written_like(stored: bytes, digest: bytes) -> bytes:

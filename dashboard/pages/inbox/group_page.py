@@ -1,0 +1,81 @@
+"""The template context of an inbox group's page: the diagnosis of its payloads, and the actions that can succeed."""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from fencewatch.dashboard.pages.inbox.tables import DifferencesTable, MembersTable
+from fencewatch.dashboard.people.access import PersonRequest
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.queries import inbox
+from fencewatch.workitems.queries.diagnosis import Diagnosis, diagnose
+from fencewatch.workitems.queries.inbox import Members
+from fencewatch.workitems.verbs import VERBS
+from fencewatch.workitems.verbs.payloads import ON_PAYLOADS
+
+_VERBS = tuple(verb.code for verb in ON_PAYLOADS if verb.for_many or verb.code == "replace")
+_NAMED = 3  # variants of one trait
+
+
+def group_context(request: PersonRequest, group: Members) -> dict[str, Any]:
+    """Build the context for group.html. Call this inside `operator_context`."""
+    diagnosis = diagnose([member.payload_check for member in group.members])
+    many_tenants = request.person.sees_all or len(request.person.tenants) > 1
+    reasons = _reasons(group, diagnosis)
+    allowed = [verb for verb, why in reasons.items() if not why]
+    primary = diagnosis.next_action(allowed, is_unread=group.facts.has_unread_payloads)
+    refused = defaultdict(list)
+    for verb, why in reasons.items():
+        if why:
+            refused[why].append(VERBS[verb].button)
+    invalid = (member for member in group.members if member.payload_check and member.payload_check.is_invalid)
+    return {
+        "group": group,
+        "at": group.at,
+        "diagnosis": diagnosis,
+        "differences": DifferencesTable(diagnosis),
+        "members": MembersTable(group.members, exclude=[] if many_tenants else ["tenant"]),
+        "traits": list(_traits(group, many_tenants=many_tenants)),
+        "primary": primary,
+        "choices": [VERBS[verb] for verb in sorted(allowed, key=lambda verb: verb != primary)],
+        "refused": list(refused.items()),
+        "to_replace": next(invalid, group.members[0] if group.members else None),
+    }
+
+
+def _reasons(group: Members, diagnosis: Diagnosis) -> dict[str, str]:
+    """Map each action that applies to a group to the reason against it, which is empty if it can succeed."""
+    facts, codes = group.facts, dict(inbox.refusals(_VERBS, job_type=group.facts.name))
+    if group.first_run or facts.declared_at:
+        del codes["replace"]
+    if not facts.registered:
+        codes |= {verb: because or "unregistered" for verb, because in codes.items() if verb != "reject"}
+    if facts.has_unread_payloads:
+        codes["check"] = "payload_unread"
+    reasons = {verb: refusal_message(because) for verb, because in codes.items()}
+    if diagnosis.invalid == diagnosis.total and not (group.more or facts.has_unread_payloads or reasons["approve"]):
+        reasons["approve"] = "No payload is valid."
+    return reasons
+
+
+def _traits(group: Members, *, many_tenants: bool) -> Iterator[tuple[str, str]]:
+    """Yield the properties other than faults in which a group's items agree or differ, each with its name."""
+    checks = [one.payload_check for one in group.members if one.payload_check and one.payload_check.hash_found]
+    if many_tenants:
+        yield "Tenant", _counted(member.row.tenant_label for member in group.members)
+    for name in ("version", "encoding"):
+        if values := [str(check.findings[name]) for check in checks if name in check.findings]:
+            yield name.capitalize(), _counted(values)
+    if sizes := [check.size_bytes for check in checks if check.size_bytes is not None]:
+        least, most = min(sizes), max(sizes)
+        yield "Size", f"{least:,} bytes" if least == most else f"{least:,} to {most:,} bytes"
+    if 0 < (distinct := len({check.hash_found for check in checks})) < len(checks):
+        yield "Content", "the same in all" if distinct == 1 else f"{distinct} different payloads"
+
+
+def _counted(values: Iterable[str]) -> str:
+    counts = Counter(values)
+    if len(counts) <= 1:
+        return "".join(counts)
+    named = ", ".join(f"{value} ({count})" for value, count in counts.most_common(_NAMED))
+    return f"{named} and {len(counts) - _NAMED} more" if len(counts) > _NAMED else named

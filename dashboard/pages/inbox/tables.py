@@ -1,0 +1,42 @@
+"""The tables of an inbox group's page. The item's page shows the differences, too."""
+
+from fencewatch.dashboard.pages.common.tables import Cell, Table
+from fencewatch.workitems.queries.diagnosis import Diagnosis
+
+
+class DifferencesTable(Table):
+    """The differences of one or more payloads from their schema."""
+
+    caption = "Differences from the schema"
+    cells = "dashboard/tables/payloads.html"
+    row_header = "path"
+
+    path = Cell("Where")
+    kind = Cell("Problem")
+    expected = Cell("Expected")
+    found = Cell("Found")
+    share = Cell("Items")
+
+    class Meta(Table.Meta):
+        attrs = {"class": "differences"}
+
+    def __init__(self, diagnosis: Diagnosis) -> None:
+        super().__init__(diagnosis.lines, exclude=["share"] if diagnosis.total == 1 else [])
+
+
+class MembersTable(Table):
+    """The oldest items of a group."""
+
+    caption = "Items of this group"
+    cells = DifferencesTable.cells
+    row_header = "item"
+
+    pick = Cell("Select")
+    item = Cell("Item")
+    tenant = Cell("Tenant")
+    result = Cell("Payload")
+    since = Cell("For")
+
+    class Meta(Table.Meta):
+        attrs = {"class": "group-members"}
+        row_attrs = {"id": lambda record: f"m-{record.row.full[:20]}"}

@@ -1,0 +1,85 @@
+"""An item's page shows what can be done, and says each reason against the rest once."""
+
+import html
+import re
+from typing import Any
+
+import pytest
+
+from fencewatch.dashboard.pages.common.action_forms import ActionForm
+from fencewatch.dashboard.pages.work.next_action import refusals
+from fencewatch.workitems.db.tenancy import add_membership
+from fencewatch.workitems.operations.messages import _BECAUSE
+from fencewatch.workitems.states import State
+from fencewatch.workitems.verbs import VERBS
+from tests.factories import reconciles
+from tests.factories.actions import act_on, reconcile_with
+from tests.factories.items import add_job_type, make_item, parked
+from tests.factories.page_forms import form_on, press, text
+from tests.factories.people import add_person, digest_of, signed_in
+
+SENTENCES = {one for message in _BECAUSE.values() for one in re.findall(r"\S.*?\.(?= |$)", message)}
+
+
+def repeated(response: Any) -> list[str]:
+    said = html.unescape(text(response))
+    return [sentence for sentence in SENTENCES if said.count(sentence) > 1]
+
+
+@pytest.mark.parametrize("state", State)
+def test_no_refusal_is_said_twice_in_any_state_to_any_role(state: State, tenants: tuple[str, str]) -> None:
+    add_job_type()
+    make_item(state, tenants[0])
+    person = add_person("ada", tenants[0], role="viewer")
+    for role in ("approver", "operator"):
+        add_membership(user_id=person.pk, tenant_id=tenants[0], role=role)
+        page = signed_in(person).get(f"/work/{digest_of(tenants[0])}/")
+        assert repeated(page) == []
+        assert page.text.count('class="verb closed') <= 1
+
+
+def test_no_combination_of_reasons_repeats_or_loses_a_sentence() -> None:
+    forms = [ActionForm(verb=VERBS["redrive"], why_not=why) for why in _BECAUSE.values()]
+    main, others = refusals(forms, [("Revoke", why) for why in _BECAUSE.values()])
+    assert main is not None
+    said = [one for refusal in (main, *others) for one in re.findall(r"\S.*?\.(?= |$)", refusal.why)]
+    assert sorted(said) == sorted(SENTENCES)
+
+
+def test_a_running_reconcile_is_one_reason_for_four_actions_also_after_a_refused_form(tenants: tuple[str, str]) -> None:
+    claim, ada = parked(tenants[0]), add_person("ada", tenants[0])
+    client, digest = signed_in(ada), digest_of(tenants[0])
+    act_on(ada, "reconcile", claim)
+    page = client.get(f"/work/{digest}/")
+    assert reconciles.take() is not None
+    running = client.get(f"/work/{digest}/")
+    assert "Reconcile, Run again, Record verdict, Abandon A reconcile is running." in text(running)
+    assert "next-action" not in running.text
+    refused = press(client, digest, "verdict", form_on(page.text, "verdict"))
+    assert text(running).count("A reconcile is running") == text(refused).count("A reconcile is running") == 1
+
+
+@pytest.mark.parametrize(
+    ("verdict", "primary"), [(None, "reconcile"), ("did_not_happen", "redrive"), ("cannot_tell", "verdict")]
+)
+def test_an_unknown_item_leads_with_its_next_action(verdict: str, primary: str, tenants: tuple[str, str]) -> None:
+    claim, ada = parked(tenants[0]), add_person("ada", tenants[0])
+    if verdict:
+        reconcile_with(ada, claim, verdict)
+    page = signed_in(ada).get(f"/work/{digest_of(tenants[0])}/")
+    assert re.findall(r'<details class="verb ([^"]*)"', page.text)[0] == f"verb-{primary} next-action"
+    assert repeated(page) == []
+
+
+def test_a_wait_that_ends_by_itself_is_the_reason_shown(tenants: tuple[str, str]) -> None:
+    parked(tenants[0], target="D", max_attempts=1, reconciles=False, settle_seconds=600)
+    page = signed_in(add_person("ada", tenants[0])).get(f"/work/{digest_of(tenants[0])}/")
+    assert re.search(r'closed rest"><strong>Record verdict</strong> <span>A call may .* Possible after', page.text)
+    assert repeated(page) == []
+
+
+def test_a_worker_in_the_history_leads_to_its_items(tenants: tuple[str, str]) -> None:
+    claim = parked(tenants[0])
+    page = signed_in(add_person("ada", tenants[0])).get(f"/work/{digest_of(tenants[0])}/").text
+    history = page[page.index('<table class="events"') :].partition("</table>")[0]
+    assert f'href="/work/?worker={claim.worker.replace("/", "%2F")}">{claim.worker}</a>' in history
