@@ -48,9 +48,8 @@ def page_of_form(request: HttpRequest) -> str:
 
 def _list_of(request: HttpRequest) -> str:
     left_out = ("csrfmiddlewaretoken", "position", "item", "of", "verb", "again")
-    return urlencode(
-        [(name, value) for name, values in request.POST.lists() if name not in left_out for value in values]
-    )
+    fields = [*request.GET.lists(), *request.POST.lists()]
+    return urlencode([(name, value) for name, values in fields if name not in left_out for value in values])
 
 
 def post_only[**P](

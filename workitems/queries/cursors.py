@@ -17,6 +17,7 @@ class BadCursor(FencewatchError):
 class Position:
     """A keyset position in a list: just after the row with this time and digest, or just before it if `back`."""
 
+    key: str | int = ""  # the value of the column that the list is sorted by, unless that is the time
     since: datetime.datetime
     digest: bytes
     back: bool = False
@@ -24,18 +25,19 @@ class Position:
 
 def seal(position: Position, *, of_list: str) -> str:
     """Encode a position as a signed cursor. `of_list` identifies the list, with its filters and order."""
-    return signing.dumps(
-        [position.since.isoformat(), position.digest.hex(), int(position.back)], salt=f"fencewatch.cursor.{of_list}"
-    )
+    key = [] if position.key == "" else [position.key]
+    values = [position.since.isoformat(), position.digest.hex(), int(position.back), *key]
+    return signing.dumps(values, salt=f"fencewatch.cursor.{of_list}")
 
 
 def unseal(cursor: str, *, of_list: str) -> Position:
     """Decode a cursor. Raise BadCursor if it was tampered with or belongs to another list."""
-    if len(cursor) > 500:
+    if len(cursor) > 2_000:
         raise BadCursor
     try:
         value: Any = signing.loads(cursor, salt=f"fencewatch.cursor.{of_list}")
-        since, digest, back = value
-        return Position(since=datetime.datetime.fromisoformat(since), digest=bytes.fromhex(digest), back=bool(back))
+        since, digest, back, key, *_ = *value, ""
+        at = datetime.datetime.fromisoformat(since)
+        return Position(key=key, since=at, digest=bytes.fromhex(digest), back=bool(back))
     except (signing.BadSignature, ValueError, TypeError) as error:
         raise BadCursor from error

@@ -3,19 +3,23 @@
 import datetime
 import functools
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, statements
 from fencewatch.workitems.models import JobType
+from fencewatch.workitems.queries import error_filter, past
 from fencewatch.workitems.queries.cursors import Position, seal, unseal
 from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import (
     ANY_TIME,
+    ATTEMPTS,
+    BEGUN,
     CAP,
+    CLOSED,
     OPEN,
     UNREGISTERED,
     WAITING,
@@ -27,9 +31,23 @@ from fencewatch.workitems.queries.scope import (
 from fencewatch.workitems.states import State
 
 SIZE = 50  # rows on a page
+SEARCH_CAP = 1_000  # counts that must read each item stop here,
+HISTORY_CAP = 100  # and here if they must read the history of finished items too
 
 _SQL = Path(__file__).with_name("overview.sql")
 _KEPT = "SELECT *, because AS outcome_code FROM fencewatch.waiting_count"  # aliased so that item filters apply
+# No index has these orders, so a list reads all its items to sort them. Texts are cut to fit a cursor, and compared by
+# code point, as Python does when it merges the pages of shards.
+_TEXT = "left(coalesce({}, ''), 100) COLLATE \"C\""
+_SORT_KEYS = {
+    "type": _TEXT.format("i.job_type"),
+    "situation": _TEXT.format("concat(i.outcome_code, ' ', i.fault)"),
+    "effect": f"CASE WHEN i.state = 'succeeded' THEN 0 WHEN {BEGUN} THEN 2 ELSE 1 END",
+    "worker": _TEXT.format(past.LAST_WORKER),
+    "attempts": ATTEMPTS,
+    "fence": "i.fence",
+    "tenant": _TEXT.format("(SELECT lower(t.label) FROM fencewatch.tenant t WHERE t.tenant_digest = i.tenant_digest)"),
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,7 +55,8 @@ class Page:
     """One page of an item list. Each cursor is None if there is no page in that direction."""
 
     rows: tuple[Row, ...]
-    times: dict[bytes, datetime.datetime]  # each row's sort key, by digest
+    places: dict[bytes, Position]  # each row's sort key, by digest
+    workers: dict[bytes, str]  # the worker that holds each item or held it last, by digest
     at: datetime.datetime
     filters: Filters
     next_cursor: str | None
@@ -66,22 +85,26 @@ def items(scope: Scope, filters: Filters, cursor: str | None = None, size: int =
     position = None if cursor is None else unseal(cursor, of_list=filters.name)
     at = database_clock()
     ranges, params = _ranges(allowed, filters, at=at)
-    found = _keys(ranges, filters, params, position=position, take=size + 1)
+    found = _places(ranges, filters, params, position=position, take=size + 1)
     back = position is not None and position.back
     more, found = len(found) > size, found[:size]
     if back:
         found.reverse()
-    with in_parts() as parts:
-        total = parts.read("the count", lambda: _count(allowed, ranges, filters, params))
+    total: tuple[int, bool] | None = (len(found), False)
+    if more or position or not filters.searches:  # else counting would only repeat the search
+        with in_parts() as parts:
+            total = parts.read("the count", lambda: _count(allowed, ranges, filters, params))
     has_next = back or more
     has_previous = more if back else position is not None
+    rows = rows_of([place.digest for place in found], at=at)
     return Page(
-        rows=rows_of([digest for _, digest in found], at=at),
-        times={digest: since for since, digest in found},
+        rows=rows,
+        places={place.digest: place for place in found},
+        workers=past.last_workers(rows),
         at=at,
         filters=filters,
-        next_cursor=_cursor(found[-1], filters, back=False) if found and has_next else None,
-        previous_cursor=_cursor(found[0], filters, back=True) if found and has_previous else None,
+        next_cursor=seal(found[-1], of_list=filters.name) if found and has_next else None,
+        previous_cursor=seal(replace(found[0], back=True), of_list=filters.name) if found and has_previous else None,
         count=None if total is None else total[0],
         capped=total is not None and total[1],
         note=_note(filters),
@@ -89,21 +112,21 @@ def items(scope: Scope, filters: Filters, cursor: str | None = None, size: int =
 
 
 def digests(scope: Scope, filters: Filters, *, most: int, step: int) -> Iterator[list[bytes]]:
-    """Yield the digests of up to `most` items that match `filters`, in chunks of `step`."""
-    at = database_clock()
+    """Yield the digests of up to `most` items that match `filters`, in the order of time and in chunks of `step`."""
+    at, filters = database_clock(), replace(filters, sort=None)
     ranges, params = _ranges(scope.only(filters.tenant), filters, at=at)
     position, left = None, most
     while left > 0:
-        found = _keys(ranges, filters, params, position=position, take=min(step, left))
+        found = _places(ranges, filters, params, position=position, take=min(step, left))
         if not found:
             return
-        yield [digest for _, digest in found]
+        yield [place.digest for place in found]
         left -= len(found)
-        position = Position(since=found[-1][0], digest=found[-1][1], back=False)
+        position = found[-1]
 
 
 def counted(scope: Scope, filters: Filters, *, at: datetime.datetime) -> int:
-    """Count the items that match `filters`. If counting stopped at `CAP`, add one to signal that there are more."""
+    """Count the items that match `filters`. If counting stopped at its cap, add one to signal that there are more."""
     ranges, params = _ranges(scope, filters, at=at)
     count, are_more = _count(scope, ranges, filters, params)
     return count + are_more
@@ -120,24 +143,25 @@ def _without_clock(row: Row) -> tuple[object, ...]:
     return row.digest, row.state, row.begun, row.next_owner, *times, row.outcome_code, held
 
 
-def _ranges(
-    scope: Scope, filters: Filters, *, at: datetime.datetime
-) -> tuple[list[tuple[IndexRange, list[str]]], dict[str, Any]]:
+def _ranges(scope: Scope, filters: Filters, *, at: datetime.datetime) -> tuple[list[IndexRange], dict[str, Any]]:
     if scope.is_empty:
         return [], {}
     params = {**scope.params, "at": at, "window_start": filters.window_start(at)}
-    params |= {"because": filters.because, "fault": filters.fault}
+    params |= {"because": filters.because, "fault": filters.fault, "attempts": filters.attempts}
     ranges = [
-        (found, filters.conditions(state))
+        found.where(*filters.conditions(state))
         for state in filters.wanted
-        for found in ranges_of(state, scope, closed=filters.closed, pending=filters.pending)
+        for closed in ((False, True) if filters.of_any_state and state in CLOSED else (filters.closed,))
+        for found in ranges_of(state, scope, closed=closed, pending=filters.pending)
     ]
-    if scope.sees_all and any(index_range.state in OPEN for index_range, _ in ranges):
-        params["kinds"] = list(filters.job_types) or open_kinds()
     if filters.job_types or filters.targets:
-        condition, names = _of_types(filters)
-        params["types"] = names
-        ranges = [(index_range, [*conditions, condition]) for index_range, conditions in ranges]
+        condition, params["types"] = _of_types(filters)
+        ranges = [found.where(condition) for found in ranges]
+    if filters.error is not None:
+        ranges = error_filter.narrow(ranges, params, scope, filters.error)
+    ranges = past.narrow(ranges, params, scope, filters)
+    if scope.sees_all and any(found.state in OPEN for found in ranges):
+        params["kinds"] = list(filters.job_types) or open_kinds()
     return ranges, params
 
 
@@ -158,61 +182,62 @@ def _of_types(filters: Filters) -> tuple[str, list[str]]:
     return "i.job_type = ANY (%(types)s::text[])", names
 
 
-def _keys(
-    ranges: Iterable[tuple[IndexRange, list[str]]],
-    filters: Filters,
-    params: dict[str, Any],
-    *,
-    position: Position | None,
-    take: int,
-) -> list[tuple[datetime.datetime, bytes]]:
-    """Return the (time, digest) sort keys of the next `take` items of a list, in the direction of `position`."""
+def _places(
+    ranges: Iterable[IndexRange], filters: Filters, params: dict[str, Any], *, position: Position | None, take: int
+) -> list[Position]:
+    """Return the sort keys of the next `take` items of a list, in the direction of `position`."""
     descending = (filters.order == "newest") != (position is not None and position.back)
+    way, sign = ("DESC", "<") if descending else ("ASC", ">")
+    order = f"ORDER BY sort_key {way}, since {way}, op_digest {way} LIMIT %(take)s"
     arms = []
-    for index_range, conditions in ranges:
-        sign = "<" if descending else ">"
-        beyond = [f"({index_range.since}, i.op_digest) {sign} (%(since)s, %(digest)s)"] if position else []
-        columns = f"{index_range.since} AS since, i.op_digest"
-        arms.append(f"({index_range.head(columns=columns, conditions=[*conditions, *beyond], descending=descending)})")
+    for found in ranges:
+        beyond = [f"({found.since}, i.op_digest) {sign} (%(since)s, %(digest)s)"] if position else []
+        if filters.sort in _SORT_KEYS:
+            key = _SORT_KEYS[filters.sort]
+            if position:
+                beyond = [f"({key}, {found.since}, i.op_digest) {sign} (%(key)s, %(since)s, %(digest)s)"]
+            arms.append(found.each(f"{key} AS sort_key, {found.since} AS since, i.op_digest", beyond, order))
+            continue
+        key = (
+            found.state.value if filters.sort == "state" else ""
+        )  # the same for a whole range: its index has the order
+        if position and key != position.key:
+            if (key > str(position.key)) == descending:
+                continue
+            beyond = []
+        columns = f"'{key}'::text COLLATE \"C\" AS sort_key, {found.since} AS since, i.op_digest"
+        arms.append(found.head(columns=columns, conditions=beyond, descending=descending))
     if not arms:
         return []
-    way = "DESC" if descending else "ASC"
-    merged = " UNION ALL ".join(arms)
-    order = f"ORDER BY since {way}, op_digest {way} LIMIT %(take)s"
-    sql = f"SELECT since, op_digest FROM ({merged}) i {order}"  # noqa: S608
-    ends = {"since": position.since, "digest": position.digest} if position else {}
-    return [
-        (since, bytes(digest)) for since, digest in fetch_all(sql, {**params, **ends, "take": take}, using=DASHBOARD)
-    ]
+    sql = f"SELECT sort_key, since, op_digest FROM (({') UNION ALL ('.join(arms)})) i {order}"  # noqa: S608
+    rows = fetch_all(sql, {**params, **(vars(position) if position else {}), "take": take}, using=DASHBOARD)
+    return [Position(key=key, since=since, digest=bytes(digest)) for key, since, digest in rows]
 
 
-def _count(
-    scope: Scope, ranges: Sequence[tuple[IndexRange, list[str]]], filters: Filters, params: dict[str, Any]
-) -> tuple[int, bool]:
-    """Return the number of matching items, and whether counting stopped at `CAP`."""
+def _count(scope: Scope, ranges: Sequence[IndexRange], filters: Filters, params: dict[str, Any]) -> tuple[int, bool]:
+    """Return the number of matching items, and whether counting stopped at a cap."""
     # Where the filters allow, unknown, quarantined and failed items come from maintained counters, without a cap.
-    is_kept = not filters.closed and filters.begun is None
+    is_kept = not (filters.closed or filters.looks_back or filters.attempts) and filters.begun is None
+    cap = CAP
+    if filters.looks_back or filters.attempts:
+        cap = HISTORY_CAP if (filters.worker or filters.event) and State.SUCCEEDED in filters.wanted else SEARCH_CAP
     kept, arms = ["0"], []
-    for index_range, conditions in ranges:
-        if is_kept and index_range.state in WAITING:
-            where = " AND ".join((f"i.state = '{index_range.state}'", scope.condition, *conditions))
+    for found in ranges:
+        if is_kept and found.state in WAITING:
+            where = " AND ".join((f"i.state = '{found.state}'", scope.condition, *found.conditions))
             kept.append(f"(SELECT coalesce(sum(i.items), 0) FROM ({_KEPT}) i WHERE {where})")  # noqa: S608
         else:
-            arms.append(f"({count_arm(index_range, conditions)})")
-    others = f"SELECT FROM ({' UNION ALL '.join(arms)}) i LIMIT {CAP + 1}" if arms else "SELECT WHERE false"
+            arms.append(f"({count_arm(found, (), cap=cap)})")
+    others = f"SELECT FROM ({' UNION ALL '.join(arms)}) i LIMIT {cap + 1}" if arms else "SELECT WHERE false"
     sql = f"SELECT ({' + '.join(kept)})::bigint, count(*) FROM ({others}) i"  # noqa: S608
-    waiting, found = fetch_row(sql, params, using=DASHBOARD)
-    return waiting + min(found, CAP), found > CAP
+    waiting, rows = fetch_row(sql, params, using=DASHBOARD)
+    return waiting + min(rows, cap), rows > cap
 
 
-def count_arm(index_range: IndexRange, conditions: Sequence[str]) -> str:
-    """Return SQL that selects at most `CAP` + 1 items per scan of `index_range`, so that counting them stays cheap."""
+def count_arm(index_range: IndexRange, conditions: Sequence[str], *, cap: int = CAP) -> str:
+    """Return SQL that selects at most `cap` + 1 items per scan of `index_range`, so that counting them stays cheap."""
     # The ORDER BY and a LIMIT hidden in a subquery make the planner use an index scan that stops early.
-    return index_range.each("1 AS one", conditions, f"ORDER BY {index_range.since} LIMIT (SELECT {CAP + 1})")
-
-
-def _cursor(end: tuple[datetime.datetime, bytes], filters: Filters, *, back: bool) -> str:
-    return seal(Position(since=end[0], digest=end[1], back=back), of_list=filters.name)
+    return index_range.each("1 AS one", conditions, f"ORDER BY {index_range.since} LIMIT (SELECT {cap + 1})")
 
 
 def spell_window(hours: int) -> str:
@@ -227,10 +252,10 @@ def _note(filters: Filters) -> str:
         return "Items that a person closed. They need no action."
     if filters.pending:
         return "Their provider has taken them, and has not finished them. They need no action."
-    if State.SUCCEEDED in filters.wanted and filters.window_hours != ANY_TIME:
-        return (
-            f"Finished items of the last {spell_window(filters.window_hours)}. Choose a longer time to see older ones."
-        )
+    if State.SUCCEEDED in filters.wanted and filters.hours != ANY_TIME:
+        return f"Finished items of the last {spell_window(filters.hours)}. Choose a longer time to see older ones."
+    if filters.of_any_state:
+        return "In any state, shown as they are now."
     if not filters.states and not filters.stalled and not filters.without_progress:
         return "Unfinished items. Choose a state to see finished ones."
     return ""

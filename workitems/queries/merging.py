@@ -55,11 +55,11 @@ def pages(found: Sequence[Page], cursor: str | None, *, size: int = SIZE) -> Pag
     """Merge the pages that the shards returned for the same cursor into one page."""
     if len(found) == 1:
         return found[0]
-    times = {digest: since for one in found for digest, since in one.times.items()}
+    places = {digest: place for one in found for digest, place in one.places.items()}
     rows, onward, backward = one_page(
         {row.digest: row for one in found for row in one.rows}.values(),
         [(one.next_cursor, one.previous_cursor) for one in found],
-        place=lambda row: Position(since=times[row.digest], digest=row.digest),
+        place=lambda row: places[row.digest],
         newest_first=found[0].filters.order == "newest",
         cursor=cursor,
         of_list=found[0].filters.name,
@@ -69,7 +69,8 @@ def pages(found: Sequence[Page], cursor: str | None, *, size: int = SIZE) -> Pag
     return replace(
         found[0],
         rows=rows,
-        times=times,
+        places=places,
+        workers={digest: name for one in found for digest, name in one.workers.items()},
         at=max(one.at for one in found),
         next_cursor=onward,
         previous_cursor=backward,

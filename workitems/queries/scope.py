@@ -25,6 +25,8 @@ OPEN = (State.QUEUED, State.CLAIMED)
 WAITING = (State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL)
 CLOSED = (State.UNKNOWN, State.FAILED_TERMINAL)  # states in which a user can close an item
 UNFINISHED = (*WAITING, State.CLAIMED, State.QUEUED)
+EVENTS = {"takeover": "Taken over", "quarantine": "Quarantined", "park": "Became unknown"}
+SORTS = ("age", "state", "type", "situation", "effect", "worker", "attempts", "fence", "tenant")
 UNREGISTERED = "?"  # shown as the target of job types that are not registered
 
 _PENDING = "i.pending_since IS NOT NULL"
@@ -52,6 +54,9 @@ STARTED = (
 )
 BECAUSE = f"CASE WHEN i.outcome_code IS NULL THEN '{NO_CODE}' ELSE i.outcome_code END"  # as in the indexes
 BEGUN = f"(i.effect_fence IS NOT NULL OR i.foreign_claimed OR {STARTED} OR {FAILED_OVER})"
+# As lists show them: without claims that spent no attempt, such as one that only polls the provider.
+ATTEMPTS = f"(i.attempts - i.unspent_attempts - (i.state = 'claimed' AND {_PENDING} AND {STALLED} IS NOT TRUE)::int)"
+_LATER_FILTERS = ("worker", "since", "until", "event", "error", "attempts", "sort")
 
 
 class BadFilter(FencewatchError):
@@ -91,9 +96,10 @@ class Scope:
 
 @dataclass(frozen=True, kw_only=True)
 class Filters:
-    """The filters of an item list. Empty `states` means all unfinished items.
+    """The filters and the order of an item list.
 
-    Succeeded items are listed only if they finished within the last `window_hours`.
+    Empty `states` means all unfinished items, and succeeded items are listed only if they finished within the last
+    hour. A filter on the items' past (`worker`, `since`, `until`, `event`) lifts both defaults.
     """
 
     states: tuple[State, ...] = ()
@@ -107,11 +113,22 @@ class Filters:
     fault: str | None = None  # the exact fault of quarantined items
     targets: tuple[str, ...] = ()
     tenant: bytes | None = None
-    window_hours: int = 1
-    order: Literal["newest", "oldest"] = "newest"
+    worker: str | None = None  # it held the item, during the period if there is one
+    since: datetime.datetime | None = None  # the item changed or was held from this time on,
+    until: datetime.datetime | None = None  # and before this one
+    event: str | None = None  # one of EVENTS; it happened to the item, during the period if there is one
+    error: str | None = None  # part of the outcome code, of the fault or of their label
+    attempts: int | None = None  # at least so many
+    window_hours: int | None = None
+    sort: str | None = None  # one of SORTS but `age`; items with the same value follow in the order of time
+    order: Literal["newest", "oldest"] = "newest"  # `newest` is descending, also for `sort`
 
     def __post_init__(self) -> None:
-        if self.window_hours not in WINDOWS:
+        if self.since and self.until and self.since >= self.until:
+            raise BadFilter("“until” must be later than “since”. It is exclusive, and a date alone means 00:00 UTC.")
+        if self.error is not None and not self.wanted:
+            raise BadFilter("succeeded items have no error. Remove the error filter, or choose another state.")
+        if self.hours not in WINDOWS:
             raise BadFilter(
                 "finished items can be shown for 1, 24, 168 or 720 hours, or for any time. Choose one of these."
             )
@@ -133,18 +150,58 @@ class Filters:
             return tuple(dict.fromkeys(self.states)) or OPEN
         if self.closed:
             return tuple(dict.fromkeys(self.states)) or CLOSED
-        return tuple(dict.fromkeys(self.states)) or UNFINISHED
+        states = tuple(dict.fromkeys(self.states)) or (
+            (*UNFINISHED, State.SUCCEEDED) if self.looks_back else UNFINISHED
+        )
+        return tuple(state for state in states if self.error is None or state is not State.SUCCEEDED)
+
+    @property
+    def looks_back(self) -> bool:
+        """True if a filter asks about the items' past."""
+        return any(value is not None for value in (self.worker, self.since, self.until, self.event))
+
+    @property
+    def searches(self) -> bool:
+        """True if a filter can make the list read many more items than it shows."""
+        return self.looks_back or self.error is not None or bool(self.attempts)
+
+    @property
+    def of_any_state(self) -> bool:
+        """True if the list has items whatever became of them, including those that a user closed."""
+        conditions = (self.stalled, self.without_progress, self.pending, self.closed)
+        return self.looks_back and not self.states and not any(conditions)
+
+    @property
+    def hours(self) -> int:
+        """The time window for succeeded items, or its default."""
+        if self.window_hours is not None:
+            return self.window_hours
+        return ANY_TIME if self.looks_back else WINDOWS[0]
+
+    @property
+    def sorted_by(self) -> str:
+        """The order as one of SORTS, with a minus sign if it is descending. A rising age is a falling time."""
+        is_descending = (self.order == "newest") == (self.sort is not None)
+        return f"{'-' * is_descending}{self.sort or 'age'}"
 
     @property
     def is_empty(self) -> bool:
         """True if no filter is set, apart from order and time window."""
-        return replace(self, order="newest", window_hours=WINDOWS[0]) == Filters()
+        return replace(self, sort=None, order="newest", window_hours=None) == Filters()
 
     @property
     def name(self) -> str:
         """A short hash of the filters. Pagination cursors are signed with it, so they work only for this list."""
-        facts = {**asdict(self), "tenant": self.tenant.hex() if self.tenant else None}
-        return hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]
+        facts = {**asdict(self), "tenant": self.tenant.hex() if self.tenant else None, "window_hours": self.hours}
+        # Unused filters of later releases are left out, so that the cursors in old links stay valid.
+        facts = {name: value for name, value in facts.items() if value is not None or name not in _LATER_FILTERS}
+        return hashlib.sha256(json.dumps(facts, sort_keys=True, default=str).encode()).hexdigest()[:16]
+
+    def in_order(self, sort: str) -> "Filters":
+        """Return these filters with another order, written as `sorted_by` does."""
+        name = sort.removeprefix("-")
+        is_newest_first = (sort == name) == (name == "age")
+        return replace(self, sort=None if name == "age" else name, order="newest" if is_newest_first else "oldest")
 
     def conditions(self, state: State) -> list[str]:
         """Return the filters as SQL conditions for items in `state`. They refer to the item table as `i`."""
@@ -161,11 +218,13 @@ class Filters:
             found.append(f"{BECAUSE} = %(because)s")
         if self.fault is not None:
             found.append("i.fault = %(fault)s")
+        if self.attempts:
+            found += ["i.attempts >= %(attempts)s", f"{ATTEMPTS} >= %(attempts)s"]  # an index can check the first
         return found
 
     def window_start(self, at: datetime.datetime) -> datetime.datetime:
         """Return the start of the time window for finished items. `at` is the database time."""
-        return at - datetime.timedelta(hours=self.window_hours)
+        return at - datetime.timedelta(hours=self.hours)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -181,6 +240,12 @@ class IndexRange:
     within: str
     since: str
     table: str = "work_item"
+    closed: bool = False  # it has the items that a user closed
+    conditions: tuple[str, ...] = ()  # those of a list's filters
+
+    def where(self, *conditions: str) -> "IndexRange":
+        """Return this range with further conditions on its items."""
+        return replace(self, conditions=(*self.conditions, *conditions))
 
     def head(
         self, *, columns: str, conditions: Sequence[str] = (), descending: bool = False, take: str = "%(take)s"
@@ -191,7 +256,7 @@ class IndexRange:
 
     def each(self, columns: str, conditions: Sequence[str], rest: str) -> str:
         """Return SQL that runs one index scan per tenant or job type. `rest` is each scan's ORDER BY and LIMIT."""
-        where = " AND ".join((f"i.state = '{self.state}'", self.within, *conditions))
+        where = " AND ".join((f"i.state = '{self.state}'", self.within, *self.conditions, *conditions))
         rows = f"SELECT {columns} FROM fencewatch.{self.table} i WHERE {where} {rest}"  # noqa: S608
         return f"SELECT item.* FROM {self.source} CROSS JOIN LATERAL ({rows}) item"  # noqa: S608
 
@@ -218,7 +283,7 @@ def range_of(state: State, scope: Scope, *, closed: bool = False) -> IndexRange:
         source, tie = "unnest(%(kinds)s::text[]) AS part (kind)", "i.job_type = part.kind"
     else:
         source, tie = "(VALUES (1)) AS part (everybody)", "true"
-    return IndexRange(state=state, source=source, within=f"{within} AND {tie}", since=since)
+    return IndexRange(state=state, source=source, within=f"{within} AND {tie}", since=since, closed=closed)
 
 
 def pending_range(state: State, scope: Scope) -> IndexRange:

@@ -23,6 +23,7 @@ _TIME = re.compile(
     r"(?:(?:t|,? )(?P<hour>\d\d?)(?P<rest>:\d\d(?::\d\d(?:[.,]\d+)?)?) ?(?P<half>[ap]m)?)?"
     r" ?(?P<utc>z|utc|gmt)?(?P<offset>[-+]\d\d(?::?\d\d)?)?"
 )
+_LOST_PLUS = re.compile(r"(:\d\d(?:[.,]\d{1,9})?) {1,2}(?=\d\d(?::?\d\d)?\Z)")  # a URL's `+` arrives as a blank
 _DURATION = re.compile(r"([0-9]{1,9}(?:\.[0-9]{1,9})?|\.[0-9]{1,9}) ?([a-z]*)")
 _SECONDS = {"seconds": 1, "minutes": 60, "hours": 3_600, "days": 86_400, "weeks": 604_800}
 
@@ -45,6 +46,14 @@ def parse_time(typed: str) -> datetime:
 def in_utc(moment: datetime) -> datetime:
     """Convert a time to UTC. A naive time is assumed to be in UTC already. Raises: OverflowError."""
     return moment.astimezone(UTC) if moment.tzinfo else moment.replace(tzinfo=UTC)
+
+
+def pasted_time(typed: str) -> datetime:
+    """Parse a time from a URL, a form or a flag, and convert it to UTC. Raises: ValueError."""
+    try:
+        return in_utc(parse_time(_LOST_PLUS.sub(r"\1+", typed.strip())))
+    except OverflowError as error:
+        raise ValueError("the year is out of range") from error
 
 
 def _date(parts: dict[str, str]) -> str:

@@ -8,13 +8,13 @@ import sys
 from argparse import ArgumentParser
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlencode
 from uuid import UUID, uuid4
 
 from django.core.management.base import CommandError
 
 from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, Caller
 from fencewatch.dashboard.management.commands.work import EXIT, NO_SUCH_ITEM
+from fencewatch.dashboard.management.list_options import add_filter_flags, filters_of, query_of
 from fencewatch.dashboard.people.access import Person, TooSlow
 from fencewatch.dashboard.templatetags.batches import became, kind_word, stage_of, will_be
 from fencewatch.dashboard.templatetags.verbs import verdict_word
@@ -43,6 +43,7 @@ class Command(PlainCommand):
         new.add_argument("--state", action="append", choices=[str(state) for state in State], default=[])
         new.add_argument("--stalled", action="store_true", help="only claimed items that are stalled")
         new.add_argument("--job-type", action="append", default=[])
+        add_filter_flags(new)
         new.add_argument(
             "--limit", type=int, default=batches.MOST, help=f"the maximum number of items (default: {batches.MOST:,})"
         )
@@ -81,7 +82,7 @@ class Command(PlainCommand):
 
     def _new(self, person: Person, options: dict[str, Any]) -> UUID:
         filters = _filters(options)
-        chosen = {"by": "filter", "query": _query_of(filters)}
+        chosen = {"by": "filter", "query": query_of(options).urlencode()}
         batch = batches.open_batch(options["verb"], chosen_by=chosen)
         if batch is None:
             raise CommandError(refusal_message("not_permitted"))
@@ -139,14 +140,7 @@ class Command(PlainCommand):
 
 
 def _filters(options: dict[str, Any]) -> Filters:
-    states = tuple(State(state) for state in options["state"])
-    filters = Filters(states=states, stalled=options["stalled"], job_types=tuple(options["job_type"]), order="oldest")
+    filters = filters_of(options).in_order("-age")
     if filters.is_empty:
         raise CommandError("without a filter, this would mean all unfinished work. Use --state or --job-type.")
     return filters
-
-
-def _query_of(filters: Filters) -> str:
-    """Return the query string of the dashboard's item list for these filters."""
-    parts = [("state", state.value) for state in filters.states] + [("type", name) for name in filters.job_types]
-    return urlencode([*parts, ("stalled", "yes")] if filters.stalled else parts)

@@ -24,6 +24,7 @@ from fencewatch.dashboard.management.item_output import (
     row_as_json,
     row_as_line,
 )
+from fencewatch.dashboard.management.list_options import add_filter_flags, filters_of
 from fencewatch.dashboard.people.access import Person, TooSlow
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.identifiers import full
@@ -39,7 +40,8 @@ from fencewatch.workitems.operations.perform import Given, because_of, perform_a
 from fencewatch.workitems.queries import find as finding
 from fencewatch.workitems.queries import merging, overview
 from fencewatch.workitems.queries.approval_requests import requests
-from fencewatch.workitems.queries.overview import BadCursor, BadFilter, Filters
+from fencewatch.workitems.queries.overview import BadCursor, BadFilter
+from fencewatch.workitems.queries.scope import SORTS
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.files import BadText, encoding_of, read_text
 from fencewatch.workitems.text.invisible import plain
@@ -84,7 +86,15 @@ class Command(PlainCommand):
             "--closed", action="store_true", help="only items closed as unresolved, rejected, replaced or abandoned"
         )
         listing.add_argument("--job-type", action="append", default=[])
-        listing.add_argument("--oldest", action="store_true", help="oldest first")
+        add_filter_flags(listing)
+        order = listing.add_mutually_exclusive_group()
+        order.add_argument("--oldest", action="store_true", help="oldest first")
+        order.add_argument(
+            "--sort",
+            choices=[way + name for name in SORTS for way in ("", "-")],
+            metavar="COLUMN",
+            help=f"sort by one of: {', '.join(SORTS)}; descending as in --sort=-attempts",
+        )
         listing.add_argument("--limit", type=int, default=50, help="how many, 1 to 200 (default: 50)")
         listing.add_argument("--cursor", type=plain, help="the cursor that the previous page printed")
         verbs.add_parser("show", help="show one item and the actions that you may perform").add_argument("digest")
@@ -135,14 +145,7 @@ class Command(PlainCommand):
     def _list(self, options: dict[str, Any], caller: Caller) -> None:
         if not 1 <= options["limit"] <= 200:
             raise CommandError("--limit must be from 1 to 200.")
-        filters = Filters(
-            states=tuple(State(state) for state in options["state"]),
-            stalled=options["stalled"],
-            pending=options["pending"],
-            closed=options["closed"],
-            job_types=tuple(options["job_type"]),
-            order="oldest" if options["oldest"] else "newest",
-        )
+        filters = filters_of(options).in_order(options["sort"] or ("-age" if options["oldest"] else "age"))
         cursor, size = options["cursor"], options["limit"]
         found = caller.query_each(lambda person: overview.items(person.scope, filters, cursor, size=size))
         page = merging.pages(list(found.values()), cursor, size=size)

@@ -14,7 +14,7 @@ from django.urls import reverse
 
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
 from fencewatch.dashboard.pages.inbox.views import group_in
-from fencewatch.dashboard.pages.work.filters import FIELDS, FilterBar, FilterForm, chips
+from fencewatch.dashboard.pages.work.filters import FilterBar, chips, filters_in, pairs_in, refuse_unknown
 from fencewatch.dashboard.people.access import CONTEXT_SECONDS, Person, PersonRequest
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
@@ -26,6 +26,9 @@ from fencewatch.workitems.queries import inbox, lists, overview
 from fencewatch.workitems.queries.batches import digests_left
 from fencewatch.workitems.queries.overview import CAP, BadFilter
 from fencewatch.workitems.verbs import FOR_MANY
+
+_OWN = ("verb", "item")  # the fields of the form that are no filters
+_OF_GROUP = ("type", "because", "fault", "first")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,6 +46,7 @@ def _freeze(request: PersonRequest) -> _Frozen:
     if verb not in FOR_MANY:
         return _Frozen(because="missing")
     try:
+        refuse_unknown(request.GET, known=(), besides=())
         chosen_by, found = _chosen(request.person, request.POST)
     except BadFilter as error:
         return _Frozen(error=error)
@@ -79,8 +83,14 @@ def _chosen(person: Person, data: QueryDict) -> tuple[dict[str, Any], Iterator[l
     """Return a description of how the user selected a batch's items, and the items' digests in chunks.
 
     Ticked checkboxes take precedence over "all items of this list or inbox group". Raise BadFilter if the list's filter
-    is invalid, or is empty and would therefore select all unfinished work.
+    is invalid or unknown, or is empty and would therefore select all unfinished work.
     """
+    if data.get("again"):
+        refuse_unknown(data, known=(), besides=(*_OWN, "again"))
+    elif data.get("of") == "group":
+        refuse_unknown(data, known=_OF_GROUP, besides=(*_OWN, "of"))
+    else:
+        filters = filters_in(data, besides=_OWN)
     ticked = [text.partition(":")[0] for text in data.getlist("item")[:CAP]]
     if ticked:
         return {"by": "ticks"}, iter([[bytes.fromhex(text) for text in ticked if re.fullmatch("[0-9a-f]{64}", text)]])
@@ -93,12 +103,10 @@ def _chosen(person: Person, data: QueryDict) -> tuple[dict[str, Any], Iterator[l
         return {"by": "group", "type": data.get("type", "")[:200]}, (
             list(step) for step in batched(found, batches.STEP)
         )
-    filters = FilterForm(data).filters()
     if filters.is_empty:
         raise BadFilter("without a filter, this would mean all unfinished work. Select items, or choose a state first.")
-    named = [(name, value) for name in FIELDS for value in data.getlist(name) if value and name != "order"]
     steps = lists.digests(person.scope, replace(filters, order="oldest"), most=batches.MOST, step=batches.STEP)
-    return {"by": "filter", "query": urlencode(named)}, steps
+    return {"by": "filter", "query": urlencode(pairs_in(data))}, steps
 
 
 def _earlier(text: str) -> Batch | None:

@@ -1,56 +1,74 @@
 """The table of work items. Narrow screens show its rows as cards."""
 
-import datetime
 from collections.abc import Callable
 from html import escape
+from urllib.parse import quote_plus
 
 import django_tables2 as tables
 from django.urls import reverse
 from django.utils.safestring import SafeString
+from django_tables2.data import TableListData
 
+from fencewatch.dashboard.pages.common.tables import Table
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.templatetags.digests import fence_badge
 from fencewatch.dashboard.templatetags.durations import ago, left, moment, until
 from fencewatch.dashboard.templatetags.figures import shown_state
 from fencewatch.dashboard.templatetags.people import on_hold
 from fencewatch.dashboard.templatetags.states import state_badge
-from fencewatch.workitems.queries.overview import Row
+from fencewatch.workitems.queries.overview import Page, Row
 from fencewatch.workitems.states import RATE_LIMITED, State
 
 _NO_ITEM = "0" * 64
+_LONG_WORD = 20  # characters
 
 
-def _column(header: str) -> tables.Column:
+def _column(header: str, *, orderable: bool = False) -> tables.Column:
     """Create a column that shows the item's stored field of the same name, unless `WorkTable.render_<name>` exists."""
-    return tables.Column(orderable=False, verbose_name=header)
+    return tables.Column(orderable=orderable, verbose_name=header, empty_values=())
 
 
-class WorkTable(tables.Table):
-    """The work list's table, which renders its 550 cells per page without templates, for speed.
+class _Sorted(TableListData):
+    """The rows of one page, which the database has sorted."""
+
+    def order_by(self, aliases: object) -> None:
+        """Keep the order."""
+
+
+class WorkTable(Table):
+    """The work list's table. It joins its 600 cells itself, because bound rows would triple the time of the page.
 
     Nothing is escaped automatically, so each `render_<name>` method must do it: job types and outcomes are untrusted.
     """
 
-    pick = _column("")
-    state = _column("State")
-    item = _column("Item")
-    type = _column("Job type")
-    situation = _column("Situation")
-    effect = _column("Effect")
-    owner = _column("Next step")
-    attempts = _column("Attempts")
-    fence = _column("Fence")
-    tenant = _column("Tenant")
-    since = _column("For")
+    caption = "Work items"
 
-    def __init__(
-        self, rows: tuple[Row, ...], *, at: datetime.datetime, many_tenants: bool, can_pick: bool = False
-    ) -> None:
-        self.at = at
-        self.names = names_of(row.facts.held_by for row in rows if row.held)
+    pick = _column("")
+    state = _column("State", orderable=True)
+    item = _column("Item")
+    type = _column("Job type", orderable=True)
+    situation = _column("Situation", orderable=True)
+    effect = _column("Effect", orderable=True)
+    owner = _column("Next step")
+    worker = _column("Worker", orderable=True)
+    attempts = _column("Attempts", orderable=True)
+    fence = _column("Fence", orderable=True)
+    tenant = _column("Tenant", orderable=True)
+    age = _column("For", orderable=True)
+
+    class Meta(Table.Meta):
+        template_name = "dashboard/tables/work.html"
+        attrs = {"class": "work items"}
+
+    def __init__(self, page: Page, *, many_tenants: bool, can_pick: bool = False, query: str = "") -> None:
+        """`query` has the list's filters but `worker`, for the links that narrow it to one worker."""
+        self.at, self._workers = page.at, page.workers
+        self.names = names_of(row.facts.held_by for row in page.rows if row.held)
         self._url = reverse("item", args=[_NO_ITEM])
+        self._of_worker = escape(f"{reverse('work')}?{query}{'&' if query else ''}worker=")
         hidden = {"tenant": not many_tenants, "pick": not can_pick}
-        super().__init__(rows, exclude=[name for name, is_hidden in hidden.items() if is_hidden])
+        exclude = [name for name, is_hidden in hidden.items() if is_hidden]
+        super().__init__(_Sorted(page.rows), exclude=exclude, order_by=page.filters.sorted_by)
 
     def body(self) -> SafeString:
         """Render all rows as HTML."""
@@ -87,7 +105,7 @@ class WorkTable(tables.Table):
     def render_type(self, record: Row) -> str:
         target = record.facts.target
         title = escape(f"target {target or 'unknown'}: {record.facts.target_name}")
-        return f'{_clipped(record.job_type)}<abbr class="target" title="{title}">{target or "?"}</abbr>'
+        return f'{_text(record.job_type)}<abbr class="target" title="{title}">{target or "?"}</abbr>'
 
     def render_situation(self, record: Row) -> str:
         if record.is_pending:
@@ -97,8 +115,8 @@ class WorkTable(tables.Table):
         if record.state is State.QUEUED:
             return self._queued(record)
         if record.state is State.SUCCEEDED:
-            return _clipped(record.outcome_code or "no outcome on record")
-        return _clipped(record.went_wrong)
+            return _text(record.outcome_code or "no outcome on record")
+        return _text(record.went_wrong)
 
     def _pending(self, record: Row) -> str:
         if not record.can_ask:
@@ -107,7 +125,7 @@ class WorkTable(tables.Table):
             then = "asking now"
         else:
             then = f"next ask in {left(record.next_ask_at, self.at, '')}" if record.next_ask_at > self.at else "ask due"
-        return f'<span class="unclipped">pending at the provider, {then}</span>'
+        return f"pending at the provider, {then}"
 
     def _claimed(self, record: Row) -> str:
         if record.without_progress:
@@ -122,10 +140,10 @@ class WorkTable(tables.Table):
         if record.awaits_approval:
             return "probably sent twice, waits for approval" if record.is_held_twin else "first run waits for approval"
         if record.waits_for_hold:
-            return f'<span class="unclipped">job type {on_hold(record.facts, self.names, self.at)}</span>'
+            return f"job type {on_hold(record.facts, self.names, self.at)}"
         if record.waits_for_pause:
             ends = until(record.stored.paused_until, self.at)
-            return f'<span class="unclipped">the provider has asked for a pause {ends}</span>'
+            return f"the provider has asked for a pause {ends}"
         if record.outcome_code == RATE_LIMITED:
             return "runs again after the provider’s pause"
         if record.attempts:
@@ -144,7 +162,13 @@ class WorkTable(tables.Table):
         return '<span class="quiet">Has not acted</span>'
 
     def render_owner(self, record: Row) -> str:
-        return _clipped(record.next_owner)
+        return _text(record.next_owner)
+
+    def render_worker(self, record: Row) -> str:
+        name = self._workers.get(record.digest)
+        if name is None:
+            return ""
+        return f'<a href="{self._of_worker}{quote_plus(name)}" hx-boost="true">{_text(name)}</a>'
 
     def render_attempts(self, record: Row) -> str:
         return f'{record.attempts}<span class="quiet">/{record.max_attempts}</span>'
@@ -153,14 +177,15 @@ class WorkTable(tables.Table):
         return fence_badge(record.fence)
 
     def render_tenant(self, record: Row) -> str:
-        return _clipped(record.tenant_label)
+        return _text(record.tenant_label)
 
-    def render_since(self, record: Row) -> str:
+    def render_age(self, record: Row) -> str:
         if record.due_in_seconds is not None:
             return left(record.since, self.at, "left")
         return ago(record.since, self.at, "")
 
 
-def _clipped(text: str) -> str:
-    escaped = escape(text)
-    return f'<span class="clip" title="{escaped}">{escaped}</span>'
+def _text(text: str) -> str:
+    """Escape a text. If it has a word that could widen the table beyond the screen, let that break anywhere."""
+    is_long = len(text) > _LONG_WORD and max(map(len, text.split() or [""])) > _LONG_WORD
+    return f'<span class="long">{escape(text)}</span>' if is_long else escape(text)

@@ -12,7 +12,7 @@ from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, missing, not_modified, page
 from fencewatch.dashboard.pages.reports.views import file_for
-from fencewatch.dashboard.pages.work.filters import FIELDS, FilterBar, FilterForm, chips, with_cursor
+from fencewatch.dashboard.pages.work.filters import FIELDS, FilterBar, FilterForm, changed, chips, pairs_in
 from fencewatch.dashboard.pages.work.item_page import item_context
 from fencewatch.dashboard.pages.work.table import WorkTable
 from fencewatch.dashboard.people.access import STATEMENT_MILLISECONDS, PersonRequest, TooSlow, operator_view
@@ -23,6 +23,8 @@ from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.queries import find, merging, overview
 from fencewatch.workitems.queries.causes import cause_of
 from fencewatch.workitems.queries.reading import in_parts
+
+SEARCH_MILLISECONDS = 2_000  # for a filter or an order that may have to read many items
 
 
 def _read(request: PersonRequest) -> overview.Page | Exception | None:
@@ -47,7 +49,7 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
     if found is None and is_htmx(request):
         raise TooSlow  # the browser keeps the old rows and marks them as stale
     if found is None:
-        return page(request, "work", _filter_bar(request) | {"is_too_slow": True}, status=503)
+        return page(request, "work", _filter_bar(request) | {"too_slow": _how_to_narrow(request)}, status=503)
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.at)
     context = _filter_bar(request)
@@ -55,15 +57,17 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
     able = batch_actions(found.filters.wanted)
     context |= {
         "able": able,
-        "chosen": [(name, value) for name in FIELDS for value in request.GET.getlist(name) if value],
+        "chosen": pairs_in(request.GET),
         "page": found,
-        "cause": cause_of(found.filters),
+        "cause": None if found.filters.searches else cause_of(found.filters),
         "narrowed": next((one.label for one in request.person.tenants if one.digest == found.filters.tenant), ""),
         "at": found.at,
         "file_for": file_for(found.filters, form.job_types),
-        "table": WorkTable(found.rows, at=found.at, many_tenants=form.many_tenants, can_pick=bool(able)),
-        "onward": with_cursor(request.GET, found.next_cursor) if found.next_cursor else "",
-        "backward": with_cursor(request.GET, found.previous_cursor) if found.previous_cursor else "",
+        "table": WorkTable(
+            found, many_tenants=form.many_tenants, can_pick=bool(able), query=changed(request.GET, worker="")
+        ),
+        "onward": changed(request.GET, cursor=found.next_cursor) if found.next_cursor else "",
+        "backward": changed(request.GET, cursor=found.previous_cursor) if found.previous_cursor else "",
     }
     return live(request, "work", context, stamp=found.stamp)
 
@@ -71,13 +75,23 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
 def _listed(request: PersonRequest) -> overview.Page | None:
     """Return the page of work items that the request's filters and cursor select, or None if the query times out."""
     filters, cursor = FilterForm(request.GET).filters(), request.GET.get("cursor") or None
-    with in_parts(STATEMENT_MILLISECONDS) as parts:
+    with in_parts(SEARCH_MILLISECONDS if filters.searches or filters.sort else STATEMENT_MILLISECONDS) as parts:
         return parts.read("the items", lambda: overview.items(request.person.scope, filters, cursor))
+
+
+def _how_to_narrow(request: PersonRequest) -> dict[str, str]:
+    """Return the advice for a list that took too long, and its query in the order of time if it has another order."""
+    if FilterForm(request.GET).filters().sort in (None, "state"):
+        return {"advice": "Too many items had to be searched. Choose a state, a job type, a tenant or a shorter time."}
+    return {
+        "advice": "Too many items had to be sorted. Choose a state, a job type, a tenant or a shorter time.",
+        "by_time": changed(request.GET, sort=""),
+    }
 
 
 def _filter_bar(request: PersonRequest) -> dict[str, Any]:
     bar = FilterBar(request.GET, person=request.person, job_types=overview.job_types())
-    return {"form": bar, "chips": chips(request.GET), "filtered": any(request.GET.get(name) for name in FIELDS)}
+    return {"form": bar, "chips": chips(request.GET), "filtered": bool(pairs_in(request.GET))}
 
 
 @require_safe

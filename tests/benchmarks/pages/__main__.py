@@ -29,7 +29,7 @@ SELECT encode(op_digest, 'hex') FROM work_item
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make bench-pages")
-    parser.add_argument("--only", choices=["sizes", "crowd"])
+    parser.add_argument("--only", choices=["sizes", "crowd"], help="only the timings of the pages, or only the crowd")
     parser.add_argument("--rounds", type=int, default=30)
     parser.add_argument(
         "--share", type=float, default=1, help="the share of finished and stuck items, for a quick look"

@@ -8,24 +8,29 @@ OPEN_STATES = ("unknown", "quarantined", "failed_terminal", "claimed", "queued")
 EVERY_TENANT, ONE_TENANT = "all tenants", "one tenant"
 # The tenant that each person sees. None: all of them.
 PEOPLE = {EVERY_TENANT: None, ONE_TENANT: TENANTS[0]} | {f"team {n}": TENANTS[n] for n in range(1, 5)}
+# Eight workers share the work. Another has one item in 20,000, and only the history names it.
+WORKER, RARE_WORKER = "payments-worker-7d9f8c6b54-x2k4p/7/5c1e90a", "letters-worker-0/7/0b7d22f4"
 
 # Spread over the last day. Each tenant has items of each job type, with two outcome codes. Every claim is stalled.
+# One item in 101 took ten minutes and two attempts.
 _ITEMS = """
 INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref, state, fence, stamping_fence, attempts,
     lease_owner, lease_expires_at, outcome_code, job_type, updated_at, available_at, enqueued_at, claimed_at,
     effect_fence, effect_at, op_digest, tenant_digest, digest_key_version, enqueue_timeline)
 SELECT (%(tenants)s::text[])[i.tenant], i.id, sha256(n::text::bytea), i.id, %(state)s, i.fence, i.fence,
-       least(i.fence, 1),
+       least(i.fence, 1 + i.again),
        CASE %(state)s WHEN 'claimed' THEN 'host/1/gone' END, CASE %(state)s WHEN 'claimed' THEN i.at END,
        CASE %(state)s WHEN 'succeeded' THEN 'done'
                       WHEN 'unknown' THEN (ARRAY['timeout', 'cannot_tell'])[1 + n / 7 %% 2]
                       WHEN 'quarantined' THEN 'unparseable'
                       WHEN 'failed_terminal' THEN 'refused' END,
-       (%(types)s::text[])[1 + n / 20 %% 4], i.at, i.at, i.at, CASE WHEN i.fence > 0 THEN i.at END,
+       (%(types)s::text[])[1 + n / 20 %% 4], i.at, i.at, i.at - i.again * interval '10 minutes',
+       CASE WHEN i.fence > 0 THEN i.at END,
        CASE WHEN i.has_begun THEN i.fence END, CASE WHEN i.has_begun THEN i.at END,
        sha256(i.id::bytea), (%(digests)s::bytea[])[i.tenant], 1, 1
   FROM generate_series(1, %(rows)s::int) n
  CROSS JOIN LATERAL (SELECT %(state)s || '-' || lpad(n::text, 9, '0') AS id, 1 + n %% 20 AS tenant,
+                            (n %% 101 = 20)::int AS again,
                             now() - (%(rows)s - n) * interval '1 day' / %(rows)s AS at,
                             CASE %(state)s WHEN 'queued' THEN 0 ELSE (1::bigint << 32) + 1 END AS fence,
                             %(state)s IN ('succeeded', 'unknown', 'claimed') AS has_begun) i
@@ -35,12 +40,17 @@ INSERT INTO item_key SELECT op_digest, tenant_digest, tenant_id, operation_id FR
  ORDER BY op_digest
 """
 # Of the last six hours only, which is one event for each finished item. More would take too long to write.
-_HISTORY = """
-INSERT INTO work_event (item_id, tenant_digest, at, verb, state_before, state_after, fence, attempts, job_type, part)
+_HISTORY = f"""
+INSERT INTO work_event (item_id, tenant_digest, at, verb, state_before, state_after, fence, attempts, job_type,
+                        worker, part)
 SELECT w.item_id, w.tenant_digest, w.updated_at, e.verb, e.before, e.after, w.fence, w.attempts, w.job_type,
+       CASE WHEN e.verb = 'enqueue' THEN NULL
+            WHEN w.item_id %% 20001 = 0 THEN '{RARE_WORKER}'
+            ELSE '{WORKER}' || w.item_id / 20 %% 8 END,
        11 - floor(date_part('epoch', now() - w.updated_at) / 2000)   -- over the parts, as if it were a year
   FROM work_item w
- CROSS JOIN LATERAL (VALUES ('enqueue', NULL, 'queued'), ('claim', 'queued', 'claimed'), ('begin', 'claimed', 'claimed'),
+ CROSS JOIN LATERAL (VALUES ('enqueue', NULL, 'queued'), ('claim', 'queued', 'claimed'),
+                            (CASE w.attempts WHEN 1 THEN 'begin' ELSE 'takeover' END, 'claimed', 'claimed'),
                             (CASE w.state WHEN 'succeeded' THEN 'complete' ELSE 'park' END, 'claimed', w.state))
        AS e (verb, before, after)
  WHERE w.state = ANY (%s) AND w.state IN ('succeeded', 'unknown') AND w.updated_at > now() - interval '6 hours'

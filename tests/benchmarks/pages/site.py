@@ -43,7 +43,7 @@ def served(database: str, *, log: Path, settings: Mapping[str, str]) -> Iterator
             server.terminate()
 
 
-def ask(port: int, address: str, *, session: str, tag: str = "") -> Answer:
+def ask(port: int, address: str, *, session: str, tag: str = "", may_be_empty: bool = False) -> Answer:
     """Load a page; or, with the tag of an earlier answer, ask for news. Raises: Void, unless the answer is whole."""
     headers = {"Host": "localhost", "Cookie": f"fencewatch_session={session}"}
     if tag:
@@ -60,6 +60,6 @@ def ask(port: int, address: str, *, session: str, tag: str = "") -> Answer:
         connection.close()
     if response.status not in ((400,) if address == PLAIN else (200, 304)):
         raise Void(f"{address} answered {response.status}")
-    if any(words in body for words in (b"took too long", b"not counted in time", b"Nothing matches")):
+    if b"took too long" in body or b"not counted in time" in body or (b"Nothing matches" in body and not may_be_empty):
         raise Void(f"{address} left something out")
     return Answer(milliseconds=1000 * took, status=response.status, tag=response.getheader("ETag", ""))

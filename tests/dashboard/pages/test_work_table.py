@@ -24,7 +24,7 @@ def test_a_column_of_the_work_table_needs_one_line_in_the_list(tenants: tuple[st
     enqueue(tenants[0])
     with operator_context(add_person("ada", tenants[0]).pk) as person:
         page = items(person.scope, Filters())
-        table = WithStoredColumns(page.rows, at=page.at, many_tenants=False)
+        table = WithStoredColumns(page, many_tenants=False)
     assert '<td class="c-max_attempts">7</td><td class="c-claimed_at">–</td>' in table.body()
 
 

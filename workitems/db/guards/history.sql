@@ -124,6 +124,29 @@ BEGIN
     RETURN NULL;
 END $$;
 
+-- Return the worker that held an item just before `moment`, or null. For the dashboard's lists (queries/past.py): as a
+-- function, this query of all partitions is planned only if a row needs it.
+CREATE OR REPLACE FUNCTION fencewatch.holder_at(item bigint, moment timestamptz) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+    RETURN (SELECT CASE e.state_after WHEN 'claimed' THEN coalesce(e.worker, '?') END FROM fencewatch.work_event e
+             WHERE e.item_id = item AND e.at < moment AND (e.verb IN ('claim', 'takeover') OR e.state_after <> 'claimed')
+             ORDER BY e.event_id DESC
+             LIMIT 1);
+END $$;
+
+-- Return whether an item changed, or a worker held it, at some time from `since` to just before `until`.
+CREATE OR REPLACE FUNCTION fencewatch.was_active(item bigint, since timestamptz, until timestamptz) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM fencewatch.work_event e
+                    WHERE e.item_id = item AND (e.at >= since AND e.at < until) IS TRUE
+                      AND (e.state_after IS DISTINCT FROM e.state_before OR e.verb = 'takeover'))
+           OR fencewatch.holder_at(item, since) IS NOT NULL;
+END $$;
+GRANT EXECUTE ON FUNCTION fencewatch.holder_at, fencewatch.was_active TO fencewatch_web;
+GRANT SELECT (part) ON fencewatch.work_event TO fencewatch_web;   -- so that a list can leave partitions out
+
 -- Reject changes to append-only rows. The trigger's argument may name one role that can delete them, for retention.
 CREATE OR REPLACE FUNCTION fencewatch.refuse_removal() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
