@@ -15,7 +15,7 @@ class Migration(migrations.Migration):
     """Indexes for the list's filters by worker, period and attempts (queries/past.py)."""
 
     atomic = False
-    dependencies: ClassVar = [("workitems", "0014_hand_overs")]
+    dependencies: ClassVar = [("workitems", "0015_key_search")]
     operations: ClassVar = [
         AddIndex("work_item_eventful", f"work_item {EVENTFUL}"),
         AddIndex("archived_item_eventful", f"archived_item {EVENTFUL}"),

@@ -1,0 +1,78 @@
+"""The work list in a browser: its layout with long names, and its filters while it polls."""
+
+from typing import Any
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from fencewatch.workitems import protocol
+from fencewatch.workitems.db.tenancy import label_tenant
+from tests.browser.readability import assert_fits_and_is_readable
+from tests.browser.sign_in import POLL_MS, give_session
+from tests.factories.items import add_job_type, enqueue, write_all
+from tests.factories.people import add_person
+from tests.fixtures.processes import Pages
+
+pytestmark = pytest.mark.browser
+
+JOB = "billing.invoices.send_payment_reminder"
+WORKERS = ("payments-worker-7d9f8c6b54-x2k4p/7/5c1e90a1", "ip-10-0-12-34.eu-west-1.compute.internal/48211/0b7d22f4")
+CUT = """cells => cells.flatMap(cell => [cell, ...cell.querySelectorAll('*')])
+    .filter(one => !one.checkVisibility() || one.scrollWidth > one.clientWidth + 1).map(one => one.outerHTML)"""
+
+
+@pytest.fixture
+def listed(page: Page, pages: Pages, tenants: tuple[str, str]) -> Any:
+    add_job_type(JOB, owner="Billing platform team", system_owner="Payments provider desk")
+    label_tenant(tenant_id=tenants[0], label="Northwind Logistics Europe")
+    for number in range(4):
+        enqueue(tenants[number // 2], f"op-{number}", job_type=JOB)
+        claims = protocol.claim(job_type=JOB, worker=WORKERS[number % 2])
+        if number < 3:
+            write_all(protocol.Verb.BEGIN, claims)
+            write_all(protocol.Verb.PARK, claims, outcome_code="ambiguous:error_in_reply")
+    add_person("ada", *tenants)
+    page.clock.install()
+    page.set_viewport_size({"width": 1440, "height": 900})
+    give_session(page, pages, "ada")
+    page.goto(f"{pages.url}/work/")
+    expect(page.locator("h1")).to_have_text("4 items")
+
+
+@pytest.mark.usefixtures("listed")
+def test_the_title_comes_first_and_no_column_is_cut(page: Page) -> None:
+    for theme, width in (("light", 1440), ("dark", 390), ("light", 1160)):  # SHOT
+        page.emulate_media(color_scheme=theme); page.set_viewport_size({"width": width, "height": 900}); page.screenshot(path=f"/tmp/finding/{width}.png", full_page=True)  # SHOT
+    page.set_viewport_size({"width": 1440, "height": 900})  # SHOT
+    title, filters = page.locator("h1").bounding_box(), page.locator("#filters").bounding_box()
+    assert title is not None
+    assert filters is not None
+    assert title["y"] + title["height"] <= filters["y"]
+    cells = page.locator("td:is(.c-type, .c-situation, .c-owner, .c-worker, .c-tenant)")
+    expect(cells).to_have_count(20)
+    assert cells.evaluate_all(CUT) == []
+    assert_fits_and_is_readable(page)
+
+
+@pytest.mark.usefixtures("listed")
+def test_filters_need_no_reload_and_a_poll_keeps_what_is_typed(page: Page, tenants: tuple[str, str]) -> None:
+    page.evaluate("window.isSamePage = true")
+    page.get_by_label("Error").fill("in_reply")
+    page.locator("#many-verb").focus()
+    page.locator("#many-verb").blur()
+    enqueue(tenants[0], "new", job_type=JOB)
+    with page.expect_response("**/work/"):
+        page.clock.run_for(POLL_MS)
+    expect(page.locator("h1")).to_have_text("5 items")
+    expect(page.get_by_label("Error")).to_have_value("in_reply")
+    page.get_by_label("Error").press("Enter")
+    expect(page.locator("h1")).to_have_text("3 items")
+    page.locator("#sort-worker").click()
+    expect(page.locator("th.c-worker")).to_have_attribute("aria-sort", "ascending")
+    page.keyboard.press("j")
+    page.keyboard.press("Tab")
+    page.keyboard.press("Enter")
+    expect(page.locator("h1")).to_have_text("1 item")
+    expect(page.locator("#id_worker")).to_have_value(WORKERS[1])
+    assert "?error=in_reply&sort=worker&worker=ip-10" in page.url
+    assert page.evaluate("window.isSamePage")
