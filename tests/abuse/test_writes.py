@@ -116,6 +116,7 @@ MAY_CALL: dict[str, set[str]] = {
         *TIMELINES,
         *("begin_export", "end_export", "inclusion_paths", "may_somewhere", "seal_status", "restore_entries"),
         "rights_record",
+        *("holder_at", "was_active"),
         *("confirm_lossless", "propose_lossless", "withdraw_lossless", "search"),
         *("preview_erasure", "add_to_erasure", "start_erasure", "agree_to_erasure", "cancel_erasure"),
         "erasures_to_decide",

@@ -7,7 +7,7 @@ from playwright.sync_api import Page, expect
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.tenancy import label_tenant
-from tests.browser.readability import assert_fits_and_is_readable
+from tests.browser.readability import ANY, assert_fits_and_is_readable
 from tests.browser.sign_in import POLL_MS, give_session
 from tests.factories.items import add_job_type, enqueue, write_all
 from tests.factories.people import add_person
@@ -41,9 +41,6 @@ def listed(page: Page, pages: Pages, tenants: tuple[str, str]) -> Any:
 
 @pytest.mark.usefixtures("listed")
 def test_the_title_comes_first_and_no_column_is_cut(page: Page) -> None:
-    for theme, width in (("light", 1440), ("dark", 390), ("light", 1160)):  # SHOT
-        page.emulate_media(color_scheme=theme); page.set_viewport_size({"width": width, "height": 900}); page.screenshot(path=f"/tmp/finding/{width}.png", full_page=True)  # SHOT
-    page.set_viewport_size({"width": 1440, "height": 900})  # SHOT
     title, filters = page.locator("h1").bounding_box(), page.locator("#filters").bounding_box()
     assert title is not None
     assert filters is not None
@@ -51,7 +48,7 @@ def test_the_title_comes_first_and_no_column_is_cut(page: Page) -> None:
     cells = page.locator("td:is(.c-type, .c-situation, .c-owner, .c-worker, .c-tenant)")
     expect(cells).to_have_count(20)
     assert cells.evaluate_all(CUT) == []
-    assert_fits_and_is_readable(page)
+    assert_fits_and_is_readable(page, impacts=ANY)
 
 
 @pytest.mark.usefixtures("listed")

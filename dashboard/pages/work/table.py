@@ -1,5 +1,7 @@
 """The table of work items. Narrow screens show its rows as cards."""
 
+import functools
+import re
 from collections.abc import Callable
 from html import escape
 from urllib.parse import quote_plus
@@ -43,7 +45,7 @@ class WorkTable(Table):
 
     caption = "Work items"
 
-    pick = _column("")
+    pick = _column(SafeString('<span class="visually-hidden">Select</span>'))
     state = _column("State", orderable=True)
     item = _column("Item")
     type = _column("Job type", orderable=True)
@@ -185,7 +187,9 @@ class WorkTable(Table):
         return ago(record.since, self.at, "")
 
 
+@functools.lru_cache(maxsize=1024)  # most texts repeat from row to row
 def _text(text: str) -> str:
-    """Escape a text. If it has a word that could widen the table beyond the screen, let that break anywhere."""
-    is_long = len(text) > _LONG_WORD and max(map(len, text.split() or [""])) > _LONG_WORD
-    return f'<span class="long">{escape(text)}</span>' if is_long else escape(text)
+    """Escape a text. If it has a word that could widen the table beyond the screen, let that break, best after a separator."""
+    if all(len(word) <= _LONG_WORD for word in text.split()):
+        return escape(text)
+    return f'<span class="long">{re.sub(r"(?<=[./_])", "<wbr>", escape(text))}</span>'
