@@ -16,7 +16,7 @@ from fencewatch.workitems.conf.databases import NAME_PATTERN
 
 SHARD_PATH = re.compile(rf"/in/({NAME_PATTERN})(/.*)")
 CROSS_SHARD_ROUTES = frozenset(
-    {"overview", "work", "find", "export-ids", "inbox", "requests", "batches", "batch-new", "audit", "health"}
+    {"overview", "trends", "work", "find", "export-ids", "inbox", "requests", "batches", "batch-new", "audit", "health"}
 )
 UNSHARDED_ROUTES = frozenset({"alive", "sign-in", "sign-out", "runbooks", "runbook"})
 OBJECT_KEYS = frozenset({"digest", "batch_id", "report", "erasure_id"})  # URL parameters that identify an object

@@ -35,7 +35,23 @@ STAGES = {
     "cancelled": "Cancelled",
     "expired": "Nobody agreed in time",
 }
+OUTCOMES = {
+    "once": "Done once",
+    "twice": "Done twice or more",
+    "never": "Not done",
+    "unknown": "Still unknown",
+    "open": "Queued or running",
+    "quarantined": "Quarantined",
+    "replaced": "Replaced",
+    "removed": "No longer kept",
+}
 _COLOURS = {
+    "once": "succeeded",
+    "twice": "failed_terminal",
+    "never": "stalled",
+    "unknown": "unknown",
+    "open": "claimed",
+    "quarantined": "quarantined",
     "done": "succeeded",
     "under_way": "claimed",
     "waiting": "queued",
@@ -81,8 +97,14 @@ def kind_word(kind: str) -> str:
 
 
 @register.filter
+def item_outcome_word(outcome: str) -> str:
+    """Return the label, such as `Done once`, of the real outcome of a batch's item."""
+    return OUTCOMES[outcome]
+
+
+@register.filter
 def kind_colour(kind: str) -> str:
-    """Return the colour for a batch's stage or result category. Colours are named after item states, as in `queued`."""
+    """Return the colour for a batch's stage, result or outcome. Colours are named after item states, as in `queued`."""
     return _COLOURS.get(kind, "queued")
 
 

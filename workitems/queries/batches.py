@@ -1,7 +1,7 @@
 """Queries for batches (one action on many items): each item's forecast and actual result, and overall progress."""
 
 import datetime
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from uuid import UUID
 
@@ -146,9 +146,13 @@ def kind_of(result: str) -> str:
     return next((kind for kind, results in _RESULTS.items() if result in results), result)
 
 
-def members(batch: Batch, *, show_only: str = "", after: int = 0, take: int = SHOWN) -> tuple[Member, ...]:
+def members(
+    batch: Batch, *, show_only: str = "", after: int = 0, take: int = SHOWN, places: Sequence[int] | None = None
+) -> tuple[Member, ...]:
     """Return up to `take` batch items after position `after`. `show_only` filters by result category or forecast."""
     found = BatchItem.objects.filter(batch_id=batch.batch_id, place__gt=after)
+    if places is not None:
+        found = found.filter(place__in=places)
     if show_only in KINDS:
         found = found.filter(result__in=_RESULTS.get(show_only, (show_only,)))
     elif show_only:

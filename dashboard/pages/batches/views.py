@@ -31,8 +31,10 @@ from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations import batches as operations
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries import batches
+from fencewatch.workitems.queries.batch_outcomes import OUTCOMES, Outcomes, outcomes
 from fencewatch.workitems.queries.batches import Progress, kind_of
-from fencewatch.workitems.queries.reading import database_clock, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
+from fencewatch.workitems.queries.stuck_batches import StuckBatch, stuck_batches
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.spreadsheets import csv_lines
 from fencewatch.workitems.verbs import ON_BATCHES, VERBS
@@ -40,6 +42,8 @@ from fencewatch.workitems.verbs import ON_BATCHES, VERBS
 SPEEDS = ((1, "1 a second"), (20, "20 a second"), (100, "100 a second"), (10_000, "as fast as possible"))
 FIRST = (1, 3, 10, 50)
 EXPORTED_AT_A_TIME = 2_000
+COUNTING_MILLISECONDS = 4_000  # for the outcomes of up to 100,000 items
+OUTCOME_FILTERS = {f"outcome-{outcome}": outcome for outcome in OUTCOMES}  # by the value of `show`
 # The actions offered at each stage of a batch.
 BUTTONS = {
     "preview": ("start_batch",),
@@ -51,15 +55,24 @@ BUTTONS = {
 HEADINGS = ("item", "tenant", "job_type", "state", "fence", "verdict", "forecast", "result", "reason", "at")
 
 
+def _listed() -> list[tuple[Batch, StuckBatch | None]]:
+    found = batches.batches()
+    stuck = {one.batch_id: one for one in stuck_batches()} if any(one.stage != "ended" for one in found) else {}
+    return [(one, stuck.get(one.batch_id)) for one in found]
+
+
 @require_safe
-@fans_out(lambda _: batches.batches())
+@fans_out(lambda _: _listed())
 @accepts_filters()
-def batch_list(request: PersonRequest, parts: Parts[tuple[Batch, ...]]) -> HttpResponse:
-    """Show the batches of the last 30 days."""
+def batch_list(request: PersonRequest, parts: Parts[list[tuple[Batch, StuckBatch | None]]]) -> HttpResponse:
+    """Show the batches of the last 30 days, first those that do not move."""
     at = database_clock()
-    found = sorted((one for part in parts.values() for one in part), key=lambda one: one.started_at or at, reverse=True)
-    context = {"batches": found, "at": at, "names": names_of(batch.made_by for batch in found)}
-    stamp = stamp_of(at, [(batch.batch_id, batch.stage, batch.ended_as) for batch in found])
+    found = [one for part in parts.values() for one in part]
+    found.sort(key=lambda one: (one[1] is not None, one[0].started_at or at), reverse=True)
+    context = {"batches": found, "at": at, "names": names_of(batch.made_by for batch, _ in found)}
+    stamp = stamp_of(
+        at, [(batch.batch_id, batch.stage, batch.ended_as, stuck and stuck.cause) for batch, stuck in found]
+    )
     return live(request, "batches", context, stamp=stamp)
 
 
@@ -76,7 +89,8 @@ def batch(request: PersonRequest, batch_id: UUID) -> HttpResponse:
         if is_poll(request):  # the stage has changed more than the live region, so reload the whole page
             return HttpResponseClientRefresh()
         return page(request, "batch", context)
-    return live(request, "batch", context, stamp=found.stamp)
+    stuck = context["stuck"]
+    return live(request, "batch", context, stamp=stamp_of(found.at, found.stamp, stuck and stuck.cause))
 
 
 @post_only
@@ -144,6 +158,12 @@ def _cells(member: batches.Member, of: Batch) -> tuple[Any, ...]:
     )
 
 
+def _outcomes(of: Batch, *, only: str, after: int) -> Outcomes | None:
+    """Return the outcomes of a batch's items, or None if counting them takes too long."""
+    with in_parts(COUNTING_MILLISECONDS) as parts:
+        return parts.read("outcomes", lambda: outcomes(of, only=only, after=after))
+
+
 def _context(
     request: PersonRequest,
     found: Progress,
@@ -153,8 +173,16 @@ def _context(
     given: dict[str, str] | None = None,
 ) -> dict[str, Any]:
     of = found.batch
-    show_only, after = request.GET.get("show", "")[:60], request.GET.get("after", "")
-    members = batches.members(of, show_only=show_only, after=int(after) if after.isdecimal() and len(after) < 9 else 0)
+    show_only, last = request.GET.get("show", "")[:60], request.GET.get("after", "")
+    after = int(last) if last.isdecimal() and len(last) < 9 else 0
+    has_outcomes = of.stage == "ended" and of.started_at is not None
+    outcome = OUTCOME_FILTERS.get(show_only, "")
+    counted = _outcomes(of, only=outcome, after=after) if has_outcomes else None
+    if outcome:
+        members = batches.members(of, places=counted.places if counted else ())
+    else:
+        members = batches.members(of, show_only=show_only, after=after)
+    can_be_stuck = of.stage != "ended" and (of.stage != "preview" or found.unexamined)
     items_hash = bytes(of.items_hash).hex()
 
     def form_for(verb: str) -> ActionForm:
@@ -170,6 +198,10 @@ def _context(
         "batch": of,
         "did": form_done(request, verb__in=[verb.code for verb in ON_BATCHES]),
         "progress": found,
+        "has_outcomes": has_outcomes,
+        "outcomes": counted,
+        "outcome": outcome,
+        "stuck": next(iter(stuck_batches(of.batch_id)), None) if can_be_stuck else None,
         "at": found.at,
         "verb": VERBS[of.verb],
         "forms": {verb: form_for(verb) for verb in BUTTONS.get(of.stage, ())},

@@ -72,6 +72,7 @@ FILES = (
     "operations/second_person.sql",
     "operations/batches.sql",
     "operations/batch_runner.sql",
+    "queries/batch_status.sql",
     "operations/open_requests.sql",
     "operations/refusals.sql",
     "operations/double_effects.sql",

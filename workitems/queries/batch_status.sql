@@ -1,0 +1,125 @@
+-- A batch as its pages show it: the outcomes of its items, and the cause if it does not move. Both functions show only
+-- what the policies in operations/batches.sql let the signed context see.
+
+-- Return the present outcome of each item of a batch (batch_outcomes.py explains them). A worker's late report counts
+-- for more than the decision that ended the item without it.
+CREATE OR REPLACE FUNCTION fencewatch.batch_outcomes(of_batch uuid) RETURNS TABLE (place int, outcome text)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT i.place,
+           CASE WHEN w.state IS NULL THEN 'removed'   -- with it went the record of a double effect
+                WHEN EXISTS (SELECT FROM fencewatch.double_effect d WHERE d.op_digest = i.op_digest) THEN 'twice'
+                WHEN w.state = 'succeeded' THEN 'once'
+                WHEN w.state IN ('queued', 'claimed') THEN 'open'
+                WHEN w.state <> 'failed_terminal' THEN w.state
+                WHEN w.outcome_code = 'superseded' THEN 'replaced'
+                ELSE CASE fencewatch.late_outcome_of(w.item_id) WHEN 'complete' THEN 'once' WHEN 'park' THEN 'unknown'
+                          ELSE 'never' END END
+      FROM fencewatch.batch_item i
+      -- LIMIT keeps the planner from reading the whole tables
+      LEFT JOIN LATERAL (SELECT n.state, n.outcome_code, n.item_id
+                           FROM fencewatch.item_key k
+                           JOIN fencewatch.items() n ON n.tenant_id = k.tenant_id AND n.operation_id = k.operation_id
+                          WHERE k.op_digest = i.op_digest
+                          LIMIT 1) w ON true
+     WHERE i.batch_id = of_batch
+       AND ((SELECT fencewatch.context_sees_all())
+            OR i.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]))
+$$;
+
+-- Return the item for which a running batch has waited 30 seconds, because it can begin no other. Zero rows: it moves.
+-- The limits are those of room_for_turns.
+CREATE OR REPLACE FUNCTION fencewatch.awaited_item(b fencewatch.batch) RETURNS SETOF fencewatch.batch_item
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+    IF b.stage = 'running' AND b.ended_well + b.ended_badly >= b.first_items
+       AND EXISTS (SELECT FROM fencewatch.batch_item i WHERE i.batch_id = b.batch_id AND i.result = 'waiting')
+       AND (SELECT count(*) FROM fencewatch.batch_item i WHERE i.batch_id = b.batch_id AND i.result = 'asking') < 50 THEN
+        RETURN;
+    END IF;
+    RETURN QUERY
+    SELECT n.*
+      FROM (SELECT l.*
+              FROM unnest('{asking,running}'::text[]) r (result)
+             CROSS JOIN LATERAL (SELECT * FROM fencewatch.batch_item i
+                                  WHERE i.batch_id = b.batch_id AND i.result IN ('asking', 'running')
+                                    AND i.result = r.result
+                                  ORDER BY i.place DESC
+                                  LIMIT 1) l
+             ORDER BY l.acted_at DESC
+             LIMIT 1) n
+     WHERE n.acted_at < fencewatch.page_clock() - interval '30 seconds';
+END $$;
+
+-- Return why a batch's item is still under way. Null: workers have its code and merely have not finished it, which
+-- holds up a batch only during its first items.
+CREATE OR REPLACE FUNCTION fencewatch.why_awaited(i fencewatch.batch_item) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    t fencewatch.job_type;
+    clock timestamptz := fencewatch.page_clock();
+BEGIN
+    IF i.result = 'asking' THEN
+        RETURN CASE WHEN EXISTS (SELECT FROM fencewatch.reconcile_run r
+                                  WHERE r.item_id = i.item_id AND r.fence = i.asked_fence AND r.owner IS NULL)
+                    THEN 'no_reconciler'
+                    WHEN EXISTS (SELECT FROM fencewatch.payload_check c
+                                  WHERE c.item_id = i.item_id AND c.fence = i.asked_fence AND c.owner IS NULL)
+                    THEN 'no_checker'
+                    ELSE 'no_answer' END;
+    END IF;
+    SELECT * INTO t FROM fencewatch.job_type j WHERE j.name = i.job_type;
+    RETURN CASE WHEN t.name IS NULL THEN 'unregistered'
+                WHEN t.held_until > clock
+                THEN CASE WHEN starts_with(t.held_reason, 'A check failed: ') THEN 'check_failed' ELSE 'held' END
+                WHEN EXISTS (SELECT FROM fencewatch.pauses() p WHERE p.job_type = t.name) THEN 'rate_limited'
+                WHEN fencewatch.is_foreign(t.name) THEN NULL   -- their workers do not report
+                WHEN t.key_expires_on <= (clock AT TIME ZONE 'UTC')::date THEN 'key_over'
+                WHEN NOT EXISTS (SELECT FROM fencewatch.present_workers()) THEN 'no_worker'
+                ELSE nullif(fencewatch.why_late(t.name, t.fingerprint), 'late') END;
+END $$;
+
+-- Return the batches that do not move, each with its cause (stuck_batches.py has the texts). An unstarted
+-- batch is considered only if `of_batch` names it. Zero rows: all move, or have ended.
+CREATE OR REPLACE FUNCTION fencewatch.stuck_batches(of_batch uuid)
+RETURNS TABLE (batch_id uuid, verb text, items int, since timestamptz, because text, job_type text)
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    b fencewatch.batch;
+    i fencewatch.batch_item;
+BEGIN
+    FOR b IN SELECT * FROM fencewatch.batch q
+              WHERE q.stage <> 'ended' AND (of_batch IS NULL OR q.batch_id = of_batch)
+                AND ((SELECT fencewatch.context_sees_all())
+                     OR q.tenants <@ (SELECT fencewatch.context_tenants())::bytea[])
+                AND (q.started_at IS NOT NULL OR q.batch_id = of_batch AND q.made_by = fencewatch.context_user())
+              ORDER BY q.made_at DESC
+              LIMIT 100 LOOP
+        batch_id := b.batch_id; verb := b.verb; items := b.items; job_type := ''; because := b.stage;
+        IF b.stage = 'paused' THEN
+            since := b.holds_until - interval '1 hour';   -- as pause_batch sets it
+        ELSIF b.stage = 'stopped' THEN
+            since := b.stopped_at;
+            because := coalesce(b.stopped_for, 'failures');
+        ELSIF b.due_at IS NOT NULL AND fencewatch.suspension() IS NOT NULL THEN
+            since := least(b.due_at, fencewatch.page_clock());
+            because := 'suspended';
+        ELSIF b.due_at < fencewatch.page_clock() - interval '30 seconds' THEN
+            since := b.due_at;
+            because := 'no_keeper';
+        ELSIF b.stage = 'asked' THEN
+            since := b.started_at;
+        ELSE
+            SELECT * INTO i FROM fencewatch.awaited_item(b);
+            CONTINUE WHEN NOT FOUND;
+            since := i.acted_at;
+            job_type := i.job_type;
+            because := coalesce(fencewatch.why_awaited(i),
+                                CASE WHEN b.ended_well + b.ended_badly < b.first_items THEN 'first_items' END);
+            CONTINUE WHEN because IS NULL;
+        END IF;
+        since := coalesce(since, b.started_at);
+        RETURN NEXT;
+    END LOOP;
+END $$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.batch_outcomes(uuid), fencewatch.stuck_batches(uuid) TO fencewatch_web;
