@@ -43,7 +43,7 @@ def test_an_unknown_item_is_worked_off_by_keyboard_alone(
     expect(page.locator(".answer")).to_contain_text("Will run again. The item is now queued, fence")
     assert row(tenants[0], "lost")["state"] == "queued"
     page.go_back()  # the form's page is made anew, and offers nothing that is over
-    page.reload()
+    expect(page.locator(".answer")).to_contain_text("Reconcile started.")
     expect(page.locator("#act-redrive")).to_have_count(0)
     assert len(audit_entries(superuser, "redrive")) == 1
 
@@ -80,13 +80,14 @@ def test_a_form_that_is_open_stays_as_it_was_and_says_that_it_grew_old(
 
 
 def test_a_session_that_ended_while_typing_loses_nothing(
-    page: Page, pages: Pages, unknown: Shown, superuser: Any
+    page: Page, pages: Pages, unknown: Shown, complaints: Complaints, superuser: Any
 ) -> None:
     give_session(page, pages, "noor")
     page.goto(f"{pages.url}/work/{unknown.full}/")
     page.click("#act-reconcile > summary")
     page.fill("#why-reconcile", "a long story")
     Session.objects.all().delete()
+    complaints.expect("status of 401")
     page.click("#act-reconcile button[type=submit]")
     page.wait_for_url("**/sign-in/**")
     assert audit_entries(superuser, "reconcile") == []

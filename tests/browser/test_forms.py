@@ -82,7 +82,7 @@ def test_without_a_selection_a_decision_is_about_the_whole_group_and_says_so(
 
 
 def test_a_tick_belongs_to_its_item_over_reload_back_and_a_sign_in(
-    page: Page, pages: Pages, eight: list[str], tenants: tuple[str, str], superuser: Any
+    page: Page, pages: Pages, eight: list[str], tenants: tuple[str, str], complaints: Complaints, superuser: Any
 ) -> None:
     give_session(page, pages, "pia")
     page.goto(pages.url + GROUP)
@@ -103,6 +103,7 @@ def test_a_tick_belongs_to_its_item_over_reload_back_and_a_sign_in(
     expect(page.locator(TICKED)).to_have_count(1)
     expect(page.locator(box(eight[1]))).to_be_checked()
     Session.objects.all().delete()
+    complaints.expect("status of 401")
     page.click("button.destructive:has-text('Reject')")
     page.wait_for_url("**/sign-in/**")
     page.fill("input[name=username]", "pia")

@@ -125,11 +125,13 @@ def test_a_page_that_grew_old_decides_about_what_it_showed_only(
     page.goto(f"{pages.url}/inbox/")
     page.click("a.group:has-text('/amount has the wrong type')")
     page.click(".choices button:has-text('Reject')")
+    page.wait_for_selector("#why-start")
     quarantine(tenants[0], "group-4", path="/amount")
     page.fill("#why-start", "sent by mistake")
     page.dblclick(".go button")
     expect(page.locator("[data-applied]")).to_be_visible()
-    page.go_back()
+    with page.expect_event("load"):  # going back loads the page anew
+        page.go_back()
     run(2, superuser=superuser)
     states = [row(tenants[0], f"group-{n}")["state"] for n in (1, 2, 3, 4)]
     assert states == ["failed_terminal", "failed_terminal", "failed_terminal", "quarantined"]
