@@ -12,7 +12,7 @@ from fencewatch.demo.company import SHELL_NAMES
 from fencewatch.demo.keys import Keys, write_private
 from fencewatch.demo.supervisor import Program
 from fencewatch.demo.world.records import Records
-from fencewatch.workitems.audit.signing_keys import make_key, write_key
+from fencewatch.workitems.audit.signing_keys import make_key, read_key, write_key
 from fencewatch.workitems.onboarding.project.database_setup import VARIABLES
 
 OLD_WORKER_RESTART_SECONDS = 30.0  # long enough for the items that it held to be stalled
@@ -131,6 +131,7 @@ def seed_environment(addresses: Addresses, *, keys: Keys) -> dict[str, str]:
         **_shared(addresses),
         **_pages(addresses, keys),
         **_databases(addresses, keys, *VARIABLES.values()),
+        **_audit(addresses),
         "FENCEWATCH_SUPERUSER_URL": addresses.database,
         "FENCEWATCH_JOB_MODULES": "fencewatch.demo.jobs,fencewatch.demo.payouts",
         "FENCEWATCH_DEMO_LEDGER_URL": f"http://127.0.0.1:{addresses.ledger}",
@@ -197,6 +198,7 @@ def _audit(addresses: Addresses) -> dict[str, str]:
     published.mkdir(exist_ok=True)
     if not key.exists():
         write_key(key, make_key("demo/audit"))
+    key.with_suffix(".pub").write_text(read_key(key).public.line + "\n")
     return {"FENCEWATCH_AUDIT_PUBLISH": str(published), "FENCEWATCH_AUDIT_KEY_FILE": str(key)}
 
 

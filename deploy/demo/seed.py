@@ -40,6 +40,7 @@ def main() -> None:
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "fencewatch.dashboard.settings")
     demo_keys = keys.load(folder=Path(os.environ["FENCEWATCH_DEMO_DIR"]))
     django.setup()
+    from fencewatch.demo import audit_history
     from fencewatch.workitems.jobs.targets.conditional_store import dynamodb
 
     _print_step("roles")
@@ -48,10 +49,16 @@ def main() -> None:
     call_command("migrate", database="owner", verbosity=0, interactive=False)
     with connections["owner"].cursor() as cursor:
         cursor.execute(TABLES.read_text())
+    _print_step("tenants, users")
+    users = _add_company(demo_keys)
+    _print_step("generated audit log")  # before anything else writes an entry
+    with psycopg.connect(os.environ["FENCEWATCH_SUPERUSER_URL"], autocommit=True) as superuser:
+        audit_history.generate(superuser)
+    _print_step("rights, job types")
+    _add_rights(users)
+    with connections["owner"].cursor() as cursor:
         legacy = json.dumps({"name": "legacy", "progress_seconds": LEGACY_PROGRESS_SECONDS})
         cursor.execute("SELECT fencewatch.put_job_type(%s::jsonb)", [legacy])
-    _print_step("tenants, users, job types")
-    _add_company(demo_keys)
     call_command("sync_job_types", stdout=sys.stderr)
     _add_attestations()
     make_ledger(dynamodb(region=REGION, endpoint=url_of("ledger"), access_key=ANY_KEY, secret_key=ANY_KEY))
@@ -72,9 +79,9 @@ def _make_roles(demo_keys: keys.Keys) -> None:
         connection.execute(script(passwords=demo_keys.roles).encode())
 
 
-def _add_company(demo_keys: keys.Keys) -> None:
-    from fencewatch.workitems.db.tenancy import add_membership, add_tenant, install_context_key
-    from fencewatch.workitems.retention.rules import name_owner
+def _add_company(demo_keys: keys.Keys) -> dict[Person, int]:
+    """Add the tenants and users, and return the users' ids."""
+    from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
 
     assert settings.CONTEXT_KEY is not None  # programs.seed_environment sets it
     install_context_key(key=settings.CONTEXT_KEY)
@@ -84,9 +91,15 @@ def _add_company(demo_keys: keys.Keys) -> None:
     for tenant in TENANTS:
         if tenant.tenant_id not in existing:
             add_tenant(tenant_id=tenant.tenant_id, label=tenant.label)
+    return {person: _add_user(person, password=demo_keys.people[person.username]) for person in PEOPLE}
+
+
+def _add_rights(users: dict[Person, int]) -> None:
+    from fencewatch.workitems.db.tenancy import add_membership
+    from fencewatch.workitems.retention.rules import name_owner
+
     name_owner("udo", reason="added by the demo")
-    for person in PEOPLE:
-        user_id = _add_user(person, password=demo_keys.people[person.username])
+    for person, user_id in users.items():
         for tenant_id in person.tenants or (None,):
             add_membership(user_id=user_id, tenant_id=tenant_id, role=person.role)
 

@@ -8,7 +8,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from fencewatch.workitems.audit import seals
-from tests.browser.readability import assert_fits_and_is_readable
+from tests.browser.readability import ANY, assert_fits_and_is_readable
 from tests.browser.sign_in import Shown, give_session
 from tests.factories.people import add_person
 from tests.fixtures.chromium import Complaints
@@ -99,7 +99,7 @@ def test_the_log_works_without_script(new_page: Callable[..., Page], enter_audit
     expect(page.locator("h2", has_text="Nothing matches")).to_be_visible()
 
 
-def test_the_log_fits_every_width_in_both_themes_and_has_no_serious_fault(
+def test_the_log_fits_every_width_in_both_themes_and_has_no_fault(
     page: Page, enter_auditor: Enter, pages: Pages, complaints: Complaints
 ) -> None:
     complaints.expect("40[04]")
@@ -107,4 +107,4 @@ def test_the_log_fits_every_width_in_both_themes_and_has_no_serious_fault(
     for place in ("/audit/", "/audit/1/", "/audit/?verb=none", "/audit/?from=never", "/audit/999/", "/audit/rights/"):
         page.goto(pages.url + place)
         page.evaluate("for (const one of document.querySelectorAll('main details')) one.open = true")
-        assert_fits_and_is_readable(page)
+        assert_fits_and_is_readable(page, impacts=ANY)

@@ -13,7 +13,10 @@ from tests.factories.people import add_person, signed_in
             "/work/?state=unknown",
             "state, stalled, without_progress, pending, closed, begun, type, because, fault, target, tenant, hours, order, cursor",
         ),
-        ("/audit/?verb=hold", "from, to, actor, verb, outcome, tenant, item, batch, cursor"),
+        (
+            "/audit/?verb=hold",
+            "kind, people, from, to, actor, verb, outcome, id, item, tenant, batch, request, entry, sort",
+        ),
         ("/requests/?", "did"),
         ("/inbox/?", "This page has no filter"),
         ("/inbox/items/?type=test.job", "type, because, fault, first"),

@@ -217,9 +217,9 @@ def test_a_webhook_and_its_contradiction_show_in_history_and_audit_log(shop: Sho
     assert "To try again" not in page
     assert "A webhook says that it succeeded" in item_as_text(read(shop, noor), ())
     log = words(client, "/audit/?verb=webhook")
-    assert "Refused webhook no such item the provider shop.pay no item has this key" in log
-    assert re.search(r"Refused webhook contradicts the provider \S+ Failed contradicts how the item has ended", log)
-    assert re.search(r"Applied webhook the provider \S+ Queued → Failed", log)
+    assert "the provider webhook Refused no item has this key shop.pay" in log
+    assert re.search(r"the provider webhook Refused contradicts how the item has ended \S+ Failed", log)
+    assert re.search(r"the provider webhook Applied \S+ Queued → Failed", log)
     (entry,) = shop.superuser.execute("SELECT min(entry_id) FROM audit_entry WHERE verb = 'webhook'").fetchone()
     assert "The provider, by a webhook" in words(client, f"/audit/{entry}/")
 
