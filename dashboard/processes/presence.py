@@ -21,7 +21,7 @@ from django.db import DatabaseError, InterfaceError, connections
 
 from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.jobs.definition import JobType
-from fencewatch.workitems.worker.presence import REPORT_SECONDS, fingerprints_as_json, report_end
+from fencewatch.workitems.worker.presence import REPORT_SECONDS, fingerprints_as_json, report_end, report_release
 from fencewatch.workitems.worker.runner import worker_name
 
 log = logging.getLogger(__name__)
@@ -106,6 +106,7 @@ class CeleryWorkerReporter(threading.Thread):
                 [self._worker, self._job_types, silent, is_reachable, slots, self._rate()],
                 using="keeper",
             )
+            report_release(self._worker, using="keeper")
         finally:
             connections["keeper"].close()  # otherwise a forked child would share it
 

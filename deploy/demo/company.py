@@ -49,6 +49,7 @@ SHELL_NAMES = {
     "omar": "ALL_TENANTS",
 }
 
+RELEASE = "shop-4.12.0"  # of the application that the workers run
 LEDGER_TABLE = "ledger"
 REGION = "eu-central-1"
 ANY_KEY = "demo"  # the ledger's store requires an access key and accepts any

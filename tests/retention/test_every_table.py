@@ -37,6 +37,7 @@ NOT_OF_TENANTS = {
     *("replaced_task", "report_columns", "retention_count", "retention_round", "retention_rule", "sign_in_failure"),
     *("archive_round", "sign_in_limit", "history_part", "history_round", "held_snapshot"),
     *("team_member", "teams_decide", "this_database", "turn", "task_run", "verb_right", "worker_presence"),
+    *("rolled_up", "worker_release"),
     *("decided", "parcel_key", "shared_hold"),
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "epoch", "server_run", "job_name"),
     *("twin_search", "shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
@@ -92,6 +93,7 @@ class Subject:
             "item_id": self.item_id,
             "part": 1,
             "job_type": "test.job",
+            "job_types": ["test.job"],
             "op_digest": self.claim.op_digest,
             "replaced_digest": self.claim.op_digest,
         }

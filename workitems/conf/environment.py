@@ -15,6 +15,8 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
+OTHER_RELEASES = ("SENTRY_RELEASE", "DD_VERSION", "HEROKU_BUILD_COMMIT", "RENDER_GIT_COMMIT", "RAILWAY_GIT_COMMIT_SHA")
+
 DOCUMENTED: dict[str, tuple[str, str]] = {}
 """The default and the description of each variable, in the order of the settings."""
 
@@ -82,6 +84,20 @@ def number(name: str, about: str = "", default: int = 1, *, least: int = 1, most
 def words(name: str, about: str = "", default: str = "") -> list[str]:
     """Parse the environment variable `name` as a comma-separated list. `about` is its description for the docs."""
     return [word.strip() for word in text(name, about, default).split(",") if word.strip()]
+
+
+def release(name: str, about: str) -> str:
+    """Return the application's release from `name`, or else from a variable that another tool sets. Empty if unknown."""
+    given = text(name, about)
+    if not is_release(given):
+        raise ImproperlyConfigured(f"{name} must be one line of at most 200 characters, such as a version or a commit.")
+    others = (os.environ.get(other, "").strip() for other in OTHER_RELEASES)
+    return given or next((found for found in others if found and is_release(found)), "")
+
+
+def is_release(value: str) -> bool:
+    """Return whether `value` is short and plain enough to be shown as a release."""
+    return len(value) <= 200 and value.isprintable()
 
 
 def classes(name: str, about: str) -> list[str]:

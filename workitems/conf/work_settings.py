@@ -19,6 +19,10 @@ WORKER_CONCURRENCY = environment.number(
 WORKER_CONNECTIONS = environment.number(
     "FENCEWATCH_WORKER_CONNECTIONS", "workers: handlers per process that may use a database at once", 10, most=10_000
 )
+RELEASE = environment.release(
+    "FENCEWATCH_RELEASE",
+    "workers: your application's release, marked on charts; by default `SENTRY_RELEASE`, or your platform's commit",
+)
 # A soft limit: the worker finishes its current item.
 WAKE_BUDGET_SECONDS = environment.number(
     "FENCEWATCH_WAKE_BUDGET_SECONDS", "workers: seconds of work per Celery wake-up, before other tasks can run", 10

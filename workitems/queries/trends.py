@@ -1,17 +1,24 @@
 """Time series for the dashboard's charts, read from the keeper's rollups (alerting/metrics/rollups.sql)."""
 
+import bisect
 import datetime
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, fields, replace
+from pathlib import Path
 from typing import Any, Literal
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.queries.cause_history import Key
 from fencewatch.workitems.queries.scope import Scope
 
 LATE = datetime.timedelta(minutes=3)  # the keeper rolls up once a minute
 SIGNALS = ("stalled", "unknown_age", "quarantine_rate", "takeover_rate")
 MEASURES = (*SIGNALS, "throughput", "backlog", "wait")
+MARKERS = 500  # the newest ones of a period are read
 
+_SQL = Path(__file__).with_name("trends.sql")
+_SAME_EVENT = datetime.timedelta(minutes=5)
 _MINUTE = datetime.timedelta(minutes=1)
 _EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
 
@@ -41,6 +48,8 @@ DAY = Period("day", "Day", 15, 96)
 WEEK = Period("week", "Week", 120, 84)
 MONTH = Period("month", "30 days", 360, 120)
 PERIODS: Mapping[str, Period] = {period.name: period for period in (HOUR, DAY, WEEK, MONTH)}
+NEW_CAUSE = Period("new", "Two hours", 5, 24)
+OLD_CAUSE = Period("old", "Day", 60, 24)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +62,7 @@ class Point:
 
 
 type Series = tuple[Point, ...]
+type _Span = tuple[datetime.datetime, datetime.datetime]
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,20 +158,56 @@ class Trends:
 
 def trends(scope: Scope, period: Period, *, at: datetime.datetime, job_type: str = "") -> Trends:
     """Return the series and markers of the tenants in `scope`, for one job type or for all."""
-    return Trends(at=at, period=period, totals={}, recorded_since=None, recorded_until=None)
+    found = _without_markers(scope, period, at=at, job_type=job_type)
+    if scope.is_empty:
+        return found
+    params = scope.params | {"sees_all": scope.sees_all, "since": found.since, "job_type": job_type, "most": MARKERS}
+    rows = fetch_all(statements(_SQL)["markers"], params, using=DASHBOARD)
+    markers = [
+        Marker(
+            kind="release" if kind == "rollback" else kind,
+            at=began,
+            until=until if until and until <= at else None,
+            job_type=held,
+            release=label,
+            is_rollback=kind == "rollback",
+        )
+        for kind, began, until, label, held in rows
+        if kind != "note"
+    ]
+    notes = tuple(label for kind, _, _, label, _ in rows if kind == "note")
+    return replace(found, markers=_distinct(markers), notes=notes)
 
 
 def sparklines(scope: Scope, *, at: datetime.datetime) -> Trends:
     """Return the last hour of all job types without markers, in one query."""
-    return trends(scope, HOUR, at=at)
+    return _without_markers(scope, HOUR, at=at, job_type="")
 
 
 def cause_series(
     scope: Scope, first_seen: Mapping[Key, datetime.datetime], *, at: datetime.datetime
 ) -> Mapping[Key, Series]:
     """Return the peak number of items of each cause: over two hours if it is that new, and otherwise over a day."""
-    period = Period("", "", 5, 24)
-    return {key: tuple(Point(start, start + period.step, None) for start in period.starts(at)) for key in first_seen}
+    if not first_seen:
+        return {}
+    starts = {period: period.starts(at) for period in (NEW_CAUSE, OLD_CAUSE)}
+    periods = [NEW_CAUSE if since >= starts[NEW_CAUSE][0] else OLD_CAUSE for since in first_seen.values()]
+    columns = zip(("states", "job_types", "codes", "faults"), zip(*first_seen, strict=True), strict=True)
+    params = {name: list(column) for name, column in columns} | {
+        "tenants": _tenants(scope),
+        "minutes": [period.minutes for period in periods],
+        "since": [starts[period][0] for period in periods],
+    }
+    sampled, rows = _read("causes", params)
+    items = {place: dict(zip(buckets, counts, strict=True)) for place, (buckets, counts) in rows.items()}
+    blank = {period: _blank(sampled, period, starts[period]) for period in set(periods)}
+    return {
+        key: tuple(
+            Point(point.since, point.until, items[place][bucket]) if bucket in items.get(place, ()) else point
+            for bucket, point in enumerate(blank[period])
+        )
+        for place, (key, period) in enumerate(zip(first_seen, periods, strict=True), 1)
+    }
 
 
 def merged(found: Sequence[Trends]) -> Trends:
@@ -190,4 +236,53 @@ def _sum(same: Sequence[Totals]) -> Totals:
 
 
 def _distinct(markers: Sequence[Marker]) -> tuple[Marker, ...]:
-    return tuple(sorted(set(markers), key=lambda marker: marker.at))
+    """Sort markers by time, dropping the repeats of one event that several shards or worker roles recorded."""
+    kept: list[Marker] = []
+    last: dict[tuple[str, str], Marker] = {}
+    for marker in sorted(markers, key=lambda one: one.at):
+        before = last.get((marker.kind, marker.job_type))
+        if before is None or not _is_repeat(marker, before):
+            kept.append(marker)
+            last[marker.kind, marker.job_type] = marker
+    return tuple(kept)
+
+
+def _is_repeat(marker: Marker, before: Marker) -> bool:
+    is_after_its_end = before.until is not None and marker.at > before.until
+    return marker.release == before.release and marker.at - before.at < _SAME_EVENT and not is_after_its_end
+
+
+def _without_markers(scope: Scope, period: Period, *, at: datetime.datetime, job_type: str) -> Trends:
+    starts = period.starts(at)
+    params = {"minutes": period.minutes, "tenants": _tenants(scope), "job_type": job_type, "since": starts[0]}
+    sampled, rows = _read("totals", params)
+    buckets = [point.since for point in _blank(sampled, period, starts) if point.value is not None]
+    return Trends(
+        at=at,
+        period=period,
+        totals={start: Totals(*rows.get(start, ())) for start in buckets},
+        recorded_since=sampled[0][0] if sampled else None,
+        recorded_until=sampled[-1][1] if sampled else None,
+    )
+
+
+def _tenants(scope: Scope) -> list[bytes]:
+    return [b""] if scope.sees_all else list(scope.tenants)
+
+
+def _read(name: str, params: Mapping[str, Any]) -> tuple[list[_Span], dict[Any, list[Any]]]:
+    """Run a statement of trends.sql. Return the sampled spans of time, and the other rows by their first column."""
+    rows = fetch_all(statements(_SQL)[name], params, using=DASHBOARD)
+    sampled = [(span.lower, span.upper) for key, spans, *_ in rows if key is None for span in spans]
+    return sampled, {key: rest for key, _, *rest in rows if key is not None}
+
+
+def _blank(sampled: Sequence[_Span], period: Period, starts: Sequence[datetime.datetime]) -> Series:
+    """Return a series that is zero in each bucket with a sample, and a gap in the others."""
+    step, ends = period.step, [until for _, until in sampled]
+
+    def has_sample(start: datetime.datetime) -> bool:
+        place = bisect.bisect_right(ends, start)
+        return place < len(ends) and sampled[place][0] < start + step
+
+    return tuple(Point(start, start + step, 0 if has_sample(start) else None) for start in starts)

@@ -5,6 +5,8 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass
 from typing import Any
 
+from django.db.models.expressions import RawSQL
+
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import WorkerPresence
@@ -14,6 +16,7 @@ from fencewatch.workitems.queries.scope import CAP, Scope, range_of
 from fencewatch.workitems.states import State
 
 SILENT_AFTER = datetime.timedelta(seconds=20)  # workers report every 5 seconds
+_RELEASE = "SELECT r.release FROM fencewatch.worker_release r WHERE r.worker = worker_presence.worker"
 # Rows with a job type count claims. The other rows each name a foreign worker; at least one such row is returned.
 _CLAIMS = """\
 SELECT c.lease_owner, c.job_type, count(*), NULL::timestamptz, NULL::boolean FROM ({claimed}) c GROUP BY 1, 2
@@ -35,6 +38,9 @@ class Worker:
     rate: float
     is_running: bool
     holds: tuple[tuple[str, int], ...]  # the number of items that it has claimed, by job type
+    release: str = (
+        ""  # the application's; empty if unknown, or if the worker serves only tenants that the user cannot see
+    )
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -84,7 +90,7 @@ def workers(scope: Scope) -> Workers:
     for name, counts in by_name.items():
         held[_start_of(name)] += counts
     listed = []
-    for row in WorkerPresence.objects.order_by("worker"):
+    for row in WorkerPresence.objects.annotate(release=RawSQL(_RELEASE, ())).order_by("worker"):  # noqa: S611
         host, process, *_ = row.worker.split("/")
         listed.append(
             Worker(
@@ -97,6 +103,7 @@ def workers(scope: Scope) -> Workers:
                 rate=row.rate,
                 is_running=row.slots != 0 and row.seen_at > at - SILENT_AFTER,
                 holds=tuple(held.pop(_start_of(row.worker), Counter()).most_common()),
+                release=row.release or "",
             )
         )
     listed.sort(key=lambda worker: (worker.is_running, worker.host, worker.started_at))

@@ -374,6 +374,7 @@ BEGIN
     DELETE FROM fencewatch.twin t WHERE t.tenant_digest = e.tenant_digest;
     DELETE FROM fencewatch.waiting_count c WHERE c.tenant_digest = e.tenant_digest;
     DELETE FROM fencewatch.minute_total t WHERE t.tenant_digest = e.tenant_digest;
+    PERFORM fencewatch.erase_rollups(e.tenant_digest);
     DELETE FROM fencewatch.taken_cause t WHERE t.tenants = alone;
     UPDATE fencewatch.taken_cause t SET tenants = array_remove(t.tenants, e.tenant_digest) WHERE t.tenants @> alone;
     UPDATE fencewatch.batch b SET why = '', proof = '', given = '{}', chosen_by = '{}'

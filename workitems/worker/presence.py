@@ -7,15 +7,23 @@ from typing import Any
 
 from django.db import connections
 
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.jobs.definition import JobType
 
 REPORT_SECONDS = 5.0
+RELEASE_SECONDS = 60.0
 
 
 def fingerprints_as_json(job_types: Iterable[JobType]) -> str:
     """Return JSON that maps each job type's name to the hashes of its definitions, for a worker's liveness report."""
     return json.dumps({job.name: [one.fingerprint for one in job.definitions] for job in job_types})
+
+
+def report_release(worker: str, *, using: str) -> None:
+    """Record the application's release for a worker that has reported, if the release is known."""
+    if options.RELEASE:
+        execute("SELECT fencewatch.report_release(%s, %s)", [worker, options.RELEASE], using=using)
 
 
 def report_end(worker: str, *, using: str) -> None:
@@ -33,6 +41,7 @@ class Presence:
         self._slots = slots
         self._using = using
         self._reported_at = 0.0
+        self._release_due = 0.0
         self._listens: Any = None
 
     def report(self, *, held: int, rate: float, sleeps: bool) -> None:
@@ -46,6 +55,9 @@ class Presence:
         parameters = [self._worker, self._job_types, self._slots, held, rate, sleeps]
         execute("SELECT fencewatch.report_work(%s, %s::jsonb, %s, %s, %s, %s)", parameters, using=self._using)
         self.sleeps, self._reported_at = sleeps, now
+        if now >= self._release_due:  # repeated, because a long silence deletes the record
+            report_release(self._worker, using=self._using)
+            self._release_due = now + RELEASE_SECONDS
 
     def listen(self) -> Any:
         """Make sure that this worker LISTENs for notifications of new items, and return the psycopg connection."""

@@ -42,7 +42,9 @@ BEGIN
         SELECT e.job_type, e.verb, limits[width_bucket(e.seconds::float8, limits) + 1] AS up_to, count(*) AS events,
                e.tenant_digest, CASE WHEN e.at > kept_since THEN date_bin('1 minute', e.at, 'epoch') END AS minute,
                -- Only positive ones, since a clock may have gone back.
-               coalesce(sum(e.seconds::float8) FILTER (WHERE e.seconds > 0), 0) AS seconds
+               coalesce(sum(e.seconds::float8) FILTER (WHERE e.seconds > 0), 0) AS seconds,
+               count(*) FILTER (WHERE e.state_after IN ('succeeded', 'failed_terminal')
+                                  AND e.state_before NOT IN ('succeeded', 'failed_terminal')) AS finished
           FROM fencewatch.work_event e
          -- From the first transaction that has ended since the last count. Those that are still open are looked for
          -- when they have ended.
@@ -62,16 +64,27 @@ BEGIN
         INSERT INTO fencewatch.event_total AS t (job_type, verb, events)
         SELECT k.name, k.verb, sum(k.events) FROM known k GROUP BY k.name, k.verb
         ON CONFLICT (job_type, verb) DO UPDATE SET events = t.events + excluded.events),
+    deltas AS (   -- for rollups.sql
+        INSERT INTO fencewatch.rollup_delta (minute, tenant_digest, job_type, claims, takeovers, results, quarantines,
+                                             finished, waits, waited)
+        SELECT k.minute, k.tenant_digest, k.name,
+               sum(k.events * (k.verb IN ('claim', 'takeover'))::int),
+               sum(k.events * (k.verb = 'takeover')::int),
+               sum(k.events * (k.verb IN ('complete', 'fail', 'park', 'sweep', 'quarantine', 'webhook'))::int),
+               sum(k.events * (k.verb = 'quarantine')::int),
+               sum(k.finished),
+               coalesce(sum(k.events) FILTER (WHERE k.what = 'waited' AND k.up_to IS NOT NULL), 0),
+               coalesce(sum(k.seconds) FILTER (WHERE k.what = 'waited' AND k.up_to IS NOT NULL), 0)
+          FROM known k
+         WHERE k.minute IS NOT NULL
+         GROUP BY k.minute, k.tenant_digest, k.name
+        RETURNING *),
     minutes AS (
         INSERT INTO fencewatch.minute_total AS t (tenant_digest, minute, claims, takeovers, results, quarantines)
-        SELECT coalesce(f.tenant_digest, ''), f.minute,
-               sum(f.events * (f.verb IN ('claim', 'takeover'))::int),
-               sum(f.events * (f.verb = 'takeover')::int),
-               sum(f.events * (f.verb IN ('complete', 'fail', 'park', 'sweep', 'quarantine', 'webhook'))::int),
-               sum(f.events * (f.verb = 'quarantine')::int)
-          FROM fresh f
-         WHERE f.minute IS NOT NULL
-         GROUP BY f.minute, ROLLUP (f.tenant_digest)
+        SELECT coalesce(d.tenant_digest, ''), d.minute, sum(d.claims), sum(d.takeovers), sum(d.results),
+               sum(d.quarantines)
+          FROM deltas d
+         GROUP BY d.minute, ROLLUP (d.tenant_digest)
         ON CONFLICT (tenant_digest, minute) DO UPDATE
            SET claims = t.claims + excluded.claims, takeovers = t.takeovers + excluded.takeovers,
                results = t.results + excluded.results, quarantines = t.quarantines + excluded.quarantines),
@@ -88,6 +101,7 @@ BEGIN
       FROM present p
     RETURNING (SELECT coalesce(sum(f.events), 0) FROM fresh f) INTO found_events;
     DELETE FROM fencewatch.minute_total t WHERE t.minute < kept_since;
+    PERFORM fencewatch.roll_up(clock), fencewatch.mark_releases(clock);
     RETURN found_events;
 END $$;
 

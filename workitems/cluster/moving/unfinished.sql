@@ -153,6 +153,7 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.delete_traces(
     of_tenant bytea, digests bytea[], is_whole boolean, batches uuid[], most int) RETURNS bigint
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.erase_rollups(of_tenant) WHERE is_whole;
     DELETE FROM fencewatch.report_item r
      WHERE r.tenant_digest = of_tenant AND (is_whole OR r.op_digest = ANY (digests));
     WITH reports AS (

@@ -101,6 +101,8 @@ FILES = (
     "alerting/metrics/counting.sql",
     "alerting/metrics/waiting.sql",
     "alerting/metrics/gauges.sql",
+    "alerting/metrics/markers.sql",
+    "alerting/metrics/rollups.sql",
     "operations/deploys.sql",
     "cluster/moving/move.sql",
     "cluster/moving/unfinished.sql",
