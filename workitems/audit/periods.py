@@ -57,6 +57,11 @@ class Period:
         return Period(self.first + self.length).since
 
     @property
+    def last_day(self) -> datetime.date:
+        """The last day of the period."""
+        return self.until.date() - datetime.timedelta(days=1)
+
+    @property
     def months(self) -> tuple["Period", ...]:
         """The one or three months of the period."""
         return tuple(Period(self.first + step) for step in range(self.length))

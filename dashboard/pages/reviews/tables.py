@@ -1,5 +1,8 @@
 """The tables of the review pages."""
 
+from django_tables2 import TemplateColumn
+
+from fencewatch.dashboard.pages.audit.tables import EntriesTable
 from fencewatch.dashboard.pages.common.tables import Cell, Table
 
 
@@ -15,7 +18,7 @@ class PeriodsTable(Table):
     signed = Cell("Signed off by")
 
     class Meta(Table.Meta):
-        attrs = {"class": "work plain periods"}
+        attrs = {"class": "audit-table periods"}
         row_attrs = {
             "id": lambda record: f"p-{record.period.code}",
             "class": lambda record: "quarter" if record.period.is_quarter else None,
@@ -35,24 +38,17 @@ class ActivitiesTable(Table):
     entries = Cell("Entries", order_by="activity__entries")
 
     class Meta(Table.Meta):
-        attrs = {"class": "work plain activities"}
+        attrs = {"class": "audit-table activities"}
 
 
-class ReviewedTable(Table):
-    """The entries that a reviewer reads and marks."""
+class ReviewedTable(EntriesTable):
+    """The log's table, with a box to tick and the newest mark of each entry."""
 
     caption = "Entries to review"
-    cells = PeriodsTable.cells
-    row_header = "what"
 
-    choose = Cell("Tick")
-    what = Cell("Action")
-    at = Cell("When")
-    by = Cell("Who")
-    about = Cell("Subject")
-    why = Cell("Reason")
-    marked = Cell("Mark")
+    choose = TemplateColumn(template_name=f"{PeriodsTable.cells}#choose", verbose_name="Tick")
+    marked = TemplateColumn(template_name=f"{PeriodsTable.cells}#marked", verbose_name="Mark")
 
-    class Meta(Table.Meta):
-        attrs = {"class": "work plain reviewed"}
-        row_attrs = {"id": lambda record: f"a-{record['entry'].entry_id}"}
+    class Meta(EntriesTable.Meta):
+        attrs = {"class": "audit-table entries reviewed"}
+        sequence = ("choose", "...", "marked")

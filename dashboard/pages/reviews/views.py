@@ -11,7 +11,7 @@ from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.audit.export import take_slot
-from fencewatch.dashboard.pages.audit.views import NOT_EXPORTED
+from fencewatch.dashboard.pages.audit.views import NOT_EXPORTED, forbidden
 from fencewatch.dashboard.pages.common.action_forms import posted_text
 from fencewatch.dashboard.pages.common.known_filters import UnknownFilter, accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, page
@@ -68,7 +68,7 @@ def periods(request: PersonRequest) -> HttpResponse:
     """List the months and quarters with the status of their review."""
     scope, at = audit_scope(), database_clock()
     if scope.is_empty:
-        return _forbidden(request)
+        return forbidden(request)
     calendar = Calendar(scope, at)
     standings = calendar.standings()
     signed = [one for standing in standings for one in standing.sign_offs]
@@ -146,7 +146,7 @@ def _review(request: PersonRequest, period: Period, *, refused: tuple[str, int, 
     """Render a period's page. `refused` has the form that was refused, the HTTP status and the message."""
     scope = audit_scope()
     if scope.is_empty:
-        return _forbidden(request)
+        return forbidden(request)
     status, marks = seal_status(), reviews.marks(scope, period)
     filters = _filters(request, period, marks)
     standing = Calendar(scope, status.at).standing(period)
@@ -180,9 +180,8 @@ def _review(request: PersonRequest, period: Period, *, refused: tuple[str, int, 
         "activities": ActivitiesTable(people).sorted_for(request),
         "filters": filters,
         "found": found,
-        "reviewed": ReviewedTable(
-            [{"entry": row, "mark": marks.get(row.entry_id)} for row in rows], exclude=() if may_mark else ("choose",)
-        ),
+        "reviewed": ReviewedTable(list(rows), orderable=False, exclude=("entry",) if may_mark else ("entry", "choose")),
+        "marks": marks,
         "may_mark": may_mark,
         "follow_ups": sum(one.mark == "follow_up" for one in marks.values()),
         "draft": draft,
@@ -227,7 +226,3 @@ def _number(text: str) -> int:
 
 def _hash(text: str) -> bytes:
     return bytes.fromhex(text) if re.fullmatch("[0-9a-f]{64}", text) else b""
-
-
-def _forbidden(request: PersonRequest) -> HttpResponse:
-    return page(request, "forbidden", {"right": "read_audit", "at": database_clock()}, status=403)
