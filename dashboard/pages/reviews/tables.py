@@ -46,6 +46,7 @@ class ReviewedTable(EntriesTable):
 
     caption = "Entries to review"
 
+    when = Cell("When")  # `sort` belongs to the summary
     choose = TemplateColumn(template_name=f"{PeriodsTable.cells}#choose", verbose_name="Tick")
     marked = TemplateColumn(template_name=f"{PeriodsTable.cells}#marked", verbose_name="Mark")
 
