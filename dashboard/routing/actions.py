@@ -41,6 +41,8 @@ def page_of_form(request: HttpRequest) -> str:
         return reverse("batch", args=[match.kwargs["batch_id"]])
     if match and "erasure_id" in match.kwargs:
         return reverse("erasure", args=[match.kwargs["erasure_id"]])
+    if match and "period" in match.kwargs:
+        return reverse("review", args=[match.kwargs["period"]])
     if name in ("batch-new", "check-group"):  # the form's fields identify the list or inbox group that it was on
         return f"{reverse('group' if request.POST.get('of') == 'group' else 'work')}?{_list_of(request)}".rstrip("?")
     return reverse(PAGE_OF_FORM[name]) if name in PAGE_OF_FORM else ""

@@ -117,6 +117,8 @@ MAY_CALL: dict[str, set[str]] = {
         *("begin_export", "end_export", "inclusion_paths", "may_somewhere", "seal_status", "restore_entries"),
         "rights_record",
         *("holder_at", "was_active"),
+        *("review_figures", "sign_off_fault", "sign_off", "mark_entries"),
+        *("export_ids", "export_ids_refusal", "exported_ids", "exports_of"),
         *("confirm_lossless", "propose_lossless", "withdraw_lossless", "search"),
         *("preview_erasure", "add_to_erasure", "start_erasure", "agree_to_erasure", "cancel_erasure"),
         "erasures_to_decide",

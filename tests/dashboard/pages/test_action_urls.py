@@ -26,6 +26,7 @@ ELSEWHERE = {
     "/data/hold/1/lift/": "/data/",
     f"{ERASURE}agree/": ERASURE,
     "/audit/export/": "/audit/",
+    "/audit/reviews/2026-Q1/sign-off/": "/audit/reviews/2026-Q1/",
     "/sign-out/": "/",
     "/sign-out/?next=https://elsewhere.example/": "/",
 }

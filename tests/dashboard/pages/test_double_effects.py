@@ -161,3 +161,12 @@ def test_retention_keeps_the_item_until_somebody_closes_it_in_the_archive(
     client = signed_in(ada)
     assert close(client, twice, form_on(client.get(page_of(twice)).content.decode(), "close-double")).status_code == 303
     assert (removed(), doubles(superuser)) == (1, [])
+
+
+@pytest.mark.usefixtures("twice")
+def test_a_double_effect_is_audited_before_anybody_closes_it(superuser: Any) -> None:
+    found = superuser.execute(
+        "SELECT e.subject -> 'effects' FROM audit_entry e JOIN double_effect d USING (op_digest, tenant_digest)"
+        " WHERE e.verb = 'double_effect'"
+    )
+    assert found.fetchall() == [(2,)]

@@ -17,9 +17,12 @@ from fencewatch.workitems.audit.entries import audit_scope
 from fencewatch.workitems.audit.periods import Period
 from fencewatch.workitems.audit.sign_offs import Calendar
 from fencewatch.workitems.db.tenancy import add_membership, take_right
-from tests.factories.items import add_job_type, enqueue
+from fencewatch.workitems.states import State
+from tests.factories.actions import reconcile_with
+from tests.factories.items import add_job_type, enqueue, make_item
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.reviews import MONTH, NORTH, SOUTH, mark, past_entry, past_month, sign_off, sign_off_form
+from tests.factories.second_person import decide, request_verb
 
 pytestmark = pytest.mark.usefixtures("tenants")
 REVIEW = f"/audit/reviews/{MONTH}/"
@@ -66,7 +69,8 @@ def test_each_number_leads_to_its_entries_and_none_counts_another_tenant() -> No
     assert len(listed(every, "/audit/reviews/2025-Q1/?kind=any")) == 6
     for query in ("kind=all", "actor=0", "mark=x", "verb=%00", "cursor=x", "sort=x", "month=3"):
         assert north.get(f"{REVIEW}?{query}").status_code == 400
-    assert north.get(REVIEW + "?sort=-entries").status_code == 200
+    sorts = re.findall(r'id="sort-(\w+)"', page)
+    assert [north.get(f"{REVIEW}?sort=-{name}").status_code for name in sorts] == [200] * 4
     assert north.get("/audit/reviews/2025-13/").status_code == 404
 
 
@@ -173,3 +177,13 @@ def test_periods_are_overdue_after_the_grace_time_and_a_quarter_covers_its_month
     assert statuses(user, "2025-07-15T00:00Z", "2025-04") == ["overdue"]
     rows = re.findall(r'<tr[^>]* id="p-([\w-]+)"', every.get(reverse("reviews")).text)
     assert rows[-7:] == ["2025-Q2", "2025-06", "2025-05", "2025-04", "2025-Q1", "2025-03", "2025-02"]
+
+
+def test_only_a_verdict_against_the_systems_answer_is_an_exception() -> None:
+    add_job_type(settle_seconds=0, second_person=["verdict"])
+    ada, bob, (_, north) = add_person("ada", NORTH), add_person("bob", NORTH), auditor("noor", NORTH)
+    for operation, answer in (("op-1", "cannot_tell"), ("op-2", "did_not_happen")):
+        reconcile_with(ada, make_item(State.UNKNOWN, NORTH, operation), answer)
+        assert decide(bob, request_verb(ada, "verdict", NORTH, operation)).outcome == "applied"
+    assert [row[3]["against_system"] for row in logged("verdict")] == [False, True]
+    assert len(listed(north, "/audit/?kind=verdicts")) == 1

@@ -204,6 +204,8 @@ def _of_audit(client: Client, folder: Path) -> Iterator[str]:
         exports[form] = archive = zipfile.ZipFile(io.BytesIO(answer.getvalue()))
         yield from (f"export {form}: {name}" for name in archive.namelist())
         yield from keys("export manifest.json", json.loads(archive.read("manifest.json")))
+    answer = client.post("/audit/reviews/2025-03/bundle/", {"reason": "why"})
+    yield from (f"bundle: {name}" for name in zipfile.ZipFile(io.BytesIO(answer.getvalue())).namelist())
     yield from _columns("export entries.csv", exports["csv"].read("entries.csv"))
     entries = [json.loads(line) for line in exports["jsonl"].read("entries.jsonl").splitlines()]
     for entry in entries:
