@@ -171,6 +171,10 @@ def will_be(forecast: str, batch: Batch, length: str = "") -> str:
 def _filter_word(name: str, text: str) -> str:
     if name == "state":
         return state_word(text)
+    if name == "attempts":
+        return f"{text} or more attempts"
+    if name in ("worker", "since", "until", "event", "error"):
+        return f"{name} {text}"
     return state_word(name) if name in ("stalled", "without_progress", "pending", "closed") else text
 
 

@@ -292,7 +292,7 @@ def test_items_of_all_states_are_sorted_by_time() -> None:
 def test_a_list_needs_the_same_few_queries_for_any_number_of_rows() -> None:
     for user_id in (EVERYBODY, BOTH):
         numbers = []
-        for size in (5, 200):
+        for size in (50, 200):  # both pages have items whose last worker is read from the history
             with CaptureQueriesContext(connections["default"]) as queries, reading_as(user_id) as person:
                 items(person.scope, Filters(), size=size)
             numbers.append(len(queries))

@@ -85,8 +85,10 @@ def _chosen(person: Person, data: QueryDict) -> tuple[dict[str, Any], Iterator[l
     Ticked checkboxes take precedence over "all items of this list or inbox group". Raise BadFilter if the list's filter
     is invalid or unknown, or is empty and would therefore select all unfinished work.
     """
+    earlier = _earlier(data.get("again", ""))
     if data.get("again"):
-        refuse_unknown(data, known=(), besides=(*_OWN, "again"))
+        if earlier:  # otherwise there are no items anyway
+            refuse_unknown(data, known=(), besides=(*_OWN, "again"))
     elif data.get("of") == "group":
         refuse_unknown(data, known=_OF_GROUP, besides=(*_OWN, "of"))
     else:
@@ -95,7 +97,6 @@ def _chosen(person: Person, data: QueryDict) -> tuple[dict[str, Any], Iterator[l
     if ticked:
         return {"by": "ticks"}, iter([[bytes.fromhex(text) for text in ticked if re.fullmatch("[0-9a-f]{64}", text)]])
     if data.get("again"):
-        earlier = _earlier(data.get("again", ""))
         left = digests_left(earlier.batch_id, step=batches.STEP) if earlier else iter(())
         return {"by": "batch", "batch": data.get("again", "")[:36]}, left
     if data.get("of") == "group":

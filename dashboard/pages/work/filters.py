@@ -37,6 +37,7 @@ FIELDS = (
     *ORDER,
 )
 _SEVERAL = ("state", "type")  # these may be given more than once
+_OF_ANY_FORM = ("csrfmiddlewaretoken", "position")  # middleware/replicas.py adds the second
 _HINTS = {
     **dict.fromkeys(("since", "until"), f"Write a time such as {EXAMPLE}, in UTC or with an offset."),
     "attempts": "Write a whole number from 1, which means at least so many.",
@@ -149,7 +150,7 @@ def filters_in(data: QueryDict, *, besides: Collection[str] = ()) -> Filters:
 
 def refuse_unknown(data: QueryDict, *, known: Collection[str], besides: Collection[str]) -> None:
     """Raise BadFilter if a query or a form has a field that is neither a `known` filter nor named in `besides`."""
-    if unknown := [name for name in data if name not in (*known, *besides, "csrfmiddlewaretoken")]:
+    if unknown := [name for name in data if name not in (*known, *besides, *_OF_ANY_FORM)]:
         names = ", ".join(f"“{name[:60]}”" for name in unknown[:5])
         raise BadFilter(f"there is no filter {names} here. {f'Use: {", ".join(known)}.' if known else 'Remove it.'}")
 

@@ -82,7 +82,7 @@ def _listed(request: PersonRequest) -> overview.Page | None:
 def _how_to_narrow(request: PersonRequest) -> dict[str, str]:
     """Return the advice for a list that took too long, and its query in the order of time if it has another order."""
     if FilterForm(request.GET).filters().sort in (None, "state"):
-        return {"advice": "Too many items had to be searched. Choose a state, a job type, a tenant or a shorter time."}
+        return {"advice": "Choose a state, a job type, a tenant or a shorter time."}
     return {
         "advice": "Too many items had to be sorted. Choose a state, a job type, a tenant or a shorter time.",
         "by_time": changed(request.GET, sort=""),

@@ -60,8 +60,9 @@ _ARCHIVE = """
 CREATE TEMPORARY TABLE older AS SELECT *, now() AS archived_at
   FROM work_item WHERE state = 'succeeded' AND item_id / 20 % 10 = 0;
 UPDATE older SET operation_id = 'old-' || operation_id, payload_ref = 'old-' || payload_ref, item_id = -item_id,
-                 op_digest = sha256(op_digest), updated_at = updated_at - interval '8 days';
-INSERT INTO archived_item SELECT * FROM older;
+                 op_digest = sha256(op_digest), updated_at = updated_at - interval '8 days',
+                 enqueued_at = enqueued_at - interval '8 days';
+INSERT INTO archived_item ({columns}) SELECT {columns} FROM older;
 INSERT INTO item_key SELECT op_digest, tenant_digest, tenant_id, operation_id FROM older ORDER BY op_digest;
 INSERT INTO tombstone (op_digest, tenant_digest, digest_key_version, item_id, job_type, payload_hash, state,
                        outcome_code, fence, ended_at, item_stays)
@@ -104,7 +105,8 @@ def add_items(superuser: Any, *, finished: int, each: int) -> None:
     superuser.execute(f"ALTER TABLE work_item {superuser.execute(_TRIGGERS).fetchone()[0]}")
     superuser.execute(_KEYS, [list(states)])
     if finished:
-        superuser.execute(_ARCHIVE)
+        columns = [column.name for column in superuser.execute("SELECT * FROM archived_item LIMIT 0").description]
+        superuser.execute(_ARCHIVE.format(columns=", ".join(columns)))
     superuser.execute(_HISTORY, [list(states)])
     superuser.execute("SELECT fencewatch.count_events(), fencewatch.recount_waiting()")
     superuser.execute("VACUUM ANALYZE")

@@ -11,7 +11,10 @@ from tests.factories.people import add_person, signed_in
     [
         (
             "/work/?state=unknown",
-            "state, stalled, without_progress, pending, closed, begun, type, because, fault, target, tenant, hours, order, cursor",
+            (
+                "state, stalled, without_progress, pending, closed, begun, type, because, fault, target, tenant, hours,"
+                " worker, since, until, event, error, attempts, order, sort, cursor"
+            ),
         ),
         (
             "/audit/?verb=hold",

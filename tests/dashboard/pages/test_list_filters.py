@@ -102,14 +102,13 @@ def test_a_sort_that_takes_too_long_says_how_to_narrow_it(ada: Any, monkeypatch:
 
 
 def test_a_batch_honours_every_filter_and_refuses_others(ada: Any, superuser: Any) -> None:
-    client, form = signed_in(ada), {"verb": "redrive", "state": "unknown"}
+    client, form = signed_in(ada), {"verb": "redrive", "state": "unknown", "position": ""}  # as with a replica
     group = {"verb": "approve", "of": "group", "type": JOB_TYPE}
     for address, fields in (
         ("/batches/new/", form | {"wroker": FIRST}),
         ("/batches/new/", form | {"until": "noon"}),
         ("/batches/new/?worker=x", form),
         ("/batches/new/", group | {"worker": FIRST}),
-        ("/batches/new/", {"verb": "redrive", "again": "x", "worker": FIRST}),
     ):
         assert client.post(address, fields).status_code == 400, (address, fields)
     for nothing in ({"worker": "x"}, {"until": "2020-01-01"}, {"error": "x"}, {"attempts": 2}, {"event": "takeover"}):
@@ -117,6 +116,8 @@ def test_a_batch_honours_every_filter_and_refuses_others(ada: Any, superuser: An
     assert superuser.execute("SELECT count(*) FROM batch").fetchone() == (0,)
     preview = client.post("/batches/new/", form | {"worker": FIRST, "attempts": 1, "sort": "type"}, follow=True)
     assert "Run again: 2 items" in text(preview)
+    again = {"verb": "redrive", "again": preview.redirect_chain[-1][0].split("/")[-2], "worker": SECOND}
+    assert client.post("/batches/new/", again).status_code == 400
     assert f"Unknown, worker {FIRST}, 1 or more attempts" in text(preview)
     assert 'href="/work/?state=unknown&amp;worker=web-1%2F7%2Faaaa&amp;attempts=1"' in preview.text
 

@@ -379,7 +379,7 @@ def test_below_a_sub_path_every_link_keeps_it(work: tuple[str, str]) -> None:
             links = re.findall(r'(?:href|src|action|hx-get)="([^"]*)"', answer.content.decode())
             links = [link for link in links if not link.startswith("/static/")]  # a process knows one static address
             assert len(links) > 5
-            assert [link for link in links if not link.startswith(("/ops/board/", "#"))] == []
+            assert [link for link in links if not link.startswith(("/ops/board/", "#", "?"))] == []
     finally:
         set_script_prefix("/")
 
@@ -388,7 +388,7 @@ def test_below_a_sub_path_a_server_finds_its_own_style_sheets(start_pages: Calla
     server = start_pages(FENCEWATCH_SCRIPT_NAME="/ops/board")  # the proxy takes the prefix away
     with urlopen(f"{server.url}/sign-in/") as answer:  # noqa: S310  # loopback http
         links = re.findall(r'(?:href|src|action)="([^"]*)"', answer.read().decode())
-    assert [link for link in links if not link.startswith(("/ops/board/", "#"))] == []
+    assert [link for link in links if not link.startswith(("/ops/board/", "#", "?"))] == []
     sheet = next(link for link in links if link.endswith(".css"))
     with urlopen(server.url + sheet.removeprefix("/ops/board")) as answer:  # noqa: S310
         assert answer.status == 200

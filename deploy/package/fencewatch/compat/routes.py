@@ -87,6 +87,8 @@ def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
         return _refused(request, "Select at least one item.", status=422)
     if form is None:
         _change_form(request, verb=verb, of="group")
+        for name in ("token", *texts_of(request.POST)):  # a preview would refuse them as unknown filters
+            request.POST.pop(name, None)
         return create.new(request)
 
     def act(person: Any, key: str, fence: int, token: UUID) -> ActionResult:
