@@ -17,9 +17,6 @@ def is_poll(request: HttpRequest) -> bool:
     return bool(htmx) and not htmx.boosted
 
 
-is_htmx = is_poll
-
-
 def signed_out(request: HttpRequest) -> HttpResponse:
     """Send an unauthenticated user to the sign-in page, with a link back.
 

@@ -14,6 +14,7 @@ class WorkersTable(Table):
 
     host = tables.Column(verbose_name="Host", orderable=True)
     process = Cell("Process")
+    release = tables.Column(verbose_name="Release", orderable=True)
     report = Cell("Last report", order_by="seen_at")
     started = Cell("Started", order_by="started_at")
     slots = Cell("Slots", order_by="slots")

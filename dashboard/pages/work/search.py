@@ -8,6 +8,7 @@ from django.shortcuts import redirect
 from django.urls import reverse
 from django.views.decorators.http import require_http_methods
 
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
@@ -61,6 +62,7 @@ def _read(request: PersonRequest) -> _Read:
 
 @require_http_methods(["GET", "HEAD", "POST"])
 @fans_out(_read)
+@accepts_filters("q")
 def search_page(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
     """Find items by digest, link or real id. The search box uses POST to keep real ids out of access logs."""
     read, wanted = list(parts.values()), find.read(_asked(request))

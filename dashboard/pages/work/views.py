@@ -16,7 +16,7 @@ from fencewatch.dashboard.pages.work.filters import FIELDS, FilterBar, FilterFor
 from fencewatch.dashboard.pages.work.item_page import item_context
 from fencewatch.dashboard.pages.work.table import WorkTable
 from fencewatch.dashboard.people.access import STATEMENT_MILLISECONDS, PersonRequest, TooSlow, operator_view
-from fencewatch.dashboard.people.signed_out import is_htmx
+from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
 from fencewatch.dashboard.sharding.request_state import shard_state_of
 from fencewatch.workitems.identifiers import full
@@ -46,7 +46,7 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
             sharding.missing[name] = "slow"
     pages = [part for part in parts.values() if isinstance(part, overview.Page)]
     found = merging.pages(pages, request.GET.get("cursor") or None) if pages else None
-    if found is None and is_htmx(request):
+    if found is None and is_poll(request):
         raise TooSlow  # the browser keeps the old rows and marks them as stale
     if found is None:
         return page(request, "work", _filter_bar(request) | {"too_slow": _how_to_narrow(request)}, status=503)

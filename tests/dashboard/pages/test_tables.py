@@ -3,6 +3,7 @@
 import re
 
 import pytest
+from django.db import connections
 
 from tests.factories.items import add_job_type
 from tests.factories.page_forms import text
@@ -44,3 +45,10 @@ def test_a_boosted_request_gets_the_whole_page_and_a_poll_only_its_region(client
     poll = {"HX-Request": "true"}
     assert b"<main" in client.get("/workers/", headers=poll | {"HX-Boosted": "true"}).content
     assert client.get("/workers/", headers=poll).content.startswith(b'<section id="workers"')
+
+
+def test_the_workers_page_shows_the_release_of_a_workers_application(client):
+    with connections["worker"].cursor() as cursor:
+        cursor.execute("SELECT fencewatch.report_release('b/1/aaaa', 'shop <4.2>')")
+    page = client.get("/workers/?sort=-release").content.decode()
+    assert re.findall(r'data-name="Release">(.*?)</td>', page) == ["shop &lt;4.2&gt;", "–", "–"]
