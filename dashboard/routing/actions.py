@@ -20,6 +20,7 @@ PAGE_OF_FORM = {
     "switch_back": "cut-overs",
     "audit-export": "audit",
     "take": "overview",
+    "assign": "overview",
     "leave": "overview",
     "reports": "reports",
     "erase": "data",

@@ -8,7 +8,7 @@ from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
 from fencewatch.workitems.queries.cause_labels import NO_CODE
-from fencewatch.workitems.queries.causes import Cause, Waiting
+from fencewatch.workitems.queries.causes import STALLED, Cause, Waiting
 from fencewatch.workitems.queries.overview import UNREGISTERED, Row
 from fencewatch.workitems.states import State
 
@@ -42,9 +42,9 @@ def inbox_query(cause: Cause) -> str:
 
 
 @register.filter
-def is_taken_by(cause: Waiting, person: int | None) -> bool:
-    """Return whether a cause (a group of items with the same failure) is assigned to this user."""
-    return any(mark.person == person and not mark.is_replaced for mark in cause.marks)
+def headline(cause: Waiting) -> str:
+    """Return a cause's label for the overview's table: that of its most frequent error, without the article."""
+    return "worker unresponsive" if cause.state == STALLED else cause.kinds[0].words.removeprefix("the ")
 
 
 @register.filter

@@ -11,7 +11,11 @@ from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.middleware import Middleware
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import live, page, watch_status
+from fencewatch.dashboard.pages.common.tables import SORT
+from fencewatch.dashboard.pages.overview.signals import signals
+from fencewatch.dashboard.pages.overview.tables import WatchedCausesTable
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.workitems.onboarding.watch.status import status
@@ -25,6 +29,7 @@ READ_ONLY_ROUTES = {"overview", "work", "item", "find", "inbox", "group", "sign-
 
 @require_safe
 @operator_view
+@accepts_filters(SORT)
 def overview_page(request: PersonRequest) -> HttpResponse:
     """Show the overview of the watched table, without the usual warnings about missing workers and keepers."""
     watch, scope = watch_status(request), request.person.scope
@@ -37,7 +42,9 @@ def overview_page(request: PersonRequest) -> HttpResponse:
         "scope": scope,
         "warnings": [render_to_string("dashboard/_left_out.html", {"left_out": seen.left_out})] * bool(seen.left_out),
         "is_partial": watch.is_uncertain or seen.left_out,
-        "others": seen.causes[:SHOWN],
+        "request": request,
+        "signals": signals(seen, None, {}),
+        "table": WatchedCausesTable(seen.causes[:SHOWN], at=seen.at).sorted_for(request),
         "more": len(seen.causes[SHOWN:]),
     }
     drawn = render_to_string("dashboard/_figures.html", context)

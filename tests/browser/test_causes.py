@@ -1,4 +1,4 @@
-"""An outage is one cause, assigned with a note and cleared by keyboard. tests/demo covers phones and no JavaScript."""
+"""An outage is one cause, handed over with a note and cleared by keyboard, also without script."""
 
 from collections.abc import Callable
 
@@ -6,8 +6,8 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from fencewatch.workitems import protocol
-from tests.browser.readability import assert_fits_and_is_readable
-from tests.browser.sign_in import POLL_MS, give_session
+from tests.browser.readability import ANY, assert_fits_and_is_readable
+from tests.browser.sign_in import give_session
 from tests.factories.items import add_job_type, claim_one, enqueue
 from tests.factories.people import add_person
 from tests.fixtures.processes import Pages
@@ -28,39 +28,43 @@ def outage(tenants: tuple[str, str]) -> None:
         add_person(name, tenants[0])
 
 
-def test_an_outage_is_taken_and_cleared_by_keyboard_alone(page: Page, pages: Pages, outage: None) -> None:
-    give_session(page, pages, "ada")
-    page.goto(f"{pages.url}/")
-    page.locator(".causes a").first.focus()
-    for _ in range(5):  # two kinds of errors, the runbook, and the button that is about all items
-        page.keyboard.press("Tab")
-    expect(page.locator("button:focus")).to_have_text("Take it")
-    page.keyboard.press("Enter")
-    expect(page.locator(".taken")).to_contain_text("You have it")
-    page.locator(".causes a").last.focus()
-    page.keyboard.press("Tab")
-    expect(page.locator("button:focus")).to_have_text("Ask about all 3, and run again what did not happen")
-    page.keyboard.press("Enter")
-    expect(page.locator("h1")).to_have_text("Run again: 3 items")
-
-
-def test_a_note_that_somebody_types_survives_news_and_reaches_a_colleague(
-    new_page: Callable[..., Page], pages: Pages, outage: None
+@pytest.mark.parametrize("has_script", [True, False])
+def test_an_outage_is_handed_over_and_cleared_by_keyboard_alone(
+    has_script: bool, new_page: Callable[..., Page], pages: Pages, outage: None
 ) -> None:
-    page = new_page()
-    page.clock.install()
+    page, colleague = (new_page(java_script_enabled=has_script) for _ in range(2))
     give_session(page, pages, "ada")
     page.goto(f"{pages.url}/")
-    page.click(".take summary >> nth=0")
-    page.fill(".take [name=note] >> nth=0", "The desk answers at eight")
-    page.clock.run_for(2 * POLL_MS)
-    expect(page.locator(".take [name=note]").first).to_have_value("The desk answers at eight")
-    assert_fits_and_is_readable(page)
-    page.select_option(".take [name=later] >> nth=0", "4")
-    page.click(".take-more button >> nth=0")
-    expect(page.locator("[aria-labelledby=later-title]")).to_contain_text("3 payout.send")
-    colleague = new_page()
+    page.locator(".causes [data-row]").focus()
+    for key in ("Tab", "Tab", "Enter"):  # the items, then the empty assignee
+        page.keyboard.press(key)
+    expect(page.get_by_label("Colleague", exact=True)).to_be_visible()
+    page.wait_for_load_state()
+    page.keyboard.press("Tab")
+    expect(page.locator("#colleague")).to_be_focused()
+    page.keyboard.type("otto")
+    page.keyboard.press("Tab")
+    page.keyboard.type("The desk answers at eight")
+    if has_script:
+        assert_fits_and_is_readable(page, impacts=ANY)
+    page.keyboard.press("Enter")
+    expect(page.locator(".causes .taken")).to_contain_text("otto from you")
+
     give_session(colleague, pages, "otto")
     colleague.goto(f"{pages.url}/")
-    expect(colleague.locator(".taken")).to_contain_text("ada has it")
-    expect(colleague.locator(".taken")).to_contain_text("“The desk answers at eight”")
+    expect(colleague.locator(".causes .yours .taken")).to_have_text("You from ada")
+    expect(colleague.locator(".causes q")).to_have_text("The desk answers at eight")
+    colleague.locator(".causes a").last.focus()
+    colleague.keyboard.press("Tab")
+    expect(colleague.locator("button:focus")).to_have_text("Ask and run again")
+    colleague.keyboard.press("Enter")
+    expect(colleague.locator("h1")).to_have_text("Run again: 3 items")
+
+
+def test_a_cause_is_taken_and_put_off(page: Page, pages: Pages, outage: None) -> None:
+    give_session(page, pages, "ada")
+    page.goto(f"{pages.url}/causes/?state=unknown&type=payout.send")
+    page.click(".take summary")
+    page.select_option(".take [name=later]", "4")
+    page.click(".take button")
+    expect(page.locator(".causes .later .taken")).to_contain_text("You later, until")

@@ -101,9 +101,9 @@ def test_a_region_follows_the_table_pauses_and_leaves_when_the_session_ends(
     page = new_page()
     page.clock.install()
     enter(page)
-    tile = page.locator(".tile:has-text('Unknown') strong")
+    tile = page.locator(".tile.s-unknown b")
     expect(tile).to_have_text("3")
-    row = page.locator(".causes [data-row]:has-text('test.job')").first
+    row = page.locator(".causes tr:has-text('test.job') [data-row]").first
     row.focus()
     make_item(State.UNKNOWN, tenants[0], "newer")
     page.clock.run_for(POLL_MS)

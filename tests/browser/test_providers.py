@@ -31,7 +31,7 @@ def test_the_overview_leads_to_a_pending_item_whose_webhooks_then_disagree(
     page.goto(f"{pages.url}/")
     expect(page.locator(".problems")).to_contain_text("has asked for a pause")
     assert_fits_and_is_readable(page)
-    page.click(".pending-line a")
+    page.click(".flow a.s-pending")
     expect(page.locator(".chip[aria-current]")).to_contain_text("Pending")
     assert_fits_and_is_readable(page)
     page.click("a[data-row]")

@@ -131,7 +131,7 @@ def test_what_was_done_is_green_and_what_was_not_is_amber_or_red(
     expect(page.locator("td.c-situation").first).to_have_text("rejected")
     assert_fits_and_is_readable(page)
     page.goto(f"{pages.url}/")
-    expect(page.locator(".tile.s-failed_terminal")).to_contain_text("none now")
+    expect(page.locator(".flow a.s-failed_terminal strong")).to_have_text("0")
 
 
 def test_a_replacement_with_the_same_fault_is_refused_and_what_was_typed_stays(

@@ -55,12 +55,12 @@ def follow_runbook(page: Page, address: str, demo: Demo) -> None:
     page.keyboard.press("Enter")
     expect(page.locator("h1")).to_have_text("Many outcomes are unknown")
     names = page.locator("#what-to-do + ol strong").all_inner_texts()
-    ask, run = "Ask about all …, and run again what did not happen", "Run again: … items"
+    ask, run = "Ask and run again", "Run again: … items"
     assert names == ["Hold", "Release hold", ask, run, "Resume"]
 
-    page.locator("#what-to-do + ol li", has_text="Ask about all").locator("a", has_text="Overview").click()
-    line = page.locator(".causes li", has_text="payout.send").first
-    line.locator("button", has_text=re.compile(ask.replace("…", ".+"))).click()
+    page.locator("#what-to-do + ol li", has_text=ask).locator("a", has_text="Overview").click()
+    line = page.locator(".causes tr.s-unknown", has_text="payout.send").first
+    line.locator("button", has_text=ask).click()
     page.fill("[name=reason]", "The payment API works again")
     page.locator("button", has_text=re.compile(run.replace("…", ".+"))).click()
     expect(page.locator(".answer")).to_contain_text("Started")

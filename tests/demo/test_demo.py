@@ -154,10 +154,10 @@ def clear_outage(demo: Demo, page: Page) -> None:
     page.fill("input[name=password]", row[2])
     page.keyboard.press("Enter")
 
-    cause = page.locator(".causes li", has_text="payout.send").first
+    cause = page.locator(".causes tr.s-unknown", has_text="payout.send").first
     cause.locator("a").last.focus()
     page.keyboard.press("Tab")
-    expect(page.locator("button:focus")).to_have_text(re.compile("^Ask about all"))
+    expect(page.locator("button:focus")).to_have_text("Ask and run again")
     page.keyboard.press("Enter")
     page.locator("[name=reason]").focus()
     page.keyboard.type("The payment API works again")

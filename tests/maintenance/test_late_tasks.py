@@ -14,7 +14,7 @@ from django.test import override_settings
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.maintenance import periodic_tasks, task_runs
-from fencewatch.workitems.maintenance.late_tasks import late_tasks
+from fencewatch.workitems.maintenance.late_tasks import late_tasks, recorded_runs
 from fencewatch.workitems.maintenance.periodic_tasks import TASKS
 from fencewatch.workitems.maintenance.task_runs import RecordedTask
 from fencewatch.workitems.queries.reading import database_clock
@@ -32,7 +32,7 @@ def late(tenants: tuple[str, str]) -> Any:
 
     def read() -> dict[str, set[str]]:
         with operator_context(ada.pk):
-            return {one.cause: set(one.names) for one in late_tasks(at=database_clock())}
+            return {one.cause: set(one.names) for one in late_tasks(recorded_runs(), at=database_clock())}
 
     return read
 

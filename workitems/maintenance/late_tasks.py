@@ -26,7 +26,9 @@ class LateTasks:
 
 
 @dataclass(frozen=True)
-class _Run:
+class Run:
+    """A row of the table `task_run`."""
+
     every_seconds: float
     seen_at: datetime.datetime
     resumed_at: datetime.datetime
@@ -35,24 +37,33 @@ class _Run:
     error: str | None
 
     def is_recent(self, at: datetime.datetime) -> bool:
+        """Return whether a process has reported this task in time."""
         return at - self.seen_at <= _patience(self.every_seconds)
 
 
-def late_tasks(*, at: datetime.datetime) -> tuple[LateTasks, ...]:
+def recorded_runs() -> Mapping[str, Run]:
+    """Return the last report about each periodic task, by name."""
+    return {name: Run(*rest) for name, *rest in fetch_all(_RUNS, using=DASHBOARD)}
+
+
+def late_tasks(runs: Mapping[str, Run], *, at: datetime.datetime) -> tuple[LateTasks, ...]:
     """Return the periodic tasks that are late or fail at database time `at`, grouped by cause."""
-    runs = {name: _Run(*rest) for name, *rest in fetch_all(_RUNS, using=DASHBOARD)}
     if not runs:  # a new installation, or its processes are of a release that reports no runs
         return ()
     return _by_cause(late for task in TASKS if (late := _late(task, runs, at=at)))
 
 
-def cause_of_delay(name: str, late: Iterable[LateTasks]) -> str:
+def cause_of_delay(name: str, runs: Mapping[str, Run], *, at: datetime.datetime) -> str:
     """Return why the figures that the periodic task `name` maintains are out of date."""
-    cause = next((one.cause for one in late if name in one.names), NO_KEEPER)
-    return cause if cause == NO_KEEPER else f"task {name} {cause}"
+    run = runs.get(name)
+    if run is None or not run.is_recent(at):
+        return f"task {name} has not run" if any(one.is_recent(at) for one in runs.values()) else NO_KEEPER
+    if run.running_since:
+        return f"task {name} is still running"
+    return f"task {name} fails with {run.error}" if run.error else f"task {name} is behind"
 
 
-def _late(task: PeriodicTask, runs: Mapping[str, _Run], *, at: datetime.datetime) -> LateTasks | None:
+def _late(task: PeriodicTask, runs: Mapping[str, Run], *, at: datetime.datetime) -> LateTasks | None:
     run = runs.get(task.name)
     if run and run.is_recent(at):
         if run.running_since and at - run.running_since > LONG_RUN:

@@ -1,9 +1,11 @@
 from django.urls import path
 
-from fencewatch.dashboard.pages.overview import views
+from fencewatch.dashboard.pages.overview import cause, views
 
 urlpatterns = [
     path("", views.overview_page, name="overview"),
-    path("causes/take/", views.take_cause, name="take"),
-    path("causes/leave/", views.leave_cause, name="leave"),
+    path("causes/", cause.cause_page, name="cause"),
+    path("causes/take/", cause.take_cause, name="take"),
+    path("causes/assign/", cause.assign_cause, name="assign"),
+    path("causes/leave/", cause.leave_cause, name="leave"),
 ]

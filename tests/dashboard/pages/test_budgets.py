@@ -25,8 +25,9 @@ PLAIN = "/work/find/"
 # take. That is about twice of what it takes when nothing is shared and no plan is kept. `make bench` measures closely.
 BUDGETS = {
     "find": (PLAIN, 10, 2),
-    "overview": ("/", 33, 12),
+    "overview": ("/", 37, 12),
     "trends": ("/trends/?period=month", 16, 8),
+    "cause": (f"/causes/?state=unknown&type={JOB_TYPE}", 39, 12),
     "work": ("/work/", 23, 8),
     "item": ("/work/{item}/", 24, 6),
     "inbox": ("/inbox/", 23, 5),
@@ -46,13 +47,37 @@ BUDGETS = {
     "erasure": ("{erasure}", 14, 4),
     "runbooks": ("/runbooks/", 11, 4),
     "runbook": ("/runbooks/no-worker/", 11, 6),
-    "audit": ("/audit/", 16, 8),
+    "audit": ("/audit/", 18, 8),
+    "rights": ("/audit/rights/", 16, 8),
+    "reviews": ("/audit/reviews/", 16, 6),
+    "review": ("/audit/reviews/2025-03/", 26, 10),
     "entry": ("/audit/1/", 13, 4),
 }
 FORMS = {
-    *("take", "leave", "act", "request", "see-to", "decide", "report-verdicts", "batch-new", "batch-decide", "hold"),
+    *(
+        "take",
+        "assign",
+        "leave",
+        "act",
+        "request",
+        "see-to",
+        "decide",
+        "report-verdicts",
+        "batch-new",
+        "batch-decide",
+        "hold",
+    ),
     *("release_hold", "confirm", "prove", "cut_over", "switch_back", "place-hold", "lift-hold", "erase", "sign-in"),
-    *("erasure-start", "erasure-agree", "erasure-cancel", "sign-out", "close-double", "check-group"),
+    *(
+        "erasure-start",
+        "erasure-agree",
+        "erasure-cancel",
+        "sign-out",
+        "close-double",
+        "review-mark",
+        "review-sign-off",
+        "check-group",
+    ),
 }
 FILES = {
     "health",
@@ -64,6 +89,7 @@ FILES = {
     "erasure-record",
     "audit-export",
     "entry-proof",
+    "review-bundle",
 }
 TRIES = 40  # a busy machine makes single answers slow, so the quickest one counts
 

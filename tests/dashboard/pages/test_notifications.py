@@ -34,7 +34,7 @@ def test_a_broken_channel_shows_to_everybody_and_goes_once_it_is_mended(
         body = client.get(reverse("overview")).content.decode()
         assert "Notifications by <strong>billing-oncall</strong> fail since" in body
         assert "(slack: ConnectionError)" in body
-        assert "Takeovers" in body
+        assert "Takeover rate" in body
 
     superuser.execute("UPDATE notice_channel SET tried_at = tried_at - interval '2 minutes'")
     tell(None)

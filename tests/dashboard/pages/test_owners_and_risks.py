@@ -77,6 +77,6 @@ def test_the_overview_shows_stalled_work_the_age_of_unknown_work_and_both_rates(
     count()
     page = text(ada.get("/"))
     assert "Stalled 1 oldest" in page
-    assert "Unknown 1 oldest 20 min" in page
-    assert "Takeovers 25 % 1 of 4 claims" in page
-    assert "Quarantined 50 % 1 of 2 results" in page
+    assert "Oldest unknown 20 min 1 item, over limit 15 min" in page
+    assert "Takeover rate 25 % 1 of 4" in page
+    assert "Quarantine rate 50 % 1 of 2" in page

@@ -83,7 +83,7 @@ def test_a_pending_item_says_so_everywhere_and_is_no_trouble(shop: Shop, client:
     for wrong in ("not acted", "for a worker", "and no worker", "claimed it yet", "could not start"):
         assert wrong not in (page + listed).lower()
     overview = words(client, "/")
-    assert "1 pending at the provider, the oldest for 5 h" in overview
+    assert "Pending 1" in overview
     assert "All clear" in overview
     item = read(shop, noor)
     assert re.search(r"queued \(pending\) .* 5 h ", row_as_line(item))

@@ -76,7 +76,7 @@ def test_what_went_wrong_links_to_the_runbook_of_the_job_type_or_to_ours(
 ) -> None:
     for tenant in tenants:
         make_item(State.UNKNOWN, tenant)
-    pages = [reverse("overview"), reverse("item", args=[digest_of(tenants[0], "op-1")])]
+    pages = ["/causes/?state=unknown&type=test.job", reverse("item", args=[digest_of(tenants[0], "op-1")])]
     for address in pages:
         assert '<a href="/runbooks/many-unknown/?type=test.job">What to do</a>' in body_of(client, address)
     assert '<a href="/runbooks/no-worker/">What to do</a>' in body_of(client, reverse("overview"))

@@ -61,8 +61,8 @@ def test_one_command_leads_to_live_pages_and_leaves_nothing_behind(
     page, of_ann = new_page(), new_page()
     sign_in(page, log, "operator")
     sign_in(of_ann, log, "ann")
-    expect(page.locator(".tile.s-unknown strong")).to_have_text("3", timeout=WAIT_SECONDS * 1000)
-    expect(of_ann.locator(".tile.s-unknown strong")).to_have_text("1", timeout=WAIT_SECONDS * 1000)
+    expect(page.locator(".tile.s-unknown b")).to_have_text("3", timeout=WAIT_SECONDS * 1000)
+    expect(of_ann.locator(".tile.s-unknown b")).to_have_text("1", timeout=WAIT_SECONDS * 1000)
 
     team.run("ALTER TABLE work_item RENAME TO elsewhere")
     expect(page.locator("#watch")).to_contain_text("The table cannot be read", timeout=WAIT_SECONDS * 1000)

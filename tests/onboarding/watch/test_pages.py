@@ -40,7 +40,11 @@ class Watching:
 
     def tiles(self, client: Client | None = None) -> dict[str, str]:
         page = (client or self.client).get("/").text
-        return dict(re.findall(r'<a class="(?:tile )?s-(\w+)[^>]*>.*?<strong>(.*?)</strong>', page, re.DOTALL))
+        return dict(
+            re.findall(
+                r'<(?:a|li id="\S+) class="(?:tile )?s-(\w+)[^>]*>.*?<(?:b|strong)>([\d,]+\+?)</', page, re.DOTALL
+            )
+        )
 
     def item(self, operation: str) -> str:
         statement = "SELECT encode(op_digest, 'hex') FROM work_item WHERE operation_id = %s"
@@ -149,7 +153,7 @@ def test_a_backlog_is_counted_whole_and_listed_in_part(team: Team, watching: Wat
     team.add("failed_terminal", 90)
     watching.poll()
     assert (watching.tiles()["queued"], watching.tiles()["failed_terminal"]) == ("40", "90")
-    assert re.search(r"Failed 90 oldest 1 h 30 min", watching.text())
+    assert re.search(r"Oldest unknown – 0 items.*Failed 90", watching.text())
     assert "35 more queued rows are counted on the overview, but not listed" in watching.text("/work/")
     assert "All clear" in watching.text()
     team.add("claimed", 9)

@@ -1,0 +1,122 @@
+"""The page of one cause (a group of items with the same failure), and the actions that assign it to a user."""
+
+from collections.abc import Callable
+from typing import Any
+
+from django.contrib import messages
+from django.http import HttpResponse, QueryDict
+from django.template.backends.utils import csrf_input
+from django.urls import reverse
+from django.views.decorators.http import require_safe
+
+from fencewatch.dashboard.pages.common.action_forms import (
+    given_to,
+    posted_text,
+    posted_token,
+    refusal_context,
+    texts_of,
+    token_for,
+)
+from fencewatch.dashboard.pages.common.cache import cached
+from fencewatch.dashboard.pages.common.known_filters import accepts_filters
+from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page, status_of
+from fencewatch.dashboard.pages.overview.snapshot import Snapshot, snapshot
+from fencewatch.dashboard.pages.overview.tables import cause_chart
+from fencewatch.dashboard.pages.work.filters import FIELDS, FilterForm
+from fencewatch.dashboard.people.access import PersonRequest, operator_view
+from fencewatch.dashboard.people.names import names_of
+from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.workitems.operations.actions import ActionResult
+from fencewatch.workitems.operations.causes import assign, leave, take
+from fencewatch.workitems.queries.cause_history import assignees
+from fencewatch.workitems.queries.causes import Cause, cause_of, for_person
+from fencewatch.workitems.queries.overview import BadFilter
+from fencewatch.workitems.verbs import VERBS
+
+NAMING = ("state", "stalled", "type", "because", "fault")  # the work list's filters that name a cause
+NOBODY_NOTIFIED = "Notifications are not set up, so tell your colleague yourself."
+
+
+@require_safe
+@operator_view
+@accepts_filters(*NAMING)
+def cause_page(request: PersonRequest) -> HttpResponse:
+    """Show what is known about a cause and who has it, with the forms to take it or hand it over."""
+    named = _named(request.GET)
+    if named is None:
+        return missing(request)
+    found = cached(request, "overview", lambda: snapshot(request.person.scope))
+    return page(request, "cause", _context(request, named, found))
+
+
+@post_only
+@operator_view
+def take_cause(request: PersonRequest) -> HttpResponse:
+    """Assign a cause to the user, so colleagues see who handles it."""
+    given = given_to(VERBS["take"], texts_of(request.POST))
+    return _act(request, "take", take, note=given["note"], later=given["later"])
+
+
+@post_only
+@operator_view
+def assign_cause(request: PersonRequest) -> HttpResponse:
+    """Hand a cause over to a colleague."""
+    note = posted_text(request.POST, "note").strip()
+    return _act(request, "assign", assign, assignee=posted_text(request.POST, "assignee"), note=note)
+
+
+@post_only
+@operator_view
+def leave_cause(request: PersonRequest) -> HttpResponse:
+    """Unassign the user from a cause."""
+    return _act(request, "leave", leave)
+
+
+def _act(request: PersonRequest, verb: str, perform: Callable[..., ActionResult], **given: Any) -> HttpResponse:
+    cause = _named(request.POST)
+    token = posted_token(request, verb, cause.query if cause else "")
+    state, name, because, fault = cause.identity if cause else ("", "", "", "")
+    answer = perform(name, state=state, because=because, fault=fault, token=token, **given)
+    if cause and answer.outcome == "applied":
+        is_silent = verb == "assign" and not assignees(cause.identity).has_channels
+        messages.success(request, f"{VERBS[verb].done}: {name}. {NOBODY_NOTIFIED if is_silent else ''}".strip())
+        return SeeOther(reverse("overview"))
+    context = _context(request, cause, snapshot(request.person.scope)) if cause else {}
+    if cause:
+        context["own_address"] = f"{reverse('cause')}?{cause.query}"
+    context |= refusal_context(verb, answer) | {"typed": {verb: given}}
+    return page(request, "cause", context, status=status_of(answer))
+
+
+def _named(data: QueryDict) -> Cause | None:
+    """Return the cause that a URL or a form names. None if it names none, or has other filters too."""
+    if any(name in data for name in FIELDS if name not in NAMING):
+        return None
+    try:
+        return cause_of(FilterForm(data).filters())
+    except BadFilter:
+        return None
+
+
+def _context(request: PersonRequest, named: Cause, found: Snapshot) -> dict[str, Any]:
+    user_id, (warnings,) = request.person.user_id, found.warnings
+    same = for_person([one for one in found.overview.causes if one.identity == named.identity], user_id)
+    context = {"at": found.overview.at, "left_out": warnings["left_out"], "is_suspended": warnings.get("is_suspended")}
+    if not same:
+        return context
+    (cause,) = same
+    offered, series = assignees(cause.identity), found.series.get((cause.database, cause.identity))
+    return context | {
+        "cause": cause,
+        "chart": series and cause_chart(series),
+        "charts_delay": found.delays.get("charts"),
+        "reader": user_id,
+        "is_own": cause.is_assigned_to(user_id),
+        "names": found.names,
+        "offered": offered,
+        "colleagues": sorted(names_of(offered.people).items(), key=lambda one: one[1].casefold()),
+        "nobody_notified": NOBODY_NOTIFIED,
+        "take": VERBS["take"],
+        "csrf": csrf_input(request),
+        "tokens": {verb: token_for(user_id, verb, cause.query) for verb in ("take", "assign", "leave")},
+    }

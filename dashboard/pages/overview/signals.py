@@ -1,0 +1,88 @@
+"""The four signals at the top of the overview, each with its limit, its last hour and any delay of its source."""
+
+import datetime
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+
+from fencewatch.dashboard.templatetags.charts import measure
+from fencewatch.dashboard.templatetags.figures import tile_query
+from fencewatch.workitems.queries.overview import Overview, Tile
+from fencewatch.workitems.queries.rates import Rate
+from fencewatch.workitems.queries.trends import Trends
+
+
+@dataclass(frozen=True, kw_only=True)
+class Stale:
+    """The mark on a figure whose source is late. `since` is None if it has never been counted."""
+
+    what: str  # empty for the figure itself
+    since: datetime.datetime | None
+    why: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class Signal:
+    """One signal. It has the `tile` of its items, or a `rate`. `unit` is that of its chart."""
+
+    measure: str  # its name on the trends page
+    name: str
+    state: str
+    unit: str
+    query: str  # of the work list
+    limit: str
+    is_over: bool
+    tile: Tile | None = None
+    rate: Rate | None = None
+    chart_limit: float | None = None
+    values: list[float | None] | None = None
+    stale: Stale | None = None
+
+
+def signals(seen: Overview, hour: Trends | None, delays: Mapping[str, str]) -> list[Signal]:
+    """Return the signals that `seen` has figures for. `delays` says why the `rates` or the `charts` are late."""
+    tiles, found = {tile.key: tile for tile in seen.tiles}, []
+    if tile := tiles.get("stalled"):
+        found.append(_of_tile(tile, "stalled", "Stalled", "count"))
+    if tile := tiles.get("unknown"):
+        found.append(_of_tile(tile, "unknown_age", "Oldest unknown", "seconds"))
+    if rates := seen.rates:
+        stale = Stale(what="", since=rates.late_since, why=delays["rates"]) if "rates" in delays else None
+        since = f"since={seen.at.astimezone(datetime.UTC) - datetime.timedelta(hours=1):%Y-%m-%dT%H:%MZ}"
+        found.append(_of_rate(rates.quarantines, "quarantine", "quarantined", since, stale))
+        found.append(_of_rate(rates.takeovers, "takeover", "claimed", since, stale))
+    if hour is None:
+        return found
+    stale = Stale(what="Chart", since=hour.recorded_until, why=delays["charts"]) if "charts" in delays else None
+    return [
+        replace(one, values=[point.value for point in hour.series(one.measure)], stale=one.stale or stale)
+        for one in found
+    ]
+
+
+def _of_tile(tile: Tile, code: str, name: str, unit: str) -> Signal:
+    return Signal(
+        measure=code,
+        name=name,
+        state=tile.key,
+        unit=unit,
+        query=f"{tile_query(tile.key)}&order=oldest",
+        limit=measure(tile.threshold_seconds, "seconds"),
+        is_over=tile.over_threshold,
+        tile=tile,
+        chart_limit=tile.threshold_seconds if unit == "seconds" else None,
+    )
+
+
+def _of_rate(rate: Rate, event: str, state: str, since: str, stale: Stale | None) -> Signal:
+    return Signal(
+        measure=f"{event}_rate",
+        name=f"{event.capitalize()} rate",
+        state=state,
+        unit="share",
+        query=f"event={event}&{since}",
+        limit=measure(rate.threshold, "share"),
+        is_over=rate.over_threshold,
+        rate=rate,
+        chart_limit=rate.threshold,
+        stale=stale,
+    )

@@ -1,0 +1,116 @@
+"""The overview's data: one snapshot of each shard, and their merger."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from fencewatch.dashboard.people.names import names_of
+from fencewatch.workitems.alerting.notifications.health import (
+    health_problems,
+    is_suspended,
+    problems_outside_work_table,
+)
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.maintenance.late_tasks import cause_of_delay, late_tasks, recorded_runs
+from fencewatch.workitems.models import NoticeChannel
+from fencewatch.workitems.queries import merging, trends
+from fencewatch.workitems.queries.cause_history import Key
+from fencewatch.workitems.queries.double_effects import open_doubles
+from fencewatch.workitems.queries.key_records import ending_keys
+from fencewatch.workitems.queries.late_outcomes import with_open_doubles
+from fencewatch.workitems.queries.overview import Overview, Scope, overview
+from fencewatch.workitems.queries.reading import Parts, in_parts, stamp_of
+from fencewatch.workitems.queries.stuck_batches import stuck_batches
+from fencewatch.workitems.readiness.attestations import expiring
+
+_RATES_TASK, _CHARTS_TASK = "count", "count"  # the periodic tasks that maintain these figures
+
+
+@dataclass(frozen=True, kw_only=True)
+class Snapshot:
+    """The overview's data, cached for users with the same tenants. `drawn` caches the HTML rendered from it."""
+
+    overview: Overview
+    warnings: list[dict[str, Any]]  # one entry per shard
+    hour: trends.Trends | None  # None if its query timed out
+    series: Mapping[tuple[str, Key], trends.Series]  # by shard and cause
+    delays: Mapping[str, str]  # why the `rates` or the `charts` are out of date, if they are
+    names: dict[int, str]
+    stamp: str
+    drawn: dict[object, str] = field(default_factory=dict)
+
+
+def snapshot(scope: Scope) -> Snapshot:
+    """Read the current shard's overview for the tenants in `scope`."""
+    seen, database = overview(scope), shards.shown_name()
+    first_seen = {cause.identity: cause.since for cause in seen.causes}
+    with in_parts() as parts:
+        warnings = _warnings(scope, seen, parts)
+        runs = parts.read("late tasks", recorded_runs) or {}
+        hour = parts.read("the charts", lambda: trends.sparklines(scope, at=seen.at))
+        series = hour and parts.read("the causes' charts", lambda: trends.cause_series(scope, first_seen, at=seen.at))
+    warnings |= {
+        "database": database,
+        "tasks": late_tasks(runs, at=seen.at),
+        "left_out": seen.left_out + parts.left_out,
+    }
+    if is_suspended(warnings["problems"] or ()):  # a banner reports it; other warnings would mislead
+        warnings |= {"is_suspended": True, "problems": (), "silent": [], "late": None, "tasks": (), "batches": ()}
+        seen = replace(seen, causes=())  # nobody can act on them now; the tiles still count their items
+    delays = {
+        name: cause_of_delay(task, runs, at=seen.at) + (f" in {database}" if database else "")
+        for name, task, figures in (("rates", _RATES_TASK, seen.rates), ("charts", _CHARTS_TASK, hour))
+        if figures and figures.is_late
+    }
+    return Snapshot(
+        overview=seen,
+        warnings=[warnings],
+        hour=hour,
+        series={(database, key): one for key, one in (series or {}).items()},
+        delays=delays,
+        names=dict(names_of(person for cause in seen.causes for person in cause.people)),
+        stamp=stamp_of(seen.at, seen.stamp, warnings, delays, hour and hour.recorded_until, bucket_seconds=60),
+    )
+
+
+def merged(parts: Sequence[Snapshot]) -> Snapshot:
+    """Merge the shards' snapshots."""
+    if len(parts) == 1:
+        return parts[0]
+    seen = merging.overviews([part.overview for part in parts])
+    hours = [part.hour for part in parts if part.hour]
+    return Snapshot(
+        overview=seen,
+        warnings=[*parts[0].warnings, *(_shard_specific(one) for part in parts[1:] for one in part.warnings)],
+        hour=trends.merged(hours) if len(hours) == len(parts) else None,
+        series={key: one for part in parts for key, one in part.series.items()},
+        delays={name: why for part in reversed(parts) for name, why in part.delays.items()},
+        names={number: name for part in parts for number, name in part.names.items()},
+        stamp=stamp_of(seen.at, [part.stamp for part in parts], bucket_seconds=60),
+    )
+
+
+def _warnings(scope: Scope, seen: Overview, parts: Parts) -> dict[str, Any]:
+    tenants = None if scope.sees_all else list(scope.tenants)
+    wrong = parts.read("which work is late", lambda: health_problems(scope))
+    both = parts.read("outcomes that were not sent", lambda: with_open_doubles(tenants))
+    late, doubles = both or (None, parts.read("what happened twice", lambda: open_doubles(tenants, using=DASHBOARD)))
+    return {
+        "problems": parts.read("whether workers run", problems_outside_work_table) if wrong is None else wrong,
+        "doubles": doubles or (),
+        "silent": parts.read("failing notifications", _failing_channels) or [],
+        "late": late,
+        "batches": parts.read("batches that do not move", stuck_batches) or (),
+        "ending_keys": parts.read("key records", lambda: ending_keys(scope, at=seen.at)) or (),
+        "statements": parts.read("expiring attestations", lambda: expiring(at=seen.at)),
+    }
+
+
+def _shard_specific(warnings: dict[str, Any]) -> dict[str, Any]:
+    """Return a shard's warnings without those about job types, which are the same on every shard."""
+    return warnings | {"statements": None, "ending_keys": [key for key in warnings["ending_keys"] if key.is_over]}
+
+
+def _failing_channels() -> list[Any]:
+    return list(NoticeChannel.objects.failing().values("channel", "failing_since", "failure"))

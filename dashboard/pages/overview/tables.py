@@ -1,0 +1,118 @@
+"""The overview's table of causes."""
+
+import datetime
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+from html import escape
+from typing import Any
+
+import django_tables2 as tables
+from django.utils.safestring import SafeString
+
+from fencewatch.dashboard.pages.common.tables import Cell, Table
+from fencewatch.dashboard.routing.shards import shard_url
+from fencewatch.dashboard.templatetags.charts import sparkbars
+from fencewatch.dashboard.templatetags.databases import in_database
+from fencewatch.dashboard.templatetags.durations import exact
+from fencewatch.dashboard.templatetags.figures import headline
+from fencewatch.dashboard.templatetags.states import state_badge
+from fencewatch.workitems.queries.cause_history import Key
+from fencewatch.workitems.queries.causes import Waiting
+from fencewatch.workitems.queries.trends import Series
+
+TIME_ONLY = datetime.timedelta(hours=12)  # an older time is shown with its date
+
+
+def _column(header: str, accessor: str, *, sorts: bool = True) -> tables.Column:
+    return tables.Column(verbose_name=header, accessor=accessor, orderable=sorts, empty_values=())
+
+
+def _row_class(record: Waiting, table: Any) -> str:
+    is_yours = record.is_assigned_to(table.reader)
+    return f"s-{record.state}{' later' * record.is_later}{' yours' * is_yours}"
+
+
+class CausesTable(Table):
+    """The causes, each with one button. The simple cells are built here, because templates take longer."""
+
+    caption = "Causes"
+    cells = "dashboard/tables/causes.html"
+    row_header = "cause"
+    page_route = "cause"
+
+    status = _column("State", "state")
+    job = _column("Job type", "facts__name")
+    cause = _column("Cause", "key", sorts=False)
+    items = _column("Items", "count")
+    begun = _column("May have acted", "begun")
+    trend = _column("Trend", "key", sorts=False)
+    first = _column("First seen", "since")
+    last = _column("Last seen", "latest")
+    assignee = Cell("Assignee")
+    action = Cell("Action")
+
+    class Meta(Table.Meta):
+        attrs = {"class": "causes"}
+        row_attrs = {"id": lambda record: f"c-{record.key}{record.database}", "class": _row_class}
+
+    def __init__(
+        self,
+        causes: Sequence[Waiting],
+        *,
+        at: datetime.datetime,
+        series: Mapping[tuple[str, Key], Series] | None = None,
+        reader: int | None = None,
+    ) -> None:
+        super().__init__(causes)
+        self.at, self.series, self.reader = at, series or {}, reader
+
+    @cached_property
+    def urls(self) -> dict[str, dict[str, str]]:
+        """The URLs that the rows lead to, by shard and route."""
+        databases = {cause.database for cause in self.data}
+        return {name: {route: shard_url(name, route) for route in ("work", self.page_route)} for name in databases}
+
+    def render_status(self, value: str) -> str:
+        return state_badge(value)
+
+    def render_job(self, record: Waiting) -> str:
+        return SafeString(f"{escape(record.facts.name)}{in_database(record.database)}")
+
+    def render_cause(self, record: Waiting) -> str:
+        url = f"{self.urls[record.database][self.page_route]}?{record.query}"
+        more = f' <span class="quiet">+{len(record.kinds) - 1}</span>' if len(record.kinds) > 1 else ""
+        notes = "".join(f"<q>{escape(mark.note)}</q>" for mark in record.marks if mark.note and not mark.is_replaced)
+        link = f'<a id="n-{record.key}{record.database}" href="{escape(url)}" data-row>{escape(headline(record))}{more}</a>'
+        return SafeString(link + notes)
+
+    def render_items(self, record: Waiting) -> str:
+        url = f"{self.urls[record.database]['work']}?{record.query}&order=oldest"
+        return SafeString(f'<a href="{escape(url)}">{record.count_text}</a>')
+
+    def render_begun(self, value: int) -> str:
+        return f"{value:,}" if value else ""
+
+    def render_trend(self, record: Waiting) -> str:
+        series = self.series.get((record.database, record.identity))
+        return cause_chart(series) if series else ""
+
+    def render_first(self, value: datetime.datetime) -> str:
+        when = value.astimezone(datetime.UTC)
+        shown = f"{when:%H:%M}" if self.at - when < TIME_ONLY else f"{when:%d %b %H:%M}"
+        return SafeString(f'<time datetime="{when.isoformat()}" title="{exact(when)}">{shown}</time>')
+
+    render_last = render_first
+
+
+class WatchedCausesTable(CausesTable):
+    """The causes of `fencewatch watch`, which has no history and no actions."""
+
+    page_route = "work"
+
+    trend = assignee = action = None
+
+
+def cause_chart(series: Series) -> SafeString:
+    """Render the number of a cause's items over time."""
+    hours = round((series[-1].until - series[0].since) / datetime.timedelta(hours=1))
+    return sparkbars([point.value for point in series], f"Items, last {hours} hours")
