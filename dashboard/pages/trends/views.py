@@ -65,18 +65,18 @@ def trends_page(request: PersonRequest, parts: Parts[_Read | None]) -> HttpRespo
         raise UnknownFilter(*invalid)
     read = [part for part in parts.values() if part]
     found = read[0].trends if len(read) == 1 else merged([part.trends for part in read])
-    asked = {name: value for name in FILTERS if (value := request.GET.get(name))}
+    chosen = {name: value for name in FILTERS if (value := request.GET.get(name))}
     sharding = shard_state_of(request)
-    kept = {name: asked[name] for name in ("type", "tenant") if name in asked}
+    kept = {name: chosen[name] for name in ("type", "tenant") if name in chosen}
     links = WorkLinks(shard_url((sharding and sharding.only) or "", "work"), kept)
-    context = _controls(request, asked, read[0].job_types) | {
+    context = _controls(request, chosen, read[0].job_types) | {
         "at": found.at,
         "trends": found,
         "has_access": not _scope(request).is_empty,
         "markers": [_listed(marker, links) for marker in reversed(found.markers[-MARKERS_LISTED:])],
         "earlier_markers": max(0, len(found.markers) - MARKERS_LISTED),
     }
-    if "show" in asked:
+    if "show" in chosen:
         context["table"] = TrendsTable(found, links).sorted_for(request)
     else:
         context |= {"charts": [_drawn(chart, found, links) for chart in CHARTS], "axis": _axis(found)}
@@ -95,17 +95,17 @@ def _scope(request: PersonRequest) -> Scope:
     return request.person.scope.only(bytes.fromhex(request.GET.get("tenant", "")) or None)
 
 
-def _controls(request: PersonRequest, asked: dict[str, str], job_types: tuple[str, ...]) -> dict[str, Any]:
+def _controls(request: PersonRequest, chosen: dict[str, str], job_types: tuple[str, ...]) -> dict[str, Any]:
     tenants = {tenant.full: tenant.label for tenant in request.person.tenants}
-    names = dict.fromkeys(filter(None, (*job_types, asked.get("type"))))
+    names = dict.fromkeys(filter(None, (*job_types, chosen.get("type"))))
     return {
-        "asked": asked,
-        "narrowed": tenants.get(asked.get("tenant", "")),
-        "periods": [(period, urlencode(asked | {"period": name})) for name, period in PERIODS.items()],
-        "as_table": urlencode(asked | {"show": "table"}),
-        "as_charts": urlencode({name: value for name, value in asked.items() if name != "show"}),
-        "type_options": _options(((name, name) for name in names), asked.get("type")),
-        "tenant_options": _options(tenants.items(), asked.get("tenant")) if len(tenants) > 1 else "",
+        "chosen": chosen,
+        "narrowed": tenants.get(chosen.get("tenant", "")),
+        "periods": [(period, urlencode(chosen | {"period": name})) for name, period in PERIODS.items()],
+        "as_table": urlencode(chosen | {"show": "table"}),
+        "as_charts": urlencode({name: value for name, value in chosen.items() if name != "show"}),
+        "type_options": _options(((name, name) for name in names), chosen.get("type")),
+        "tenant_options": _options(tenants.items(), chosen.get("tenant")) if len(tenants) > 1 else "",
     }
 
 

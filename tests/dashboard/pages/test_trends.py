@@ -12,6 +12,7 @@ import pytest
 from fencewatch.workitems.queries.trends import HOUR, MEASURES, Marker
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, signed_in
+from tests.factories.rollups import add_minute
 from tests.factories.trends import rise
 
 AT = datetime.datetime(2026, 3, 1, 0, 0, 20, tzinfo=datetime.UTC)
@@ -50,6 +51,23 @@ def test_each_measure_has_a_chart_with_its_gaps_and_limit(client: Any, record: A
     limits = {name: chart["limit"] for name, chart in charts.items() if chart["limit"]}
     assert limits == {"unknown_age": 900, "quarantine_rate": 0.01, "takeover_rate": 0.05, "wait": 300}
     assert "uPlot" not in client.get("/work/").text
+
+
+def test_a_user_sees_only_the_figures_of_their_tenants(client: Any, tenants: tuple[str, str], superuser: Any) -> None:
+    (at,) = superuser.execute("SELECT now() - interval '10 minutes'").fetchone()
+    add_minute(superuser, at, tenants[0], stalled=3)
+    add_minute(superuser, at, tenants[1], "other.job", stalled=40)
+    (south,) = superuser.execute("SELECT tenant_digest FROM tenant WHERE tenant_id = %s", [tenants[1]]).fetchone()
+
+    everybody = signed_in(add_person("root", None))
+
+    def peak(of: Any, query: str = "") -> float:
+        values = drawn(of.get(f"/trends/?{query}")).get("stalled", {}).get("values", [])
+        return max(filter(None, values), default=0)
+
+    for query, own, all_tenants in (("", 3, 43), ("type=other.job", 0, 40), (f"tenant={south.hex()}", 0, 40)):
+        assert (peak(client, query), peak(everybody, query)) == (own, all_tenants), query
+    assert peak(signed_in(add_person("sam"))) == 0
 
 
 def test_a_marker_leads_to_the_items_after_it(client: Any, record: Any) -> None:
