@@ -132,6 +132,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("act", "offers", "refused_everywhere", "revealed", "revealed_payload"),
         *("open_report", "keep_report_part", "key_columns", "compare_report", "known_keys", "compare_lines"),
         *("open_batch", "add_to_batch", "examine_batch", "batches_to_decide"),
+        *("batch_outcomes", "stuck_batches"),
         *("drilled_at", "drill_results", "cut_overs", "shadow_clean_since"),
         *("bars_from_deciding", "is_as_asked", "places_of", "next_asks", "requests_to_decide", "evidence_for"),
     },
