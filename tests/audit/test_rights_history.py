@@ -182,3 +182,16 @@ def test_the_csv_has_each_period_and_gap_as_text(eva: Any, tenants: tuple[str, s
     assert by_kind["team"]["name"] == "'=1+1"
     assert by_kind["permission"]["since_by"] == "default"
     assert by_kind["gap"]["name"].startswith("The audit log begins on ")
+
+
+def test_the_roles_in_an_erased_tenant_end_and_keep_its_digest(
+    eva: Any, tenants: tuple[str, str], superuser: Any
+) -> None:
+    olaf = add_person("olaf", "tenant-south")
+    superuser.execute("UPDATE tenant SET erased_since = now() WHERE tenant_id = 'tenant-south'")
+    superuser.execute("DELETE FROM tenant_key WHERE tenant_id = 'tenant-south'")
+    superuser.execute("SELECT fencewatch.forget_tenant('tenant-south')")
+    (span,) = read(eva).only(user_id=olaf.pk).roles
+    assert span.tenant.startswith("tn_")
+    assert span.ended
+    assert span.ended.entry_id

@@ -42,6 +42,8 @@ def test_an_auditor_narrows_the_log_opens_an_entry_and_takes_its_proof(
     page.fill("input[name=verb]", "member_add")
     page.keyboard.press("Enter")
     page.wait_for_url("**/audit/?verb=member_add")
+    expect(page.locator(".set input[name=verb]")).to_be_focused()
+    page.keyboard.press("Escape")
     page.keyboard.press("j")
     page.keyboard.press("Enter")
     page.wait_for_url("**/audit/*/")
