@@ -25,10 +25,12 @@ _COLUMNS = (
     "e.entry_id, e.at, e.actor, e.actor_rights, e.os_user, e.db_role, e.verb, e.outcome, e.outcome_reason,"
     " e.tenant_digest, coalesce(tn.label, '') AS tenant_label, e.op_digest,"
     " e.state_before, e.state_after, e.fence_before, e.fence_after,"
-    " e.subject, e.second_person, e.batch, e.request_id, e.software_version, e.text_hash, t.reason, t.evidence,"
+    " CASE e.verb WHEN 'export_ids' THEN e.subject - 'items' ELSE e.subject END,"  # it can list thousands
+    " e.second_person, e.batch, e.request_id, e.software_version, e.text_hash, t.reason, t.evidence,"
     " l.seal_id, l.place, s.entries AS seal_entries, s.sealed_at,"
     " (e.op_digest IS NOT NULL AND (EXISTS (SELECT FROM fencewatch.item_key k WHERE k.op_digest = e.op_digest)"
-    "   OR EXISTS (SELECT FROM fencewatch.former_digest f WHERE f.former = e.op_digest))) AS item_in_sight"
+    "   OR EXISTS (SELECT FROM fencewatch.former_digest f WHERE f.former = e.op_digest))) AS item_in_sight,"
+    " ARRAY(SELECT jsonb_array_elements_text(e.subject -> 'items') WHERE e.verb = 'export_ids' LIMIT 100)"
 )
 _JOINS = (
     "fencewatch.audit_entry e LEFT JOIN fencewatch.audit_text t ON t.entry_id = e.entry_id"
@@ -96,7 +98,7 @@ class EntryFilters:
             "e.actor IS NULL": self.actor == 0 or None,
             "e.verb = %(verb)s": self.verb or None,
             "e.outcome = %(outcome)s": self.outcome or None,
-            "e.op_digest = %(item)s": self.item,
+            "(e.op_digest = %(item)s OR e.entry_id = ANY ((SELECT fencewatch.exports_of(%(item)s))::bigint[]))": self.item,
             "e.batch = %(batch)s": self.batch,
             'e.request_id COLLATE "C" = %(request)s': self.request or None,
             "e.entry_id = %(entry)s": self.entry,
@@ -145,6 +147,7 @@ class Entry:
     seal_entries: int | None
     sealed_at: datetime.datetime | None
     item_in_sight: bool
+    exported: Sequence[str] = ()  # for an export of ids, the full digests of its first 100 items
     database: str = field(default_factory=shards.shown_name)
 
     @property

@@ -224,3 +224,19 @@ def test_awkward_ids_come_back_exactly_from_each_format(client: Client, north: s
     assert heading.value == "operation_id"
     assert sorted(openpyxl.utils.escape.unescape(cell.value) for cell in column) == sorted(AWKWARD)
     assert {(cell.data_type, cell.number_format) for cell in column} == {("s", "@")}
+
+
+def test_the_log_of_an_item_shows_its_export_to_its_auditors(client: Client, north: str) -> None:
+    download(client, UNKNOWN)
+    cora, short = signed_in(add_person("cora", NORTH, role="auditor")), show(bytes.fromhex(north))
+    for query in ({"item": north}, {"id": short}, {"kind": "reveals"}):
+        log = cora.get("/audit/", query, follow=True)
+        assert REASON in text(log), query
+    (address,) = set(re.findall(r'href="(/audit/\d+/)"', log.content.decode()))
+    assert f"Revealed items {short}" in text(cora.get(address))
+    assert REASON not in text(cora.get("/audit/", {"item": digest_of(SOUTH, "canary-south")}))
+    other = add_person("sam", SOUTH, role="auditor")
+    assert REASON not in text(signed_in(other).get("/audit/", {"item": north}))
+    with operator_context(other.pk), connection.cursor() as cursor:
+        cursor.execute("SELECT fencewatch.exports_of(%s)", [bytes.fromhex(north)])
+        assert cursor.fetchone() == ([],)

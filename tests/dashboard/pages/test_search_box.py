@@ -2,17 +2,23 @@
 
 from typing import Any
 from urllib.parse import quote
+from uuid import uuid4
 
 import pytest
+from django.conf import settings
 from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
+from fencewatch.dashboard.people.access import operator_context
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.identifiers import identity_key, show
+from fencewatch.workitems.operations.search import search
 from fencewatch.workitems.queries import find
 from fencewatch.workitems.states import State
 from tests.factories.archive import archive_items
 from tests.factories.id_exports import note_reference
-from tests.factories.items import add_job_type, enqueue, make_item
+from tests.factories.items import add_job_type, enqueue, guard_off, make_item
+from tests.factories.many_items import fill
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.searches import search_as
@@ -99,3 +105,29 @@ def test_keys_and_references_are_found_in_every_state(ada: Any, superuser: Any, 
             assert key not in str(sent.captured_queries)
     assert superuser.execute("SELECT count(op_digest) FROM audit_entry WHERE verb = 'search'").fetchone() == (10,)
     assert search_as(ada, key[:-1] + ("0" if key[-1] != "0" else "1")).digests == ()
+
+
+def test_a_search_reads_few_rows_of_large_tables(ada: Any, superuser: Any) -> None:
+    add_job_type()
+    fill(superuser, rows=3_000)
+    superuser.execute(
+        "INSERT INTO provider_reference (item_id, operation_id, reference, fence)"
+        " SELECT item_id, operation_id, 're_' || operation_id, 1 FROM work_item"
+    )
+    with guard_off(superuser):
+        superuser.execute("UPDATE work_item SET idempotency_key = gen_random_uuid() WHERE item_id % 3 = 0")
+    columns = "tenant_id, operation_id, payload_hash, payload_ref, state, fence, attempts, max_attempts, updated_at,"
+    columns += " job_type, available_at, enqueued_at, enqueue_timeline, foreign_claimed, unspent_attempts, effect_system,"
+    columns += " progress, waiting_in_worker, runs_alone, fault, closed, op_digest, tenant_digest, digest_key_version,"
+    columns += " item_id, idempotency_key"
+    with guard_off(superuser):
+        superuser.execute(f"INSERT INTO archived_item ({columns}) SELECT {columns} FROM work_item WHERE state = 'succeeded'")
+    read = (
+        "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class"
+        " WHERE relname ~ '^(work_item|archived_item|provider_reference)'"
+    )
+    for pasted in (str(uuid4()), identity_key(tenant_id=NORTH, operation_id="bulk-1000"), "re_bulk-1000"):
+        with operator_context(ada.pk, writes=True):
+            before = fetch_value(read, using="default")
+            search(pasted, key=settings.CONTEXT_KEY)
+            assert 0 < fetch_value(read, using="default") - before < 150  # 48 items are claimed
