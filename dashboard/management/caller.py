@@ -72,6 +72,11 @@ class Caller:
             raise CommandError(metadata_sync.about(self._faults))
         return {name: one[0] for name, one in results.found.items() if one}
 
+    @property
+    def shard_count(self) -> int:
+        """The number of shards that the command covers, reachable or not."""
+        return len(selected())
+
     def require_all(self, otherwise: str) -> None:
         """Raise CommandError, with a message that starts with `otherwise`, if a shard was unavailable to a query."""
         if self._faults:

@@ -6,7 +6,7 @@ Exit codes: 0 done; 1 error; 2 invalid command; 3 the item changed; 4 refused; 5
 import json
 import re
 import sys
-from argparse import ArgumentParser
+from argparse import ArgumentParser, ArgumentTypeError
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any
@@ -15,6 +15,7 @@ from uuid import uuid4
 from django.core.management.base import CommandError, CommandParser
 
 from fencewatch.compat import commands as old
+from fencewatch.dashboard.management import real_ids
 from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, Caller, has_item
 from fencewatch.dashboard.management.item_output import (
     item_as_json,
@@ -26,8 +27,9 @@ from fencewatch.dashboard.management.item_output import (
 )
 from fencewatch.dashboard.management.list_options import add_filter_flags, filters_of
 from fencewatch.dashboard.people.access import Person, TooSlow
+from fencewatch.workitems.audit.id_export import Selection
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.identifiers import full
+from fencewatch.workitems.identifiers import full, show_fence
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, parse
 from fencewatch.workitems.jobs.payloads.json_errors import why_unparseable
 from fencewatch.workitems.management.arguments import pasted_uuid
@@ -79,14 +81,7 @@ class Command(PlainCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True, parser_class=ActionParser)
         listing = verbs.add_parser("list", help="list unfinished items, newest first")
-        listing.add_argument("--state", action="append", choices=[str(state) for state in State], default=[])
-        listing.add_argument("--stalled", action="store_true", help="only claims that expired or make no progress")
-        listing.add_argument("--pending", action="store_true", help="only items that are pending at their provider")
-        listing.add_argument(
-            "--closed", action="store_true", help="only items closed as unresolved, rejected, replaced or abandoned"
-        )
-        listing.add_argument("--job-type", action="append", default=[])
-        add_filter_flags(listing)
+        _add_filters(listing)
         order = listing.add_mutually_exclusive_group()
         order.add_argument("--oldest", action="store_true", help="oldest first")
         order.add_argument(
@@ -98,6 +93,12 @@ class Command(PlainCommand):
         listing.add_argument("--limit", type=int, default=50, help="how many, 1 to 200 (default: 50)")
         listing.add_argument("--cursor", type=plain, help="the cursor that the previous page printed")
         verbs.add_parser("show", help="show one item and the actions that you may perform").add_argument("digest")
+        verbs.add_parser("find", help="find items by the digest, link, id, key or reference on standard input")
+        export = verbs.add_parser("export-ids", help="write real ids, keys and references to a file; this is audited")
+        export.add_argument("file", type=Path, help="a new file whose name ends in .xlsx, .csv or .json")
+        export.add_argument("--reason", required=True)
+        export.add_argument("--batch", type=pasted_uuid, help="the items of this batch, instead of a list")
+        _add_filters(export)
         for verb in COMMANDS.values():
             _add_options(verbs.add_parser(verb.code, help=verb.command), verb)
         verbs.add_parser("requests", help="list requests that wait for a second approver")
@@ -112,8 +113,11 @@ class Command(PlainCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         caller = Caller(options["token_file"])
-        if options["verb"] in ("list", "requests"):
-            (self._list if options["verb"] == "list" else self._requests)(options, caller)
+        if options["verb"] == "export-ids":
+            self._export_ids(options, caller)
+            return
+        if lists := {"list": self._list, "requests": self._requests, "find": self._find}.get(options["verb"]):
+            lists(options, caller)
             caller.require_all("This list is not complete.")
             return
         writes = options["verb"] != "show"
@@ -133,6 +137,22 @@ class Command(PlainCommand):
             raise CommandError(f"the database took too long for {'; '.join(found.left_out)}. Try again.")
         offers = actions.offers(found.digest)
         return self._write(options, 0, item_as_json(found, offers), item_as_text(found, offers))
+
+    def _find(self, options: dict[str, Any], caller: Caller) -> None:
+        found = real_ids.find_items(caller)
+        output = {"items": [row_as_json(row) for row in found.rows], "more": found.more}
+        if not found.rows:
+            caller.require_all("Nothing was found, but not all items can be seen.")
+            sys.exit(self._write(options, NO_SUCH_ITEM, output, refusal_message("no_such_item")))
+        self._write(options, 0, output, "\n".join([*map(row_as_line, found.rows), *["There are more."] * found.more]))
+
+    def _export_ids(self, options: dict[str, Any], caller: Caller) -> None:
+        filters, batch = filters_of(options), options["batch"]
+        if batch and not filters.is_empty:
+            raise CommandError("a batch is exported whole. Leave out --batch or the filters.")
+        chosen = Selection(text=f"batch {batch}", batch=batch) if batch else Selection(text="list", filters=filters)
+        count = real_ids.export_ids(caller, chosen, reason=options["reason"], path=options["file"])
+        self._write(options, 0, {"count": count}, f"Exported {count:,} item{'' if count == 1 else 's'}.")
 
     def _requests(self, options: dict[str, Any], caller: Caller) -> None:
         def read(person: Person) -> list[tuple[Any, str]]:
@@ -194,7 +214,7 @@ class Command(PlainCommand):
             "repeated": answer.repeated,
             **about,
         }
-        now = f" Now {answer.state_now}, fence {answer.fence_now}." if answer.state_now else ""
+        now = f" Now {answer.state_now}, fence {show_fence(answer.fence_now or 0)}." if answer.state_now else ""
         sentence = f" {output['sentence']}" if output["sentence"] else ""
         return self._write(options, code, output, f"{answer.outcome.capitalize()}.{sentence}{now}")
 
@@ -213,11 +233,22 @@ def _is_here(options: dict[str, Any], person: Person) -> bool:
     return has_item(person, _digest(options["digest"]))
 
 
+def _add_filters(parser: ArgumentParser) -> None:
+    parser.add_argument("--state", action="append", choices=[str(state) for state in State], default=[])
+    parser.add_argument("--stalled", action="store_true", help="only claims that expired or make no progress")
+    parser.add_argument("--pending", action="store_true", help="only items that are pending at their provider")
+    parser.add_argument(
+        "--closed", action="store_true", help="only items closed as unresolved, rejected, replaced or abandoned"
+    )
+    parser.add_argument("--job-type", action="append", default=[])
+    add_filter_flags(parser)
+
+
 def _add_options(parser: ArgumentParser, verb: Verb) -> None:
     """Add the command-line arguments of the operator action `verb` to its `fencewatch work` subcommand."""
     states = [str(state) for state in (*verb.states, *([State.QUEUED] if verb.before_first_run else []))]
     parser.add_argument("digest", help="all 64 digits of the digest, as `list` prints them")
-    parser.add_argument("--fence", type=int, required=True, help="the expected fencing token; must still match")
+    parser.add_argument("--fence", type=_fence, required=True, help="the expected fencing token, as 1:7 or 4294967303")
     parser.add_argument(
         "--state",
         choices=[*states, *old.STATES.get(verb.code, ())],
@@ -278,7 +309,17 @@ def _payload(file: IO[bytes]) -> bytes:
     return body
 
 
+def _fence(text: str) -> int:
+    """Parse a fencing token, given as a whole number or as pages show it."""
+    if shown := re.fullmatch(r"\s*(\d{1,9}):(\d{1,9})\s*", text):
+        return (int(shown[1]) << 32) + int(shown[2])
+    try:
+        return int(text)
+    except ValueError:
+        raise ArgumentTypeError("give it as `work show` prints it, such as 1:7") from None
+
+
 def _digest(text: str) -> bytes:
-    if not re.fullmatch(r"[0-9a-fA-F]{64}", digits := plain(text)):
+    if not (pasted := finding.read(text)) or not pasted.full:
         raise CommandError("a full digest has 64 hexadecimal digits. `work list` prints it.")
-    return bytes.fromhex(digits)
+    return bytes.fromhex(pasted.full)

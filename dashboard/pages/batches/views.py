@@ -27,6 +27,7 @@ from fencewatch.dashboard.people.signed_out import is_poll, signed_out
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
 from fencewatch.dashboard.templatetags.batches import became, kind_word, will_be
+from fencewatch.workitems.identifiers import fence_cell
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations import batches as operations
 from fencewatch.workitems.operations.actions import ActionResult
@@ -53,6 +54,7 @@ BUTTONS = {
     "stopped": ("resume_batch", "cancel_batch"),
 }
 HEADINGS = ("item", "tenant", "job_type", "state", "fence", "verdict", "forecast", "result", "reason", "at")
+HEADINGS_SHOWN = ("item_shown", "fence_shown")  # as pages show them
 
 
 def _listed() -> list[tuple[Batch, StuckBatch | None]]:
@@ -127,7 +129,7 @@ def export(request: HttpRequest, batch_id: UUID) -> HttpResponseBase:
             return missing(request)
 
     def lines() -> Iterator[str]:
-        yield csv_lines([HEADINGS])
+        yield csv_lines([(*HEADINGS, *HEADINGS_SHOWN)])
         after = 0
         while True:
             with request_context(request):  # a context lasts 30 seconds
@@ -155,6 +157,8 @@ def _cells(member: batches.Member, of: Batch) -> tuple[Any, ...]:
         "" if of.stage == "preview" else kind_word(kind_of(member.result)),
         "" if of.stage == "preview" else became(member, of),
         member.acted_at and member.acted_at.isoformat(timespec="seconds"),
+        member.short,
+        fence_cell(member.fence),
     )
 
 

@@ -13,7 +13,7 @@ from django.views.decorators.http import require_http_methods
 from fencewatch.dashboard.pages.common.action_forms import posted_text, read_token, token_for
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import missing, page
-from fencewatch.dashboard.pages.work.filters import FIELDS, FilterForm
+from fencewatch.dashboard.pages.work.filters import FIELDS, filters_in, pairs_in
 from fencewatch.dashboard.people.access import CONTEXT_SECONDS, PersonRequest, request_context
 from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out, query_shards
@@ -109,18 +109,19 @@ def _form(request: HttpRequest, *, tried: str = "") -> HttpResponseBase:
 
 def _selection(data: QueryDict) -> Selection:
     """Read the items to export from a form: ticked items, else a batch, else the list. Raise BadFilter."""
-    if unknown := [name for name in data if name not in (*CHOOSING, *_OF_FORMS)]:
-        raise BadFilter(f"there is no filter “{unknown[0][:60]}”. Go back to the list, and choose the items there.")
+    filters = filters_in(data, besides=("item", "batch", *_OF_FORMS))
     try:
         if ticked := data.getlist("item"):
             return Selection(text="selected items", digests=tuple(parse_full(one.partition(":")[0]) for one in ticked))
         if "batch" in data:
+            if pairs_in(data):
+                raise BadFilter("a batch is exported whole. Remove the other filters.")
             return Selection(text=f"batch {UUID(data.get('batch', ''))}", batch=UUID(data.get("batch", "")))
     except (BadIdentifier, ValueError):
         raise BadFilter("the address names no valid item or batch. Go back, and choose the items again.") from None
     # Only the filters' names are logged: a text filter may hold a real id, and the entry lists the items anyway.
-    names = ", ".join(name for name in FIELDS if any(data.getlist(name)) and name not in ("order", "sort"))
-    return Selection(text=f"list by {names}" if names else "list", filters=FilterForm(data).filters())
+    names = ", ".join(dict(pairs_in(data)))
+    return Selection(text=f"list by {names}" if names else "list", filters=filters)
 
 
 def _chosen(data: QueryDict) -> list[tuple[str, str]]:

@@ -4,6 +4,7 @@ import csv
 import io
 import json
 import re
+import zipfile
 from typing import Any
 from uuid import uuid4
 
@@ -14,7 +15,7 @@ from django.test import Client
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
-from fencewatch.workitems.audit import id_export
+from fencewatch.workitems.audit import id_export, seals
 from fencewatch.workitems.db.tenancy import add_membership, take_right
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.operations.rotation import redigest, rotate_tenant_key
@@ -23,7 +24,7 @@ from tests.factories.archive import archive_items
 from tests.factories.batches import preview
 from tests.factories.id_exports import REASON, download, form_of, note_reference, rows_of
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, make_item
-from tests.factories.page_forms import text
+from tests.factories.page_forms import press, text
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.fixtures.cluster import TENANTS
 from tests.fixtures.threads import AtOnce
@@ -240,3 +241,18 @@ def test_the_log_of_an_item_shows_its_export_to_its_auditors(client: Client, nor
     with operator_context(other.pk), connection.cursor() as cursor:
         cursor.execute("SELECT fencewatch.exports_of(%s)", [bytes.fromhex(north)])
         assert cursor.fetchone() == ([],)
+
+
+def test_other_exports_have_digests_and_fences_as_pages_show_them(ada: Any, client: Client, north: str) -> None:
+    batch, short = preview(ada, "reconcile", [bytes.fromhex(north)]), show(bytes.fromhex(north))
+    assert f'href="/work/ids/?batch={batch}"' in client.get(f"/batches/{batch}/").content.decode()
+    (row,) = csv.DictReader(io.StringIO(client.get(f"/batches/{batch}/items.csv").getvalue().decode()))
+    fence = "fence {}:{}".format(*divmod(int(row["fence"]), 1 << 32))
+    assert (row["item"], row["item_shown"], row["fence_shown"]) == (north, short, fence)
+    assert fence in text(client.get(f"/work/{north}/"))
+    press(client, north, "reconcile")
+    seals.seal()
+    cora = signed_in(add_person("cora", NORTH, role="auditor"))
+    answer = cora.post("/audit/export/", {"format": "csv", "reason": "review", "item": north})
+    (row,) = csv.DictReader(io.StringIO(zipfile.ZipFile(io.BytesIO(answer.getvalue())).read("entries.csv").decode()))
+    assert (row["item_shown"], row["tenant_shown"], row["fence_before_shown"]) == (short, "North", fence)

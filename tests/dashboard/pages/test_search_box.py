@@ -117,11 +117,15 @@ def test_a_search_reads_few_rows_of_large_tables(ada: Any, superuser: Any) -> No
     with guard_off(superuser):
         superuser.execute("UPDATE work_item SET idempotency_key = gen_random_uuid() WHERE item_id % 3 = 0")
     columns = "tenant_id, operation_id, payload_hash, payload_ref, state, fence, attempts, max_attempts, updated_at,"
-    columns += " job_type, available_at, enqueued_at, enqueue_timeline, foreign_claimed, unspent_attempts, effect_system,"
+    columns += (
+        " job_type, available_at, enqueued_at, enqueue_timeline, foreign_claimed, unspent_attempts, effect_system,"
+    )
     columns += " progress, waiting_in_worker, runs_alone, fault, closed, op_digest, tenant_digest, digest_key_version,"
     columns += " item_id, idempotency_key"
     with guard_off(superuser):
-        superuser.execute(f"INSERT INTO archived_item ({columns}) SELECT {columns} FROM work_item WHERE state = 'succeeded'")
+        superuser.execute(
+            f"INSERT INTO archived_item ({columns}) SELECT {columns} FROM work_item WHERE state = 'succeeded'"
+        )
     read = (
         "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class"
         " WHERE relname ~ '^(work_item|archived_item|provider_reference)'"
