@@ -33,7 +33,8 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan
 BEGIN
     IF b.stage = 'running' AND b.ended_well + b.ended_badly >= b.first_items
        AND EXISTS (SELECT FROM fencewatch.batch_item i WHERE i.batch_id = b.batch_id AND i.result = 'waiting')
-       AND (SELECT count(*) FROM fencewatch.batch_item i WHERE i.batch_id = b.batch_id AND i.result = 'asking') < 50 THEN
+       AND (SELECT count(*) FROM fencewatch.batch_item i
+             WHERE i.batch_id = b.batch_id AND i.result = 'asking') < 50 THEN
         RETURN;
     END IF;
     RETURN QUERY
