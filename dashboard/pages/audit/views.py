@@ -37,11 +37,13 @@ from fencewatch.workitems.audit.entries import (
     list_name,
     position_of,
 )
+from fencewatch.workitems.audit.periods import Period
 from fencewatch.workitems.audit.presets import PRESETS
 from fencewatch.workitems.audit.proofs import TooFar, prove
 from fencewatch.workitems.audit.restores import REDO
 from fencewatch.workitems.audit.seal_status import SealStatus, seal_status
 from fencewatch.workitems.audit.short_ids import Match
+from fencewatch.workitems.audit.sign_offs import Calendar
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.queries import merging
@@ -71,6 +73,7 @@ class _Read:
     scope: Scope
     form: EntryFilterForm
     status: SealStatus
+    overdue: list[Period]
     found: EntryPage | BadFilter | BadCursor | None = None
     looked_up: tuple[str, set[Match]] | None = None  # instead of entries, if an id is incomplete
 
@@ -80,7 +83,9 @@ def _read(request: PersonRequest) -> _Read | None:
     if scope.is_empty:
         return None
     form = EntryFilterForm(request.GET, tenants=tenants_in(request.person, scope))
-    read = _Read(scope=scope, form=form, status=seal_status(), looked_up=form.looked_up())
+    status = seal_status()
+    overdue = Calendar(scope, status.at).overdue()
+    read = _Read(scope=scope, form=form, status=status, overdue=overdue, looked_up=form.looked_up())
     if read.looked_up:
         return read
     try:
@@ -118,6 +123,7 @@ def log(request: PersonRequest, parts: Parts[_Read | None]) -> HttpResponse:
         "people_link": query(asked, people=None if asked.get("people") else "yes"),
         "ids": [(one, query(asked, **{one.name: None})) for one in form.ids],
         "filtered": bool(kept(asked)),
+        "overdue_in": {name: part.overdue for name, part in read.items()},
         "statuses": {name: part.status for name, part in read.items()},
         "at": first.status.at,
         "sees_all": scope.sees_all,
