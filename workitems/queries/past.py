@@ -35,7 +35,7 @@ _SOON_AFTER = "(SELECT %(enqueued_before)s::timestamptz + interval '1 minute')"
 # For each part of the history: the worker's first and last claim, and the items that it claimed around the period.
 _CLAIMS = f"""
 SELECT p.part, (SELECT e.at {{claims}} ORDER BY e.at LIMIT 1), (SELECT e.at {{claims}} ORDER BY e.at DESC LIMIT 1),
-       ARRAY(SELECT e.item_id {{claims}} AND e.at >= {_SHORTLY_BEFORE} ORDER BY e.at LIMIT {_FEW + 1})
+       ARRAY(SELECT e.item_id {{claims}} AND e.at >= {_SHORTLY_BEFORE} ORDER BY e.at LIMIT (SELECT {_FEW + 1}))
   FROM unnest(%(parts)s::smallint[]) AS p (part)
 """  # noqa: S608
 _SUCCESSES = """
@@ -143,7 +143,11 @@ def _of_worker(ranges: list[IndexRange], params: dict[str, Any], scope: Scope) -
 
 def _in_time(found: IndexRange, *, has_end: bool) -> Iterator[IndexRange]:
     """Yield the parts of a range with the items that existed before the period's end and were not at rest before it."""
-    found = found.where("%(at)s >= %(start)s" if found.state is State.CLAIMED else "i.updated_at >= %(changed_from)s")
+    changed = "i.updated_at >= %(changed_from)s"
+    # IS TRUE keeps the planner from reading queued items through the index of all recent changes.
+    found = found.where(
+        {State.CLAIMED: "%(at)s >= %(start)s", State.QUEUED: f"({changed}) IS TRUE"}.get(found.state, changed)
+    )
     if not has_end:
         yield found
         return

@@ -38,7 +38,7 @@ class _Sorted(TableListData):
 
 
 class WorkTable(Table):
-    """The work list's table. It joins its 600 cells itself, because bound rows would triple the time of the page.
+    """The work list's table. It joins its 600 cells itself, which is faster than the bound rows of django-tables2.
 
     Nothing is escaped automatically, so each `render_<name>` method must do it: job types and outcomes are untrusted.
     """
