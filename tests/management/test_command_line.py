@@ -260,7 +260,7 @@ def test_in_a_process_of_its_own_it_ends_with_the_code_and_one_sentence(
     done = ended("revoke", digest, "--fence", str(claim.fence), "--reason", "x")
     assert (done.returncode, done.stdout.strip()) == (
         0,
-        f"Applied. Now queued, fence {row(claim.tenant_id)['fence']}.",
+        "Applied. Now queued, fence {}:{}.".format(*divmod(row(claim.tenant_id)["fence"], 1 << 32)),
     )
 
 

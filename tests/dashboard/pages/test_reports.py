@@ -7,6 +7,7 @@ from uuid import UUID
 import pytest
 from django.test import Client
 
+from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.operations.reports import comparison
 from tests.factories.batches import start
 from tests.factories.items import guard_off, row
@@ -217,8 +218,8 @@ def test_a_list_has_digests_only_and_the_verdicts_become_a_batch(
     listed = b"".join(ada.get(address + "happened.csv").streaming_content).decode().splitlines()
     item = row(tenants[0], "op-1")
     assert listed == [
-        '"item","tenant","lines","finding"',
-        f'"{item["op_digest"].hex()}","{item["tenant_digest"].hex()}","1","happened"',
+        '"item","tenant","lines","finding","item_shown","tenant_shown"',
+        f'"{item["op_digest"].hex()}","{item["tenant_digest"].hex()}","1","happened","{show(item["op_digest"])}","North"',
     ]
     assert ada.get(address + "anything.csv").status_code == 404
     assert "Prepare 1 verdict" in text(page)

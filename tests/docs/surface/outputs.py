@@ -123,6 +123,10 @@ def _of_items(person: Any, tenant: str, folder: Path) -> Iterator[str]:
     request = request_verb(person, "verdict", tenant, "unknown", inputs={"verdict": "happened"}, evidence=EVIDENCE)
     yield from _run("work list", "--limit", 1)[1]
     yield from _run("work requests")[1]
+    with mock.patch("sys.stdin", io.TextIOWrapper(io.BytesIO(b"unknown"))):
+        yield from _run("work find")[1]
+    yield from _run("work export-ids", folder / "ids.csv", "--reason", "why")[1]
+    yield from _columns("work export-ids", (folder / "ids.csv").read_bytes())
     for digest in (quarantined.op_digest, unknown.op_digest, bytes(32)):
         yield from _run("work show", digest.hex())[1]
     for decision in ON_REQUESTS:
