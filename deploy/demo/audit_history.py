@@ -114,7 +114,7 @@ class _Writer:
             yield self._on(months[2], day), partial(self._command, why, sql)
 
     def _routine(self, month: Period) -> Iterator[Step]:
-        actors = [(one, _OPERATORS_DO) for one in PEOPLE if one.role == "operator"] * 2
+        actors: list[tuple[Any, Any]] = [(one, _OPERATORS_DO) for one in PEOPLE if one.role == "operator"] * 2
         actors += [(one, _APPROVERS_DO) for one in PEOPLE if one.role == "approver"]
         for day in range(2, (month.until - month.since).days + 1):
             for _ in range(self._random.randint(1, 4)):

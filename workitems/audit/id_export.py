@@ -96,7 +96,7 @@ def part_of(selection: Selection, scope: Scope) -> Part:
         wanted = [one for some in lists.digests(scope, selection.filters, most=MOST + 1, step=MOST + 1) for one in some]
         found = dict(zip(wanted, wanted, strict=True))
     else:
-        members = BatchItem.objects.filter(batch_id=selection.batch).values_list("op_digest", flat=True)
+        members = BatchItem.objects.filter(batch_id__in=[selection.batch]).values_list("op_digest", flat=True)
         wanted = [bytes(digest) for digest in (members if selection.batch else selection.digests)[: MOST + 1]]
         found = _current(wanted)
     sql = "SELECT fencewatch.export_ids_refusal(%s::bytea[], %s)"

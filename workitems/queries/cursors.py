@@ -36,7 +36,7 @@ def unseal(cursor: str, *, of_list: str) -> Position:
         raise BadCursor
     try:
         value: Any = signing.loads(cursor, salt=f"fencewatch.cursor.{of_list}")
-        since, digest, back, key, *_ = *value, ""
+        since, digest, back, key, *_ = [*value, ""]
         at = datetime.datetime.fromisoformat(since)
         return Position(key=key, since=at, digest=bytes.fromhex(digest), back=bool(back))
     except (signing.BadSignature, ValueError, TypeError) as error:

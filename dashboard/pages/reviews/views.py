@@ -129,9 +129,8 @@ def bundle(request: HttpRequest, period: Period) -> HttpResponseBase:
     reason = posted_text(request.POST, "reason")
     with request_context(request, writes=True) as person:
         slot = take_slot()
-        begun = slot and exports.begin(
-            EntryFilters(since=period.since, until=period.until), form="bundle", reason=reason
-        )
+        filters = EntryFilters(since=period.since, until=period.until)
+        begun = exports.begin(filters, form="bundle", reason=reason) if slot else None
         if slot is None or begun is None or begun.because:
             because = (begun and begun.because) or "no_slot"
             return _review(request, period, refused=("bundle", *NOT_EXPORTED[because]))  # type: ignore[arg-type]

@@ -67,7 +67,7 @@ def trends_page(request: PersonRequest, parts: Parts[_Read | None]) -> HttpRespo
     found = read[0].trends if len(read) == 1 else merged([part.trends for part in read])
     chosen = {name: value for name in FILTERS if (value := request.GET.get(name))}
     sharding = shard_state_of(request)
-    kept = {name: chosen[name] for name in ("type", "tenant") if name in chosen}
+    kept: dict[str, str] = {name: chosen[name] for name in ("type", "tenant") if name in chosen}
     links = WorkLinks(shard_url((sharding and sharding.only) or "", "work"), kept)
     context = _controls(request, chosen, read[0].job_types) | {
         "at": found.at,
@@ -147,5 +147,5 @@ def _axis(found: Trends) -> str:
 def _listed(marker: Marker, links: WorkLinks) -> dict[str, Any]:
     # A hold's items do not change while it lasts, so its link includes the hour after its end.
     until = (marker.until or marker.at).replace(second=0, microsecond=0) + AFTER_MARKER
-    own = {"type": marker.job_type} if marker.job_type else {}
+    own: dict[str, Any] = {"type": marker.job_type} if marker.job_type else {}
     return {"marker": marker, "url": links.to(marker.at, until, **own)}

@@ -124,6 +124,7 @@ class FilterForm(forms.Form):
             if name in FIELDS and name not in _SEVERAL and len(set(values)) > 1:
                 raise BadFilter(f"the filter “{name}” has several values. Keep one.")
         asked = self.cleaned_data
+        optional: dict[str, Any] = {name: asked[name] or None for name in (*CAUSE, *PAST, "error", "attempts")}
         return Filters(
             states=tuple(State(value) for value in asked["state"]),
             stalled=bool(asked["stalled"]),
@@ -135,7 +136,7 @@ class FilterForm(forms.Form):
             targets=(asked["target"],) if asked["target"] else (),
             tenant=bytes.fromhex(asked["tenant"]) if asked["tenant"] else None,
             window_hours=asked["hours"],
-            **{name: asked[name] or None for name in (*CAUSE, *PAST, "error", "attempts")},
+            **optional,
         ).in_order(asked["sort"] or ("-age" if asked["order"] == "oldest" else "age"))
 
 

@@ -79,8 +79,7 @@ def _form(request: HttpRequest, *, tried: str = "") -> HttpResponseBase:
     def show(own: PersonRequest, found: Parts[Part | BadFilter]) -> HttpResponse:
         parts = [part for part in found.values() if isinstance(part, Part)]
         if not parts:
-            context = {"barred": next(iter(found.values())), "back": reverse("work")}
-            return page(own, "export_ids", context, status=400)
+            return page(own, "export_ids", {"barred": next(iter(found.values())), "back": reverse("work")}, status=400)
         selection, sharding = _selection(data), shard_state_of(request)
         barred = id_export.refusal_of(selection, parts, shard_count=_shard_count(request))
         if selection.batch and barred == "no_items":

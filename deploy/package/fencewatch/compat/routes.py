@@ -87,8 +87,10 @@ def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
         return _refused(request, "Select at least one item.", status=422)
     if form is None:
         _change_form(request, verb=verb, of="group")
+        fields = request.POST.copy()
         for name in ("token", *texts_of(request.POST)):  # a preview would refuse them as unknown filters
-            request.POST.pop(name, None)
+            fields.pop(name, None)
+        request.POST = fields  # type: ignore[assignment]
         return create.new(request)
 
     def act(person: Any, key: str, fence: int, token: UUID) -> ActionResult:
