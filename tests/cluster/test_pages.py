@@ -105,11 +105,12 @@ def test_overview_and_inbox_show_all_and_their_buttons_act_where_the_items_are(
         quarantine(TENANTS["west"], "bad")
     omar = person()
     overview = omar.get("/")
-    assert "Unknown 3 oldest" in text(overview)
-    assert all(f"1 test.job in {name}" in text(overview) for name in TENANTS)
+    assert "3 items, limit 15 min" in text(overview)
+    assert all(f"Unknown test.job in {name}" in text(overview) for name in TENANTS)
     assert omar.get("/", headers={"HX-Request": "true"})["Fencewatch-To-Decide"] == "0"
 
-    assert send(omar, overview, "/in/east/causes/take/", later="0")["Location"] == "/"
+    (cause,) = set(found_in(overview, r'href="(/in/east/causes/\?[^"#]+)"'))
+    assert send(omar, omar.get(cause.replace("&amp;", "&")), "/in/east/causes/take/", later="0")["Location"] == "/"
     assert count(three, "taken_cause") == [0, 1, 0]
     preview = send(omar, overview, "/in/west/batches/new/")
     assert start_batch(omar, preview).status_code == 303
@@ -287,7 +288,7 @@ def test_more_readers_than_connections_get_whole_pages_below_a_sub_path(
         def are_whole() -> bool:
             with ThreadPoolExecutor() as threads:
                 answers = list(threads.map(client.get, ["/"] * 3))
-            return all(len(found_in(one, r'action="/ops/in/\w+/causes/take/"')) == 3 for one in answers)
+            return all(len(found_in(one, r'action="/ops/in/\w+/batches/new/"')) == 3 for one in answers)
 
         wait_until(are_whole, what="all have answered")
         with three.away("main"):

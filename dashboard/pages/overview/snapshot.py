@@ -24,7 +24,7 @@ from fencewatch.workitems.queries.reading import Parts, in_parts, stamp_of
 from fencewatch.workitems.queries.stuck_batches import stuck_batches
 from fencewatch.workitems.readiness.attestations import expiring
 
-_RATES_TASK, _CHARTS_TASK = "count", "count"  # the periodic tasks that maintain these figures
+_COUNT = "count"  # the periodic task that maintains the rates and the charts
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -58,9 +58,11 @@ def snapshot(scope: Scope) -> Snapshot:
     if is_suspended(warnings["problems"] or ()):  # a banner reports it; other warnings would mislead
         warnings |= {"is_suspended": True, "problems": (), "silent": [], "late": None, "tasks": (), "batches": ()}
         seen = replace(seen, causes=())  # nobody can act on them now; the tiles still count their items
+    run = runs.get(_COUNT)
+    is_first_minute = hour and hour.recorded_until is None and run and run.is_recent(seen.at) and not run.error
     delays = {
-        name: cause_of_delay(task, runs, at=seen.at) + (f" in {database}" if database else "")
-        for name, task, figures in (("rates", _RATES_TASK, seen.rates), ("charts", _CHARTS_TASK, hour))
+        name: cause_of_delay(_COUNT, runs, at=seen.at) + (f" in {database}" if database else "")
+        for name, figures in (("rates", seen.rates), ("charts", None if is_first_minute else hour))
         if figures and figures.is_late
     }
     return Snapshot(
