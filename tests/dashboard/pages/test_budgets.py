@@ -51,6 +51,7 @@ BUDGETS = {
     "rights": ("/audit/rights/", 16, 8),
     "reviews": ("/audit/reviews/", 16, 6),
     "review": ("/audit/reviews/2025-03/", 26, 10),
+    "export-ids": ("/work/ids/?state=unknown", 18, 8),
     "entry": ("/audit/1/", 13, 4),
 }
 FORMS = {
