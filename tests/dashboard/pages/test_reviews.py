@@ -184,7 +184,7 @@ def test_only_a_verdict_against_the_systems_answer_is_an_exception() -> None:
     ada, bob, (_, north) = add_person("ada", NORTH), add_person("bob", NORTH), auditor("noor", NORTH)
     for operation, answer in (("op-1", "cannot_tell"), ("op-2", "did_not_happen")):
         reconcile_with(ada, make_item(State.UNKNOWN, NORTH, operation), answer)
-        request = request_verb(ada, "verdict", NORTH, operation, inputs={"verdict": "happened", "evidence": "a mail"})
+        request = request_verb(ada, "verdict", NORTH, operation, inputs={"verdict": "happened"}, evidence="a mail")
         assert decide(bob, request).outcome == "applied"
     assert [row[3]["against_system"] for row in logged("verdict")] == [False, True]
     assert len(listed(north, "/audit/?kind=verdicts")) == 1
