@@ -38,7 +38,8 @@ BEGIN
     press.because := CASE WHEN char_length(words) > 500 THEN 'note_too_long'
                           WHEN affected IS NULL OR char_length(press.subject) > 200 THEN 'nothing_to_assign'
                           WHEN fencewatch.names_an_item(words, affected, press.subject) THEN 'note_names_an_item' END;
-    INSERT INTO fencewatch.taken_cause AS t (person, job_type, state, because, fault, tenants, note, assignee, notify_at)
+    INSERT INTO fencewatch.taken_cause AS t (
+        person, job_type, state, because, fault, tenants, note, assignee, notify_at)
     SELECT press.person, press.subject, press.given ->> 'state', press.given ->> 'because', press.given ->> 'fault',
            affected, words, c.person, clock_timestamp()
       FROM fencewatch.able_colleagues(press.subject, press.given ->> 'state', affected) c (person)

@@ -21,7 +21,7 @@ SELECT t.job_type, t.state, t.because, t.fault, t.tenants, coalesce(t.assignee, 
  LIMIT 1000;
 
 -- name: assignees
--- Whether this user may assign causes, to whom this one, and whether a keeper has notification channels. Always one row.
+-- This user's permission to assign, a cause's possible assignees, and whether any channel exists. Always one row.
 SELECT fencewatch.may_somewhere('assign'),
        ARRAY(SELECT fencewatch.assignees(%(job_type)s, %(state)s, %(because)s, %(fault)s)),
        EXISTS (SELECT c.channel FROM fencewatch.notice_channel c);
