@@ -130,7 +130,8 @@ CREATE OR REPLACE FUNCTION fencewatch.holder_at(item bigint, moment timestamptz)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 BEGIN
     RETURN (SELECT CASE e.state_after WHEN 'claimed' THEN coalesce(e.worker, '?') END FROM fencewatch.work_event e
-             WHERE e.item_id = item AND e.at < moment AND (e.verb IN ('claim', 'takeover') OR e.state_after <> 'claimed')
+             WHERE e.item_id = item AND e.at < moment
+               AND (e.verb IN ('claim', 'takeover') OR e.state_after <> 'claimed')
              ORDER BY e.event_id DESC
              LIMIT 1);
 END $$;
