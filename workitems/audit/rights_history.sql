@@ -48,7 +48,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                        ('team_change', 'unclear', '', NULL), ('right_change', 'unclear', '', NULL))
                v (verb, kind, name_key, is_held)
           JOIN fencewatch.audit_entry e ON e.verb = v.verb AND e.outcome = 'applied'
-         CROSS JOIN LATERAL (SELECT coalesce(nullif(e.subject -> 'is', 'null'), e.subject -> 'was', e.subject)) r (named)
+         CROSS JOIN LATERAL (SELECT coalesce(nullif(e.subject -> 'is', 'null'), e.subject -> 'was', e.subject))
+               r (named)
          WHERE r.named <> 'null'
         UNION ALL
         SELECT 'role', m.user_id, m.role, m.role, m.tenant_digest, true, m.created_at, NULL, NULL, NULL, NULL
@@ -60,8 +61,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
         UNION ALL
         SELECT 'start', NULL, NULL, NULL, NULL, NULL, min(e.at), NULL, NULL, NULL, NULL FROM fencewatch.audit_entry e
         UNION ALL
-        SELECT 'accounts', NULL, NULL, NULL, NULL, NULL, nullif(d.accounts_audited_since, '-infinity'), NULL, NULL, NULL,
-               NULL
+        SELECT 'accounts', NULL, NULL, NULL, NULL, NULL, nullif(d.accounts_audited_since, '-infinity'),
+               NULL, NULL, NULL, NULL
           FROM fencewatch.this_database d),
     in_sight AS (
         SELECT * FROM facts f
@@ -80,8 +81,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT 'inactive', h.user_id, NULL, NULL, NULL, NULL, true, NULL, NULL, NULL, NULL, NULL
       FROM holders h
       LEFT JOIN fencewatch.auth_user u ON u.id = h.user_id
-     WHERE coalesce(NOT u.is_active, h.user_id IN (SELECT f.user_id FROM facts f
-                                                    WHERE f.kind = 'inactive' OR f.kind = 'role' AND f.entry_id IS NULL))
+     WHERE coalesce(NOT u.is_active,
+                    h.user_id IN (SELECT f.user_id FROM facts f
+                                   WHERE f.kind = 'inactive' OR f.kind = 'role' AND f.entry_id IS NULL))
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.rights_record(bytea) TO fencewatch_web;
