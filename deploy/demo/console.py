@@ -90,7 +90,8 @@ class Console:
             self.say("  " + "   ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())
         self.say()
         self.say(f"The payment provider's report for “Verdicts from a file” is {provider}/report.csv")
-        self.say(f"The audit log before the first start is generated. Its public key is in {folder}/audit.pub.")
+        self.say("All history before the first start is generated: the trends, one incident and the audit log.")
+        self.say(f"The audit log's public key is in {folder}/audit.pub.")
         self.say(f"Shell exports are in {folder}/env, logs in {folder}/log. Ctrl-C stops the demo; its data stays.")
         self.say()
 

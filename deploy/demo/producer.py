@@ -20,6 +20,7 @@ import redis
 from django.conf import settings
 from django.db import DatabaseError, connections, transaction
 
+from fencewatch.demo import incident
 from fencewatch.demo.company import TENANTS
 from fencewatch.demo.programs import QUEUE
 from fencewatch.demo.schedule import Interval
@@ -128,7 +129,10 @@ class Producer:
                 " WHERE state IN ('queued', 'quarantined', 'failed_terminal') GROUP BY state"
             )
             counts = dict(cursor.fetchall())
-            cursor.execute("SELECT count(*) FROM (SELECT FROM fencewatch.work_item LIMIT %s) item", [FILLED_ITEMS])
+            cursor.execute(
+                "SELECT count(*) FROM (SELECT FROM fencewatch.work_item WHERE NOT operation_id ^@ %s LIMIT %s) item",
+                [incident.PREFIX, FILLED_ITEMS],
+            )
             self._has_few_items = cursor.fetchone()[0] < FILLED_ITEMS
         limits = {
             "queued": MAX_QUEUED,

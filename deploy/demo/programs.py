@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from fencewatch.demo.company import SHELL_NAMES
+from fencewatch.demo.company import RELEASE, SHELL_NAMES
 from fencewatch.demo.keys import Keys, write_private
 from fencewatch.demo.supervisor import Program
 from fencewatch.demo.world.records import Records
@@ -134,7 +134,8 @@ def seed_environment(addresses: Addresses, *, keys: Keys) -> dict[str, str]:
         **_audit(addresses),
         "FENCEWATCH_SUPERUSER_URL": addresses.database,
         "FENCEWATCH_JOB_MODULES": "fencewatch.demo.jobs,fencewatch.demo.payouts",
-        "FENCEWATCH_DEMO_LEDGER_URL": f"http://127.0.0.1:{addresses.ledger}",
+        "FENCEWATCH_DEMO_TRENDS": os.environ.get("FENCEWATCH_DEMO_TRENDS", "1"),  # 0: no generated trends and incident
+        **_world(addresses),
     }
 
 
@@ -226,7 +227,7 @@ def _workers(name: str, *, processes: int, modules: str, environment: Mapping[st
     return Program(
         name=name,
         arguments=(*celery, "worker", *options, "--hostname", f"{name.replace(' ', '-')}@%h"),
-        environment={**environment, "FENCEWATCH_JOB_MODULES": modules},
+        environment={**environment, "FENCEWATCH_JOB_MODULES": modules, "FENCEWATCH_RELEASE": RELEASE},
         # If the demo itself ends, the kernel kills these workers: their children may be paused and then ignore SIGTERM.
         ending=signal.SIGKILL,
     )

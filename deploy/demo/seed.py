@@ -40,7 +40,7 @@ def main() -> None:
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "fencewatch.dashboard.settings")
     demo_keys = keys.load(folder=Path(os.environ["FENCEWATCH_DEMO_DIR"]))
     django.setup()
-    from fencewatch.demo import audit_history
+    from fencewatch.demo import audit_history, past
     from fencewatch.workitems.jobs.targets.conditional_store import dynamodb
 
     _print_step("roles")
@@ -62,6 +62,10 @@ def main() -> None:
     call_command("sync_job_types", stdout=sys.stderr)
     _add_attestations()
     make_ledger(dynamodb(region=REGION, endpoint=url_of("ledger"), access_key=ANY_KEY, secret_key=ANY_KEY))
+    if os.environ["FENCEWATCH_DEMO_TRENDS"] != "0":
+        _print_step("generated trends")
+        with psycopg.connect(os.environ["FENCEWATCH_SUPERUSER_URL"], autocommit=True) as superuser:
+            past.generate(superuser)
     _print_step("static files")
     call_command("collectstatic", interactive=False, verbosity=0)
 

@@ -36,8 +36,9 @@ def command(*, folder: Path, port: int) -> tuple[list[str], dict[str, str]]:
     return [sys.executable, "manage.py", "demo", "--port", str(port)], clean
 
 
-def start(*, folder: Path, port: int, output_file: Path) -> Demo:
+def start(*, folder: Path, port: int, output_file: Path, has_trends: bool = True) -> Demo:
     arguments, environment = command(folder=folder, port=port)
+    environment["FENCEWATCH_DEMO_TRENDS"] = str(int(has_trends))
     process = servers.spawn(arguments, log=output_file, environment=environment, folder=ROOT)
     return Demo(process=process, folder=folder, port=port, output_file=output_file)
 

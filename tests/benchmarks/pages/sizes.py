@@ -18,6 +18,7 @@ PAGES = {
     "list: succeeded": ("/work/?state=succeeded&hours=24", 3),
     "list: archive": ("/work/?state=succeeded&hours=720&order=oldest", 3),
     "overview": ("/", 2),
+    "30 days of trends": ("/trends/?period=month", 5),
     "inbox": ("/inbox/", 2.5),
     "item": ("/work/{item}/", 2.5),
 }
@@ -41,6 +42,7 @@ FILTERS = {
     **{f"sort by {name}": f"sort=-{name}" for name in ("attempts", "fence", "tenant")},
 }
 PAGES |= {f"filter: {name}": (f"/work/?{query}", 4) for name, query in FILTERS.items()}
+ALONE_AT_MOST = {"overview": 5, "30 days of trends": 5}  # limits that also hold where nothing is shared
 POLLED = ("list", "overview", "inbox", "item")
 POLL_AT_MOST = 0.7
 GROWTH_AT_MOST = {LARGE: 1.2, STUCK: 1.5}  # compared with the small database
@@ -78,15 +80,16 @@ def table(times: Times, *, titles: Mapping[str, str]) -> str:
 
 
 def misses(times: Times, *, is_shared: bool) -> Iterator[str]:
-    """A line for each limit that is not kept. Where nothing is shared, only the growth with finished items has one."""
+    """A line for each limit that is not kept. Where nothing is shared, most pages have one only for their growth."""
     for name in [name for name in times if name != "plain"]:
         of, most = times[name], PAGES[name][1] if name in PAGES else POLL_AT_MOST
         if name.startswith("filter:"):  # its limit holds for a lone viewer too, and it may grow within that
             if (ratio := of[LARGE] / times["plain"][LARGE]) > most:
                 yield f"{name}, {LARGE}: {ratio:.2f} times the plain page, limit {most}"
             continue
+        most = most if is_shared else ALONE_AT_MOST.get(name, most)
         for size in (SMALL, LARGE):
-            if is_shared and (ratio := of[size] / times["plain"][size]) > most:
+            if (is_shared or name in ALONE_AT_MOST) and (ratio := of[size] / times["plain"][size]) > most:
                 yield f"{name}, {size}: {ratio:.2f} times the plain page, limit {most}"
         for size, limit in GROWTH_AT_MOST.items():
             if (is_shared or size == LARGE) and (ratio := of[size] / of[SMALL]) > limit:
