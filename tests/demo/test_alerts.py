@@ -18,6 +18,7 @@ QUIET_SECONDS = 90  # the longest `for` of an alert about work is 15 minutes, he
 OUTAGE = ("FencewatchManyUnknown", "payout.send")
 
 
+@pytest.mark.parametrize("demo", ["calm"], indirect=True)  # the generated incident has an alert of its own
 def test_an_outage_raises_one_alert_and_its_runbook_ends_it(
     demo: Demo, new_page: Callable[..., Page], tmp_path: Path
 ) -> None:

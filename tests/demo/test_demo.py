@@ -14,7 +14,7 @@ import psycopg
 import pytest
 from playwright.sync_api import Page, expect
 
-from fencewatch.demo import servers
+from fencewatch.demo import incident, servers
 from fencewatch.demo.descendants import all_processes, descendants
 from tests.demo.running import Demo, assert_many_are_unknown, begin_outage, command
 from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
@@ -29,6 +29,7 @@ KINDS_OF_WORK = {
     *("hash_mismatch", "unparseable", "unknown_version", "payload_missing", "schema_invalid"),
 }
 FIND_KINDS = """
+WITH work_item AS (SELECT * FROM work_item WHERE NOT operation_id ^@ 'generated-')
 SELECT state FROM work_item
 UNION SELECT outcome_code FROM work_item WHERE state = 'quarantined'
 UNION SELECT 'unknown, may have acted' FROM work_item WHERE state = 'unknown' AND effect_fence IS NOT NULL
@@ -38,7 +39,7 @@ UNION SELECT 'without_progress' FROM work_item w JOIN job_type t ON t.name = w.j
          AND w.progress_at + make_interval(secs => t.progress_seconds) < clock_timestamp()
 UNION SELECT 'by message' FROM work_item WHERE payload_ref LIKE 'intake/%'
 UNION SELECT 'no work' FROM intake_rejected
-UNION SELECT 'takeover' FROM work_event WHERE verb = 'takeover'
+UNION SELECT 'takeover' FROM work_event JOIN work_item USING (item_id) WHERE verb = 'takeover'
 UNION SELECT 'legacy' FROM work_item WHERE job_type = 'legacy' AND attempts > 0
 UNION SELECT 'registered nowhere' FROM work_item w WHERE NOT EXISTS (SELECT FROM job_type t WHERE t.name = w.job_type)
 """
@@ -115,7 +116,7 @@ def reports(demo: Demo) -> list[tuple[str, str, str, str]]:
 
 
 def all_targets_acted(demo: Demo) -> bool:
-    return any("0" not in report[:3] for report in reports(demo))
+    return any("0" not in report[:2] and int(report[2]) > incident.ITEMS for report in reports(demo))
 
 
 def wait_for_everything(demo: Demo, started: set[int]) -> set[str]:

@@ -2,6 +2,8 @@
 
 from typing import Any
 
+from tests.benchmarks.pages.rollups import add_rollups
+
 TENANTS = tuple(f"tenant-{number:02}" for number in range(20))
 JOB_TYPES = {"payout.send": "C", "invoice.book": "A", "record.store": "B", "letter.post": "D"}
 OPEN_STATES = ("unknown", "quarantined", "failed_terminal", "claimed", "queued")
@@ -109,4 +111,5 @@ def add_items(superuser: Any, *, finished: int, each: int) -> None:
         superuser.execute(_ARCHIVE.format(columns=", ".join(columns)))
     superuser.execute(_HISTORY, [list(states)])
     superuser.execute("SELECT fencewatch.count_events(), fencewatch.recount_waiting()")
+    add_rollups(superuser)
     superuser.execute("VACUUM ANALYZE")
