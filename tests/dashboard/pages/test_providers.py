@@ -95,7 +95,7 @@ def test_pending_items_are_counted_for_those_who_see_their_tenant(shop: Shop, te
     make_pending(shop)
     for name, tenant, count in (("ada", None, 1), ("sam", tenants[1], 0)):
         client = signed_in(add_person(name, tenant))
-        assert ("1 pending at the provider" in words(client, "/")) == bool(count)
+        assert ("Pending 1" in words(client, "/")) == bool(count)
         assert f" {count} item" in words(client, "/work/?pending=yes")
     assert client.get("/work/?pending=yes&state=unknown").status_code == 400
 
@@ -106,7 +106,7 @@ def test_it_stays_pending_while_a_worker_asks_until_that_claim_stalls(shop: Shop
     claim_one(job_type="shop.pay")
     assert "Fencewatch is asking now" in words(client, address(shop))
     assert "pending at the provider, asking now" in words(client, "/work/?pending=yes")
-    assert "1 pending at the provider" in words(client, "/")
+    assert "Pending 1" in words(client, "/")
     assert read(shop, noor).attempts == 0
     let_leases_run_out(shop.superuser)
     assert read(shop, noor).condition == "stalled"
