@@ -94,6 +94,7 @@ class Subject:
             "part": 1,
             "job_type": "test.job",
             "job_types": ["test.job"],
+            "notified": [],
             "op_digest": self.claim.op_digest,
             "replaced_digest": self.claim.op_digest,
         }

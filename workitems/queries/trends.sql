@@ -1,5 +1,5 @@
--- Reads of the rollups (alerting/metrics/rollups.sql). An empty digest in %(tenants)s selects the sums over all tenants.
--- Each statement also returns the sampled time as a row without a key, so that both come from one snapshot.
+-- Reads of the rollups (alerting/metrics/rollups.sql). An empty digest in %(tenants)s selects the sums over all
+-- tenants. Each statement also returns the sampled time as a row without a key, so that both come from one snapshot.
 
 -- name: totals
 -- One row per bucket with any activity, in the order of trends.Totals.
@@ -39,4 +39,6 @@ SELECT NULL, u.sampled, NULL, NULL FROM fencewatch.rolled_up u;
   ORDER BY m.at DESC
   LIMIT %(most)s)
  UNION ALL
-SELECT 'restore', e.started_at, NULL, '', '' FROM fencewatch.epoch e WHERE e.kind <> 'first' AND e.started_at >= %(since)s;
+SELECT 'restore', e.started_at, NULL, '', ''
+  FROM fencewatch.epoch e
+ WHERE e.kind <> 'first' AND e.started_at >= %(since)s;

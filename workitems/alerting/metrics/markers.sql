@@ -17,9 +17,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     ON CONFLICT DO NOTHING
 $$;
 
--- Mark each release that runs for the first time. Mark an earlier release again when it has replaced the last marked one
--- of its job types: one of its workers started after that marker, and that marker's release no longer runs. So workers
--- that restart while two releases run side by side add no marker. Only count_events calls this, with its lock.
+-- Mark each release that runs for the first time. Mark an earlier release again when it has replaced the last marked
+-- one of its job types: one of its workers started after that marker, and that marker's release no longer runs. So
+-- workers that restart while two releases run side by side add no marker. Only count_events calls this, with its lock.
 CREATE OR REPLACE FUNCTION fencewatch.mark_releases(clock timestamptz) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = on SET jit = off AS $$
     DELETE FROM fencewatch.worker_release r
@@ -76,7 +76,8 @@ BEGIN
     UPDATE fencewatch.marker m SET until = greatest(NEW.held_until, clock)
      WHERE coalesce(m.until, m.at) > clock AND m.kind = 'hold' AND m.job_types = ARRAY[NEW.name];
     IF NOT FOUND AND NEW.held_until > clock THEN
-        INSERT INTO fencewatch.marker (at, until, kind, job_types) VALUES (clock, NEW.held_until, 'hold', ARRAY[NEW.name]);
+        INSERT INTO fencewatch.marker (at, until, kind, job_types)
+        VALUES (clock, NEW.held_until, 'hold', ARRAY[NEW.name]);
     END IF;
     RETURN NULL;
 END $$;

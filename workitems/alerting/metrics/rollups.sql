@@ -92,7 +92,8 @@ $$;
 -- On the first call in a minute, roll up the minute that has just ended, and delete the buckets that no chart shows any
 -- more. Only count_events calls this, with its lock, so keepers of earlier releases roll up too.
 --
--- A long queue is counted less often, one minute later for each 100,000 items, and its last count is repeated meanwhile.
+-- A long queue is counted less often, one minute later for each 100,000 items, and its last count is repeated
+-- meanwhile.
 CREATE OR REPLACE FUNCTION fencewatch.roll_up(clock timestamptz) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = on SET jit = off AS $$
 DECLARE
