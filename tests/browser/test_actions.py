@@ -8,13 +8,13 @@ from django.contrib.sessions.models import Session
 from playwright.sync_api import Page, expect
 
 from fencewatch.workitems.states import State
-from tests.browser.readability import assert_fits_and_is_readable
 from tests.browser.sign_in import POLL_MS, Enter, Shown, give_session
 from tests.factories.actions import answer_waiting_run, audit_entries
 from tests.factories.items import add_job_type, enqueue, guard_off, make_item, row
 from tests.factories.people import PASSWORD, digest_of
 from tests.fixtures.chromium import Complaints
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -8,11 +8,11 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from fencewatch.workitems.audit import seals
-from tests.browser.readability import ANY, assert_fits_and_is_readable
 from tests.browser.sign_in import Shown, give_session
 from tests.factories.people import add_person
 from tests.fixtures.chromium import Complaints
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

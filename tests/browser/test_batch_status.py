@@ -6,10 +6,10 @@ import pytest
 from django.contrib.auth.models import User
 from playwright.sync_api import Page, expect
 
-from tests.browser.readability import ANY, assert_fits_and_is_readable
 from tests.browser.sign_in import Enter, Shown
 from tests.factories.batches import preview, start
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -7,11 +7,11 @@ from playwright.sync_api import Page, expect
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.states import State
-from tests.browser.readability import assert_fits_and_is_readable
 from tests.browser.sign_in import POLL_MS, Enter, Shown, give_session
 from tests.factories.items import add_job_type, enqueue, make_item
 from tests.factories.people import add_person
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -9,10 +9,10 @@ from playwright.sync_api import Page, expect
 from fencewatch import job
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
-from tests.browser.readability import ANY, assert_fits_and_is_readable
 from tests.browser.sign_in import give_session
 from tests.factories.people import add_person
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

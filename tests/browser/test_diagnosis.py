@@ -5,12 +5,12 @@ from playwright.sync_api import Page, expect
 
 from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.states import Target
-from tests.browser.readability import ANY, assert_fits_and_is_readable
 from tests.browser.sign_in import give_session
 from tests.factories.invalid_payloads import VERSION_7, refuse, run_checks
 from tests.factories.jobs import define_and_sync
 from tests.factories.people import add_person
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -7,11 +7,11 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from fencewatch.workitems.states import State
-from tests.browser.readability import ANY, assert_fits_and_is_readable
 from tests.browser.sign_in import give_session
 from tests.factories.items import add_job_type, make_item
 from tests.factories.people import add_person, digest_of
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -9,13 +9,13 @@ from playwright.sync_api import Page, expect
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.worker import payload_checker
-from tests.browser.readability import ANY, assert_fits_and_is_readable
 from tests.browser.sign_in import give_session, sign_in
 from tests.factories.actions import answer_check
 from tests.factories.batches import preview, run, start
 from tests.factories.items import add_job_type, enqueue, quarantine, row
 from tests.factories.people import add_person
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -5,12 +5,12 @@ from collections.abc import Callable
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.browser.readability import assert_fits_and_is_readable
 from tests.browser.sign_in import Shown
 from tests.fixtures.chromium import Complaints
 from tests.fixtures.cluster import Database
 from tests.fixtures.poolers import Pooler
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -9,13 +9,13 @@ from django.contrib.sessions.models import Session
 from playwright.sync_api import Page, expect
 
 from fencewatch.workitems.states import State
-from tests.browser.readability import assert_fits_and_is_readable
 from tests.browser.sign_in import POLL_MS, Enter, Shown, sign_in
 from tests.factories.items import add_job_type, make_item
 from tests.factories.jobs import expire_key_records
 from tests.factories.worker_reports import report, report_work
 from tests.fixtures.chromium import Complaints
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -5,12 +5,12 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.browser.readability import assert_fits_and_is_readable
 from tests.browser.sign_in import give_session
 from tests.factories.api_jobs import DAY, Shop, acts_and_answers
 from tests.factories.payment_provider import answer, provider
 from tests.factories.people import add_person
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import assert_fits_and_is_readable
 
 pytestmark = [pytest.mark.browser, pytest.mark.long]
 

@@ -3,11 +3,11 @@
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.browser.readability import assert_fits_and_is_readable
 from tests.browser.sign_in import POLL_MS, give_session
 from tests.factories.items import add_job_type
 from tests.factories.people import add_person
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -6,11 +6,11 @@ from typing import Any
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.browser.readability import ANY, assert_fits_and_is_readable
 from tests.browser.sign_in import give_session
 from tests.factories.people import add_person
 from tests.factories.provider_files import covering, line, provider_file, unknown_payments
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -8,11 +8,11 @@ from playwright.sync_api import Page, expect
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.tenancy import add_membership
-from tests.browser.readability import assert_fits_and_is_readable
 from tests.browser.sign_in import Shown, give_session
 from tests.factories.items import add_job_type, claim_one, enqueue, row
 from tests.factories.people import digest_of
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

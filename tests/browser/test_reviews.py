@@ -6,11 +6,11 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from fencewatch.workitems.audit.check_audit import check_file
-from tests.browser.readability import ANY, assert_fits_and_is_readable
 from tests.browser.sign_in import give_session
 from tests.factories.people import add_person
 from tests.factories.reviews import past_month
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -4,13 +4,13 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from fencewatch.workitems import protocol
-from tests.browser.readability import assert_fits_and_is_readable
 from tests.browser.sign_in import POLL_MS, Shown, give_session
 from tests.factories.actions import EVIDENCE, act, seen
 from tests.factories.items import add_job_type, claim_one, enqueue, row
 from tests.factories.people import add_person
 from tests.factories.second_person import send_request
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -9,10 +9,10 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 from playwright.sync_api import Locator, Page, expect
 
-from tests.browser.readability import ANY, assert_fits_and_is_readable
 from tests.browser.sign_in import Enter, Shown, give_session
 from tests.factories.rollups import MINUTE, add_marker, add_minute, add_sampled
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
 

@@ -10,13 +10,13 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.states import QuarantineReason, State
-from tests.browser.readability import assert_fits_and_is_readable, themes
 from tests.browser.sign_in import give_session
 from tests.factories.actions import act, check_payload_now, seen
 from tests.factories.items import add_job_type, claim_one, enqueue, make_item, row
 from tests.factories.people import add_person, digest_of
 from tests.fixtures.chromium import Complaints
 from tests.fixtures.processes import Pages
+from tests.fixtures.readability import assert_fits_and_is_readable, themes
 
 pytestmark = pytest.mark.browser
 

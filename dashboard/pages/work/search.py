@@ -72,7 +72,9 @@ def search_page(request: PersonRequest, parts: Parts[_Read]) -> HttpResponse:
     if request.method != "POST":
         if begins is None or wanted is None:
             return page(request, "find", {"refused": NO_DIGEST}, status=400)
-        return page(request, "find", {"asked": wanted.short, "found": begins, "at": begins.at})
+        return page(
+            request, "find", {"asked": wanted.short, "searched_for": wanted.short, "found": begins, "at": begins.at}
+        )
     if wanted and wanted.has_prefix and begins and begins.rows:
         return redirect(f"{reverse('find')}?q={wanted.short}")
     return _by_operation_id(request, read, begins)
