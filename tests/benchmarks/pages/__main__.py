@@ -108,6 +108,7 @@ def _copy(server: servers.Postgres, name: str, *, of: str, finished: int = 0, ea
         superuser.execute(f'CREATE DATABASE "{name}" TEMPLATE "{of}" STRATEGY file_copy'.encode())
         superuser.execute(f'REVOKE TEMPORARY ON DATABASE "{name}" FROM PUBLIC'.encode())
     with psycopg.connect(server.url(database=name), autocommit=True, options="-c search_path=fencewatch") as superuser:
+        superuser.execute("UPDATE epoch SET identity = database_identity()")  # a copy would be suspended
         data.add_items(superuser, finished=finished, each=each)
         superuser.execute("CHECKPOINT")
         return str((superuser.execute(ITEM, [data.TENANTS[0]]).fetchone() or ("",))[0])

@@ -62,4 +62,6 @@ def ask(port: int, address: str, *, session: str, tag: str = "", may_be_empty: b
         raise Void(f"{address} answered {response.status}")
     if b"took too long" in body or b"not counted in time" in body or (b"Nothing matches" in body and not may_be_empty):
         raise Void(f"{address} left something out")
+    if b"The database is suspended" in body:
+        raise Void(f"{address} shows a suspended database, which has no causes and no actions")
     return Answer(milliseconds=1000 * took, status=response.status, tag=response.getheader("ETag", ""))
