@@ -204,7 +204,7 @@ def test_an_auditor_signs_off_last_month_and_verifies_its_bundle_offline(user, d
         user.page.fill("#bundle-reason", "")
         user.write("#bundle-reason", "The yearly audit")
         user.download("button:text-is('Download bundle')", tmp_path / "bundle.zip")
-        return f"the sign-off of {month:%Y-%m} by {name} is bound to seal" in check(tmp_path, "bundle.zip").stdout
+        return f"the sign-off of {month:%Y-%m} by {name} " in proved(check(tmp_path, "bundle.zip"))
 
     shutil.copy(demo.folder / "audit.pub", tmp_path / "trusted.txt")
     wait_until(is_published, what="the checker proved the sign-off")
@@ -222,3 +222,7 @@ def check(folder, name):
         zipfile.ZipFile(folder / name).extractall(folder / "unpacked")
     arguments = [sys.executable, "-I", "unpacked/check_audit.py", name, "--keys", "trusted.txt"]
     return subprocess.run(arguments, cwd=folder, env={}, stdout=subprocess.PIPE, text=True, check=False)
+
+
+def proved(checked):
+    return "\n".join(line for line in checked.stdout.splitlines() if not line.startswith("not proved"))

@@ -1,5 +1,6 @@
 """The search box takes what people paste: links, digests amid punctuation, idempotency keys and provider references."""
 
+from importlib import import_module
 from typing import Any
 from urllib.parse import quote
 from uuid import uuid4
@@ -135,3 +136,16 @@ def test_a_search_reads_few_rows_of_large_tables(ada: Any, superuser: Any) -> No
             before = fetch_value(read, using="default")
             search(pasted, key=settings.CONTEXT_KEY)
             assert 0 < fetch_value(read, using="default") - before < 150  # 48 items are claimed
+
+
+def test_a_reference_that_an_earlier_release_stored_is_found_after_the_upgrade(ada: Any, superuser: Any) -> None:
+    add_job_type()
+    make_item(State.UNKNOWN, NORTH)
+    note_reference(superuser, "op-1", "re_old")
+    superuser.execute("UPDATE provider_reference SET operation_id = NULL")
+    client = signed_in(ada)
+    assert "Nothing found" in text(client.post("/work/find/", {"q": "re_old"}))
+    with superuser.transaction():
+        superuser.execute("SET LOCAL ROLE fencewatch_owner")
+        superuser.execute(import_module("fencewatch.workitems.migrations.0015_key_search").NAME_OPERATIONS)
+    assert client.post("/work/find/", {"q": "re_old"})["Location"] == f"/work/{digest_of(NORTH)}/"
