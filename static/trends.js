@@ -75,6 +75,8 @@
         ctx.globalAlpha = 1;
       }
       line(x, bbox.top - 3 * ratio, x, bbox.top + bbox.height);
+      // Of markers that stand close together, the first gets the label: a rise begins there.
+      if (axis.markers.some(({ at }) => at < marker.at && x - xOf(at) < 24 * ratio)) continue;
       const label = marker.label.length > 28 ? `${marker.label.slice(0, 27)}…` : marker.label;
       const width = ctx.measureText(label).width;
       const left = Math.max(0, Math.min(x - width / 2, free - width));

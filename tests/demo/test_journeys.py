@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import zipfile
+from urllib.parse import parse_qs, urlsplit
 
 import psycopg
 import pytest
@@ -127,9 +128,13 @@ def test_on_call_traces_a_rise_to_a_release_exports_one_workers_keys_and_hands_o
     assert max(before) < 5 < max(rate for since, rate in rates.items() if abs(since - at) < datetime.timedelta(hours=1))
 
     user.use(f"{release} a")
+    user.use("#chip-unknown")
+    user.sees("#chip-unknown", "selected")
     user.use(f"td.c-worker a:has-text('{incident.SLOW_WORKER}')")
-    page.wait_for_url(re.compile("since=.*until=.*worker="))
     expect(page.locator("#id_worker")).to_have_value(incident.SLOW_WORKER, timeout=PATIENT)
+    user.use("#chip-unknown")
+    user.sees("tbody tr.s-succeeded", incident.JOB_TYPE)
+    assert parse_qs(urlsplit(page.url).query).keys() == {"since", "until", "worker"}
     listed = int(page.locator("h1 .figures").inner_text())
     assert incident.PREFIX not in page.content()
     user.can_read_the_page()

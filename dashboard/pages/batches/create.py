@@ -27,7 +27,7 @@ from fencewatch.workitems.queries.batches import digests_left
 from fencewatch.workitems.queries.overview import CAP, BadFilter
 from fencewatch.workitems.verbs import FOR_MANY
 
-_OWN = ("verb", "item")  # the fields of the form that are no filters
+_OWN = ("verb", "item", "reason")  # the fields of the form that are no filters
 _OF_GROUP = ("type", "because", "fault", "first")
 
 

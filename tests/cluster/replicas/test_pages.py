@@ -65,6 +65,7 @@ def test_every_page_is_read_from_the_replica_and_each_form_has_its_position(
         "entry_id": superuser.execute("SELECT max(entry_id) FROM audit_entry").fetchone()[0],
         "name": "old-snapshot",
         "finding": "happened",
+        "period": "2025-03",
     }
     routes = [re.sub(r"<\w+:(\w+)>", r"{\1}", f"/{one.pattern}") for one in urls.urlpatterns]
     addresses = [one.format(**parts) for one in routes if not re.search("{(verb|decision|hold)}", one)]
