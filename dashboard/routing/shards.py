@@ -10,7 +10,7 @@ from importlib import import_module
 from types import ModuleType
 
 from django.conf import settings
-from django.urls import URLPattern, include, path, reverse
+from django.urls import URLPattern, get_script_prefix, include, path, reverse
 
 from fencewatch.workitems.conf.databases import NAME_PATTERN
 
@@ -24,7 +24,13 @@ OBJECT_KEYS = frozenset({"digest", "batch_id", "report", "erasure_id"})  # URL p
 
 def shard_url(database: str, name: str, *args: object) -> str:
     """Return the URL of a route on one shard, or its plain URL if `database` is empty."""
-    return reverse(name, args=args, urlconf=shard_urlconf(database, also=name) if database else settings.ROOT_URLCONF)
+    urlconf = shard_urlconf(database, also=name) if database else settings.ROOT_URLCONF
+    return reverse(name, args=args, urlconf=urlconf) if args else _fixed_url(name, urlconf, get_script_prefix())
+
+
+@functools.cache  # a table asks for the same URL in each row
+def _fixed_url(name: str, urlconf: str, _prefix: str) -> str:
+    return reverse(name, urlconf=urlconf)
 
 
 def shard_urlconf(database: str, *, also: str = "") -> str:

@@ -2,7 +2,7 @@
 
 from django.db import models
 
-from fencewatch.workitems.models.querysets import NoticeChannelQuerySet, ReadOnlyQuerySet, TenantQuerySet
+from fencewatch.workitems.models.querysets import ReadOnlyQuerySet, TenantQuerySet
 from fencewatch.workitems.models.work import ReadOnlyModel
 
 
@@ -208,7 +208,7 @@ class NoticeChannel(ReadOnlyModel):
     failing_since = models.DateTimeField(null=True)
     failure = models.TextField(null=True)
 
-    objects = NoticeChannelQuerySet["NoticeChannel"].as_manager()
+    objects = ReadOnlyQuerySet["NoticeChannel"].as_manager()
 
     class Meta(ReadOnlyModel.Meta):
         db_table = '"fencewatch"."notice_channel"'

@@ -74,17 +74,6 @@ class TenantQuerySet[Row: models.Model](ReadOnlyQuerySet[Row]):
         return self.all()
 
 
-class NoticeChannelQuerySet[Row: models.Model](ReadOnlyQuerySet[Row]):
-    """A queryset of notification channels."""
-
-    def failing(self) -> Self:
-        """Filter to channels whose last delivery failed for any recipient in the past day, longest failing first."""
-        day = datetime.timedelta(days=1)
-        return self.filter(failing_since__isnull=False, tried_at__gt=DatabaseClock() - day).order_by(
-            "failing_since", "channel"
-        )
-
-
 class WorkItemQuerySet[Row: models.Model](TenantQuerySet[Row]):
     """A queryset of work items. Time conditions use the database clock unless `at` is given."""
 

@@ -43,7 +43,6 @@ _BY_ITSELF = 7  # the urgency of claims that another worker will take over unaid
 _SOON = datetime.timedelta(minutes=1)  # most expired leases are taken over within this time
 
 _SQL = Path(__file__).with_name("causes.sql")
-_query_of = functools.lru_cache(maxsize=1024)(urlencode)  # one request encodes each query many times
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -90,12 +89,12 @@ class Cause:
     @property
     def key(self) -> str:
         """A short hash that identifies this group of items, computed from its list filters."""
-        return hashlib.sha256(self.query.encode()).hexdigest()[:20]
+        return _names_of(self.identity)[1]
 
     @property
     def query(self) -> str:
         """The URL query string of the dashboard's list of the items with this problem."""
-        return _query_of(tuple(self.filters.items()))
+        return _names_of(self.identity)[0]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -236,6 +235,13 @@ def cause_of(filters: Filters) -> Cause | None:
     (name,) = filters.job_types
     facts = facts_of(name, registered_types([name]).get(name))
     return Cause(facts=facts, state=state, because=because, fault=filters.fault or "")
+
+
+@functools.lru_cache(maxsize=1024)  # one request asks for them many times
+def _names_of(identity: Key) -> tuple[str, str]:
+    """Return a cause's query string, and a short hash of it."""
+    query = urlencode(filters_of(*identity))
+    return query, hashlib.sha256(query.encode()).hexdigest()[:20]
 
 
 def _state_of(tally: Tally) -> str:

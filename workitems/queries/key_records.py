@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
 from fencewatch.workitems.queries.lists import counted
@@ -39,8 +40,11 @@ class EndingKey:
 
 def ending_facts(*, at: datetime.datetime, using: str = DASHBOARD) -> list[JobFacts]:
     """Return the job types whose provider's idempotency guarantee needs rechecking within 30 days, earliest first."""
-    ending = JobType.objects.using(using).filter(key_expires_on__lte=at.date() + WARN_BEFORE, retired_at=None)
-    return [facts_of(row.name, row) for row in ending.order_by("key_expires_on", "name")]
+    # Usually there is none, and the ORM takes longer to build its query than PostgreSQL to run this one.
+    sql = "SELECT name FROM fencewatch.job_type WHERE key_expires_on <= %s AND retired_at IS NULL"
+    names = [name for (name,) in fetch_all(sql, [at.date() + WARN_BEFORE], using=using)]
+    ending = JobType.objects.using(using).filter(name__in=names).order_by("key_expires_on", "name") if names else []
+    return [facts_of(row.name, row) for row in ending]
 
 
 def ending_keys(scope: Scope, *, at: datetime.datetime) -> Sequence[EndingKey]:

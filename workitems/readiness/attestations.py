@@ -9,7 +9,7 @@ from uuid import UUID
 from fencewatch.workitems.alerting.runbooks import site
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.audit_context import audit_context
-from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.models import JobType, RetentionRule, Statement
 from fencewatch.workitems.operations.actions import ActionResult, submit_action
 from fencewatch.workitems.queries.key_records import WARN_BEFORE
@@ -144,15 +144,19 @@ class Expiring:
 def expiring(*, at: datetime.datetime, using: str = DASHBOARD) -> Expiring | None:
     """Summarise the attestations that expire around `at` (database time), or return None if there are none."""
     today = at.date()
-    soon = [one for one in newest(using=using).values() if today - WARN_BEFORE < one.expires_on <= today + WARN_BEFORE]
+    soon = fetch_all(
+        "SELECT j.name, j.owner, s.expires_on"
+        " FROM (SELECT DISTINCT ON (job_type, kind) job_type, expires_on FROM fencewatch.statement"
+        " ORDER BY job_type, kind, statement_id DESC) s"
+        " JOIN fencewatch.job_type j ON j.name = s.job_type AND j.retired_at IS NULL"
+        " WHERE s.expires_on > %s AND s.expires_on <= %s ORDER BY j.owner, j.name",
+        [today - WARN_BEFORE, today + WARN_BEFORE],
+        using=using,
+    )
     if not soon:
         return None
-    known = JobType.objects.using(using).filter(name__in={one.job_type for one in soon}, retired_at=None)
-    owners = dict(known.order_by("owner", "name").values_list("name", "owner"))
-    soon = [one for one in soon if one.job_type in owners]  # the other job types were retired or removed
-    if not soon:
-        return None
-    first_on = min(one.expires_on for one in soon)
+    owners = {name: owner for name, owner, _ in soon}
+    first_on = min(expires_on for _, _, expires_on in soon)
     return Expiring(
         statements=len(soon),
         job_types=tuple(sorted(owners)),

@@ -1,5 +1,6 @@
 """The base of all tables: django-tables2 renders them, and sorts them by the query parameter `sort`."""
 
+from functools import cached_property
 from typing import Any
 
 import django_tables2 as tables
@@ -8,6 +9,7 @@ from django.template.loader import get_template
 from django_tables2.tables import TableOptions
 
 from fencewatch.dashboard.pages.common.known_filters import UnknownFilter
+from fencewatch.dashboard.pages.common.table_rows import rows_html
 
 SORT = "sort"
 
@@ -26,9 +28,11 @@ class Cell(tables.Column):
         super().__init__(**{"verbose_name": header, "orderable": "order_by" in options} | options)
 
     def render(self, record: Any, table: Any, bound_column: Any, value: Any) -> str:
-        template: Any = get_template(f"{table.cells}#{self.partial or bound_column.name}")
+        name = self.partial or bound_column.name
+        if name not in table.partials:
+            table.partials[name] = get_template(f"{table.cells}#{name}")
         with table.context.push(row=record, column=bound_column, value=value):
-            return str(template.template.render(table.context))
+            return str(table.partials[name].template.render(table.context))
 
 
 class Table(tables.Table):
@@ -51,6 +55,15 @@ class Table(tables.Table):
 
     def __init_subclass__(cls) -> None:
         cls._meta = TableOptions(cls.Meta, cls.__name__)  # django-tables2 would not inherit it
+
+    @cached_property
+    def partials(self) -> dict[str, Any]:
+        """The partials that `Cell` columns have loaded, by name."""
+        return {}
+
+    def body(self) -> str:
+        """Render all rows as HTML."""
+        return rows_html(self)
 
     def sorted_for(self, request: HttpRequest) -> "Table":
         """Sort the rows in memory as the request asks, and return the table. A paged list sorts in its query instead.

@@ -21,7 +21,6 @@ from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page, status_of
 from fencewatch.dashboard.pages.overview.snapshot import Snapshot, snapshot
-from fencewatch.dashboard.pages.overview.tables import cause_chart
 from fencewatch.dashboard.pages.work.filters import FIELDS, FilterForm
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
@@ -105,10 +104,10 @@ def _context(request: PersonRequest, named: Cause, found: Snapshot) -> dict[str,
     if not same:
         return context
     (cause,) = same
-    offered, series = assignees(cause.identity), found.series.get((cause.database, cause.identity))
+    offered = assignees(cause.identity)
     return context | {
         "cause": cause,
-        "chart": series and cause_chart(series),
+        "chart": found.charts.get((cause.database, cause.identity)),
         "charts_delay": found.delays.get("charts"),
         "reader": user_id,
         "is_own": cause.is_assigned_to(user_id),

@@ -4,11 +4,11 @@ import datetime
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
+from fencewatch.dashboard.pages.overview.charts import Hour
 from fencewatch.dashboard.templatetags.charts import measure
 from fencewatch.dashboard.templatetags.figures import tile_query
 from fencewatch.workitems.queries.overview import Overview, Tile
 from fencewatch.workitems.queries.rates import Rate
-from fencewatch.workitems.queries.trends import Trends
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,11 +34,11 @@ class Signal:
     tile: Tile | None = None
     rate: Rate | None = None
     chart_limit: float | None = None
-    values: list[float | None] | None = None
+    values: tuple[float | None, ...] | None = None
     stale: Stale | None = None
 
 
-def signals(seen: Overview, hour: Trends | None, delays: Mapping[str, str]) -> list[Signal]:
+def signals(seen: Overview, hour: Hour | None, delays: Mapping[str, str]) -> list[Signal]:
     """Return the signals that `seen` has figures for. `delays` says why the `rates` or the `charts` are late."""
     tiles, found = {tile.key: tile for tile in seen.tiles}, []
     if tile := tiles.get("stalled"):
@@ -52,11 +52,8 @@ def signals(seen: Overview, hour: Trends | None, delays: Mapping[str, str]) -> l
         found.append(_of_rate(rates.takeovers, "takeover", "claimed", since, stale))
     if hour is None:
         return found
-    stale = Stale(what="Chart", since=hour.recorded_until, why=delays["charts"]) if "charts" in delays else None
-    return [
-        replace(one, values=[point.value for point in hour.series(one.measure)], stale=one.stale or stale)
-        for one in found
-    ]
+    stale = Stale(what="Chart", since=hour.rollups.recorded_until, why=delays["charts"]) if "charts" in delays else None
+    return [replace(one, values=hour.values[one.measure], stale=one.stale or stale) for one in found]
 
 
 def _of_tile(tile: Tile, code: str, name: str, unit: str) -> Signal:

@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from fencewatch.dashboard.pages.overview.charts import Hour, cause_charts, last_hour
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.alerting.notifications.health import (
     health_problems,
@@ -20,7 +21,7 @@ from fencewatch.workitems.queries.double_effects import open_doubles
 from fencewatch.workitems.queries.key_records import ending_keys
 from fencewatch.workitems.queries.late_outcomes import with_open_doubles
 from fencewatch.workitems.queries.overview import Overview, Scope, overview
-from fencewatch.workitems.queries.reading import Parts, in_parts, stamp_of
+from fencewatch.workitems.queries.reading import Parts, in_parts, select, stamp_of
 from fencewatch.workitems.queries.stuck_batches import stuck_batches
 from fencewatch.workitems.readiness.attestations import expiring
 
@@ -33,8 +34,8 @@ class Snapshot:
 
     overview: Overview
     warnings: list[dict[str, Any]]  # one entry per shard
-    hour: trends.Trends | None  # None if its query timed out
-    series: Mapping[tuple[str, Key], trends.Series]  # by shard and cause
+    hour: Hour | None  # None if its query timed out
+    charts: Mapping[tuple[str, Key], str]  # by shard and cause
     delays: Mapping[str, str]  # why the `rates` or the `charts` are out of date, if they are
     names: dict[int, str]
     stamp: str
@@ -48,8 +49,8 @@ def snapshot(scope: Scope) -> Snapshot:
     with in_parts() as parts:
         warnings = _warnings(scope, seen, parts)
         runs = parts.read("late tasks", recorded_runs) or {}
-        hour = parts.read("the charts", lambda: trends.sparklines(scope, at=seen.at))
-        series = hour and parts.read("the causes' charts", lambda: trends.cause_series(scope, first_seen, at=seen.at))
+        hour = parts.read("the charts", lambda: last_hour(scope, at=seen.at))
+        charts = hour and parts.read("the causes' charts", lambda: cause_charts(scope, first_seen, hour))
     warnings |= {
         "database": database,
         "tasks": late_tasks(runs, at=seen.at),
@@ -58,21 +59,21 @@ def snapshot(scope: Scope) -> Snapshot:
     if is_suspended(warnings["problems"] or ()):  # a banner reports it; other warnings would mislead
         warnings |= {"is_suspended": True, "problems": (), "silent": [], "late": None, "tasks": (), "batches": ()}
         seen = replace(seen, causes=())  # nobody can act on them now; the tiles still count their items
-    run = runs.get(_COUNT)
-    is_first_minute = hour and hour.recorded_until is None and run and run.is_recent(seen.at) and not run.error
+    run, rollups = runs.get(_COUNT), hour and hour.rollups
+    is_first_minute = rollups and rollups.recorded_until is None and run and run.is_recent(seen.at) and not run.error
     delays = {
         name: cause_of_delay(_COUNT, runs, at=seen.at) + (f" in {database}" if database else "")
-        for name, figures in (("rates", seen.rates), ("charts", None if is_first_minute else hour))
+        for name, figures in (("rates", seen.rates), ("charts", None if is_first_minute else rollups))
         if figures and figures.is_late
     }
     return Snapshot(
         overview=seen,
         warnings=[warnings],
         hour=hour,
-        series={(database, key): one for key, one in (series or {}).items()},
+        charts={(database, key): one for key, one in (charts or {}).items()},
         delays=delays,
         names=dict(names_of(person for cause in seen.causes for person in cause.people)),
-        stamp=stamp_of(seen.at, seen.stamp, warnings, delays, hour and hour.recorded_until, bucket_seconds=60),
+        stamp=stamp_of(seen.at, seen.stamp, warnings, delays, rollups and rollups.recorded_until, bucket_seconds=60),
     )
 
 
@@ -81,12 +82,12 @@ def merged(parts: Sequence[Snapshot]) -> Snapshot:
     if len(parts) == 1:
         return parts[0]
     seen = merging.overviews([part.overview for part in parts])
-    hours = [part.hour for part in parts if part.hour]
+    hours = [part.hour.rollups for part in parts if part.hour]
     return Snapshot(
         overview=seen,
         warnings=[*parts[0].warnings, *(_shard_specific(one) for part in parts[1:] for one in part.warnings)],
-        hour=trends.merged(hours) if len(hours) == len(parts) else None,
-        series={key: one for part in parts for key, one in part.series.items()},
+        hour=Hour.of(trends.merged(hours)) if len(hours) == len(parts) else None,
+        charts={key: one for part in parts for key, one in part.charts.items()},
         delays={name: why for part in reversed(parts) for name, why in part.delays.items()},
         names={number: name for part in parts for number, name in part.names.items()},
         stamp=stamp_of(seen.at, [part.stamp for part in parts], bucket_seconds=60),
@@ -115,4 +116,7 @@ def _shard_specific(warnings: dict[str, Any]) -> dict[str, Any]:
 
 
 def _failing_channels() -> list[Any]:
-    return list(NoticeChannel.objects.failing().values("channel", "failing_since", "failure"))
+    """Return the channels whose last delivery in the past day failed, longest failing first."""
+    failing = "WHERE i.failing_since IS NOT NULL AND i.tried_at > (SELECT clock_timestamp()) - interval '1 day'"
+    found = select(NoticeChannel, f"{failing} ORDER BY i.failing_since, i.channel", {})
+    return [{"channel": one.channel, "failing_since": one.failing_since, "failure": one.failure} for one in found]

@@ -11,14 +11,12 @@ from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.pages.common.tables import Cell, Table
 from fencewatch.dashboard.routing.shards import shard_url
-from fencewatch.dashboard.templatetags.charts import sparkbars
 from fencewatch.dashboard.templatetags.databases import in_database
 from fencewatch.dashboard.templatetags.durations import exact
 from fencewatch.dashboard.templatetags.figures import headline
 from fencewatch.dashboard.templatetags.states import state_badge
 from fencewatch.workitems.queries.cause_history import Key
 from fencewatch.workitems.queries.causes import Waiting
-from fencewatch.workitems.queries.trends import Series
 
 TIME_ONLY = datetime.timedelta(hours=12)  # an older time is shown with its date
 
@@ -60,11 +58,11 @@ class CausesTable(Table):
         causes: Sequence[Waiting],
         *,
         at: datetime.datetime,
-        series: Mapping[tuple[str, Key], Series] | None = None,
+        charts: Mapping[tuple[str, Key], str] | None = None,
         reader: int | None = None,
     ) -> None:
         super().__init__(causes)
-        self.at, self.series, self.reader = at, series or {}, reader
+        self.at, self.charts, self.reader = at, charts or {}, reader
 
     @cached_property
     def urls(self) -> dict[str, dict[str, str]]:
@@ -93,8 +91,7 @@ class CausesTable(Table):
         return f"{value:,}" if value else ""
 
     def render_trend(self, record: Waiting) -> str:
-        series = self.series.get((record.database, record.identity))
-        return cause_chart(series) if series else ""
+        return self.charts.get((record.database, record.identity), "")
 
     def render_first(self, value: datetime.datetime) -> str:
         when = value.astimezone(datetime.UTC)
@@ -110,9 +107,3 @@ class WatchedCausesTable(CausesTable):
     page_route = "work"
 
     trend = assignee = action = None
-
-
-def cause_chart(series: Series) -> SafeString:
-    """Render the number of a cause's items over time."""
-    hours = round((series[-1].until - series[0].since) / datetime.timedelta(hours=1))
-    return sparkbars([point.value for point in series], f"Items, last {hours} hours")

@@ -68,7 +68,7 @@ def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], sh
         "has_ended_key": any(key.is_over for one in found.warnings for key in one["ending_keys"]),
         "signals": signals(seen, found.hour, found.delays),
         "charts_delay": found.delays.get("charts"),
-        "table": CausesTable(causes, at=seen.at, series=found.series, reader=shows["reader"]).sorted_for(request),
+        "table": CausesTable(causes, at=seen.at, charts=found.charts, reader=shows["reader"]).sorted_for(request),
         "more": len(seen.causes) - len(causes),
     }
     return render_to_string("dashboard/_figures.html", shows | context)

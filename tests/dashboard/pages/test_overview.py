@@ -7,6 +7,7 @@ import pytest
 from django.test import Client
 
 from fencewatch.workitems.alerting.metrics.tasks import count
+from fencewatch.workitems.queries import overview
 from fencewatch.workitems.states import State
 from tests.factories.items import add_job_type, make_item
 from tests.factories.page_forms import start_batch, text
@@ -54,6 +55,25 @@ def test_each_signal_has_a_chart_of_the_users_own_tenants(
     assert "4,71" not in ada.get("/").text + signed_in(add_person("stranger")).get("/").text
     for address in re.findall(r'class="tile-figure" href="([^"]+)"', ada.get("/").text):
         assert ada.get(address.replace("&amp;", "&")).status_code == 200, address
+
+
+def test_charts_are_kept_by_tenant_set_until_the_next_minute_is_rolled_up(
+    ada: Client, tenants: tuple[str, str], superuser: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (now,) = superuser.execute("SELECT date_trunc('minute', clock_timestamp())").fetchone()
+
+    def stalled(client: Client, minutes: float) -> str:
+        monkeypatch.setattr(overview, "database_clock", lambda: now + minutes * MINUTE)
+        return re.findall(r'aria-label="Stalled, last hour: ([^;"]*)', client.get("/").text)[0]
+
+    add_minute(superuser, now - MINUTE, tenants[0], stalled=7)
+    assert stalled(ada, 0.1) == "steady at 7"
+    assert stalled(signed_in(add_person("bo", tenants[1])), 0.1) == "steady at 0"
+    superuser.execute("UPDATE rollup SET stalled = 8")
+    assert stalled(ada, 0.9) == "steady at 7"
+    assert stalled(ada, 1.1) == "steady at 8"
+    add_minute(superuser, now, tenants[0], stalled=9)
+    assert stalled(ada, 1.2) == "first 8, highest 9, latest 9"
 
 
 def test_a_stale_figure_is_marked_with_its_age_and_the_cause(ada: Client, superuser: Any) -> None:
