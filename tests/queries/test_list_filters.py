@@ -116,7 +116,7 @@ def found(user_id: int = EVERYBODY, **filters: Any) -> set[str]:
     return set(names(page))
 
 
-@pytest.mark.parametrize("few", [1_000, 0], ids=["looked up", "scanned"])
+@pytest.mark.parametrize("few", [1_000, 0, 2, 6], ids=["looked up", "scanned", "one part known", "two parts known"])
 def test_a_worker_has_the_items_that_it_held_whatever_became_of_them(few: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(past, "_FEW", few)
     during = {"done", "archived", "of south", "just in", "unknown", "closed", "taken over", "queued again"}
@@ -212,3 +212,15 @@ def test_lists_of_earlier_releases_keep_the_name_that_signs_their_cursors() -> N
     unknown = Filters(states=(State.UNKNOWN,), order="oldest")
     assert (Filters().name, unknown.name) == ("a7f8c04c81f56adc", "9e3e58eb05d2b41f")
     assert replace(unknown, worker="a").name != replace(unknown, worker="b").name
+
+
+@pytest.mark.parametrize(("cap", "count"), [(2, "2+"), (3, "3")])
+def test_a_search_of_the_history_counts_up_to_its_cap_on_every_page(
+    cap: int, count: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(lists, "HISTORY_CAP", cap)
+    filters = Filters(worker="b", **HOUR)
+    with reading_as(EVERYBODY) as person:
+        first = items(person.scope, filters, size=1)
+        second = items(person.scope, filters, first.next_cursor, size=1)
+    assert [(len(page.rows), page.count_text) for page in (first, second)] == [(1, count)] * 2

@@ -32,7 +32,7 @@ from fencewatch.workitems.states import State
 
 SIZE = 50  # rows on a page
 SEARCH_CAP = 1_000  # counts that must read each item stop here,
-HISTORY_CAP = 100  # and here if they must read the history of finished items too
+HISTORY_CAP = 100  # and here if they must pick from succeeded items by history or attempts
 
 _SQL = Path(__file__).with_name("overview.sql")
 _KEPT = "SELECT *, because AS outcome_code FROM fencewatch.waiting_count"  # aliased so that item filters apply
@@ -85,13 +85,16 @@ def items(scope: Scope, filters: Filters, cursor: str | None = None, size: int =
     position = None if cursor is None else unseal(cursor, of_list=filters.name)
     at = database_clock()
     ranges, params = _ranges(allowed, filters, at=at)
-    found = _places(ranges, filters, params, position=position, take=size + 1)
+    # Such a search is too slow to repeat, so the first page reads as far as its count would.
+    reach = max(size, HISTORY_CAP) if position is None and _cap(filters) == HISTORY_CAP else size
+    found = _places(ranges, filters, params, position=position, take=reach + 1)
+    total: tuple[int, bool] | None = (min(len(found), reach), len(found) > reach)
+    is_counted = position is None and (reach == _cap(filters) or (filters.searches and len(found) <= reach))
     back = position is not None and position.back
     more, found = len(found) > size, found[:size]
     if back:
         found.reverse()
-    total: tuple[int, bool] | None = (len(found), False)
-    if more or position or not filters.searches:  # else counting would only repeat the search
+    if not is_counted:
         with in_parts() as parts:
             total = parts.read("the count", lambda: _count(allowed, ranges, filters, params))
     has_next = back or more
@@ -218,9 +221,7 @@ def _count(scope: Scope, ranges: Sequence[IndexRange], filters: Filters, params:
     """Return the number of matching items, and whether counting stopped at a cap."""
     # Where the filters allow, unknown, quarantined and failed items come from maintained counters, without a cap.
     is_kept = not (filters.closed or filters.looks_back or filters.attempts) and filters.begun is None
-    cap = CAP
-    if filters.looks_back or filters.attempts:
-        cap = HISTORY_CAP if (filters.worker or filters.event) and State.SUCCEEDED in filters.wanted else SEARCH_CAP
+    cap = _cap(filters)
     kept, arms = ["0"], []
     for found in ranges:
         if is_kept and found.state in WAITING:
@@ -232,6 +233,12 @@ def _count(scope: Scope, ranges: Sequence[IndexRange], filters: Filters, params:
     sql = f"SELECT ({' + '.join(kept)})::bigint, count(*) FROM ({others}) i"  # noqa: S608
     waiting, rows = fetch_row(sql, params, using=DASHBOARD)
     return waiting + min(rows, cap), rows > cap
+
+
+def _cap(filters: Filters) -> int:
+    if (filters.worker or filters.event or filters.attempts) and State.SUCCEEDED in filters.wanted:
+        return HISTORY_CAP
+    return SEARCH_CAP if filters.looks_back or filters.attempts else CAP
 
 
 def count_arm(index_range: IndexRange, conditions: Sequence[str], *, cap: int = CAP) -> str:

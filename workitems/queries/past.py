@@ -30,14 +30,31 @@ _EVENTS = {
 _HAS_EVENT = "EXISTS (SELECT FROM fencewatch.work_event e WHERE e.item_id = i.item_id AND ({}) IS TRUE{} OFFSET 0)"
 _PARTS = range(13)  # of the history (retention/history_parts.sql)
 _FEW = 1_000  # claims
+_FEW_OF_TENANTS = 200  # among the claims of other tenants, they take longer to find
 _SHORTLY_BEFORE = "(SELECT %(start)s::timestamptz - interval '1 minute')"
 _SOON_AFTER = "(SELECT %(enqueued_before)s::timestamptz + interval '1 minute')"
-# For each part of the history: the worker's first and last claim, and the items that it claimed around the period.
+# For each part of the history with claims of the worker, latest first: its first and last claim. Then the items of its
+# latest claims around the period, up to `most` in all parts, and the earliest of those claims.
 _CLAIMS = f"""
-SELECT p.part, (SELECT e.at {{claims}} ORDER BY e.at LIMIT 1), (SELECT e.at {{claims}} ORDER BY e.at DESC LIMIT 1),
-       ARRAY(SELECT e.item_id {{claims}} AND e.at >= {_SHORTLY_BEFORE} ORDER BY e.at LIMIT (SELECT {_FEW + 1}))
-  FROM unnest(%(parts)s::smallint[]) AS p (part)
+WITH spans AS MATERIALIZED (
+    SELECT p.part, (SELECT e.at {{claims}} ORDER BY e.at LIMIT 1) AS first,
+           (SELECT e.at {{claims}} ORDER BY e.at DESC LIMIT 1) AS last
+      FROM unnest(%(parts)s::smallint[]) AS p (part)
+), latest AS (
+    SELECT p.part, e.item_id, e.at FROM (SELECT * FROM spans WHERE last IS NOT NULL ORDER BY last DESC, part) p
+     CROSS JOIN LATERAL (SELECT e.item_id, e.at {{claims}} AND e.at >= {_SHORTLY_BEFORE}
+                          ORDER BY e.at DESC LIMIT %(most)s) e
+     LIMIT %(most)s
+)
+SELECT s.part, s.first, s.last, l.items, l.earliest FROM spans s
+  LEFT JOIN (SELECT part, array_agg(item_id) AS items, min(at) AS earliest FROM latest GROUP BY part) l USING (part)
+ WHERE s.last IS NOT NULL
+ ORDER BY s.last DESC, s.part
 """  # noqa: S608
+# The latest claims rule out most recent items, which saves asking the history about them.
+_IF_AMONG_LATEST = (
+    "CASE WHEN i.enqueued_at <= %(known_after)s OR i.item_id IN (SELECT unnest(%(latest)s::bigint[])) THEN {} END"
+)
 _SUCCESSES = """
 SELECT e.item_id, min(e.at) FROM fencewatch.work_event e
  WHERE e.item_id = ANY (%(items)s::bigint[]) AND e.state_after = 'succeeded'
@@ -74,7 +91,7 @@ def last_workers(rows: Sequence[Row]) -> dict[bytes, str]:
 def narrow(ranges: list[IndexRange], params: dict[str, Any], scope: Scope, filters: Filters) -> list[IndexRange]:
     """Return `ranges` with the conditions of the filters on the past, and add their parameters to `params`."""
     if filters.event or (filters.attempts or 0) > 1:
-        ranges = [found.where(_EVENTFUL) if found.state is State.SUCCEEDED else found for found in ranges]
+        ranges = [_eventful(found, scope) if found.state is State.SUCCEEDED else found for found in ranges]
     if not filters.looks_back:
         return ranges
     start, end = filters.since or _EVER, filters.until or _NEVER
@@ -85,7 +102,7 @@ def narrow(ranges: list[IndexRange], params: dict[str, Any], scope: Scope, filte
     if filters.worker is not None:
         return list(_of_worker(ranges, params, scope))
     ranges = [found if filters.event else found.where(*_active(found.state, filters)) for found in ranges]
-    return [part for found in ranges for part in _in_time(found, has_end=filters.until is not None)]
+    return [part for found in ranges for part in _in_time(found, scope, has_end=filters.until is not None)]
 
 
 def _active(state: State, filters: Filters) -> list[str]:
@@ -108,13 +125,13 @@ def _of_worker(ranges: list[IndexRange], params: dict[str, Any], scope: Scope) -
         "FROM fencewatch.work_event e"
         f" WHERE e.part = p.part AND {_CLAIM} AND e.worker = %(worker)s AND e.at < %(end)s AND {tenants}"
     )
-    rows = fetch_all(_CLAIMS.format(claims=claims), params | {"parts": list(_PARTS)}, using=DASHBOARD)
-    spans = [row for row in rows if row[1] is not None]
+    few = _FEW if scope.sees_all else min(_FEW, _FEW_OF_TENANTS)
+    spans = fetch_all(_CLAIMS.format(claims=claims), params | {"parts": list(_PARTS), "most": few + 1}, using=DASHBOARD)
     holds = "i.lease_owner = %(worker)s AND i.claimed_at < %(end)s"  # adopted and watched items have no history
     if not spans:
         yield from (found.where(holds) for found in ranges if found.state is State.CLAIMED)
         return
-    parts, firsts, lasts, of_parts = zip(*spans, strict=True)
+    parts, firsts, lasts, of_parts, earliest = zip(*spans, strict=True)
     params["changed_from"] = max(params["start"], min(firsts))
     params["enqueued_before"] = min(params["end"], max(lasts) + datetime.timedelta(microseconds=1))
     held = _HAS_EVENT.format(
@@ -122,8 +139,11 @@ def _of_worker(ranges: list[IndexRange], params: dict[str, Any], scope: Scope) -
         " ELSE fencewatch.holder_at(e.item_id, %(start)s) = %(worker)s END",
         f" AND e.part IN ({', '.join(str(part) for part in sorted({0, *parts}))})",  # retention moves events to 0
     )
-    claimed = [item for items in of_parts for item in items]
-    looks_up = len(claimed) <= _FEW and any(found.state is State.SUCCEEDED for found in ranges)
+    claimed = [item for items in of_parts for item in items or ()]
+    # The part that was read last may have been cut short, and the next one was not read.
+    cut = max((place for place, items in enumerate(of_parts) if items), default=0)
+    params |= {"latest": claimed, "known_after": max((earliest[cut] or _NEVER, *lasts[cut + 1 :]))}
+    looks_up = len(claimed) <= few and any(found.state is State.SUCCEEDED for found in ranges)
     if looks_up:
         done = fetch_all(_SUCCESSES, {"items": claimed}, using=DASHBOARD) if claimed else []
         params |= {"done_items": [item for item, _ in done], "done_times": [at for _, at in done]}
@@ -136,12 +156,21 @@ def _of_worker(ranges: list[IndexRange], params: dict[str, Any], scope: Scope) -
             looked_up = replace(found, source=_LOOKUPS.format(table=found.table), within=within)
             yield looked_up.where(f"i.enqueued_at >= {_SHORTLY_BEFORE}", held)
             if params["start"] != _EVER:
-                yield found.where(f"i.enqueued_at < {_SHORTLY_BEFORE}", "i.updated_at >= %(start)s", _EVENTFUL, held)
+                older = found.where(f"i.enqueued_at < {_SHORTLY_BEFORE}", "i.updated_at >= %(start)s", held)
+                yield _eventful(older, scope)
         else:
-            yield from _in_time(found.where("i.attempts > 0", held), has_end=True)
+            was_held = _IF_AMONG_LATEST.format(held) if found.state is State.SUCCEEDED else held
+            yield from _in_time(found.where("i.attempts > 0", was_held), scope, has_end=True)
 
 
-def _in_time(found: IndexRange, *, has_end: bool) -> Iterator[IndexRange]:
+def _eventful(found: IndexRange, scope: Scope) -> IndexRange:
+    """Return the eventful items of a range of succeeded ones, in one scan for all tenants of the scope."""
+    # IS TRUE keeps the planner from reading all items of a tenant through its own index.
+    within = f"{_EVENTFUL} AND ({scope.condition}) IS TRUE"
+    return replace(found, source="(VALUES (1)) AS part (every_tenant)", within=within)
+
+
+def _in_time(found: IndexRange, scope: Scope, *, has_end: bool) -> Iterator[IndexRange]:
     """Yield the parts of a range with the items that existed before the period's end and were not at rest before it."""
     changed = "i.updated_at >= %(changed_from)s"
     # IS TRUE keeps the planner from reading queued items through the index of all recent changes.
@@ -156,4 +185,4 @@ def _in_time(found: IndexRange, *, has_end: bool) -> Iterator[IndexRange]:
         yield found
         return
     yield found.where(f"i.updated_at < {_SOON_AFTER}")
-    yield found.where(f"i.updated_at >= {_SOON_AFTER}", _EVENTFUL)
+    yield _eventful(found.where(f"i.updated_at >= {_SOON_AFTER}"), scope)

@@ -77,10 +77,15 @@ class Parts:
 
 
 @contextlib.contextmanager
-def in_parts(milliseconds: int | None = None) -> Iterator[Parts]:
-    """Yield a loader for page sections that skips any whose query exceeds `milliseconds`. Call inside a transaction."""
+def in_parts(milliseconds: int | None = None, *, generic_plans: bool = False) -> Iterator[Parts]:
+    """Yield a loader for page sections that skips any whose query exceeds `milliseconds`. Call inside a transaction.
+
+    With `generic_plans`, a prepared statement is planned once, whatever its parameters. This is for queries that take
+    longer to plan than to run, which PostgreSQL does not notice by itself.
+    """
+    plans = "SET LOCAL plan_cache_mode = {}; " if generic_plans else ""
     limit = milliseconds or PART_MILLISECONDS
-    sql = f"SHOW statement_timeout; SET LOCAL statement_timeout = {limit}; SAVEPOINT parts"
+    sql = f"SHOW statement_timeout; SET LOCAL statement_timeout = {limit}; {plans.format('force_generic_plan')}SAVEPOINT parts"
     before = fetch_value(sql, using=DASHBOARD)
     yield Parts(limit)
-    execute(f"RELEASE parts; SET LOCAL statement_timeout = '{before}'", using=DASHBOARD)
+    execute(f"RELEASE parts; {plans.format('DEFAULT')}SET LOCAL statement_timeout = '{before}'", using=DASHBOARD)

@@ -114,6 +114,11 @@ class FilterForm(forms.Form):
     order = forms.ChoiceField(choices=[(order, order) for order in ("", "oldest", "newest")], required=False)
     sort = forms.ChoiceField(choices=[(way + name, name) for name in SORTS for way in ("", "-")], required=False)
 
+    def __init__(self, data: Any) -> None:
+        self.base_fields = {}  # Django would copy each field, which takes longer than the parsing
+        super().__init__(data)
+        self.fields = type(self).base_fields
+
     def filters(self) -> Filters:
         """Return the parsed filters, or raise BadFilter with the names of the invalid ones."""
         if not self.is_valid():
@@ -241,6 +246,7 @@ def chips(data: QueryDict) -> list[Chip]:
     """
     states = data.getlist("state")
     others = {name: values for name, values in _first_page(data).items() if name not in (*CAUSE, *CONDITIONS)}
+    pairs = {name: urlencode({name: values}, doseq=True) for name, values in others.items()}
     found = []
     for key in CHIPS:
         chosen = data.get(key) == "yes" if key in CONDITIONS else key in states
@@ -248,7 +254,8 @@ def chips(data: QueryDict) -> list[Chip]:
             own = {"state": [], key: [] if chosen else ["yes"]}
         else:
             own = {"state": [state for state in states if state != key] if chosen else [*states, key]}
-        found.append(Chip(key=key, query=urlencode(others | own, doseq=True), chosen=chosen))
+        merged = pairs | {name: urlencode({name: values}, doseq=True) for name, values in own.items()}
+        found.append(Chip(key=key, query="&".join(filter(None, merged.values())), chosen=chosen))
     return found
 
 

@@ -1,17 +1,19 @@
 """The table of work items. Narrow screens show its rows as cards."""
 
+import copy
 import functools
 import re
 from collections.abc import Callable
 from html import escape
-from urllib.parse import quote_plus
+from urllib.parse import quote_plus, urlencode
 
 import django_tables2 as tables
 from django.urls import reverse
+from django.utils.html import conditional_escape
 from django.utils.safestring import SafeString
 from django_tables2.data import TableListData
 
-from fencewatch.dashboard.pages.common.tables import Table
+from fencewatch.dashboard.pages.common.tables import SORT, Table
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.templatetags.digests import fence_badge
 from fencewatch.dashboard.templatetags.durations import ago, left, moment, until
@@ -23,11 +25,19 @@ from fencewatch.workitems.states import RATE_LIMITED, State
 
 _NO_ITEM = "0" * 64
 _LONG_WORD = 20  # characters
+_quoted = functools.lru_cache(maxsize=256)(quote_plus)
+
+
+class _Column(tables.Column):
+    """A column without nested options, so that each table needs only a shallow copy of it."""
+
+    def __deepcopy__(self, memo: object) -> "_Column":
+        return copy.copy(self)
 
 
 def _column(header: str, *, orderable: bool = False) -> tables.Column:
     """Create a column that shows the item's stored field of the same name, unless `WorkTable.render_<name>` exists."""
-    return tables.Column(orderable=orderable, verbose_name=header, empty_values=())
+    return _Column(orderable=orderable, verbose_name=header, empty_values=())
 
 
 class _Sorted(TableListData):
@@ -38,7 +48,7 @@ class _Sorted(TableListData):
 
 
 class WorkTable(Table):
-    """The work list's table. It joins its 600 cells itself, which is faster than the bound rows of django-tables2.
+    """The work list's table. It joins its headers and 600 cells itself, which is faster than django-tables2.
 
     Nothing is escaped automatically, so each `render_<name>` method must do it: job types and outcomes are untrusted.
     """
@@ -64,13 +74,29 @@ class WorkTable(Table):
 
     def __init__(self, page: Page, *, many_tenants: bool, can_pick: bool = False, query: str = "") -> None:
         """`query` has the list's filters but `worker`, for the links that narrow it to one worker."""
-        self.at, self._workers = page.at, page.workers
+        self.at, self._workers, self._sorted_by = page.at, page.workers, page.filters.sorted_by
         self.names = names_of(row.facts.held_by for row in page.rows if row.held)
         self._url = reverse("item", args=[_NO_ITEM])
         self._of_worker = escape(f"{reverse('work')}?{query}{'&' if query else ''}worker=")
         hidden = {"tenant": not many_tenants, "pick": not can_pick}
         exclude = [name for name, is_hidden in hidden.items() if is_hidden]
-        super().__init__(_Sorted(page.rows), exclude=exclude, order_by=page.filters.sorted_by)
+        super().__init__(_Sorted(page.rows), exclude=exclude, order_by=self._sorted_by)
+
+    def head(self) -> SafeString:
+        """Render the header cells as HTML, like tables/table.html."""
+        asked = self.context["request"].GET.lists()
+        kept = urlencode({name: values for name, values in asked if name not in (SORT, "cursor")}, doseq=True)
+        link = escape(f"?{kept}{'&' if kept else ''}{SORT}=")
+        cells = []
+        for column in self.columns:
+            name = column.name
+            text: str = conditional_escape(column.column.verbose_name)
+            way = {name: "ascending", f"-{name}": "descending"}.get(self._sorted_by)
+            if column.orderable:
+                text = f'<a class="sort" id="{SORT}-{name}" href="{link}{"-" * (way == "ascending")}{name}">{text}</a>'
+            order = f' aria-sort="{way}"' if way else ""
+            cells.append(f'<th scope="col" class="c-{name}"{order}>{text}</th>')
+        return SafeString("".join(cells))
 
     def body(self) -> SafeString:
         """Render all rows as HTML."""
@@ -170,7 +196,7 @@ class WorkTable(Table):
         name = self._workers.get(record.digest)
         if name is None:
             return ""
-        return f'<a href="{self._of_worker}{quote_plus(name)}" hx-boost="true">{_text(name)}</a>'
+        return f'<a href="{self._of_worker}{_quoted(name)}" hx-boost="true">{_text(name)}</a>'
 
     def render_attempts(self, record: Row) -> str:
         return f'{record.attempts}<span class="quiet">/{record.max_attempts}</span>'

@@ -75,7 +75,8 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
 def _listed(request: PersonRequest) -> overview.Page | None:
     """Return the page of work items that the request's filters and cursor select, or None if the query times out."""
     filters, cursor = FilterForm(request.GET).filters(), request.GET.get("cursor") or None
-    with in_parts(SEARCH_MILLISECONDS if filters.searches or filters.sort else STATEMENT_MILLISECONDS) as parts:
+    limit = SEARCH_MILLISECONDS if filters.searches or filters.sort else STATEMENT_MILLISECONDS
+    with in_parts(limit, generic_plans=filters.looks_back or filters.sort is not None) as parts:
         return parts.read("the items", lambda: overview.items(request.person.scope, filters, cursor))
 
 
