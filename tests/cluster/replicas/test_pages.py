@@ -69,6 +69,7 @@ def test_every_page_is_read_from_the_replica_and_each_form_has_its_position(
     }
     routes = [re.sub(r"<\w+:(\w+)>", r"{\1}", f"/{one.pattern}") for one in urls.urlpatterns]
     addresses = [one.format(**parts) for one in routes if not re.search("{(verb|decision|hold)}", one)]
+    addresses[addresses.index("/causes/")] += "?state=unknown&type=test.job"
     addresses += [f"/work/{digest_of(north, state)}/" for state in states]
     addresses += [f"/work/?state={state}" for state in states] + ["/work/?stalled=yes", "/work/?begun=yes"]
     addresses += ["/readiness/?type=test.job", "/work/find/?q=op_abcd", "/inbox/items/?type=test.job"]
