@@ -36,6 +36,7 @@ document.addEventListener("htmx:config:request", (event) => {
     ctx.request.body = new URLSearchParams([...ctx.request.body].filter(([, value]) => value !== ""));
   }
   ctx.swap = isFilter ? "outerSync show:none" : "outerSync";
+  ctx.request.anchor ??= ctx.sourceElement.dataset.anchor; // a script cannot see the fragment of a redirect
   ctx.request.timeout = BOOST_TIMEOUT;
   wait(ctx);
 });

@@ -13,7 +13,7 @@ TOKEN = re.compile(rb'name="csrfmiddlewaretoken" value="[^"]+"')  # differs in e
 
 def form_on(page: str, verb: str) -> dict[str, str] | None:
     """The hidden fields of a verb's form on this page, or None if the page does not offer the verb."""
-    found = re.search(rf'<form method="post" action="[^"]*/{verb}/[#"][^>]*>(.*?)</form>', page, re.DOTALL)
+    found = re.search(rf'<form method="post" action="[^"]*/{verb}/"[^>]*>(.*?)</form>', page, re.DOTALL)
     if found is None:
         return None
     return dict(re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">', found[1]))

@@ -146,7 +146,7 @@ def await_source(client: Any, words: str) -> None:
 
 def forms(page: Any) -> dict[str, dict[str, str]]:
     """The hidden fields of each form that is sent by POST, by its address."""
-    found = re.findall(r'<form [^>]*method="post" action="([^"#]*)[^"]*"(.*?)</form>', page.content.decode(), re.DOTALL)
+    found = re.findall(r'<form [^>]*method="post" action="([^"]*)"(.*?)</form>', page.content.decode(), re.DOTALL)
     hidden = re.compile(r'<input type="hidden" name="(\w+)" value="([^"]*)">')
     return {to: {name: html.unescape(value) for name, value in hidden.findall(form)} for to, form in found}
 

@@ -31,7 +31,7 @@ def digests(tenants: tuple[str, str]) -> list[bytes]:
 
 def press(client: Any, address: str, verb: str) -> Any:
     """Click a button that takes no reason on the page of a batch."""
-    form = re.search(rf'action="{address}{verb}/">(.*?)</form>', client.get(address).content.decode(), re.DOTALL)
+    form = re.search(rf'action="{address}{verb}/"[^>]*>(.*?)</form>', client.get(address).content.decode(), re.DOTALL)
     assert form is not None, verb
     return client.post(f"{address}{verb}/", dict(re.findall(r'name="(\w+)" value="([^"]*)"', form[1])))
 
