@@ -60,18 +60,16 @@ def press(page: Page, verb: str, reason: str = "asked the producer") -> None:
 
 
 @pytest.mark.parametrize("role", ["viewer", "operator", "approver", "auditor"])
-def test_the_menu_is_one_row_on_a_phone_and_leaves_room_for_a_number(
-    role: str, page: Page, pages: Pages, tenants: tuple[str, str]
-) -> None:
+def test_the_menu_shows_every_page_on_a_phone(role: str, page: Page, pages: Pages, tenants: tuple[str, str]) -> None:
     add_person("mia", tenants[0], role=role)
     give_session(page, pages, "mia")
     page.goto(f"{pages.url}/")
-    for width in (320, 390):
+    for width in (320, 390, 1200):
         page.set_viewport_size({"width": width, "height": 800})
         links = page.evaluate(MENU)
-        assert len({link["top"] for link in links}) == 1, f"more than one row at {width} pixels"
-    room_for_a_number = 22
-    assert links[-1]["right"] + room_for_a_number <= 390 - 12
+        assert len(links) == page.locator(".main-nav a").count() >= 8
+        assert all(0 <= link["left"] < link["right"] <= width for link in links)
+        assert len({link["top"] for link in links}) <= 2, f"more than two rows at {width} pixels"
 
 
 def test_work_of_a_held_job_type_says_until_when_by_whom_and_why(

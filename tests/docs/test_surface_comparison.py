@@ -32,7 +32,20 @@ def python(monkeypatch: pytest.MonkeyPatch) -> Callable[[object], set[str]]:
 def test_a_removal_of_each_kind_is_a_break() -> None:
     kinds = {line.split()[0].rstrip(":"): line for line in RELEASED if ": requires " not in line}
     assert set(kinds) == {
-        *("answer", "command", "csv", "export", "json", "metric", "package", "path", "python", "route", "script"),
+        *(
+            "answer",
+            "bundle",
+            "command",
+            "csv",
+            "export",
+            "json",
+            "metric",
+            "package",
+            "path",
+            "python",
+            "route",
+            "script",
+        ),
         *("sql", "task", "variable"),
     }
     for line in kinds.values():

@@ -66,9 +66,9 @@ def test_the_overview_counts_what_its_reader_may_see_and_links_to_the_list(north
     body = north.get(reverse("overview")).content.decode()
     assert "North" in body
     assert "South" not in body
-    (count,) = re.findall(r'href="/work/\?state=unknown&amp;order=oldest".*?<strong>(.*?)</strong>', body, re.DOTALL)
+    (count,) = re.findall(r'href="/work/\?state=unknown&amp;order=oldest".*?<b>(.*?)</b> item', body, re.DOTALL)
     assert count == "1"
-    assert "1 may have acted" in body
+    assert re.search(r'data-name="May have acted">(<[^>]+>)*1<', body)
 
 
 def test_the_list_and_the_item_say_state_owner_claim_and_effect(work: tuple[str, str], north: Client) -> None:
@@ -400,7 +400,7 @@ def test_a_page_that_breaks_asks_the_database_nothing_and_shows_no_detail(
     def breaks(*args: object) -> None:
         raise RuntimeError(CANARY)
 
-    monkeypatch.setattr("fencewatch.workitems.queries.overview.overview", breaks)
+    monkeypatch.setattr("fencewatch.dashboard.pages.overview.snapshot.overview", breaks)
     north.raise_request_exception = False
     answer = north.get(reverse("overview"))
     assert answer.status_code == 500
