@@ -1,5 +1,6 @@
 """Small charts as inline SVG, which need no script. Their colour is that of the enclosing `s-<state>` class."""
 
+import functools
 from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby
 
@@ -36,6 +37,11 @@ def sparkline(values: Samples, label: str, unit: str = "count", limit: float | N
 
     `unit` is a key of `UNITS`. The axis starts at zero. `limit` is drawn once the samples reach half of it.
     """
+    return _sparkline(tuple(values), label, unit, limit)
+
+
+@functools.lru_cache(maxsize=256)  # samples change once a minute, and pages are polled every few seconds
+def _sparkline(values: Samples, label: str, unit: str, limit: float | None) -> SafeString:
     top = _highest(values)
     rule = ""
     if limit and top >= limit / 2:

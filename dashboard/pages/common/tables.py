@@ -1,5 +1,6 @@
 """The base of all tables: django-tables2 renders them, and sorts them by the query parameter `sort`."""
 
+import copy
 from functools import cached_property
 from typing import Any
 
@@ -35,6 +36,13 @@ class Cell(tables.Column):
             return str(table.partials[name].template.render(table.context))
 
 
+class _Columns(dict[str, Any]):
+    """The columns of a table class. Each instance copies them, and need not copy their options, which never change."""
+
+    def __deepcopy__(self, memo: object) -> dict[str, Any]:
+        return {name: copy.copy(column) for name, column in self.items()}
+
+
 class Table(tables.Table):
     """A table with a hidden caption, a header cell in each row, and sort links that htmx boosts.
 
@@ -55,6 +63,7 @@ class Table(tables.Table):
 
     def __init_subclass__(cls) -> None:
         cls._meta = TableOptions(cls.Meta, cls.__name__)  # django-tables2 would not inherit it
+        cls.base_columns = _Columns(cls.base_columns)
 
     @cached_property
     def partials(self) -> dict[str, Any]:

@@ -21,6 +21,7 @@ from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page, status_of
 from fencewatch.dashboard.pages.overview.snapshot import Snapshot, snapshot
+from fencewatch.dashboard.pages.overview.tables import start_button
 from fencewatch.dashboard.pages.work.filters import FIELDS, FilterForm
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.names import names_of
@@ -116,6 +117,6 @@ def _context(request: PersonRequest, named: Cause, found: Snapshot) -> dict[str,
         "colleagues": sorted(names_of(offered.people).items(), key=lambda one: one[1].casefold()),
         "nobody_notified": NOBODY_NOTIFIED,
         "take": VERBS["take"],
-        "csrf": csrf_input(request),
+        "start": cause.is_mine and start_button(cause, csrf_input(request)),
         "tokens": {verb: token_for(user_id, verb, cause.query) for verb in ("take", "assign", "leave")},
     }

@@ -7,18 +7,24 @@ from html import escape
 from typing import Any
 
 import django_tables2 as tables
+from django.urls import reverse
 from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.pages.common.tables import Cell, Table
 from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.templatetags.databases import in_database
 from fencewatch.dashboard.templatetags.durations import exact
-from fencewatch.dashboard.templatetags.figures import headline
+from fencewatch.dashboard.templatetags.figures import headline, inbox_query
 from fencewatch.dashboard.templatetags.states import state_badge
 from fencewatch.workitems.queries.cause_history import Key
 from fencewatch.workitems.queries.causes import Waiting
 
 TIME_ONLY = datetime.timedelta(hours=12)  # an older time is shown with its date
+_BUTTONS = {"redrive": "Ask and run again", "verdict": "Record verdict", "revoke": "Revoke"}
+_PERSON = (
+    '<svg viewBox="0 0 16 16" aria-hidden="true"><circle cx="8" cy="5" r="2.8"/>'
+    '<path d="M2.500 14.500a5.500 5 0 0 1 11 0"/></svg>'
+)
 
 
 def _column(header: str, accessor: str, *, sorts: bool = True) -> tables.Column:
@@ -47,7 +53,7 @@ class CausesTable(Table):
     first = _column("First seen", "since")
     last = _column("Last seen", "latest")
     assignee = Cell("Assignee")
-    action = Cell("Action")
+    action = _column("Action", "key", sorts=False)
 
     class Meta(Table.Meta):
         attrs = {"class": "causes"}
@@ -100,6 +106,22 @@ class CausesTable(Table):
 
     render_last = render_first
 
+    def render_assignee(self, record: Waiting, bound_column: Any) -> str:
+        url = escape(f"{self.urls[record.database]['cause']}?{record.query}#assignee")
+        link = f'<a class="nobody" href="{url}" aria-label="Assign" title="Assign">{_PERSON}</a>'
+        nobody = SafeString(link if record.is_mine else "")
+        if not record.marks and not record.open_batch:
+            return nobody
+        with self.context.push(nobody=nobody):
+            return SafeString(bound_column.column.render(record, self, bound_column, None))
+
+    def render_action(self, record: Waiting) -> str:
+        if not record.is_mine:
+            return _link(record, "button bare", f"{self.urls[record.database]['cause']}?{record.query}", "Open")
+        if record.open_batch and record.open_batch.stage == "running":
+            return _link(record, "button", reverse("batch", args=[record.open_batch.batch_id]), "Batch runs")
+        return start_button(record, self.context["csrf"])
+
 
 class WatchedCausesTable(CausesTable):
     """The causes of `fencewatch watch`, which has no history and no actions."""
@@ -107,3 +129,22 @@ class WatchedCausesTable(CausesTable):
     page_route = "work"
 
     trend = assignee = action = None
+
+
+def start_button(cause: Waiting, csrf: SafeString) -> SafeString:
+    """Render the button that starts the suggested action on a cause's items. `csrf` is the token's hidden field."""
+    if cause.verb == "approve":
+        return _link(cause, "button primary", f"{shard_url(cause.database, 'group')}?{inbox_query(cause)}", "Decide")
+    given = {"verb": cause.verb, **cause.filters}
+    fields = "".join(f'<input type="hidden" name="{name}" value="{escape(value)}">' for name, value in given.items())
+    return SafeString(
+        f'<form method="post" action="{escape(shard_url(cause.database, "batch-new"))}">{csrf}{fields}'
+        f'<button type="submit" class="primary" aria-describedby="n-{cause.key}{cause.database}">'
+        f"{_BUTTONS[cause.verb]}</button></form>"
+    )
+
+
+def _link(cause: Waiting, css_class: str, url: str, label: str) -> SafeString:
+    return SafeString(
+        f'<a class="{css_class}" href="{escape(url)}" aria-describedby="n-{cause.key}{cause.database}">{label}</a>'
+    )
