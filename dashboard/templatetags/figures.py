@@ -34,7 +34,6 @@ def type_query(name: str) -> str:
     return urlencode({"type": name})
 
 
-@register.filter
 def inbox_query(cause: Cause) -> str:
     """Return the query string of the inbox page for a group of quarantined items with the same payload error."""
     parts = {"type": cause.facts.name, "because": cause.because.removeprefix(NO_CODE), "fault": cause.fault}
