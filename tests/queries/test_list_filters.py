@@ -39,6 +39,9 @@ STORIES: dict[str, list[tuple[float, str, str | None]]] = {
     "between tries": [
         *((9, "enqueue", None), (9, "claim", "a"), (10, "release", "a"), (18, "claim", "a"), (19, "complete", "a"))
     ],
+    "taken over twice": [
+        *((1, "enqueue", None), (1, "claim", "a"), (2, "takeover", "c"), (4, "takeover", "d"), (5, "complete", "d"))
+    ],
     "only waited": [(9, "enqueue", None), (18, "claim", "b"), (18.1, "complete", "b")],
     "quarantined": [(8, "enqueue", None), (8, "claim", "b"), (8.1, "quarantine", "b")],
 }
@@ -134,17 +137,26 @@ def test_a_worker_has_the_items_that_it_held_whatever_became_of_them(few: int, m
 
 
 def test_a_period_has_the_items_that_changed_or_were_held_in_it() -> None:
-    outside = {"before", "after", "unknown all along", "between tries", "only waited", "quarantined"}
+    outside = {
+        "taken over twice",
+        "before",
+        "after",
+        "unknown all along",
+        "between tries",
+        "only waited",
+        "quarantined",
+    }
     assert found(**HOUR) == found(BOTH, **HOUR) == set(STORIES) - outside
     assert found(SOUTH, **HOUR) == {"of south"}
     assert found(since=at(18.5)) == {"taken over", "between tries", "still held"}
-    assert found(until=at(9)) == {"quarantined"}
+    assert found(until=at(9)) == {"quarantined", "taken over twice"}
     assert found(states=(State.SUCCEEDED,), window_hours=24, **HOUR) == set()
 
 
 def test_an_event_is_found_after_the_item_has_moved_on() -> None:
     assert found(event="takeover", **HOUR) == {"taken over"}
-    assert found(event="takeover") == {"taken over", "held throughout", "a before, b during"}
+    assert found(event="takeover") == {"taken over", "held throughout", "a before, b during", "taken over twice"}
+    assert found(event="takeover", until=at(3)) == {"taken over twice"}
     assert found(event="park", **HOUR) == {"unknown", "closed"}
     assert found(event="quarantine") == {"quarantined"}
 
@@ -164,7 +176,8 @@ def test_an_error_is_part_of_a_code_of_a_fault_or_of_their_label() -> None:
 def test_attempts_are_a_lower_limit() -> None:
     assert found(attempts=2) == {"a before, b during"}
     assert found(attempts=2, since=at(16)) == {"taken over", "held throughout", "between tries"}
-    assert found(attempts=3, since=at(0)) == set()
+    assert found(attempts=3, since=at(0)) == {"taken over twice"}
+    assert found(attempts=4, since=at(0)) == set()
 
 
 def test_a_page_names_the_last_worker_of_each_item() -> None:

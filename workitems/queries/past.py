@@ -26,6 +26,8 @@ _EVENTS = {
     "quarantine": "e.state_after = 'quarantined' AND e.state_before IS DISTINCT FROM 'quarantined'",
     "park": "e.state_after = 'unknown' AND e.state_before <> 'unknown'",
 }
+# A takeover is the second claim or a later one. So an item with only two claims was taken over at its last one.
+_TAKEN_OVER_LATER = "i.attempts <= 2 AND (i.fence & 4294967295) <= 2 AND i.claimed_at - interval '1 minute' >= %(end)s"
 # OFFSET keeps this a lookup by item. The planner would otherwise be free to read the whole history once.
 _HAS_EVENT = "EXISTS (SELECT FROM fencewatch.work_event e WHERE e.item_id = i.item_id AND ({}) IS TRUE{} OFFSET 0)"
 _PARTS = range(13)  # of the history (retention/history_parts.sql)
@@ -98,6 +100,8 @@ def narrow(ranges: list[IndexRange], params: dict[str, Any], scope: Scope, filte
     params |= {"worker": filters.worker, "start": start, "end": end, "changed_from": start, "enqueued_before": end}
     if filters.event:
         happened = _HAS_EVENT.format(f"{_EVENTS[filters.event]} AND e.at >= %(start)s AND e.at < %(end)s", "")
+        if filters.event == "takeover":
+            happened = f"CASE WHEN {_TAKEN_OVER_LATER} THEN false ELSE {happened} END"
         ranges = [found.where(happened) for found in ranges]
     if filters.worker is not None:
         return list(_of_worker(ranges, params, scope))
@@ -142,7 +146,8 @@ def _of_worker(ranges: list[IndexRange], params: dict[str, Any], scope: Scope) -
     claimed = [item for items in of_parts for item in items or ()]
     # The part that was read last may have been cut short, and the next one was not read.
     cut = max((place for place, items in enumerate(of_parts) if items), default=0)
-    params |= {"latest": claimed, "known_after": max((earliest[cut] or _NEVER, *lasts[cut + 1 :]))}
+    params["known_after"] = max((earliest[cut] or _NEVER, *lasts[cut + 1 :]))
+    params["latest"] = f"{{{','.join(map(str, claimed))}}}"  # psycopg takes much longer for a list
     looks_up = len(claimed) <= few and any(found.state is State.SUCCEEDED for found in ranges)
     if looks_up:
         done = fetch_all(_SUCCESSES, {"items": claimed}, using=DASHBOARD) if claimed else []

@@ -81,11 +81,13 @@ def in_parts(milliseconds: int | None = None, *, generic_plans: bool = False) ->
     """Yield a loader for page sections that skips any whose query exceeds `milliseconds`. Call inside a transaction.
 
     With `generic_plans`, a prepared statement is planned once, whatever its parameters. This is for queries that take
-    longer to plan than to run, which PostgreSQL does not notice by itself.
+    longer to plan than to run, which PostgreSQL does not notice by itself. Such a plan underestimates ranges of time, so
+    it may not use bitmap scans, which cannot stop early.
     """
-    plans = "SET LOCAL plan_cache_mode = {}; " if generic_plans else ""
+    plans = "SET LOCAL plan_cache_mode = {}; SET LOCAL enable_bitmapscan = {}; " if generic_plans else ""
+    generic, usual = plans.format("force_generic_plan", "off"), plans.format("DEFAULT", "DEFAULT")
     limit = milliseconds or PART_MILLISECONDS
-    sql = f"SHOW statement_timeout; SET LOCAL statement_timeout = {limit}; {plans.format('force_generic_plan')}SAVEPOINT parts"
+    sql = f"SHOW statement_timeout; SET LOCAL statement_timeout = {limit}; {generic}SAVEPOINT parts"
     before = fetch_value(sql, using=DASHBOARD)
     yield Parts(limit)
-    execute(f"RELEASE parts; {plans.format('DEFAULT')}SET LOCAL statement_timeout = '{before}'", using=DASHBOARD)
+    execute(f"RELEASE parts; {usual}SET LOCAL statement_timeout = '{before}'", using=DASHBOARD)
