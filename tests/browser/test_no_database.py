@@ -57,7 +57,7 @@ def test_a_region_says_that_the_database_is_away_and_stops_saying_so(
     pooler.stop()
     strip = page.locator("#no-answer")
     expect(strip).to_contain_text("The database does not answer. This page shows old data", timeout=PATIENCE_MS)
-    expect(page.locator(".tile:has-text('Unknown') strong")).to_have_text("3")
+    expect(page.locator(".tile.s-unknown b")).to_have_text("3")
     pooler.start()
     expect(strip).to_be_hidden(timeout=PATIENCE_MS)
     expect(page.locator("#live")).to_have_attribute("data-live", "on")

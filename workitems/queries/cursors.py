@@ -36,8 +36,8 @@ def unseal(cursor: str, *, of_list: str) -> Position:
         raise BadCursor
     try:
         value: Any = signing.loads(cursor, salt=f"fencewatch.cursor.{of_list}")
-        since, digest, back, key, *_ = [*value, ""]
+        since, digest, back, *keys = value
         at = datetime.datetime.fromisoformat(since)
-        return Position(key=key, since=at, digest=bytes.fromhex(digest), back=bool(back))
+        return Position(key=keys[0] if keys else "", since=at, digest=bytes.fromhex(digest), back=bool(back))
     except (signing.BadSignature, ValueError, TypeError) as error:
         raise BadCursor from error
