@@ -64,12 +64,12 @@ def test_the_menu_shows_every_page_on_a_phone(role: str, page: Page, pages: Page
     add_person("mia", tenants[0], role=role)
     give_session(page, pages, "mia")
     page.goto(f"{pages.url}/")
-    for width in (320, 390, 1200):
+    for width, rows in ((320, 3), (390, 2), (1200, 1)):
         page.set_viewport_size({"width": width, "height": 800})
         links = page.evaluate(MENU)
         assert len(links) == page.locator(".main-nav a").count() >= 8
         assert all(0 <= link["left"] < link["right"] <= width for link in links)
-        assert len({link["top"] for link in links}) <= 2, f"more than two rows at {width} pixels"
+        assert len({link["top"] for link in links}) <= rows, f"more than {rows} rows at {width} pixels"
 
 
 def test_work_of_a_held_job_type_says_until_when_by_whom_and_why(

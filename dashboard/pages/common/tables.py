@@ -56,7 +56,7 @@ class Table(tables.Table):
 
     class Meta:
         template_name = "dashboard/tables/table.html"
-        attrs = {"class": "work plain"}
+        attrs: dict[str, Any] = {"class": "work plain"}
         order_by_field = SORT
         orderable = False
         default = "–"

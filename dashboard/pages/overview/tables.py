@@ -128,7 +128,7 @@ class WatchedCausesTable(CausesTable):
 
     page_route = "work"
 
-    trend = assignee = action = None
+    trend = assignee = action = None  # type: ignore[assignment]
 
 
 def start_button(cause: Waiting, csrf: SafeString) -> SafeString:

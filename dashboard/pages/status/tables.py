@@ -67,4 +67,4 @@ class RunsTable(Table):
     took = Cell("Took")
 
     class Meta(Table.Meta):
-        attrs: dict[str, object] = {"class": "bars", "thead": {"class": "visually-hidden"}}
+        attrs = {"class": "bars", "thead": {"class": "visually-hidden"}}

@@ -42,7 +42,8 @@ FILTERS = {
     **{f"sort by {name}": f"sort=-{name}" for name in ("attempts", "fence", "tenant")},
 }
 PAGES |= {f"filter: {name}": (f"/work/?{query}", 4) for name, query in FILTERS.items()}
-ALONE_AT_MOST = {"overview": 5, "30 days of trends": 5}  # limits that also hold where nothing is shared
+# Limits that also hold where nothing is shared.
+ALONE_AT_MOST = {"overview": 5, "30 days of trends": 5} | {f"filter: {name}": 4 for name in FILTERS}
 POLLED = ("list", "overview", "inbox", "item")
 POLL_AT_MOST = 0.7
 GROWTH_AT_MOST = {LARGE: 1.2, STUCK: 1.5}  # compared with the small database
