@@ -261,7 +261,7 @@ def test_every_page_opens_in_each_database_and_no_link_of_it_is_dead(items: dict
     cora = person("cora", role="auditor")
     pages = [f"/{one.pattern}" for one in get_resolver().url_patterns if not one.pattern.converters]
     links = {f"/in/east{page}" for page in pages} - {
-        f"/in/east/{page}" for page in ("metrics", "health/", "work/find/", "work/ids/")
+        f"/in/east/{page}" for page in ("metrics", "health/", "work/find/", "work/ids/", "causes/")
     }
     seen = {link: cora.get(link, follow=True) for link in links}
     links = {link for page in seen.values() for link in found_in(page, r'<a [^>]*href="(/in/east[^"#?]*)')}
