@@ -102,7 +102,7 @@ def parameters() -> Iterator[str]:
     yield from import_module("dashboard.action_forms").TEXTS
     for module, form in (("dashboard.forms", "FilterForm"), ("dashboard.audit_forms", "EntryFilterForm")):
         for name, field in getattr(import_module(module), form).base_fields.items():
-            yield from (f"{name}={value}" for value, _ in getattr(field, "choices", [("", "")]))
+            yield from (f"{name}={value}" for value, _ in getattr(field, "choices", None) or [("", "")])
 
 
 def imports(module: str) -> bool:
