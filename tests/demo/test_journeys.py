@@ -127,6 +127,8 @@ def test_on_call_traces_a_rise_to_a_release_exports_one_workers_keys_and_hands_o
     before = [rate for since, rate in rates.items() if since < at - datetime.timedelta(hours=1)]
     assert max(before) < 5 < max(rate for since, rate in rates.items() if abs(since - at) < datetime.timedelta(hours=1))
 
+    user.use("#as-charts")
+    user.sees("#takeover_rate", "Takeover rate")
     user.use(f"{release} a")
     user.use("#chip-unknown")
     user.sees("#chip-unknown", "selected")
@@ -135,12 +137,12 @@ def test_on_call_traces_a_rise_to_a_release_exports_one_workers_keys_and_hands_o
     user.use("#chip-unknown")
     user.sees("tbody tr.s-succeeded", incident.JOB_TYPE)
     assert parse_qs(urlsplit(page.url).query).keys() == {"since", "until", "worker"}
-    listed = int(page.locator("h1 .figures").inner_text())
     assert incident.PREFIX not in page.content()
     user.can_read_the_page()
 
     user.use("#list-tools :is(a, button):has-text('Export')")
-    user.sees("h1", f"Export the ids of {listed} items")
+    user.sees("h1", "Export the ids of")
+    listed = int(re.search(r"\d+", page.inner_text("h1"))[0])
     user.write("#export-reason", "Ticket at the provider's support desk")
     user.download("main button.primary", tmp_path / "ids.xlsx")
     headings, *rows = CalamineWorkbook.from_path(tmp_path / "ids.xlsx").get_sheet_by_index(0).to_python()
@@ -158,10 +160,12 @@ def test_on_call_traces_a_rise_to_a_release_exports_one_workers_keys_and_hands_o
     user.write("select#colleague", "omar")
     user.write("#note", note)
     user.use("button:text-is('Assign')")
-    user.sees("#assignee", note)
-    user.can_read_the_page()
+    user.sees(f"{cause}:has(.taken)", "omar from you")
     user.sign_in("omar")
-    user.sees(f"table.causes tr:has-text('{incident.JOB_TYPE}'):has(.taken)", "You from otto")
+    user.sees(f"{cause}:has(.taken)", "You from otto")
+    user.can_read_the_page()
+    user.use(f"{cause}:has(.taken) a[data-row]")
+    user.sees("#assignee", note)
     user.can_read_the_page()
 
 
