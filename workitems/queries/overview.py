@@ -150,7 +150,8 @@ def overview(scope: Scope) -> Overview:
     """Return the overview page's data for the tenants in `scope`. `causes.for_person` adapts it to a user."""
     at = database_clock()
     params = functools.cache(lambda: scope.params | {"at": at, "kinds": open_kinds() if scope.sees_all else []})
-    with in_parts(generic_plans=True) as parts:
+    # A generic plan does not know the tenants, and can be slow if they have many claims.
+    with in_parts(generic_plans=scope.sees_all) as parts:
         waiting = parts.read("unknown, quarantined and failed items", lambda: _waiting(scope, at=at)) or ([], [])
         claimed = parts.read("claimed and stalled items", lambda: _claimed(scope, params())) or ([], [])
         queued = parts.read("queued items", lambda: _queued(scope, params())) or []
