@@ -23,6 +23,9 @@ from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 pytestmark = [pytest.mark.programs, pytest.mark.browser]
 
 PATIENT = WAIT_SECONDS * 1000  # the demo's workers and faults share the machine
+KEY_TOWARDS = """control => control === document.activeElement ? null
+    : document.activeElement.compareDocumentPosition(control) & Node.DOCUMENT_POSITION_PRECEDING ? "Shift+Tab" : "Tab"
+"""
 
 
 @pytest.fixture(scope="module")
@@ -57,9 +60,10 @@ class User:
         control.wait_for()
         self.page.wait_for_load_state()
         for _ in range(300):
-            if control.evaluate("control => control === document.activeElement"):
+            key = control.evaluate(KEY_TOWARDS)
+            if key is None:
                 return
-            self.page.keyboard.press("Tab")
+            self.page.keyboard.press(key)
         raise AssertionError(f"Tab does not reach {selector} on {self.page.url}")
 
     def use(self, selector, key="Enter"):
@@ -100,9 +104,11 @@ def user(request, demo, new_page):
 
 
 def fencewatch(demo, *words):
+    """Do a task of the keeper now, instead of waiting for it. It may fail if the keeper does the same."""
     environment = command(folder=demo.folder, port=demo.port)[1] | demo.exports
-    arguments = [sys.executable, "-m", "fencewatch", *words]
-    return subprocess.run(arguments, cwd=ROOT, env=environment, stdout=subprocess.PIPE, text=True, check=True).stdout
+    environment["FENCEWATCH_AUDIT_PUBLISH"] = str(demo.folder / "published")
+    environment["FENCEWATCH_AUDIT_KEY_FILE"] = str(demo.folder / "audit.key")
+    subprocess.run([sys.executable, "-m", "fencewatch", *words], cwd=ROOT, env=environment, check=False)
 
 
 def ask(demo, sql, *values):
