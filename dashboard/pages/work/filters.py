@@ -115,7 +115,8 @@ class FilterForm(forms.Form):
     sort = forms.ChoiceField(choices=[(way + name, name) for name in SORTS for way in ("", "-")], required=False)
 
     def __init__(self, data: Any) -> None:
-        self.base_fields = {}  # Django would copy each field, which takes longer than the parsing  # type: ignore[misc]
+        # Django would copy each field, which takes longer than the parsing.
+        self.base_fields = {}  # type: ignore[misc]
         super().__init__(data)
         self.fields = type(self).base_fields
 
