@@ -18,6 +18,7 @@ compile demo.txt --constraint dev.txt demo.in "$@"
 compile base.txt --constraint dev.txt base.in "$@"
 compile peers.txt peers.in "$@"
 compile project.txt project.in "$@"
+compile schemathesis.txt schemathesis.in "$@"
 
 # Each package is resolved without the others, so that no version range hides its newest release.
 versions() { sed -n 's/^\([A-Za-z0-9._-]*\)[^ =]*==\([^ ]*\).*/\1 \2/p' "$@" | sort -u; }

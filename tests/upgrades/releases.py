@@ -14,7 +14,16 @@ from tests.fixtures.processes import ROOT
 
 FORMATS = {1: "1199ad57", 2: "41715c8e"}
 # A released commit with each earlier number of db/guards/versions.py. Add main's commit before you raise that number.
-SCHEMAS = {1: FORMATS[2], 2: "b65e9f15", 3: "bc4a034e", 4: "f0f1ae7c", 5: "fab2b3e8", 6: "917e3462", 7: "66cddd67"}
+SCHEMAS = {
+    1: FORMATS[2],
+    2: "b65e9f15",
+    3: "bc4a034e",
+    4: "f0f1ae7c",
+    5: "fab2b3e8",
+    6: "917e3462",
+    7: "66cddd67",
+    8: "a991e694",
+}
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {"constraint plain_external_runs_once on job_type": "it allows more, and only for job types from a file"}
 
