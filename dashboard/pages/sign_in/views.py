@@ -3,15 +3,13 @@
 from typing import Any
 
 from django import forms
-from django.contrib import messages
 from django.contrib.auth.forms import AuthenticationForm
 from django.contrib.auth.views import LoginView, LogoutView
 from django.http import HttpRequest, HttpResponse
 from django.urls import reverse
 
-from fencewatch.dashboard.people.sign_in import RetryLater, remember_browser
-from fencewatch.dashboard.people.sign_in_limits import failures_until_now
-from fencewatch.dashboard.templatetags.digests import number
+from fencewatch.dashboard.people import sign_in_flow
+from fencewatch.dashboard.people.sign_in import RetryLater
 from fencewatch.version import __version__
 from fencewatch.workitems.text.invisible import hidden_in
 
@@ -20,10 +18,6 @@ ENDED = {
     "too-long": "You were signed out after 8 hours. Sign in to continue.",
     "left": "You are signed out.",
 }
-FAILED = (
-    "There {tries} to sign in with your name since your last sign-in, the last on {at:%d %b at %H:%M} UTC."
-    " If that was not you, tell an administrator."
-)
 
 
 class SignInForm(AuthenticationForm):
@@ -62,15 +56,8 @@ class SignIn(LoginView):
             return self.render_to_response(context, status=error.status, headers={"Retry-After": str(error.seconds)})
 
     def form_valid(self, form: AuthenticationForm) -> HttpResponse:
-        """Start the session, and warn about failed attempts since the last sign-in."""
-        response = super().form_valid(form)
-        user = form.get_user()
-        remember_browser(response, username=user.get_username())
-        failed = failures_until_now(user_id=user.pk)
-        if failed:
-            tries = "was 1 failed attempt" if failed.tries == 1 else f"were {number(failed.tries)} failed attempts"
-            messages.warning(self.request, FAILED.format(tries=tries, at=failed.last_at))
-        return response
+        """Start the session, or ask for the second factor."""
+        return sign_in_flow.start(self.request, form.get_user(), method="password", next_url=self.get_success_url())
 
     def get_context_data(self, **kwargs: Any) -> dict[str, Any]:
         ended = ENDED.get(self.request.GET.get("ended", ""), "")
