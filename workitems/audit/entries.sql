@@ -24,7 +24,8 @@ BEGIN
     VALUES (person,
             coalesce((SELECT array_agg(DISTINCT m.role ORDER BY m.role)
                         FROM fencewatch.membership m
-                       WHERE m.user_id = person AND (m.tenant_digest IS NULL OR m.tenant_digest = of_tenant)),
+                       WHERE m.user_id = person AND fencewatch.in_force(m.ends_at)
+                         AND (m.tenant_digest IS NULL OR m.tenant_digest = of_tenant)),
                      '{}'),
             left(nullif(current_setting('fencewatch.os_user', true), ''), 200), of_verb, of_outcome, of_reason_code,
             of_tenant, of_item, was_state, is_state, was_fence, is_fence, of_subject, other_person, of_batch,

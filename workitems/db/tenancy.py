@@ -1,5 +1,6 @@
 """Administration of tenants, user roles, permissions and workers' tenant access, plus the Django database router."""
 
+import datetime
 import secrets
 from typing import Any
 
@@ -10,7 +11,9 @@ from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.identifiers import check_tenant_id, pads, tenant_digest
 
-ROLES = ("viewer", "operator", "approver", "auditor")
+ROLES = ("viewer", "operator", "approver", "auditor")  # the roles that see work, and can have permissions
+ADMINISTRATOR = "administrator"
+MEMBER_ROLES = (*ROLES, ADMINISTRATOR)
 _ACCOUNT_APPS = frozenset({"auth", "sessions", "contenttypes"})
 _KEY_BYTES = 32
 
@@ -52,14 +55,22 @@ def label_tenant(*, tenant_id: str, label: str, using: str = "owner") -> bool:
     return execute("UPDATE fencewatch.tenant SET label = %s WHERE tenant_id = %s", [label, tenant_id], using=using) > 0
 
 
-def add_membership(*, user_id: int, tenant_id: str | None, role: str, reason: str = "", using: str = "owner") -> bool:
-    """Give a user a role in one tenant, or in all tenants (None). Return False if the user already has that role.
+def add_membership(
+    *,
+    user_id: int,
+    tenant_id: str | None,
+    role: str,
+    until: datetime.datetime | None = None,
+    reason: str = "",
+    using: str = "owner",
+) -> bool:
+    """Give a user a role in one tenant, or in all tenants (None). Return False if the user has it, with this end.
 
     One statement makes the change and its audit entry. Raises: ValueError for an unknown role.
     """
-    if role not in ROLES:
-        raise ValueError(f"role must be one of {', '.join(ROLES)}.")
-    return bool(_administer("add_membership", [user_id, tenant_id, role], reason=reason, using=using))
+    if role not in MEMBER_ROLES:
+        raise ValueError(f"role must be one of {', '.join(MEMBER_ROLES)}.")
+    return bool(_administer("put_membership", [user_id, tenant_id, role, until], reason=reason, using=using))
 
 
 def remove_membership(
@@ -69,13 +80,15 @@ def remove_membership(
     return bool(_administer("remove_membership", [user_id, tenant_id, role], reason=reason, using=using))
 
 
-def add_to_team(*, user_id: int, team: str, reason: str = "", using: str = "owner") -> bool:
+def add_to_team(
+    *, user_id: int, team: str, until: datetime.datetime | None = None, reason: str = "", using: str = "owner"
+) -> bool:
     """Add a user to a producer team, with an audit entry. Return False if the user is already a member.
 
     Once any team has a member, only the members of a job type's producer team may decide about its quarantined
     payloads, and only in the tenants where they have a role.
     """
-    return bool(_administer("add_to_team", [user_id, team], reason=reason, using=using))
+    return bool(_administer("put_team_member", [user_id, team, until], reason=reason, using=using))
 
 
 def remove_from_team(*, user_id: int, team: str, reason: str = "", using: str = "owner") -> bool:

@@ -2,12 +2,24 @@
 -- statement. Commands call them as fencewatch_owner, which cannot write the tables directly. They return true if
 -- something changed, false if it was already so, and null if the object does not exist.
 
+-- Give a role, or change its end. `of_group` is the identity provider's group that gives it. A right given by hand
+-- replaces one from a group, but a group never changes a right that was given by hand and is still in force.
+CREATE OR REPLACE FUNCTION fencewatch.put_membership(
+    of_user bigint, of_tenant text, of_role text, until timestamptz, of_group text DEFAULT NULL) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    INSERT INTO fencewatch.membership AS m (user_id, tenant_id, role, ends_at, from_group)
+    VALUES (of_user, of_tenant, of_role, until, of_group)
+    ON CONFLICT ON CONSTRAINT membership_once DO UPDATE SET ends_at = until, from_group = of_group
+     WHERE (m.ends_at, m.from_group) IS DISTINCT FROM (until, of_group)
+       AND (of_group IS NULL OR m.from_group IS NOT NULL OR NOT fencewatch.in_force(m.ends_at));
+    RETURN FOUND;
+END $$;
+
 CREATE OR REPLACE FUNCTION fencewatch.add_membership(of_user bigint, of_tenant text, of_role text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    INSERT INTO fencewatch.membership (user_id, tenant_id, role) VALUES (of_user, of_tenant, of_role)
-    ON CONFLICT ON CONSTRAINT membership_once DO NOTHING;
-    RETURN FOUND;
+    RETURN fencewatch.put_membership(of_user, of_tenant, of_role, NULL);
 END $$;
 
 CREATE OR REPLACE FUNCTION fencewatch.remove_membership(of_user bigint, of_tenant text, of_role text) RETURNS boolean
@@ -18,11 +30,23 @@ BEGIN
     RETURN FOUND;
 END $$;
 
+-- Add a user to a team, or change the end, by the rules of put_membership.
+CREATE OR REPLACE FUNCTION fencewatch.put_team_member(
+    of_user bigint, of_team text, until timestamptz, of_group text DEFAULT NULL) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    INSERT INTO fencewatch.team_member AS m (user_id, team, ends_at, from_group)
+    VALUES (of_user, of_team, until, of_group)
+    ON CONFLICT (user_id, team) DO UPDATE SET ends_at = until, from_group = of_group
+     WHERE (m.ends_at, m.from_group) IS DISTINCT FROM (until, of_group)
+       AND (of_group IS NULL OR m.from_group IS NOT NULL OR NOT fencewatch.in_force(m.ends_at));
+    RETURN FOUND;
+END $$;
+
 CREATE OR REPLACE FUNCTION fencewatch.add_to_team(of_user bigint, of_team text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    INSERT INTO fencewatch.team_member (user_id, team) VALUES (of_user, of_team) ON CONFLICT (user_id, team) DO NOTHING;
-    RETURN FOUND;
+    RETURN fencewatch.put_team_member(of_user, of_team, NULL);
 END $$;
 
 -- Once any team has a member, only producer teams may decide about payloads.
@@ -271,7 +295,19 @@ BEGIN
     IF TG_TABLE_NAME IN ('membership', 'worker_scope', 'producer_token') THEN
         of_tenant := coalesce(NEW.tenant_digest, OLD.tenant_digest);
     END IF;
-    -- An UPDATE of a right ends one and grants another. The history of rights needs both in full.
+    IF TG_TABLE_NAME IN ('membership', 'team_member') THEN
+        was := jsonb_strip_nulls(was);
+        now_is := jsonb_strip_nulls(now_is);
+        -- A right that is in force and only gets another end or source goes on.
+        IF TG_OP = 'UPDATE' AND fencewatch.in_force(OLD.ends_at) AND was <> now_is
+           AND to_jsonb(OLD) - '{ends_at,from_group}'::text[] = to_jsonb(NEW) - '{ends_at,from_group}'::text[] THEN
+            PERFORM fencewatch.enter(CASE TG_TABLE_NAME WHEN 'membership' THEN 'member_until' ELSE 'team_until' END,
+                                     'applied', of_tenant => of_tenant, why => fencewatch.reason_given(),
+                                     of_subject => jsonb_build_object('of', NULL, 'was', was, 'is', now_is));
+            RETURN NULL;
+        END IF;
+    END IF;
+    -- Any other UPDATE of a right ends one and grants another. The history of rights needs both in full.
     IF TG_OP = 'UPDATE' AND TG_TABLE_NAME IN ('membership', 'team_member', 'verb_right')
        AND to_jsonb(OLD) - 'created_at' <> to_jsonb(NEW) - 'created_at' THEN
         PERFORM fencewatch.enter(fencewatch.administration_verb(TG_TABLE_NAME, c.operation, NULL, NULL), 'applied',
@@ -346,7 +382,7 @@ CREATE TRIGGER password_ends_tokens AFTER UPDATE ON auth_user FOR EACH ROW WHEN 
     EXECUTE FUNCTION fencewatch.end_tokens('password changed');
 CREATE TRIGGER account_ends_tokens AFTER UPDATE ON auth_user FOR EACH ROW WHEN (OLD.is_active AND NOT NEW.is_active)
     EXECUTE FUNCTION fencewatch.end_tokens('account closed');
-CREATE TRIGGER role_ends_tokens AFTER UPDATE OR DELETE ON membership FOR EACH ROW
+CREATE TRIGGER role_ends_tokens AFTER UPDATE OF user_id, tenant_id, role OR DELETE ON membership FOR EACH ROW
     WHEN (current_user <> 'fencewatch_keeping') EXECUTE FUNCTION fencewatch.end_tokens('role withdrawn');
 ALTER TABLE auth_user ENABLE ALWAYS TRIGGER password_ends_tokens, ENABLE ALWAYS TRIGGER account_ends_tokens;
 ALTER TABLE membership ENABLE ALWAYS TRIGGER role_ends_tokens;
@@ -358,12 +394,15 @@ CREATE POLICY actions_all ON membership TO fencewatch_actions USING (true) WITH 
 REVOKE INSERT, UPDATE, DELETE, TRUNCATE
     ON membership, verb_right, job_type, replaced_task, team_member, fencewatch.worker_scope FROM fencewatch_owner;
 GRANT SELECT, INSERT, DELETE ON membership, verb_right, fencewatch.worker_scope TO fencewatch_actions;
+GRANT UPDATE (ends_at, from_group) ON membership, team_member TO fencewatch_actions;
 GRANT SELECT, INSERT, UPDATE ON job_type, job_type_presence TO fencewatch_actions;
 GRANT SELECT, INSERT, UPDATE, DELETE ON replaced_task TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.stamp_claims(text, text) TO fencewatch_actions;
 GRANT SELECT ON verb_right TO fencewatch_web;
 
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_actions;
+ALTER FUNCTION fencewatch.put_membership OWNER TO fencewatch_actions;
+ALTER FUNCTION fencewatch.put_team_member OWNER TO fencewatch_actions;
 ALTER FUNCTION fencewatch.add_membership(bigint, text, text) OWNER TO fencewatch_actions;
 ALTER FUNCTION fencewatch.remove_membership(bigint, text, text) OWNER TO fencewatch_actions;
 ALTER FUNCTION fencewatch.add_to_team(bigint, text) OWNER TO fencewatch_actions;
@@ -382,6 +421,7 @@ REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_actions;
 GRANT USAGE ON SCHEMA fencewatch TO fencewatch_actions;
 SET LOCAL ROLE fencewatch_actions;
 GRANT EXECUTE ON FUNCTION
+    fencewatch.put_membership, fencewatch.put_team_member,
     fencewatch.add_membership, fencewatch.remove_membership, fencewatch.add_to_team, fencewatch.remove_from_team,
     fencewatch.give_right, fencewatch.take_right, fencewatch.put_job_type, fencewatch.allow_worker,
     fencewatch.withdraw_worker, fencewatch.hold_job_type, fencewatch.release_hold(text)

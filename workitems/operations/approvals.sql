@@ -245,7 +245,8 @@ CREATE POLICY actions_enqueue ON work_item FOR INSERT TO fencewatch_actions
                      OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[])));
 CREATE POLICY owner_read ON team_member FOR SELECT TO fencewatch_owner USING (true);
 CREATE POLICY actions_all ON team_member TO fencewatch_actions USING (true) WITH CHECK (true);
-CREATE POLICY web_own ON team_member FOR SELECT TO fencewatch_web USING (user_id = (SELECT fencewatch.context_user()));
+CREATE POLICY web_own ON team_member FOR SELECT TO fencewatch_web
+    USING (user_id = (SELECT fencewatch.context_user()) AND (ends_at IS NULL OR ends_at > (SELECT clock_timestamp())));
 -- The dashboard validates a new payload before submitting it. Lists need no schemas, so the model omits the column.
 GRANT SELECT (schemas) ON job_type TO fencewatch_web;
 GRANT INSERT ON replacement TO fencewatch_actions;

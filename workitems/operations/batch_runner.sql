@@ -53,7 +53,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                    || '|' || floor(extract(epoch FROM clock_timestamp()) + 60)::bigint || '|' || pg_backend_pid()
                    AS body
               FROM fencewatch.membership m
-             WHERE m.user_id = person) c
+             WHERE m.user_id = person AND m.role <> 'administrator' AND fencewatch.in_force(m.ends_at)) c
      CROSS JOIN (SELECT q.inner_pad, q.outer_pad FROM fencewatch.context_key q
                   WHERE q.retired_at IS NULL
                   ORDER BY q.version DESC

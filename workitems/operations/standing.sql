@@ -194,7 +194,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                          SELECT FROM fencewatch.job_type t
                           WHERE t.name = of_type
                             AND NOT EXISTS (SELECT FROM fencewatch.team_member m
-                                             WHERE m.user_id = person AND m.team = t.producer_team))
+                                             WHERE m.user_id = person AND m.team = t.producer_team
+                                               AND fencewatch.in_force(m.ends_at)))
                 THEN 'not_your_team' END
 $$;
 

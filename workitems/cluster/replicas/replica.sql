@@ -23,8 +23,10 @@ LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp A
 BEGIN
     RETURN sha256(convert_to(concat_ws('|', person,
         ARRAY(SELECT m.role || ' ' || coalesce(encode(m.tenant_digest, 'hex'), '')
+                     || coalesce(' ' || extract(epoch FROM m.ends_at), '')
                 FROM fencewatch.membership m WHERE m.user_id = person ORDER BY 1),
-        ARRAY(SELECT m.team FROM fencewatch.team_member m WHERE m.user_id = person ORDER BY 1),
+        ARRAY(SELECT m.team || coalesce(' ' || extract(epoch FROM m.ends_at), '')
+                FROM fencewatch.team_member m WHERE m.user_id = person ORDER BY 1),
         ARRAY(SELECT r.role || ' ' || r.verb FROM fencewatch.verb_right r ORDER BY 1),
         ARRAY(SELECT encode(k.inner_pad, 'hex') FROM fencewatch.context_key k WHERE k.retired_at IS NULL ORDER BY 1),
         -- Until a replica has the end of a move, it may have old copies of the items.

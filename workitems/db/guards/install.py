@@ -51,6 +51,7 @@ FILES = (
     "alerting/notifications/notifier.sql",
     "alerting/notifications/health.sql",
     "operations/administration.sql",
+    "accounts/administrators.sql",
     "audit/rights_history.sql",
     "retention/rounds.sql",
     "operations/failovers.sql",

@@ -25,7 +25,10 @@ CREATE POLICY web_by_context ON work_event FOR SELECT TO fencewatch_web
 CREATE POLICY web_by_context ON tenant FOR SELECT TO fencewatch_web
     USING ((SELECT fencewatch.context_sees_all())
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
-CREATE POLICY web_own ON membership FOR SELECT TO fencewatch_web USING (user_id = (SELECT fencewatch.context_user()));
+-- Dashboards of every release sign a context for the tenants of the rows that they can read here.
+CREATE POLICY web_own ON membership FOR SELECT TO fencewatch_web
+    USING (user_id = (SELECT fencewatch.context_user()) AND role <> 'administrator'
+           AND (ends_at IS NULL OR ends_at > (SELECT clock_timestamp())));
 
 -- Workers see every tenant, or those listed in worker_scope. One subquery covers both cases: PostgreSQL initialises
 -- each subquery of a policy for every statement, which is most of the cost of row-level security for a single-row

@@ -1,5 +1,11 @@
 -- Permission checks. A user has roles in tenants (membership), and each role permits some actions (verb_right).
 
+-- Return whether a role or a place in a team still counts. Every check asks this, so no right waits for the keeper to
+-- remove its row.
+CREATE OR REPLACE FUNCTION fencewatch.in_force(ends_at timestamptz) RETURNS boolean
+LANGUAGE sql VOLATILE PARALLEL SAFE
+RETURN ends_at IS NULL OR ends_at > clock_timestamp();
+
 -- Return whether a user may perform an action in a tenant: the account is active, and one of the user's roles there has
 -- the permission. A null tenant means that the action affects all tenants, so only a role in all tenants counts. This
 -- reads the current permissions, not those from when the context was signed.
@@ -8,7 +14,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.membership m
                      JOIN fencewatch.verb_right r ON r.role = m.role AND r.verb = of_verb
                      JOIN fencewatch.auth_user u ON u.id = m.user_id AND u.is_active
-                    WHERE m.user_id = person AND (m.tenant_id IS NULL OR m.tenant_digest = of_tenant))
+                    WHERE m.user_id = person AND fencewatch.in_force(m.ends_at)
+                      AND (m.tenant_id IS NULL OR m.tenant_digest = of_tenant))
            AND NOT fencewatch.rights_expired()
 $$;
 
@@ -28,7 +35,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND EXISTS (SELECT FROM fencewatch.membership m
                      JOIN fencewatch.verb_right r ON r.role = m.role AND r.verb = of_verb
                      JOIN fencewatch.auth_user u ON u.id = m.user_id AND u.is_active
-                    WHERE m.user_id = (SELECT fencewatch.context_user())
+                    WHERE m.user_id = (SELECT fencewatch.context_user()) AND fencewatch.in_force(m.ends_at)
                       AND (m.tenant_id IS NULL OR m.tenant_id = t.tenant_id))
 $$;
 
@@ -38,13 +45,13 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.membership m
                      JOIN fencewatch.verb_right r ON r.role = m.role AND r.verb = of_verb
                      JOIN fencewatch.auth_user u ON u.id = m.user_id AND u.is_active
-                    WHERE m.user_id = (SELECT fencewatch.context_user())
+                    WHERE m.user_id = (SELECT fencewatch.context_user()) AND fencewatch.in_force(m.ends_at)
                       AND (m.tenant_id IS NULL
                            OR (SELECT fencewatch.context_sees_all())
                            OR m.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[])))
 $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.is_entitled, fencewatch.person_may, fencewatch.tenants_open_to
+GRANT EXECUTE ON FUNCTION fencewatch.is_entitled, fencewatch.person_may, fencewatch.tenants_open_to, fencewatch.in_force
     TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.person_may, fencewatch.tenants_open_to, fencewatch.may_somewhere
     TO fencewatch_web;
