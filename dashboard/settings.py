@@ -101,6 +101,7 @@ MIDDLEWARE = [
     "django.middleware.csp.ContentSecurityPolicyMiddleware",
     "whitenoise.middleware.WhiteNoiseMiddleware",
     "fencewatch.dashboard.middleware.NoStore",
+    "fencewatch.dashboard.api.middleware.ApiRequests",
     "fencewatch.dashboard.middleware.shard_routing.AccountsShard",
     "django.contrib.sessions.middleware.SessionMiddleware",
     "django.middleware.common.CommonMiddleware",
@@ -136,6 +137,9 @@ _SHARED = environment.number(
     "FENCEWATCH_SHARED_MILLISECONDS", "dashboard: cache lifetime of statistics", 1000, least=0, most=1000
 )
 SHARED_SECONDS = _SHARED / 1000
+API_REQUESTS_PER_MINUTE = environment.number(
+    "FENCEWATCH_API_REQUESTS_PER_MINUTE", "dashboard: each user's rate limit in the HTTP API", 600, most=1_000_000
+)
 LANGUAGE_CODE = "en-gb"
 USE_TZ = True
 TIME_ZONE = "UTC"

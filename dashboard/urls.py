@@ -3,6 +3,7 @@
 from django.urls import path
 
 from fencewatch.compat import routes
+from fencewatch.dashboard.api import urls as api
 from fencewatch.dashboard.pages.approvals import urls as approvals
 from fencewatch.dashboard.pages.audit import urls as audit
 from fencewatch.dashboard.pages.batches import urls as batches
@@ -36,6 +37,7 @@ urlpatterns = [
     *audit.urlpatterns,
     *reviews.urlpatterns,
     *sign_in.urlpatterns,
+    *api.urlpatterns,
 ]
 
 handler404 = missing

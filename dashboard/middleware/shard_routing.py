@@ -3,7 +3,6 @@
 AccountsShard must precede the session middleware, and RouteToShard must follow authentication.
 """
 
-import enum
 import re
 from collections.abc import Iterator
 from typing import Any
@@ -36,31 +35,21 @@ from fencewatch.dashboard.routing.shards import (
     shard_urlconf,
 )
 from fencewatch.dashboard.sharding import fan_out
+from fencewatch.dashboard.sharding.ownership import Holds, holds_item
 from fencewatch.dashboard.sharding.request_state import ShardState, shard_state_of
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import availability, shards
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import Batch, Erasure, Report
-from fencewatch.workitems.queries.find import current
 
 _MODELS: dict[str, Any] = {"batch_id": Batch, "report": Report, "erasure_id": Erasure}
 _ABOUT_A_TENANT = ("erase", "place-hold")
 _TENANT_IS_HERE = "SELECT FROM fencewatch.tenant WHERE lives_in IS NULL AND tenant_digest = %(digest)s"
-_ITEM_IS_HERE = """
-SELECT FROM fencewatch.item_key k JOIN fencewatch.tenant t USING (tenant_digest)
- WHERE t.lives_in IS NULL AND k.op_digest = %(digest)s
-"""
 _REQUEST_IS_HERE = """
 SELECT FROM fencewatch.second_person_request r JOIN fencewatch.tenant t USING (tenant_digest)
  WHERE t.lives_in IS NULL AND r.request_id = %(id)s::uuid
 """
-
-
-class _Match(enum.IntEnum):
-    NOTHING = 0
-    COPY = 1  # the shard has a copy of an item whose tenant is moving
-    OWNER = 2
 
 
 class AccountsShard(Middleware):
@@ -101,6 +90,8 @@ class RouteToShard(Middleware):
         try:
             match = resolve(path, settings.ROOT_URLCONF)
         except Resolver404:
+            return self.get_response(request)
+        if str(match.url_name).startswith("api-"):  # it finds its own shard, once it knows the token's user
             return self.get_response(request)
         name, request.path_info = match.url_name or "", path
         sharding.tabs = _tabs(request, match)
@@ -155,12 +146,9 @@ def _choose(request: HttpRequest, sharding: ShardState, match: ResolverMatch, na
     tenant = request.POST.get("tenant", "") if match.url_name in _ABOUT_A_TENANT else ""
     decided = request.POST.get("of", "") if match.url_name == "decide" else ""
 
-    def has(own: PersonRequest) -> _Match:
+    def has(own: PersonRequest) -> Holds:
         if "digest" in match.kwargs:
-            digest = current(own.person.scope, match.kwargs["digest"])
-            if digest is None:
-                return _Match.NOTHING
-            return _Match.OWNER if fetch_all(_ITEM_IS_HERE, {"digest": digest}, using=DASHBOARD) else _Match.COPY
+            return holds_item(own.person.scope, match.kwargs["digest"])
         if kind := next((kind for kind in _MODELS if kind in match.kwargs), None):
             is_here = _MODELS[kind].objects.filter(pk=match.kwargs[kind]).exists()
         elif re.fullmatch("[0-9a-f]{64}", tenant):
@@ -169,11 +157,11 @@ def _choose(request: HttpRequest, sharding: ShardState, match: ResolverMatch, na
             is_here = bool(fetch_all(_REQUEST_IS_HERE, {"id": decided}, using=DASHBOARD))
         else:
             is_here = shards.current_shard() == named
-        return _Match.OWNER if is_here else _Match.NOTHING
+        return Holds.OWNER if is_here else Holds.NOTHING
 
-    found = fan_out.query_shards(request, sharding, has, grace=shards.SHORT_GRACE_SECONDS, suffices=_Match.OWNER.__eq__)
+    found = fan_out.query_shards(request, sharding, has, grace=shards.SHORT_GRACE_SECONDS, suffices=Holds.OWNER.__eq__)
     best = max(found, key=found.__getitem__, default="")
-    if found.get(best) is _Match.OWNER or not sharding.missing:
+    if found.get(best) is Holds.OWNER or not sharding.missing:
         return best
     return named if named in sharding.missing else ""
 

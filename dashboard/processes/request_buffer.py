@@ -13,7 +13,11 @@ MAX_FILE_BYTES = 64 * 1024 * 1024
 FILES_GO_TO = b"POST /reports/ HTTP/"
 """The upload of a provider's report, which may be larger than any other request."""
 
+MAX_API_BYTES = 4 * 1024 * 1024
+"""The limit for a body in the HTTP API. It holds a payload of 1 MiB, also if JSON escapes every character."""
+
 _MAX_LINE_BYTES = 8_190
+_TO_API = re.compile(rb"[A-Z]+ /api/")
 _LENGTH = re.compile(rb"\r\ncontent-length:[ \t]*([0-9]+)[ \t]*\r\n", re.IGNORECASE)
 _CHUNKED = re.compile(rb"\r\ntransfer-encoding:", re.IGNORECASE)
 _EXPECTS = re.compile(rb"\r\nexpect:[ \t]*100-continue", re.IGNORECASE)
@@ -28,7 +32,9 @@ class Incoming:
         self.is_whole = False
         self.expects_continue = False  # the client waits for permission to send the body
         self.has_file = False
+        self.is_for_api = False
         self._most = most
+        self._is_refused = False  # the API answers an announced body that is too large at once
         self._chunked = False
         self._chunks = 0
         self._at = 0  # the end of the request, or how far it was searched
@@ -45,13 +51,16 @@ class Incoming:
         if self._chunked:
             return self._has_last_chunk() or len(self.data) > 2 * self._most + MAX_HEAD_BYTES
         self.is_whole = len(self.data) >= self._at
-        return self.is_whole or self._at > self._most + MAX_HEAD_BYTES
+        return self.is_whole or self._is_refused or self._at > self._most + MAX_HEAD_BYTES
 
     def _read_head(self, size: int) -> None:
         head = bytes(self.data[:size])
         self.has_file = head.startswith(FILES_GO_TO)
         if self.has_file:
             self._most = MAX_FILE_BYTES
+        self.is_for_api = _TO_API.match(head) is not None
+        if self.is_for_api:
+            self._most = min(self._most, MAX_API_BYTES)
         length = _LENGTH.search(head)
         self.has_head = True
         is_chunked = _CHUNKED.search(head) is not None
@@ -59,6 +68,7 @@ class Incoming:
         # 18 digits are enough to see that it is too large. Leading zeros are ignored, as in gunicorn's parser.
         digits = length[1].lstrip(b"0")[:18] if length and not is_chunked else b""
         self._at = size + int(digits or b"0")
+        self._is_refused = self.is_for_api and self._at - size > self._most
         self.expects_continue = _EXPECTS.search(head) is not None
 
     def _has_last_chunk(self) -> bool:

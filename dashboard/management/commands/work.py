@@ -7,6 +7,7 @@ import json
 import re
 import sys
 from argparse import ArgumentParser, ArgumentTypeError
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any
@@ -218,9 +219,9 @@ class Command(PlainCommand):
         sentence = f" {output['sentence']}" if output["sentence"] else ""
         return self._write(options, code, output, f"{answer.outcome.capitalize()}.{sentence}{now}")
 
-    def _write(self, options: dict[str, Any], code: int, output: dict[str, Any], text: str) -> int:
+    def _write(self, options: dict[str, Any], code: int, output: Mapping[str, Any], text: str) -> int:
         if options["json"]:
-            self.stdout.write(json.dumps(old.with_old_keys("work", output), ensure_ascii=False))
+            self.stdout.write(json.dumps(old.with_old_keys("work", dict(output)), ensure_ascii=False))
         else:
             (self.stderr if code else self.stdout).write(text)
         return code

@@ -1,0 +1,79 @@
+"""Bearer tokens and rate limits of the HTTP API. The limits are in the database, so all processes share them."""
+
+import datetime
+from typing import Any
+
+from django.conf import settings
+from django.http import HttpRequest
+from django.views.decorators.debug import sensitive_variables
+from ninja.security.base import AuthBase
+from structlog.contextvars import bind_contextvars
+
+from fencewatch.dashboard.api.problems import Problem
+from fencewatch.dashboard.people import sign_in_limits, tokens
+from fencewatch.dashboard.people.sign_in import client_ip
+from fencewatch.dashboard.people.sign_in_limits import Limit
+
+FAILURES_PER_MINUTE = 30
+_CHALLENGE = 'Bearer realm="fencewatch"'
+
+
+class Bearer(AuthBase):
+    """A kind of bearer token. Subclasses implement `identify`, whose result becomes `request.auth`."""
+
+    openapi_type = "http"
+    openapi_scheme = "bearer"
+
+    def identify(self, request: HttpRequest, token: str, *, acts: bool) -> Any | None:
+        """Return the token's holder after calling `count`, or None if it is not a valid token of this kind."""
+        raise NotImplementedError
+
+    @sensitive_variables()
+    def __call__(self, request: HttpRequest, *, acts: bool = True) -> Any:
+        """Return the holder of the request's token, or raise a problem. `acts` says that the endpoint changes things."""
+        scheme, _, token = request.headers.get("Authorization", "").strip().partition(" ")
+        if scheme.lower() != "bearer" or not token.strip():
+            detail = "Send a token in the header `Authorization: Bearer …`."
+            raise Problem(401, "token_required", detail, headers={"WWW-Authenticate": _CHALLENGE})
+        holder = self.identify(request, token.strip(), acts=acts)
+        if holder is not None:
+            return holder
+        # Only invalid tokens meet this limit, so strangers at the same address cannot lock out a valid one.
+        count("failures", client_ip(request), per_minute=FAILURES_PER_MINUTE)
+        raise Problem(
+            401,
+            "invalid_token",
+            "The token is not valid here. It may have expired or been revoked. Make a new one.",
+            headers={"WWW-Authenticate": f'{_CHALLENGE}, error="invalid_token"'},
+        )
+
+
+class PersonalToken(Bearer):
+    """A user's personal token. Its holder is the user."""
+
+    openapi_description = "A personal token, from the account page or from `fencewatch token add`."
+
+    @sensitive_variables()
+    def identify(self, request: HttpRequest, token: str, *, acts: bool) -> Any | None:
+        user = tokens.user_of(token)
+        if user is not None:
+            bind_contextvars(user_id=user.pk)
+            count("user", str(user.pk))
+        return user
+
+
+def count(*subject: str, per_minute: int | None = None) -> None:
+    """Count a request against the rate limit of `subject`. Raise a problem with status 429 if it is used up."""
+    most = per_minute or settings.API_REQUESTS_PER_MINUTE
+    limit = Limit(subject=("api", str(most), *subject), tries=most, refill_every=datetime.timedelta(minutes=1) / most)
+    if not sign_in_limits.take([limit]):
+        wait = max(1, sign_in_limits.wait([limit]))
+        what = "requests with an invalid token" if subject[0] == "failures" else "requests"
+        detail = f"The limit is {most:,} {what} a minute. Wait as long as Retry-After says."
+        raise Problem(429, "rate_limited", detail, headers={"Retry-After": str(wait)})
+
+
+def insufficient_scope(detail: str) -> Problem:
+    """Return the problem for a valid token that may not be used for this endpoint."""
+    headers = {"WWW-Authenticate": f'{_CHALLENGE}, error="insufficient_scope"'}
+    return Problem(403, "insufficient_scope", detail, headers=headers)

@@ -1,0 +1,161 @@
+"""The decorator `endpoint`, which adds an operation to the HTTP API, and the URL patterns of all operations.
+
+A request is checked in this order: path, method, announced size, token, rate, scope, query, body. None of it depends on
+middleware, so the API answers alike in `fencewatch web` and in a host project.
+"""
+
+import copy
+import functools
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from typing import Any, cast
+
+from django.db import transaction
+from django.http import HttpRequest, HttpResponseBase
+from django.urls import URLPattern
+from django.views.decorators.csrf import csrf_exempt
+from ninja import NinjaAPI
+from ninja.operation import Operation
+from ninja.parser import Parser
+
+from fencewatch.dashboard.api import bodies, problems
+from fencewatch.dashboard.api.authentication import Bearer, PersonalToken
+from fencewatch.dashboard.api.problems import Problem
+from fencewatch.dashboard.middleware.shard_routing import AccountsShard
+from fencewatch.dashboard.people import sources
+from fencewatch.dashboard.routing import converters  # noqa: F401
+from fencewatch.dashboard.sharding.request_state import shard_state_of
+from fencewatch.workitems.cluster.replicas.positions import Unfit
+
+PREFIX = "api/v1/"
+PERSONAL = PersonalToken()
+
+
+@dataclass(frozen=True, kw_only=True)
+class Endpoint:
+    """What the API must know of an operation besides what django-ninja does."""
+
+    auth: Bearer
+    acts: bool
+    errors: tuple[int, ...]
+
+
+class _Parsed(Parser):
+    def parse_body(self, request: HttpRequest) -> dict[str, Any]:
+        return cast(dict[str, Any], vars(request)["json"])
+
+
+api = NinjaAPI(title="Fencewatch", version="1", docs_url=None, openapi_url=None, parser=_Parsed())
+api._exception_handlers.clear()  # `answering` turns every exception into a problem
+ENDPOINTS: dict[str, Endpoint] = {}  # by operation id
+
+
+def endpoint[View: Callable[..., Any]](
+    method: str,
+    path: str,
+    *,
+    name: str,
+    response: Any,
+    tag: str,
+    errors: Collection[int] = (),
+    acts: bool | None = None,
+    auth: Bearer = PERSONAL,
+    operation_id: str = "",
+    summary: str = "",
+    description: str = "",
+) -> Callable[[View], View]:
+    """Add the decorated function to the API, as django-ninja's `api_operation` does.
+
+    `path` follows /api/v1/, and the route is named `api-<name>`; methods of one path share it. `errors` are the statuses
+    that the function raises itself. `acts` says that the token must be allowed to act, by default for a POST. The
+    operation's id, summary and description default to the function's name and docstring.
+    """
+
+    def add(view: View) -> View:
+        first, _, rest = (view.__doc__ or "").partition("\n")
+        known_as = operation_id or view.__name__
+        ENDPOINTS[known_as] = Endpoint(auth=auth, acts=method != "GET" if acts is None else acts, errors=(*errors,))
+        api.api_operation(
+            [method],
+            path,
+            response=response,
+            url_name=f"api-{name}",
+            operation_id=known_as,
+            summary=summary or first.removesuffix("."),
+            description=description or " ".join(rest.split()) or first,
+            tags=[tag],
+        )(view)
+        return view
+
+    return add
+
+
+def answering(view: Callable[..., HttpResponseBase]) -> Callable[..., HttpResponseBase]:
+    """Make a view of the API: exempt from CSRF, never cached, and with every exception turned into a problem."""
+
+    @csrf_exempt
+    @transaction.non_atomic_requests
+    @functools.wraps(view)
+    def inner(request: HttpRequest, **parts: Any) -> HttpResponseBase:
+        try:
+            # The copy keeps the token's user from middleware, which might start a session for it.
+            response = view(copy.copy(request), **parts)
+        except Exception as error:  # noqa: BLE001
+            response = problems.of_exception(request, error).response()
+        response["Cache-Control"] = "no-store"
+        response["X-Content-Type-Options"] = "nosniff"
+        return response
+
+    vars(inner)["login_required"] = False  # for a host project's LoginRequiredMiddleware
+    return inner
+
+
+def not_allowed(methods: Collection[str]) -> Problem:
+    """Return the problem for a method other than these."""
+    allowed = ", ".join(sorted(methods))
+    return Problem(405, "method_not_allowed", f"This path takes only {allowed}.", headers={"Allow": allowed})
+
+
+def patterns() -> list[URLPattern]:
+    """Return one named route for each path. No endpoint can be added afterwards."""
+    (router,) = api._get_bound_routers()
+    routes = {pattern.name: pattern for pattern in router.urls_paths(PREFIX)}
+    for view in router.path_operations.values():
+        routes[view.url_name].callback = _view({one.methods[0]: one for one in view.operations})
+    return list(routes.values())
+
+
+def _view(operations: dict[str, Operation]) -> Callable[..., HttpResponseBase]:
+    @answering
+    def view(request: HttpRequest, **parts: Any) -> HttpResponseBase:
+        if request.method not in operations:
+            raise not_allowed(operations)
+        bodies.refuse_large(request)
+        run = functools.partial(_run, operation=operations[request.method], parts=parts)
+        with sources.using_policy(sources.ReadPolicy(unfit=Unfit.LACKS_ACTION)):  # callers read their own writes
+            return run(request) if shard_state_of(request) else AccountsShard(run)(request)
+
+    return view
+
+
+def _run(request: Any, *, operation: Operation, parts: dict[str, Any]) -> HttpResponseBase:
+    about = ENDPOINTS[str(operation.operation_id)]
+    request.auth = request.user = about.auth(request, acts=about.acts)
+    _check_query(request, operation)
+    if request.method == "POST":
+        request.json = bodies.read(request)
+    return operation.run(request, **parts)
+
+
+def _check_query(request: HttpRequest, operation: Operation) -> None:
+    """Refuse unknown and repeated parameters, because ignoring one would select more than the caller asked for."""
+    models: list[Any] = [model for model in operation.models if model.__ninja_param_source__ == "query"]
+    known = [name for model in models for name in model.__ninja_flatten_map__]
+    lists = [name for model in models for name in getattr(model, "__ninja_collection_fields__", ())]
+    for name, values in request.GET.lists():
+        if name not in known:
+            raise problems.invalid((f"query.{name}", f"Unknown parameter. This takes {', '.join(known) or 'none'}."))
+        if len(values) > 1 and name not in lists:
+            raise problems.invalid((f"query.{name}", "Give this parameter only once."))
+        if not all(value.strip() and "\0" not in value for value in values):
+            raise problems.invalid((f"query.{name}", "Give a value without NUL characters, or leave it out."))

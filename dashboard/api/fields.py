@@ -1,0 +1,44 @@
+"""Types that the requests and responses of several endpoints share."""
+
+from typing import Annotated, Any, TypedDict
+
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, PlainSerializer, WithJsonSchema
+
+DEFAULT_LIMIT, MAX_LIMIT = 50, 200
+_HEX = {"type": "string", "pattern": "^[0-9a-f]{64}$"}
+_FENCE = {"type": "string", "pattern": "^-?[0-9]{1,19}$", "examples": ["4294967303"]}
+
+
+def _fence(text: Any) -> int:
+    digits = text.removeprefix("-") if isinstance(text, str) else ""
+    if not (digits.isascii() and digits.isdecimal() and len(digits) < 20 and abs(int(text)) < 2**63):
+        raise ValueError('give the fence as the API showed it, in a string such as "4294967303"')
+    return int(text)
+
+
+Time = Annotated[str, WithJsonSchema({"type": "string", "format": "date-time"})]
+Digest = Annotated[str, WithJsonSchema(_HEX)]
+PathDigest = Annotated[bytes, WithJsonSchema(_HEX)]  # the route's converter has checked and decoded it
+# A fence has 64 bits. JavaScript and jq round numbers above 2^53, so the API sends it as a string.
+Fence = Annotated[int, PlainSerializer(str), WithJsonSchema(_FENCE)]
+SeenFence = Annotated[int, BeforeValidator(_fence), WithJsonSchema(_FENCE)]
+
+
+class Body(BaseModel):
+    """A base class for request bodies. It refuses unknown members, and converts no types."""
+
+    model_config = ConfigDict(extra="forbid", strict=True)
+
+
+class Paging(BaseModel):
+    """The query parameters of a list."""
+
+    limit: int = Field(DEFAULT_LIMIT, ge=1, le=MAX_LIMIT, description="The size of the page.")
+    cursor: str = Field("", max_length=2000, description="`next` of the page before, with the same filters.")
+
+
+class Listing(TypedDict):
+    """The members of every list."""
+
+    next: Annotated[str | None, Field(description="The cursor of the next page, or null on the last.")]
+    missing_shards: Annotated[list[str], Field(description="Shards that did not answer, so that the list lacks them.")]

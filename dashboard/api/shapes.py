@@ -1,0 +1,222 @@
+"""Items and approval requests as JSON, for the HTTP API and `fencewatch work --json`. They hold no raw ids.
+
+The API turns each `Fence` into a string when it sends them. The command prints it as a number.
+"""
+
+from collections.abc import Sequence
+from typing import Annotated, Any, TypedDict
+
+from pydantic import Field
+
+from fencewatch.compat.commands import condition
+from fencewatch.dashboard.api.fields import Digest, Fence, Time
+from fencewatch.workitems.operations.actions import Offer
+from fencewatch.workitems.queries import overview
+from fencewatch.workitems.queries.approval_requests import Request
+
+
+class ItemSummary(TypedDict):
+    """An item as lists show it."""
+
+    digest: Digest
+    short: str
+    tenant: Annotated[str, Field(description="The tenant's label, or its short digest.")]
+    tenant_digest: Digest
+    job_type: str
+    state: str
+    condition: Annotated[str | None, Field(description="A qualifier of the state, such as `stalled`.")]
+    fence: Fence
+    attempts: int
+    max_attempts: int
+    since: Time
+    age_seconds: float
+    may_have_acted: bool
+    outcome_code: str | None
+    pending_since: Time | None
+    next_ask_at: Time | None
+    next_owner: str
+    reason: str
+
+
+class ApprovalRequest(TypedDict):
+    """A request for a second approver."""
+
+    request: str
+    verb: str
+    digest: Digest
+    job_type: str
+    state: str
+    fence: Fence
+    payload_hash: str
+    why: str
+    evidence: str | None
+    shown: dict[str, Any]
+    requested_by: int
+    expires_at: Time
+    yours: Annotated[bool, Field(description="True if the caller may decide it now.")]
+    refusal: str | None
+    status: str
+
+
+class Availability(TypedDict):
+    """An action's availability to the caller. `because` is the code with which it would be refused."""
+
+    offered: bool
+    because: str | None
+
+
+class Run(TypedDict):
+    """A reconcile, or a verdict that a user recorded."""
+
+    fence: Fence
+    status: str
+    verdict: str | None
+    outcome_code: str | None
+    by_person: bool
+    started_at: Time
+    asked_at: Time | None
+    valid_until: Time | None
+    evidence: Any
+
+
+class PayloadCheck(TypedDict):
+    """The latest check of an item's payload."""
+
+    status: str
+    reason: str | None
+    hash_found: str | None
+    size_bytes: int | None
+    findings: dict[str, Any]
+    valid_until: Time | None
+
+
+class Event(TypedDict):
+    """An event in an item's history."""
+
+    at: Time
+    verb: str
+    state_before: str | None
+    state_after: str
+    fence: Fence
+    outcome_code: str | None
+
+
+class Item(ItemSummary):
+    """An item with its history, and with the actions that the caller may perform."""
+
+    at: Time
+    duplicate_risk: str
+    webhook_contradicts: bool
+    double_effect_is_open: bool
+    first_seen: Time
+    payload_hash: str
+    effect_fence: Fence | None
+    effect_at: Time | None
+    offers: dict[str, Availability]
+    runs: list[Run]
+    fault: str | None
+    payload: PayloadCheck | None
+    replaced_by: Digest | None
+    replaces: Digest | None
+    requests: list[ApprovalRequest]
+    events: list[Event]
+
+
+def row_as_json(row: overview.Row) -> ItemSummary:
+    """Return one row of an item list as a JSON object."""
+    return {
+        "digest": row.full,
+        "short": row.short,
+        "tenant": row.tenant_label,
+        "tenant_digest": row.tenant_digest.hex(),
+        "job_type": row.job_type,
+        "state": str(row.state),
+        "condition": condition(row.condition) or None,
+        "fence": row.fence,
+        "attempts": row.attempts,
+        "max_attempts": row.max_attempts,
+        "since": row.since.isoformat(),
+        "age_seconds": round(row.age_seconds, 3),
+        "may_have_acted": row.begun,
+        "outcome_code": row.outcome_code,
+        "pending_since": row.since.isoformat() if row.is_pending else None,
+        "next_ask_at": row.next_ask_at.isoformat() if row.next_ask_at else None,
+        "next_owner": row.next_owner,
+        "reason": row.reason,
+    }
+
+
+def request_as_json(request: Request) -> ApprovalRequest:
+    """Return a two-person approval request as a JSON object."""
+    return {
+        "request": str(request.request_id),
+        "verb": request.verb,
+        "digest": request.full,
+        "job_type": request.job_type,
+        "state": request.state,
+        "fence": request.fence,
+        "payload_hash": request.payload_hash,
+        "why": request.why,
+        "evidence": request.proof or None,
+        "shown": dict(request.shown),
+        "requested_by": request.requested_by,
+        "expires_at": request.expires_at.isoformat(),
+        "yours": request.is_yours_to_decide,
+        "refusal": request.refusal,
+        "status": request.status,
+    }
+
+
+def item_as_json(item: overview.Item, offers: Sequence[Offer]) -> Item:
+    """Return an item as a JSON object, with its history and the actions that the user may perform."""
+    return {
+        **row_as_json(item),
+        "at": item.at.isoformat(),
+        "duplicate_risk": item.duplicate_risk,
+        "webhook_contradicts": item.contradiction is not None,
+        "double_effect_is_open": item.double is not None and item.double.is_open,
+        "first_seen": item.enqueued_at.isoformat(),
+        "payload_hash": item.payload_hash,
+        "effect_fence": item.effect_fence,
+        "effect_at": item.effect_at.isoformat() if item.effect_at else None,
+        "offers": {offer.verb: {"offered": offer.because is None, "because": offer.because} for offer in offers},
+        "runs": [
+            {
+                "fence": run.fence,
+                "status": run.status,
+                "verdict": run.verdict,
+                "outcome_code": run.outcome_code,
+                "by_person": run.by_person,
+                "started_at": run.started_at.isoformat(),
+                "asked_at": run.asked_at.isoformat() if run.asked_at else None,
+                "valid_until": run.valid_until.isoformat() if run.valid_until else None,
+                "evidence": run.evidence,
+            }
+            for run in item.runs
+        ],
+        "fault": item.fault or None,
+        "payload": None
+        if item.payload_check is None
+        else {
+            "status": item.payload_check.status,
+            "reason": item.payload_check.reason,
+            "hash_found": item.payload_check.hash_found or None,
+            "size_bytes": item.payload_check.size_bytes,
+            "findings": dict(item.payload_check.findings),
+            "valid_until": item.payload_check.valid_until.isoformat() if item.payload_check.valid_until else None,
+        },
+        "replaced_by": item.replaced_by or None,
+        "replaces": item.replaces or None,
+        "requests": [request_as_json(request) for request in item.requests],
+        "events": [
+            {
+                "at": event.at.isoformat(),
+                "verb": event.verb,
+                "state_before": event.state_before,
+                "state_after": event.state_after,
+                "fence": event.fence,
+                "outcome_code": event.outcome_code,
+            }
+            for event in item.events
+        ],
+    }

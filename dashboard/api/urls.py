@@ -1,0 +1,19 @@
+"""The API's routes. Importing a module of endpoints adds them."""
+
+from django.http import HttpRequest, HttpResponse
+from django.urls import path, re_path
+
+from fencewatch.dashboard.api import endpoints, items, openapi, problems  # noqa: F401
+
+
+@endpoints.answering
+def unknown(request: HttpRequest) -> HttpResponse:
+    """Answer any other path under /api/."""
+    raise problems.of_status(404)
+
+
+urlpatterns = [
+    path(f"{endpoints.PREFIX}openapi.json", openapi.serve, name="api-openapi"),
+    *endpoints.patterns(),
+    re_path(r"^api/", unknown, name="api-unknown"),
+]
