@@ -47,6 +47,25 @@ def settle(
 ) -> Settled:
     """Apply a webhook's result to an item of the job type with these `names`, the present one first. See `Job.settle`."""
     job_type, *former = names
+    report = checked_report(result, key=key, reference=reference, code=code)
+    tenant = present_tenant(tenant)
+    arguments = [tenant, job_type, *report]
+    if queue := stand_in.current():
+        rows = [queue.settle(*arguments)]
+    else:
+        rows = routes.send(
+            tenant, lambda alias: ask(_SETTLE, [*arguments, former], using=alias), using=options.DATABASE
+        )
+    ((outcome, because, state_now),) = rows
+    if because:
+        log.warning("a webhook for %s was refused: %s", job_type, because)
+    return Settled(outcome=outcome, because=because, state=state_now and State(state_now))
+
+
+def checked_report(
+    result: str, *, key: str | None, reference: str | None, code: str | None
+) -> tuple[str | None, str | None, str, str]:
+    """Validate a webhook's report, and return its key, reference, state and outcome code. Raises BadItem."""
     if result not in _ENDS:
         raise BadItem('a webhook settles a job as "succeeded" or "failed".')
     if not (key or reference):
@@ -58,16 +77,5 @@ def settle(
         check_operation_id(key)
     if reference is not None and not (reference.isprintable() and len(reference) <= CHARS):
         raise BadItem(f"a reference is text of 1 to {CHARS} printable characters.")
-    tenant = present_tenant(tenant)
     state, usual_code = _ENDS[result]
-    arguments = [tenant, job_type, key, reference, str(state), code or usual_code]
-    if queue := stand_in.current():
-        rows = [queue.settle(*arguments)]
-    else:
-        rows = routes.send(
-            tenant, lambda alias: ask(_SETTLE, [*arguments, former], using=alias), using=options.DATABASE
-        )
-    ((outcome, because, state_now),) = rows
-    if because:
-        log.warning("a webhook for %s was refused: %s", job_type, because)
-    return Settled(outcome=outcome, because=because, state=state_now and State(state_now))
+    return key, reference, str(state), code or usual_code

@@ -80,12 +80,14 @@ BEGIN
 END $$;
 
 -- Finish one item as a webhook reports, if it may have been sent and is still open. An item with another outcome is
--- unchanged, and its history records the contradiction once.
+-- unchanged, and its history records the contradiction once. `token` is the webhook token that reported it, if any.
 CREATE OR REPLACE FUNCTION fencewatch.end_by_webhook(
-    of_tenant text, of_operation text, next_state text, code text, OUT outcome text, OUT because text, OUT state text)
+    token bigint, of_tenant text, of_operation text, next_state text, code text,
+    OUT outcome text, OUT because text, OUT state text)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
     said jsonb := jsonb_build_object('webhook', next_state);
+    subject jsonb := jsonb_strip_nulls(said || jsonb_build_object('token', token));
     item record;
     is_ambiguous boolean;
 BEGIN
@@ -98,7 +100,7 @@ BEGIN
                      WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation
                        AND (j.target <> 'C' OR NOT j.drops_repeats OR j.moved_at > w.enqueued_at));
     PERFORM set_config('fencewatch.action',
-                       jsonb_build_object('verb', 'webhook', 'detail', said, 'subject', said)::text, true);
+                       jsonb_build_object('verb', 'webhook', 'detail', said, 'subject', subject)::text, true);
     UPDATE fencewatch.work_item w
        SET state = next_state, fence = w.fence + 1, outcome_code = code
       FROM fencewatch.job_type j
@@ -126,7 +128,7 @@ BEGIN
                     WHEN is_ambiguous THEN 'ambiguous'
                     ELSE 'not_sent' END;
     PERFORM fencewatch.enter('webhook', outcome, because, item.tenant_digest, item.op_digest, state, state, item.fence,
-                             item.fence, said);
+                             item.fence, subject);
     INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
                                        outcome_code, detail, job_type, part)
     SELECT item.item_id, item.tenant_digest, 'late_outcome', state, state, item.fence, item.attempts, 'webhook', code,
@@ -142,15 +144,18 @@ BEGIN
 END $$;
 
 -- Store a webhook's result for a reference that no worker has recorded yet. Each call deletes some that are a week old.
-CREATE OR REPLACE FUNCTION fencewatch.keep_webhook(of_hash bytea, next_state text, code text) RETURNS void
+CREATE OR REPLACE FUNCTION fencewatch.keep_webhook(token bigint, of_hash bytea, next_state text, code text) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     DELETE FROM fencewatch.early_webhook e
      WHERE e.ctid = ANY (ARRAY(SELECT o.ctid FROM fencewatch.early_webhook o
                                 WHERE o.at < (SELECT clock_timestamp() - interval '7 days')
                                 LIMIT 10
                                   FOR UPDATE SKIP LOCKED));
-    INSERT INTO fencewatch.early_webhook AS e (reference_hash, state, outcome_code) VALUES (of_hash, next_state, code)
-    ON CONFLICT (reference_hash) DO UPDATE SET state = NULL WHERE e.state <> excluded.state;
+    INSERT INTO fencewatch.early_webhook AS e (reference_hash, state, outcome_code, token_id)
+    VALUES (of_hash, next_state, code, token)
+    ON CONFLICT (reference_hash) DO UPDATE SET state = CASE WHEN e.state = excluded.state THEN e.state END,
+                                               outcome_code = excluded.outcome_code, token_id = excluded.token_id
+     WHERE e.state <> excluded.state OR e.token_id IS DISTINCT FROM excluded.token_id;
 $$;
 
 -- Settle the item that a key, a reference or both name. `next_state` is succeeded or failed_terminal. Results:
@@ -159,10 +164,12 @@ $$;
 --   replay   it had already finished that way;
 --   kept     no item has this reference yet: see fencewatch.apply_early_webhook;
 --   refused  nothing changed, because: ambiguous, no_such_item, not_sent, or contradicts.
-CREATE OR REPLACE FUNCTION fencewatch.settle_job(
-    of_tenant text, of_type text, of_key text, of_reference text, next_state text, code text, former_names text[],
-    OUT outcome text, OUT because text, OUT state text)
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+--
+-- `token` is the webhook token that the caller has checked (webhook_tokens.sql), for the audit log.
+CREATE OR REPLACE FUNCTION fencewatch.settle_as(
+    token bigint, of_tenant text, of_type text, of_key text, of_reference text, next_state text, code text,
+    former_names text[], OUT outcome text, OUT because text, OUT state text)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     tenant text := fencewatch.tenant_of(of_tenant);
     t fencewatch.tenant := (SELECT n FROM fencewatch.tenant n WHERE n.tenant_id = tenant);
@@ -178,18 +185,19 @@ BEGIN
             USING ERRCODE = 'FW002';
     END IF;
     IF of_key IS NULL AND operations = '{}' THEN
-        PERFORM fencewatch.keep_webhook(fencewatch.reference_hash(t.tenant_digest, names[1], of_reference), next_state,
-                                        code);
+        PERFORM fencewatch.keep_webhook(token, fencewatch.reference_hash(t.tenant_digest, names[1], of_reference),
+                                        next_state, code);
         outcome := 'kept';
     ELSIF by_key = '{}' OR cardinality(operations) > 1
           -- the item has references, and this is none of them
           OR (SELECT bool_and(r <> of_reference) FROM fencewatch.references_of(tenant, operations[1]) r) THEN
         outcome := 'refused';
         because := CASE WHEN by_key = '{}' THEN 'no_such_item' ELSE 'ambiguous' END;
-        PERFORM fencewatch.enter('webhook', outcome, because, t.tenant_digest,
-                                 of_subject => jsonb_build_object('of', of_type, 'webhook', next_state));
+        PERFORM fencewatch.enter('webhook', outcome, because, t.tenant_digest, of_subject => jsonb_strip_nulls(
+            jsonb_build_object('of', of_type, 'webhook', next_state, 'token', token)));
     ELSE
-        SELECT * INTO outcome, because, state FROM fencewatch.end_by_webhook(tenant, operations[1], next_state, code);
+        SELECT * INTO outcome, because, state
+          FROM fencewatch.end_by_webhook(token, tenant, operations[1], next_state, code);
         INSERT INTO fencewatch.provider_reference (item_id, operation_id, reference, fence)
         SELECT w.item_id, w.operation_id, of_reference, w.fence FROM fencewatch.work_item w
          WHERE outcome = 'applied' AND of_reference IS NOT NULL
@@ -197,6 +205,14 @@ BEGIN
         ON CONFLICT DO NOTHING;
     END IF;
 END $$;
+
+-- Settle an item for an application, on its own connection.
+CREATE OR REPLACE FUNCTION fencewatch.settle_job(
+    of_tenant text, of_type text, of_key text, of_reference text, next_state text, code text, former_names text[],
+    OUT outcome text, OUT because text, OUT state text)
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM fencewatch.settle_as(NULL, of_tenant, of_type, of_key, of_reference, next_state, code, former_names)
+$$;
 
 -- Settle an item of a job that lists no former names.
 CREATE OR REPLACE FUNCTION fencewatch.settle(
@@ -207,11 +223,11 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Apply a webhook that arrived before its reference was recorded. A worker calls this after leaving an item pending or
--- unknown. Return the new state, or null if there was no webhook.
+-- unknown. Return the new state, or null if there was no webhook. The report of a revoked token does not count.
 CREATE OR REPLACE FUNCTION fencewatch.apply_early_webhook(of_tenant text, of_operation text) RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     WITH early AS MATERIALIZED (
-        SELECT min(e.state) AS state, min(e.outcome_code) AS code
+        SELECT min(e.state) AS state, min(e.outcome_code) AS code, min(e.token_id) AS token
           FROM fencewatch.work_item w
           JOIN fencewatch.tenant t ON t.tenant_id = w.tenant_id
           JOIN fencewatch.provider_reference p ON p.item_id = w.item_id
@@ -223,9 +239,10 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_s
            AND w.operation_id = of_operation
            AND w.state || '' IN ('queued', 'unknown')
            AND fencewatch.worker_may(of_tenant)
+           AND (SELECT k.revoked_at FROM fencewatch.webhook_token k WHERE k.token_id = e.token_id) IS NULL
         HAVING count(DISTINCT e.state) = 1
            AND bool_and(e.state IS NOT NULL AND cardinality(fencewatch.with_reference(t, names, p.reference)) = 1))
-    SELECT ended.state FROM early e, fencewatch.end_by_webhook(of_tenant, of_operation, e.state, e.code) ended
+    SELECT ended.state FROM early e, fencewatch.end_by_webhook(e.token, of_tenant, of_operation, e.state, e.code) ended
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.settle, fencewatch.settle_job TO fencewatch_producer, fencewatch_worker;

@@ -26,6 +26,10 @@ BEGIN
     UPDATE fencewatch.personal_token t SET revoked_at = n.revoked_at, ended_as = n.ended_as
       FROM jsonb_populate_recordset(NULL::fencewatch.personal_token, content -> 'personal_token') n
      WHERE n.token_hash = t.token_hash AND n.revoked_at IS NOT NULL AND t.revoked_at IS NULL;
+    PERFORM fencewatch.revoke_webhook_token(k.token_id)
+       FROM jsonb_populate_recordset(NULL::fencewatch.webhook_token, content -> 'webhook_token') n
+       JOIN fencewatch.webhook_token k USING (token_hash)
+      WHERE n.revoked_at IS NOT NULL;
     UPDATE fencewatch.auth_user u SET is_active = false
      WHERE u.is_active AND u.id NOT IN (
          SELECT n.id FROM jsonb_to_recordset(content -> 'auth_user') AS n (id bigint, is_active boolean)

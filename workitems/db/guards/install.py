@@ -82,6 +82,7 @@ FILES = (
     "messages/intake.sql",
     "jobs/submit.sql",
     "jobs/webhooks.sql",
+    "jobs/webhook_tokens.sql",
     "task_backend/records.sql",
     "messages/outbox.sql",
     "messages/http/producers.sql",
