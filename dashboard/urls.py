@@ -4,6 +4,7 @@ from django.urls import path
 
 from fencewatch.compat import routes
 from fencewatch.dashboard.api import urls as api
+from fencewatch.dashboard.pages.account import urls as account
 from fencewatch.dashboard.pages.approvals import urls as approvals
 from fencewatch.dashboard.pages.audit import urls as audit
 from fencewatch.dashboard.pages.batches import urls as batches
@@ -36,6 +37,8 @@ urlpatterns = [
     *retention.urlpatterns,
     *audit.urlpatterns,
     *reviews.urlpatterns,
+    *account.urlpatterns,
+    *account.own_sign_in,
     *sign_in.urlpatterns,
     *api.urlpatterns,
 ]

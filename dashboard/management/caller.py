@@ -9,7 +9,7 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from fencewatch.dashboard.people import tokens
-from fencewatch.dashboard.people.access import Person, TooSlow, operator_context
+from fencewatch.dashboard.people.access import Person, ReadOnlyToken, TooSlow, operator_context
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.errors import RightsExpired
@@ -21,6 +21,8 @@ from fencewatch.workitems.text.files import BadText, read_text
 from fencewatch.workitems.text.invisible import plain
 
 MAX_TOKEN_BYTES = 16 * 1024
+REFUSED = 4  # the exit code
+READ_ONLY = "this token is read-only. To act, make one with `fencewatch token add --scope act`."
 FILE_HELP = "a file with your token, instead of FENCEWATCH_TOKEN"
 AUTH_HELP = (
     "Authenticate with a token from `fencewatch token add`, in FENCEWATCH_TOKEN or a file. Run it on a dashboard host."
@@ -40,26 +42,35 @@ class Caller:
         if not self._databases:
             raise CommandError(metadata_sync.about(self._faults))
         with shards.on_shard(self._databases[0]):
-            self._user = _token_owner(token_file)
+            self._token = _valid_token(token_file)
+
+    def _open(self, **options: Any) -> AbstractContextManager[Person]:
+        return operator_context(self._token.user_id, username=self._token.username, token=self._token, **options)
 
     @contextmanager
     def context(self, *, writes: bool = False) -> Iterator[Person]:
         """Open a transaction limited to the user's tenants. Raise CommandError if the shard's permissions are stale."""
         try:
-            with operator_context(self._user.pk, username=self._user.get_username(), writes=writes) as person:
+            with self._open(writes=writes) as person:
                 yield person
         except RightsExpired as error:
             raise CommandError(metadata_sync.about({shards.current_shard(): "expired"})) from error
+        except ReadOnlyToken:
+            raise CommandError(READ_ONLY, returncode=REFUSED) from None
 
-    def query_each[Found](self, reads: Callable[[Person], Found], *, writes: bool = False) -> dict[str, Found]:
+    def query_each[Found](
+        self, reads: Callable[[Person], Found], *, writes: bool = False, only_searches: bool = False
+    ) -> dict[str, Found]:
         """Call the function `reads` on each reachable shard as the command's user, and return the results by shard."""
 
         def read() -> list[Found]:
             try:
-                with operator_context(self._user.pk, username=self._user.get_username(), writes=writes) as person:
+                with self._open(writes=writes, only_searches=only_searches) as person:
                     return [reads(person)]
             except TooSlow as error:
                 raise CommandError(str(error)) from None
+            except ReadOnlyToken:
+                raise CommandError(READ_ONLY, returncode=REFUSED) from None
             except RightsExpired:
                 return []
 
@@ -133,8 +144,8 @@ def has_item(person: Person, digest: bytes) -> bool:
     return any(has_tenant(bytes(key.tenant_digest)) for key in keys)
 
 
-def _token_owner(file: Path | None) -> Any:
-    """Return the user whose access token is in `file`, or else in FENCEWATCH_TOKEN. Raise CommandError if invalid."""
+def _valid_token(file: Path | None) -> tokens.Token:
+    """Return the access token that is in `file`, or else in FENCEWATCH_TOKEN. Raise CommandError if invalid."""
     try:
         token = plain(os.environ.get("FENCEWATCH_TOKEN", "") if file is None else _text_of(file))
     except OSError as error:
@@ -147,13 +158,13 @@ def _token_owner(file: Path | None) -> Any:
         raise CommandError(
             "there is no token. Set FENCEWATCH_TOKEN or use --token-file. `fencewatch token add` creates one."
         )
-    user = tokens.user_of(token)
-    if user is None:
+    found = tokens.authenticate(token)
+    if found is None:
         raise CommandError(
             "this token is no longer valid. It expired or was revoked, or the password or a role changed. Make a new one"
             " with `fencewatch token add`."
         )
-    return user
+    return found
 
 
 def _text_of(path: Path) -> str:

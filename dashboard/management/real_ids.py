@@ -8,7 +8,7 @@ from uuid import uuid4
 from django.conf import settings
 from django.core.management.base import CommandError
 
-from fencewatch.dashboard.management.caller import Caller
+from fencewatch.dashboard.management.caller import REFUSED, Caller
 from fencewatch.dashboard.pages.work.search import NOT_SEARCHED
 from fencewatch.dashboard.people.access import Person
 from fencewatch.workitems.audit import id_export
@@ -20,7 +20,6 @@ from fencewatch.workitems.queries import find, merging
 from fencewatch.workitems.text.files import BadText, read_text
 
 MAX_TEXT_BYTES = 16 * 1024
-REFUSED = 4  # the exit code
 
 
 def find_items(caller: Caller) -> find.Found:
@@ -45,7 +44,7 @@ def find_items(caller: Caller) -> find.Found:
     if wanted and begins.rows and (wanted.full or wanted.has_prefix):
         return begins
     try:
-        answers = list(caller.query_each(by_id, writes=True).values())
+        answers = list(caller.query_each(by_id, writes=True, only_searches=True).values())
     except BadIdentifier as error:
         raise CommandError(f"this is not a digest or an operation id: {error}") from None
     for because in (one for one in answers if isinstance(one, str)):

@@ -7,7 +7,6 @@ innermost.
 from collections.abc import Callable
 from typing import Any
 
-from django.conf import settings
 from django.contrib.auth import logout
 from django.dispatch import receiver
 from django.http import HttpRequest, HttpResponse, HttpResponseBase, HttpResponseNotAllowed
@@ -18,12 +17,11 @@ from django_structlog.signals import bind_extra_request_metadata
 
 from fencewatch.dashboard.pages.common.database_errors import FAULT_HEADER, TOO_SLOW
 from fencewatch.dashboard.people.access import TooSlow
-from fencewatch.dashboard.people.sessions import ACTED_AT
+from fencewatch.dashboard.people.sessions import ACTED_AT, SEEN_AT, SIGNED_IN_AT
 from fencewatch.dashboard.people.signed_out import is_poll
+from fencewatch.dashboard.people.user_sessions import note_client, why_ended
 from fencewatch.version import __version__
 
-SIGNED_IN_AT = "fencewatch_signed_in_at"
-SEEN_AT = "fencewatch_seen_at"
 TOUCH_SECONDS = 30  # limits session writes, so the idle timeout can come this much too early
 
 
@@ -43,7 +41,7 @@ class Middleware:
 
 
 class SessionLimits(Middleware):
-    """Middleware that ends a session after 15 idle minutes, or 8 hours after sign-in.
+    """Middleware that ends a session after 15 idle minutes, 8 hours after sign-in, or when it is revoked.
 
     Automatic polls do not count as activity. Times come from the web server's clock, not the database's.
     """
@@ -51,26 +49,20 @@ class SessionLimits(Middleware):
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
         now = timezone.now().timestamp()
         if request.user.is_authenticated:
-            ended = self._ended(request, now=now)
+            ended = why_ended(request.session, request.user, now=now)
             if ended:
                 logout(request)
                 request.session_ended = ended  # type: ignore[attr-defined]
             elif not is_poll(request) and now - request.session.get(SEEN_AT, 0) >= TOUCH_SECONDS:
                 request.session.setdefault(SIGNED_IN_AT, now)
                 request.session[SEEN_AT] = now
+                note_client(request)
         response = self.get_response(request)
         if request.user.is_authenticated and SIGNED_IN_AT not in request.session:
             request.session[SIGNED_IN_AT] = request.session[SEEN_AT] = now  # this request signed in
         elif request.method == "POST" and request.user.is_authenticated:
             request.session[ACTED_AT] = timezone.now().timestamp()
         return response
-
-    def _ended(self, request: HttpRequest, *, now: float) -> str:
-        if now - request.session.get(SEEN_AT, now) > settings.SESSION_IDLE_SECONDS:
-            return "idle"
-        if now - request.session.get(SIGNED_IN_AT, now) > settings.SESSION_ABSOLUTE_SECONDS:
-            return "too-long"
-        return ""
 
 
 class NoStore(Middleware):

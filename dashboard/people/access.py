@@ -24,6 +24,7 @@ from structlog.contextvars import get_contextvars
 
 from fencewatch.dashboard.people import high_water, sources
 from fencewatch.dashboard.people.signed_out import is_poll, signed_out
+from fencewatch.dashboard.people.tokens import Token
 from fencewatch.version import __version__
 from fencewatch.workitems.accounts import host_users
 from fencewatch.workitems.conf.databases import DASHBOARD
@@ -60,6 +61,10 @@ class TooSlow(FencewatchError):
 
 class Busy(TooSlow):
     """All database connections are in use. Wait a few seconds, then try again."""
+
+
+class ReadOnlyToken(FencewatchError):
+    """This token is read-only. To act, create a token with the scope `act`."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -176,28 +181,46 @@ class PersonRequest(HttpRequest):
 
 
 def mint(
-    *, key: bytes, user_id: int, sees_all: bool, tenants: Iterable[bytes], expires_at: int, backend_pid: int
+    *,
+    key: bytes,
+    user_id: int,
+    sees_all: bool,
+    tenants: Iterable[bytes],
+    expires_at: int,
+    backend_pid: int,
+    token: Token | None = None,
 ) -> str:
     """Return the signed string that tells PostgreSQL's row-level security which tenants a user may see.
 
-    Its format is `1|user|all or some|tenant digests|expiry in epoch seconds|backend pid|hmac`.
+    Its format is `1|user|all or some|tenant digests|expiry in epoch seconds|backend pid|hmac`, followed by
+    `|token id:scope` if the user came by a token.
     """
     digests = ",".join(sorted(tenant.hex() for tenant in tenants))
     body = f"1|{user_id}|{'all' if sees_all else 'some'}|{digests}|{expires_at}|{backend_pid}"
-    return f"{body}|{hmac.new(key, body.encode(), hashlib.sha256).hexdigest()}"
+    more = f"|{token.token_id}:{token.scope}" if token else ""
+    return f"{body}|{hmac.new(key, (body + more).encode(), hashlib.sha256).hexdigest()}{more}"
 
 
 @contextlib.contextmanager
 def operator_context(
-    user_id: int, *, username: str = "", writes: bool = False, is_poll: bool = False
+    user_id: int,
+    *,
+    username: str = "",
+    writes: bool = False,
+    is_poll: bool = False,
+    token: Token | None = None,
+    only_searches: bool = False,
 ) -> Iterator[Person]:
     """Open a transaction in which row-level security shows only this user's tenants.
 
     By default it is read-only and uses one snapshot; pass `writes` to perform actions. The context ends with the
     transaction, or after 30 seconds. Do not nest it or keep it open while a streaming response is sent.
+    A `token` limits it to the token's scope. A read-only token may write only the record of a search (`only_searches`).
     Raises: TooSlow if a statement takes more than 5 seconds; Busy if no connection is free; PeopleUnreadable;
-    RightsExpired.
+    RightsExpired; ReadOnlyToken.
     """
+    if token and writes and not (token.may_act or only_searches):
+        raise ReadOnlyToken
     try:
         if writes and settings.PEOPLE_TABLE:
             host_users.refresh()  # refresh all accounts, because a two-person approval also checks the other user's
@@ -231,12 +254,15 @@ def operator_context(
                 user_id=user_id,
                 expires_at=expires_at,
                 backend_pid=backend_pid,
+                token=token,
             )
             # Sign twice: without tenants to read the user's memberships, then with the tenants that they grant.
             own = {"context": signed(sees_all=False, tenants=()), "person": user_id}
             digests, roles, teams, are_expired, suspension = fetch_row(_PERMISSIONS, own, using=DASHBOARD)
             if are_expired:
                 raise RightsExpired
+            if token and token.tenants is not None:
+                digests, roles = _within(token.tenants, digests, roles)
             sees_all = None in digests
             context = signed(sees_all=sees_all, tenants=() if sees_all else set(digests))
             cursor.execute("SELECT FROM set_config('fencewatch.context', %s, true)", [context])
@@ -265,10 +291,18 @@ def operator_context(
 @contextlib.contextmanager
 def request_context(request: Any, *, writes: bool = False, is_poll: bool = False) -> Iterator[Person]:
     """Open `operator_context` for the request's authenticated user, and set `request.person`."""
-    user = request.user
-    with operator_context(user.pk, username=user.get_username(), writes=writes, is_poll=is_poll) as person:
+    user, token = request.user, getattr(request, "token", None)
+    with operator_context(user.pk, username=user.get_username(), writes=writes, is_poll=is_poll, token=token) as person:
         request.person, request.read_at = person, person.since
         yield person
+
+
+def _within(
+    tenants: tuple[bytes, ...], digests: list[bytes | None], roles: list[str]
+) -> tuple[list[bytes | None], list[str]]:
+    """Return the tenants and roles of the memberships within `tenants`. A role in all tenants becomes one in each."""
+    pairs = [(one, role) for own, role in zip(digests, roles, strict=True) for one in tenants if own in (None, one)]
+    return [one for one, _ in pairs], [role for _, role in pairs]
 
 
 def _tenant(digest: bytes, label: str) -> Tenant:

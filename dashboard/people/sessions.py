@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from django.conf import settings
+from django.contrib.auth import SESSION_KEY
 from django.contrib.sessions.backends import db
 from django.contrib.sessions.backends.base import UpdateError
 from django.contrib.sessions.models import Session
@@ -18,14 +19,21 @@ from django.utils import timezone
 
 from fencewatch.compat.sessions import with_new_backend
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.db.statements import execute, fetch_all
 from fencewatch.workitems.queries.reading import select
 
 ACTED_AT = "fencewatch_acted_at"  # session key: the time of the user's last POST
+SIGNED_IN_AT = "fencewatch_signed_in_at"
+SEEN_AT = "fencewatch_seen_at"
 SECONDS = 5
+_UPDATE = """
+UPDATE django_session SET session_data = %(data)s, expire_date = %(until)s, user_id = %(user)s WHERE session_key = %(key)s
+"""
 _WRITE = """
-INSERT INTO django_session AS s (session_key, session_data, expire_date) VALUES (%(key)s, %(data)s, %(until)s)
-    ON CONFLICT (session_key) DO UPDATE SET session_data = excluded.session_data, expire_date = excluded.expire_date
+INSERT INTO django_session AS s (session_key, session_data, expire_date, user_id)
+VALUES (%(key)s, %(data)s, %(until)s, %(user)s)
+    ON CONFLICT (session_key) DO UPDATE
+   SET session_data = excluded.session_data, expire_date = excluded.expire_date, user_id = excluded.user_id
  WHERE s.session_data <> ''
 RETURNING true
 """
@@ -37,7 +45,9 @@ class SessionStore(db.SessionStore):
     def load(self) -> Any:
         """Return the session's data. An ended or unknown session is empty, and its key is discarded."""
         wanted = {"key": self.session_key, "now": timezone.now()}
-        found = _in_each(lambda: select(Session, "WHERE i.session_key = %(key)s AND i.expire_date > %(now)s", wanted))
+        found = in_each_shard(
+            lambda: select(Session, "WHERE i.session_key = %(key)s AND i.expire_date > %(now)s", wanted)
+        )
         copies = [copy for of_one in found for copy in of_one]
         if copies and all(copy.session_data for copy in copies):
             return with_new_backend(self.decode(max(copies, key=lambda copy: copy.expire_date).session_data))
@@ -48,9 +58,11 @@ class SessionStore(db.SessionStore):
 
     def save(self, must_create: bool = False) -> None:
         """Save the session. Raise UpdateError if it has ended in the meantime."""
-        if not shards.is_sharded() or self.session_key is None:
+        if self.session_key is None or (must_create and not shards.is_sharded()):
             super().save(must_create)
-        elif not self._write(self.session_key, self.encode(self._get_session(no_load=must_create))):  # type: ignore[attr-defined]
+            return
+        data = self._get_session(no_load=must_create)  # type: ignore[attr-defined]
+        if not self._write(self.session_key, self.encode(data), user=data.get(SESSION_KEY)):
             raise UpdateError
 
     def delete(self, session_key: str | None = None) -> None:
@@ -60,12 +72,15 @@ class SessionStore(db.SessionStore):
         elif key := session_key or self.session_key:
             self._write(key, "")
 
-    def _write(self, key: str, data: str) -> bool:
-        given = {"key": key, "data": data, "until": self.get_expiry_date(expiry=None)}
-        return all(_in_each(lambda: fetch_all(_WRITE, given, using="accounts")))
+    def _write(self, key: str, data: str, *, user: str | None = None) -> bool:
+        given = {"key": key, "data": data, "until": self.get_expiry_date(expiry=None), "user": user}
+        if not shards.is_sharded():
+            return bool(execute(_UPDATE, given, using="accounts"))
+        return all(in_each_shard(lambda: fetch_all(_WRITE, given, using="accounts")))
 
 
-def _in_each[Found](asks: Callable[[], Found]) -> list[Found]:
+def in_each_shard[Found](asks: Callable[[], Found]) -> list[Found]:
+    """Return the results of `asks` on the shards that answer. Raise OperationalError if none does."""
     if not shards.is_sharded():
         return [asks()]
 

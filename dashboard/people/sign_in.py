@@ -28,9 +28,10 @@ from django.views.decorators.debug import sensitive_variables
 
 from fencewatch.dashboard.people import sign_in_limits
 from fencewatch.dashboard.people.sign_in_limits import Limit
+from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.queries.overview import spell
-from fencewatch.workitems.queries.reading import select
+from fencewatch.workitems.queries.reading import columns_of
 
 COMMAND_LINE = "the command line"  # replaces the IP address for commands
 BROWSER_SECONDS = 365 * 24 * 60 * 60
@@ -90,7 +91,13 @@ class LimitedTries(ModelBackend):
 
     def get_user(self, user_id: int) -> Any:
         """Return the user with this id, or None if inactive or deleted. It avoids the ORM for speed."""
-        return next(iter(select(get_user_model(), "WHERE i.id = %(id)s AND i.is_active", {"id": user_id})), None)
+        model = get_user_model()
+        sql = f"SELECT i.sessions_ended_at, {columns_of(model)} FROM auth_user i WHERE i.id = %s AND i.is_active"  # noqa: S608
+        if (row := fetch_row(sql, [user_id], using="accounts")) is None:
+            return None
+        user: Any = model.from_db("accounts", [field.attname for field in model._meta.concrete_fields], row[1:])
+        user.sessions_ended_at = row[0]  # for user_sessions.why_ended
+        return user
 
 
 def by_password(*, username: str, password: str) -> Any:

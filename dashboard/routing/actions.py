@@ -27,6 +27,11 @@ PAGE_OF_FORM = {
     "place-hold": "data",
     "lift-hold": "data",
     "sign-out": "overview",
+    "account-password": "account",
+    "account-end-session": "account",
+    "account-end-sessions": "account",
+    "account-add-token": "account",
+    "account-revoke-token": "account",
 }
 
 

@@ -14,7 +14,7 @@ from fencewatch.workitems.text.times import duration_in
 
 class Command(MainShardCommand):
     help = (
-        "Create, list and revoke personal tokens for `fencewatch work`. The command asks for your password. Run it on a"
+        "Create, list and revoke personal tokens for commands and the HTTP API. The command asks for your password. Run it on a"
         " dashboard host."
     )
     role = "accounts"
@@ -27,6 +27,9 @@ class Command(MainShardCommand):
         add.add_argument(
             "--days", type=duration_in("days", example=30), default=30, help="how long it is valid (default: 30)"
         )
+        add.add_argument(
+            "--scope", choices=list(tokens.SCOPES), default="act", help="`read` only, or read and `act` (default: act)"
+        )
         verbs.add_parser("list", help="list all tokens").add_argument("username")
         revoke = verbs.add_parser("revoke", help="revoke a token at once")
         revoke.add_argument("username")
@@ -38,14 +41,15 @@ class Command(MainShardCommand):
         match options["verb"]:
             case "add":
                 try:
-                    made = tokens.make(user=user, label=options["label"], days=options["days"])
+                    made = tokens.make(user=user, label=options["label"], days=options["days"], scope=options["scope"])
                 except ValueError as error:
                     raise CommandError(str(error)) from None
                 self.stdout.write(made)
             case "list":
                 for token in tokens.tokens_of(user_id=user.pk):
                     until = f"until {token.expires_at:%Y-%m-%d %H:%M} UTC"
-                    self.stdout.write(f"{token.token_id}  {token.status:<16} {until}  {token.label}".rstrip())
+                    limits = "  (read only)" * (token.scope == "read") + "  (some tenants)" * bool(token.tenants)
+                    self.stdout.write(f"{token.token_id}  {token.status:<16} {until}  {token.label}{limits}".rstrip())
             case "revoke":
                 if not tokens.revoke(user_id=user.pk, token_id=options["number"]):
                     raise CommandError("there is no valid token with this number. `fencewatch token list` shows all.")

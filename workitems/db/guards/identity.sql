@@ -44,6 +44,7 @@ END $$;
 -- Verify the signed context, which names the dashboard user and the tenants they may see, and return its fields. Any
 -- role can set the variable, but only the key's holder can sign it. The format is
 -- `1|user|scope|digest,digest|expiry|pid|hmac`: the pid binds it to one connection, and the expiry to a few seconds.
+-- A request by personal token appends `|token id:scope`, which is signed too (accounts/tokens.sql).
 -- Return null if there is no valid context, or if this shard's copy of the permissions has expired.
 CREATE OR REPLACE FUNCTION fencewatch.context_parts() RETURNS text[]
 LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -53,7 +54,7 @@ DECLARE
     signed bytea;
 BEGIN
     IF context IS NULL
-       OR cardinality(parts) <> 7
+       OR cardinality(parts) < 7
        OR parts[1] <> '1'
        OR parts[2] !~ '^\d{1,18}$'
        OR parts[3] NOT IN ('all', 'some')
@@ -66,7 +67,7 @@ BEGIN
     IF parts[5]::bigint < extract(epoch FROM clock_timestamp()) OR parts[6]::bigint <> pg_backend_pid() THEN
         RETURN NULL;
     END IF;
-    signed := convert_to(array_to_string(parts[1:6], '|'), 'UTF8');
+    signed := convert_to(array_to_string(parts[1:6] || parts[8:], '|'), 'UTF8');
     PERFORM 1
       FROM fencewatch.context_key k
      WHERE k.retired_at IS NULL

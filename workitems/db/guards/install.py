@@ -18,6 +18,7 @@ _CLEAR = "db/guards/clear.sql"
 FILES = (
     _CLEAR,
     "db/guards/identity.sql",
+    "accounts/tokens.sql",
     "db/guards/rights.sql",
     "db/guards/worker_scope.sql",
     "cluster/moving/gate.sql",
@@ -53,6 +54,7 @@ FILES = (
     "operations/administration.sql",
     "accounts/administrators.sql",
     "audit/rights_history.sql",
+    "accounts/own_account.sql",
     "retention/rounds.sql",
     "operations/failovers.sql",
     "operations/rotation.sql",

@@ -1,4 +1,5 @@
 -- Permission checks. A user has roles in tenants (membership), and each role permits some actions (verb_right).
+-- A personal token can narrow that (accounts/tokens.sql).
 
 -- Return whether a role or a place in a team still counts. Every check asks this, so no right waits for the keeper to
 -- remove its row.
@@ -16,7 +17,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                      JOIN fencewatch.auth_user u ON u.id = m.user_id AND u.is_active
                     WHERE m.user_id = person AND fencewatch.in_force(m.ends_at)
                       AND (m.tenant_id IS NULL OR m.tenant_digest = of_tenant))
-           AND NOT fencewatch.rights_expired()
+           AND NOT fencewatch.rights_expired() AND fencewatch.token_allows(person, of_verb, of_tenant)
 $$;
 
 -- Return whether the user in the signed context may perform an action in a tenant.
@@ -32,6 +33,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      -- Sub-selects check the signature once, and not for each tenant.
      WHERE ((SELECT fencewatch.context_sees_all())
             OR t.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]))
+       AND (SELECT fencewatch.scope_covers(of_verb))
        AND EXISTS (SELECT FROM fencewatch.membership m
                      JOIN fencewatch.verb_right r ON r.role = m.role AND r.verb = of_verb
                      JOIN fencewatch.auth_user u ON u.id = m.user_id AND u.is_active
@@ -49,6 +51,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                       AND (m.tenant_id IS NULL
                            OR (SELECT fencewatch.context_sees_all())
                            OR m.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[])))
+           AND fencewatch.scope_covers(of_verb)
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.is_entitled, fencewatch.person_may, fencewatch.tenants_open_to, fencewatch.in_force

@@ -1,0 +1,1 @@
+"""The account page: roles, password, sessions and personal tokens. Start with views.py."""

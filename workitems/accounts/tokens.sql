@@ -1,0 +1,63 @@
+-- Personal tokens. A token acts as its user, within its scope. The signed context names the token (identity.sql).
+
+-- Return the id of the token in the signed context, or null if the user came by a session.
+CREATE OR REPLACE FUNCTION fencewatch.context_token() RETURNS bigint
+LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN split_part((fencewatch.context_parts())[8], ':', 1)::bigint;
+END $$;
+
+-- Return false if the signed context names a token whose scope does not cover this action. Only a token's context has a
+-- colon, so sessions skip the check of the signature.
+CREATE OR REPLACE FUNCTION fencewatch.scope_covers(of_verb text) RETURNS boolean
+LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN strpos(coalesce(current_setting('fencewatch.context', true), ''), ':') = 0
+           OR coalesce(CASE split_part((fencewatch.context_parts())[8], ':', 2)
+                           WHEN 'act' THEN true
+                           WHEN 'read' THEN of_verb IN ('read_audit', 'search') END, false);
+END $$;
+
+-- Return false if `person` came by a token that does not cover this action in this tenant. A null tenant means all
+-- tenants, which a token for some tenants never covers.
+CREATE OR REPLACE FUNCTION fencewatch.token_allows(person bigint, of_verb text, of_tenant bytea) RETURNS boolean
+LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN strpos(coalesce(current_setting('fencewatch.context', true), ''), ':') = 0
+           OR coalesce(person <> fencewatch.context_user()
+                       OR fencewatch.scope_covers(of_verb) AND fencewatch.context_sees(of_tenant), false);
+END $$;
+
+-- Name the token in each audit entry that is written under it.
+CREATE OR REPLACE FUNCTION fencewatch.name_token() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF NEW.actor = fencewatch.context_user() THEN
+        NEW.subject := coalesce(NEW.subject, '{}') || jsonb_build_object('by_token', fencewatch.context_token());
+    END IF;
+    RETURN NEW;
+END $$;
+CREATE TRIGGER name_token BEFORE INSERT ON audit_entry FOR EACH ROW
+    WHEN (strpos(current_setting('fencewatch.context', true), ':') > 0) EXECUTE FUNCTION fencewatch.name_token();
+
+-- Audit a token's creation and its revocation by its user, on main only. The label stays out, since entries are never
+-- erased. fencewatch.end_tokens audits the other ways in which a token ends.
+CREATE OR REPLACE FUNCTION fencewatch.enter_token() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF NOT EXISTS (SELECT FROM fencewatch.parcel_key k WHERE k.is_taking) THEN
+        PERFORM fencewatch.enter(TG_ARGV[0], 'applied', of_subject => jsonb_strip_nulls(jsonb_build_object(
+            'user_id', NEW.user_id, 'token_id', NEW.token_id, 'scope', NEW.scope,
+            'tenants', cardinality(NEW.tenant_digests), 'until', (NEW.expires_at AT TIME ZONE 'UTC')::date)));
+    END IF;
+    RETURN NULL;
+END $$;
+CREATE TRIGGER token_added AFTER INSERT ON personal_token FOR EACH ROW
+    EXECUTE FUNCTION fencewatch.enter_token('token_add');
+CREATE TRIGGER token_revoked AFTER UPDATE ON personal_token FOR EACH ROW
+    WHEN (OLD.revoked_at IS NULL AND NEW.revoked_at IS NOT NULL AND NEW.ended_as = 'revoked')
+    EXECUTE FUNCTION fencewatch.enter_token('token_revoke');
+ALTER TABLE audit_entry ENABLE ALWAYS TRIGGER name_token;
+ALTER TABLE personal_token ENABLE ALWAYS TRIGGER token_added, ENABLE ALWAYS TRIGGER token_revoked;
+
+GRANT EXECUTE ON FUNCTION fencewatch.context_token TO fencewatch_actions;
