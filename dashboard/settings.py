@@ -21,10 +21,11 @@ from fencewatch.compat import CHECKOUT
 from fencewatch.dashboard.celery_settings import *  # noqa: F403
 from fencewatch.dashboard.processes import logs
 from fencewatch.workitems.conf import databases, environment
+from fencewatch.workitems.conf.page_settings import *  # noqa: F403
+from fencewatch.workitems.conf.page_settings import INSECURE_HTTP, POOL_SIZE, ROOT, SECRET_KEY
 from fencewatch.workitems.conf.work_settings import *  # noqa: F403
 from fencewatch.workitems.conf.work_settings import CONTEXT_KEY, PEOPLE_TABLE
 
-ROOT = Path(__file__).resolve().parent.parent
 IS_FENCEWATCH = True  # see workitems/conf/options.py
 DATABASE = "worker"  # the alias for enqueues: in this project only workers enqueue
 if CHECKOUT and str(CHECKOUT) not in sys.path:
@@ -32,17 +33,10 @@ if CHECKOUT and str(CHECKOUT) not in sys.path:
 
 DEBUG = environment.flag("FENCEWATCH_DEBUG", "tests: 1 shows Django's debug pages")
 DEMO = environment.flag("FENCEWATCH_DEMO", "demo: 1 adds the demo's app")
-# Cookies without Secure, no HSTS, no redirect to https.
-INSECURE_HTTP = environment.flag("FENCEWATCH_INSECURE_HTTP", "demo, tests: 1 allows plain http on the loopback address")
 SERVES_PAGES = bool(environment.text("FENCEWATCH_WEB_DATABASE_URL"))
 
 # Databases: one alias per role
-_POOL = environment.number(
-    "FENCEWATCH_POOL_SIZE", "dashboard: pool size per role and process; 0 behind PgBouncer", 8, least=0, most=100
-)
-# With a pool size of 0 the dashboard keeps no session state, so it works behind a pooler in transaction mode.
-DATABASES = databases.of_all(pool=_POOL)
-REPLICA_LAG_SECONDS = databases.replica_lag_seconds()
+DATABASES = databases.of_all(pool=POOL_SIZE)
 DATABASE_ROUTERS = ["fencewatch.workitems.db.tenancy.Router"]
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 
@@ -50,36 +44,16 @@ if SERVES_PAGES:
     environment.required("FENCEWATCH_ACCOUNTS_DATABASE_URL", because="the dashboard stores users and sessions with it")
 
 # Secrets and names. Workers and migrations sign nothing, so a random SECRET_KEY is enough for them.
-SECRET_KEY = environment.text("FENCEWATCH_SECRET_KEY", "dashboard: Django's `SECRET_KEY`, 50 characters or more")
-if not SECRET_KEY and not SERVES_PAGES:
-    SECRET_KEY = secrets.token_urlsafe(64)
-if len(SECRET_KEY) < 50:
+if SERVES_PAGES and not SECRET_KEY:
     raise ImproperlyConfigured(
         "FENCEWATCH_SECRET_KEY must have at least 50 characters. Make one with `openssl rand -base64 48`."
     )
+SECRET_KEY = SECRET_KEY or secrets.token_urlsafe(64)
 if SERVES_PAGES and CONTEXT_KEY is None:
     raise ImproperlyConfigured("FENCEWATCH_CONTEXT_KEY is missing. Make one with `openssl rand -hex 32`.")
-METRICS_TOKEN = environment.text(
-    "FENCEWATCH_METRICS_TOKEN", "dashboard: bearer token for scraping `/metrics`, 32 characters or more"
-)
-if METRICS_TOKEN and len(METRICS_TOKEN) < 32:
-    raise ImproperlyConfigured(
-        "FENCEWATCH_METRICS_TOKEN must have at least 32 characters. Make one with `openssl rand -hex 32`."
-    )
 ALLOWED_HOSTS = environment.words("FENCEWATCH_ALLOWED_HOSTS", "dashboard, HTTP intake: host names, comma separated")
 if SERVES_PAGES:
     environment.require_host_names(ALLOWED_HOSTS)
-URL = environment.address(
-    "FENCEWATCH_URL",
-    "dashboard, keeper, workers: the dashboard's public URL",
-    schemes=("http",) if INSECURE_HTTP else ("https",),
-)
-TRACE_URL = environment.address(
-    "FENCEWATCH_TRACE_URL",
-    "dashboard: URL template of a trace in your tracing system, such as `https://traces.example/trace/{trace_id}`",
-    schemes=("https", "http") if INSECURE_HTTP else ("https",),
-    holds="{trace_id}",
-)
 FORCE_SCRIPT_NAME = environment.path_prefix("FENCEWATCH_SCRIPT_NAME", "dashboard: URL path prefix behind a proxy")
 
 # Django
@@ -133,13 +107,6 @@ TEMPLATES = [
         },
     }
 ]
-_SHARED = environment.number(
-    "FENCEWATCH_SHARED_MILLISECONDS", "dashboard: cache lifetime of statistics", 1000, least=0, most=1000
-)
-SHARED_SECONDS = _SHARED / 1000
-API_REQUESTS_PER_MINUTE = environment.number(
-    "FENCEWATCH_API_REQUESTS_PER_MINUTE", "dashboard: each user's rate limit in the HTTP API", 600, most=1_000_000
-)
 LANGUAGE_CODE = "en-gb"
 USE_TZ = True
 TIME_ZONE = "UTC"
@@ -203,9 +170,6 @@ SECURE_HSTS_INCLUDE_SUBDOMAINS = SECURE_HSTS_PRELOAD = not INSECURE_HTTP
 SESSION_COOKIE_SECURE = CSRF_COOKIE_SECURE = not INSECURE_HTTP
 SESSION_COOKIE_HTTPONLY = CSRF_COOKIE_HTTPONLY = True
 SESSION_COOKIE_SAMESITE = CSRF_COOKIE_SAMESITE = "Lax"
-PROXIES = environment.networks(
-    "FENCEWATCH_PROXY_ADDRESSES", "dashboard, HTTP intake: IP addresses or networks of trusted proxies", "127.0.0.1,::1"
-)
 # __Host- limits a cookie to this host and the path /. Browsers accept it only together with Secure.
 SESSION_COOKIE_NAME = "fencewatch_session" if INSECURE_HTTP else "__Host-fencewatch_session"
 CSRF_COOKIE_NAME = "fencewatch_csrf" if INSECURE_HTTP else "__Host-fencewatch_csrf"

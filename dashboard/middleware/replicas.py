@@ -15,6 +15,7 @@ from fencewatch.dashboard.people.sessions import ACTED_AT
 from fencewatch.dashboard.people.sources import ReadPolicy, Source, StaleForm, using_policy
 from fencewatch.dashboard.templatetags.sources import read_from
 from fencewatch.workitems.cluster.replicas.positions import with_replica
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.operations.messages import refusal_message
 
 CLOCKS_DIFFER_SECONDS = 10  # tolerated clock skew between web hosts
@@ -39,7 +40,7 @@ class ReplicaPositions(Middleware):
         acts = request.method == "POST" and request.user.is_authenticated and not request.path.endswith(_SEARCH)
         policy = ReadPolicy(
             sources=sources,
-            allows_lag=since_action > settings.REPLICA_LAG_SECONDS + CLOCKS_DIFFER_SECONDS,
+            allows_lag=since_action > options.REPLICA_LAG_SECONDS + CLOCKS_DIFFER_SECONDS,
             is_post=request.method == "POST",
             seen=_submitted_positions(request) if acts else None,
             is_action=acts and "token" in request.POST,  # only forms for fencewatch.act have a token

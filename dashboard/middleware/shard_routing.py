@@ -7,7 +7,6 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from django.conf import settings
 from django.db import InterfaceError, OperationalError
 from django.http import (
     Http404,
@@ -31,6 +30,7 @@ from fencewatch.dashboard.routing.shards import (
     OBJECT_KEYS,
     SHARD_PATH,
     UNSHARDED_ROUTES,
+    root_urlconf,
     shard_url,
     shard_urlconf,
 )
@@ -88,7 +88,7 @@ class RouteToShard(Middleware):
         if named and named not in shards.names():
             raise Http404
         try:
-            match = resolve(path, settings.ROOT_URLCONF)
+            match = resolve(path, root_urlconf())
         except Resolver404:
             return self.get_response(request)
         if str(match.url_name).startswith("api-"):  # it finds its own shard, once it knows the token's user

@@ -2,13 +2,21 @@
 
 from collections.abc import Iterable, Mapping
 
-from django.contrib.auth import get_user_model
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 
 
 def names_of(numbers: Iterable[int | None]) -> Mapping[int, str]:
     """Return usernames by user id. Deleted users are omitted."""
-    wanted = {number for number in numbers if number is not None}
+    wanted = list({number for number in numbers if number is not None})
     if not wanted:
         return {}
-    found = get_user_model().objects.filter(pk__in=wanted).values_list("pk", "username")
-    return {int(number): str(name) for number, name in found}
+    sql = "SELECT id, username FROM fencewatch.auth_user WHERE id = ANY (%s::bigint[])"
+    return dict(fetch_all(sql, [wanted], using="accounts"))
+
+
+def id_of(username: str) -> int | None:
+    """Return the id of the user with exactly this name, or None."""
+    found: int | None = fetch_value(
+        "SELECT id FROM fencewatch.auth_user WHERE username = %s", [username], using="accounts"
+    )
+    return found

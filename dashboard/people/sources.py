@@ -11,7 +11,6 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from django.conf import settings
 from django.db import Error, connections
 from django.http import HttpRequest
 from psycopg.errors import LockNotAvailable, QueryCanceled
@@ -19,6 +18,7 @@ from psycopg.errors import LockNotAvailable, QueryCanceled
 from fencewatch.workitems.cluster.replicas import positions
 from fencewatch.workitems.cluster.replicas.monitor import monitor_of
 from fencewatch.workitems.cluster.replicas.positions import Position, Primary, Unfit
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD, REPLICA
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import execute, fetch_value
@@ -161,7 +161,7 @@ def _replica(primary: Primary, policy: ReadPolicy, user_id: int) -> Source | Unf
     if fault := replica.fault(primary):
         return fault
     reached = watch.reached(replica.lsn, now=now)
-    if reached is None or (lag := abs((now.at - reached.at).total_seconds())) > settings.REPLICA_LAG_SECONDS:
+    if reached is None or (lag := abs((now.at - reached.at).total_seconds())) > options.REPLICA_LAG_SECONDS:
         return Unfit.BEHIND
     if replica.rights != primary.rights:
         return Unfit.LACKS_PERMISSIONS

@@ -13,6 +13,7 @@ from django.conf import settings
 from django.urls import URLPattern, get_script_prefix, include, path, reverse
 
 from fencewatch.workitems.conf.databases import NAME_PATTERN
+from fencewatch.workitems.conf.options import is_own_project
 
 SHARD_PATH = re.compile(rf"/in/({NAME_PATTERN})(/.*)")
 CROSS_SHARD_ROUTES = frozenset(
@@ -22,9 +23,14 @@ UNSHARDED_ROUTES = frozenset({"alive", "sign-in", "confirm-sign-in", "sign-out",
 OBJECT_KEYS = frozenset({"digest", "batch_id", "report", "erasure_id"})  # URL parameters that identify an object
 
 
+def root_urlconf() -> str:
+    """Return the name of the dashboard's URLconf. In a host project, ROOT_URLCONF is the host's."""
+    return str(settings.ROOT_URLCONF) if is_own_project() else "fencewatch.dashboard.mounted.routes"
+
+
 def shard_url(database: str, name: str, *args: object) -> str:
     """Return the URL of a route on one shard, or its plain URL if `database` is empty."""
-    urlconf = shard_urlconf(database, also=name) if database else settings.ROOT_URLCONF
+    urlconf = shard_urlconf(database, also=name) if database else root_urlconf()
     return reverse(name, args=args, urlconf=urlconf) if args else _fixed_url(name, urlconf, get_script_prefix())
 
 
@@ -40,7 +46,7 @@ def shard_urlconf(database: str, *, also: str = "") -> str:
 
 @functools.cache
 def _shard_urlconf(database: str, also: str) -> ModuleType:
-    usual, urls = import_module(settings.ROOT_URLCONF), ModuleType(f"urls in {database}")
+    usual, urls = import_module(root_urlconf()), ModuleType(f"urls in {database}")
     own = [one for one in usual.urlpatterns if one.name == also or _is_per_shard(one)]
     patterns = [*(one for one in usual.urlpatterns if one not in own), path(f"in/{database}/", include(own))]
     vars(urls).update(urlpatterns=patterns, handler404=usual.handler404, handler500=usual.handler500)

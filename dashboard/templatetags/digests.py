@@ -41,3 +41,9 @@ def fence_number(fence: int) -> str:
 def number(count: int) -> str:
     """Format a count with thousands separators."""
     return f"{count:,}"
+
+
+@register.filter
+def tenths(value: float | None) -> str:
+    """Format a number with thousands separators and one decimal, unless it is whole. `floatformat` follows the locale."""
+    return f"{value:,.{0 if value == int(value) else 1}f}" if isinstance(value, int | float) else ""

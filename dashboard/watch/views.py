@@ -6,7 +6,6 @@ from urllib.parse import urlencode
 
 from django.http import HttpRequest, HttpResponse, HttpResponseBase
 from django.shortcuts import redirect
-from django.template.loader import render_to_string
 from django.urls import reverse
 from django.views.decorators.http import require_safe
 
@@ -18,6 +17,7 @@ from fencewatch.dashboard.pages.overview.signals import signals
 from fencewatch.dashboard.pages.overview.tables import WatchedCausesTable
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.signed_out import is_poll
+from fencewatch.dashboard.templating import render_to_string
 from fencewatch.workitems.onboarding.watch.status import status
 from fencewatch.workitems.queries import overview
 from fencewatch.workitems.queries.cause_labels import NO_CODE

@@ -10,12 +10,13 @@ import hashlib
 from dataclasses import dataclass, field
 from typing import Any
 
-from django.conf import settings
 from django.db import DataError, ProgrammingError, connections, transaction
 from psycopg import sql
 
 from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.own_connections import handler
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 from fencewatch.workitems.errors import PeopleUnreadable
 
@@ -76,8 +77,8 @@ def upsert(user: HostUser) -> int:
     with transaction.atomic(using="accounts"), connections["accounts"].cursor() as cursor:
         # Without the lock, two concurrent first sign-ins of one user would both insert the row.
         cursor.execute("LOCK TABLE fencewatch.auth_user IN SHARE ROW EXCLUSIVE MODE")
-        cursor.execute(FREE_NAME, [name, settings.PEOPLE_TABLE, user.host_id])
-        cursor.execute(UPSERT, [settings.PEOPLE_TABLE, user.host_id, name, password, is_active])
+        cursor.execute(FREE_NAME, [name, options.PEOPLE_TABLE, user.host_id])
+        cursor.execute(UPSERT, [options.PEOPLE_TABLE, user.host_id, name, password, is_active])
         return int(cursor.fetchone()[0])
 
 
@@ -98,7 +99,7 @@ def refresh(user_id: int | None = None) -> bool:
 
 
 def _copies(user_id: int | None) -> dict[str, tuple[Any, ...]]:
-    rows = fetch_all(_COPIES, [settings.PEOPLE_TABLE, user_id], using="accounts")
+    rows = fetch_all(_COPIES, [options.PEOPLE_TABLE, user_id], using="accounts")
     return {host_id: tuple(copy) for host_id, *copy in rows}
 
 
@@ -110,7 +111,7 @@ def _refresh(user_id: int | None) -> tuple[bool, bool]:
     for user in changed:
         upsert(user)
     if deleted := [host_id for host_id, (*_, is_active) in copies.items() if is_active and host_id not in users]:
-        execute(_DEACTIVATE, [settings.PEOPLE_TABLE, deleted], using="accounts")
+        execute(_DEACTIVATE, [options.PEOPLE_TABLE, deleted], using="accounts")
     return bool(copies), bool(changed or deleted)
 
 
@@ -120,7 +121,7 @@ def user_id_of(name: str, *, also_deleted: bool = False) -> int | None:
     If the host project's accounts are in use, search its user table, which includes users who have never signed in.
     `also_deleted` includes users whom the host project has deleted. Raises PeopleUnreadable.
     """
-    if settings.PEOPLE_TABLE:
+    if options.PEOPLE_TABLE:
         if user := find(name):
             return upsert(user)
         if not also_deleted:
@@ -134,14 +135,14 @@ def any_password_hash() -> str:
 
     The failed sign-in then takes as long as for a real user, so its timing does not reveal which names exist.
     """
-    columns = [sql.Identifier(name) for name in settings.PEOPLE_COLUMNS]
+    columns = [sql.Identifier(name) for name in options.PEOPLE_COLUMNS]
     found = _query(sql.SQL("SELECT {0}::text FROM {1} WHERE {0} LIKE '%%$%%' LIMIT 1").format(columns[2], _table()), [])
     return str(found[0][0]) if found else ""
 
 
 def _read(column: int, values: list[str]) -> list[HostUser]:
-    """Return the host project's users that have one of `values` in the column settings.PEOPLE_COLUMNS[column]."""
-    columns = [sql.Identifier(name) for name in settings.PEOPLE_COLUMNS]
+    """Return the host project's users that have one of `values` in the column options.PEOPLE_COLUMNS[column]."""
+    columns = [sql.Identifier(name) for name in options.PEOPLE_COLUMNS]
     is_active = sql.SQL("{} IS TRUE").format(columns[3]) if len(columns) > 3 else sql.SQL("true")
     query = sql.SQL("SELECT {}::text, coalesce({}::text, ''), coalesce({}::text, ''), {} FROM {} WHERE {} = ANY (%s)")
     rows = _query(query.format(*columns[:3], is_active, _table(), columns[column]), [values])
@@ -149,11 +150,11 @@ def _read(column: int, values: list[str]) -> list[HostUser]:
 
 
 def _table() -> sql.Identifier:
-    return sql.Identifier(*settings.PEOPLE_TABLE.split("."))
+    return sql.Identifier(*options.PEOPLE_TABLE.split("."))
 
 
 def _query(query: sql.Composed, parameters: list[Any]) -> list[tuple[Any, ...]]:
-    if "accounts" not in connections.settings:
+    if "accounts" not in handler().settings:
         raise PeopleUnreadable(
             "FENCEWATCH_ACCOUNTS_DATABASE_URL is missing. Fencewatch needs it to read your project's users."
         )
@@ -166,6 +167,6 @@ def _query(query: sql.Composed, parameters: list[Any]) -> list[tuple[Any, ...]]:
     except ProgrammingError as error:
         reason = str(error).partition("\n")[0]
         raise PeopleUnreadable(
-            f"Fencewatch cannot read the users in {settings.PEOPLE_TABLE}: {reason}. Check FENCEWATCH_PEOPLE_TABLE and"
+            f"Fencewatch cannot read the users in {options.PEOPLE_TABLE}: {reason}. Check FENCEWATCH_PEOPLE_TABLE and"
             " FENCEWATCH_PEOPLE_COLUMNS, then run the script of `fencewatch roles` again."
         ) from error

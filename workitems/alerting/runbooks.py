@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 from django.conf import settings
 
 from fencewatch import version
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import shards
 
 INDEX = "README"
@@ -53,10 +54,10 @@ def for_refusal(because: str | None) -> str:
 
 def site() -> str:
     """Return the dashboard's base URL with a trailing slash, or "" if FENCEWATCH_URL is not set."""
-    url = getattr(settings, "URL", "")  # the setting is absent in processes that only run jobs
+    url = getattr(options, "URL", "")  # the setting is absent in processes that only run jobs
     if not url:
         return ""
-    base, prefix = url.rstrip("/"), settings.FORCE_SCRIPT_NAME or ""
+    base, prefix = url.rstrip("/"), (options.is_own_project() and settings.FORCE_SCRIPT_NAME) or ""
     return f"{base if base.endswith(prefix) else base + prefix}/"
 
 

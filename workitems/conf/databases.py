@@ -4,14 +4,17 @@ import re
 from functools import partial
 from typing import Any
 
+from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from psycopg import IsolationLevel, ProgrammingError
 from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import environment
+from fencewatch.workitems.conf.options import is_own_project
 
-DASHBOARD = "default"  # the alias of the dashboard's connection, with the role `fencewatch_web`
+# The alias of the dashboard's connection, with the role `fencewatch_web`. In a host project `default` is the host's.
+DASHBOARD = "fencewatch_web" if settings.configured and not is_own_project() else "default"
 MAIN = "main"  # the shard that the roles' URLs point to
 NAME_KEY = "fencewatch_database"  # the key under which an alias's settings hold the name of its shard
 REPLICA = "replica of "  # followed by a shard's name, the alias of its replica
@@ -58,14 +61,21 @@ def of_owner() -> dict[str, Any]:
     )
 
 
+def of_pages(*, pool: int) -> dict[str, dict[str, Any]]:
+    """Return the DATABASES entries of the dashboard's two roles. An entry is `{}` if its URL is unset."""
+    return {
+        DASHBOARD: _of_role("FENCEWATCH_WEB_DATABASE_URL", "dashboard", "web", session=None, pool=pool),
+        "accounts": _of_role("FENCEWATCH_ACCOUNTS_DATABASE_URL", "dashboard", "accounts", session=None, pool=pool),
+    }
+
+
 def of_all(*, pool: int = 0) -> dict[str, dict[str, Any]]:
     """Return Django's DATABASES, with an entry for each database role whose URL is set, on all shards and replicas.
 
     `pool` is the size of the dashboard's connection pools, per process; 0 means no pool.
     """
     by_alias = {
-        DASHBOARD: _of_role("FENCEWATCH_WEB_DATABASE_URL", "dashboard", "web", session=None, pool=pool),
-        "accounts": _of_role("FENCEWATCH_ACCOUNTS_DATABASE_URL", "dashboard", "accounts", session=None, pool=pool),
+        **of_pages(pool=pool),
         **of_workers(),
         "intake": _of_role("FENCEWATCH_INTAKE_DATABASE_URL", "intakes", "intake", session={}),
         "owner": of_owner(),

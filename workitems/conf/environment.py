@@ -15,6 +15,8 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
+from fencewatch.workitems.conf import mount
+
 OTHER_RELEASES = ("SENTRY_RELEASE", "DD_VERSION", "HEROKU_BUILD_COMMIT", "RENDER_GIT_COMMIT", "RAILWAY_GIT_COMMIT_SHA")
 
 DOCUMENTED: dict[str, tuple[str, str]] = {}
@@ -34,7 +36,9 @@ def text(name: str, about: str = "", default: str = "") -> str:
     """Return the environment variable `name`, stripped, or `default` if it is unset or empty. `about` documents it."""
     if about:
         DOCUMENTED[name] = (default, about)
-    return os.environ.get(name, "").strip() or _of_project(name) or default
+    mounted = mount.current.get()
+    of_file = mounted.variables.get(name, "").strip() if mounted else ""
+    return os.environ.get(name, "").strip() or of_file or _of_project(name) or default
 
 
 def _of_project(name: str) -> str:

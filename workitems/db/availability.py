@@ -18,6 +18,7 @@ import psycopg
 from django.db import connections
 
 from fencewatch.workitems.conf.databases import NAME_KEY
+from fencewatch.workitems.db.own_connections import for_thread, handler
 
 log = logging.getLogger(__name__)
 
@@ -46,7 +47,10 @@ def start_probe(name: str, *, lost_connection: bool) -> None:
         if name not in _probing:
             _probing.add(name)
             threading.Thread(
-                target=_probe_until_reachable, args=(name, lost_connection), name=f"probes {name}", daemon=True
+                target=for_thread(_probe_until_reachable),
+                args=(name, lost_connection),
+                name=f"probes {name}",
+                daemon=True,
             ).start()
 
 
@@ -85,7 +89,7 @@ def _probe_until_reachable(name: str, lost_connection: bool) -> None:
 
 
 def _aliases(name: str) -> list[str]:
-    return sorted(alias for alias, one in list(connections.settings.items()) if one.get(NAME_KEY) == name)
+    return sorted(alias for alias, one in list(handler().settings.items()) if one.get(NAME_KEY) == name)
 
 
 def _probe(alias: str) -> Literal["ok", "refused", "silent"]:

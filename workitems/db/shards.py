@@ -16,8 +16,10 @@ from typing import Any, Literal
 from django.db import InterfaceError, OperationalError, close_old_connections, connections
 from psycopg.errors import LockNotAvailable, QueryCanceled
 
+from fencewatch.workitems.conf import mount
 from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
-from fencewatch.workitems.db import availability
+from fencewatch.workitems.db import availability, own_connections
+from fencewatch.workitems.db.own_connections import handler
 
 __all__ = [
     "MAIN",
@@ -41,7 +43,7 @@ _thread = threading.local()
 
 def names() -> tuple[str, ...]:
     """Return the names of all shards, with `main` first."""
-    return tuple(dict.fromkeys([MAIN, *sorted(one.get(NAME_KEY, MAIN) for one in connections.settings.values())]))
+    return tuple(dict.fromkeys([MAIN, *sorted(one.get(NAME_KEY, MAIN) for one in handler().settings.values())]))
 
 
 def is_sharded() -> bool:
@@ -98,13 +100,11 @@ def _rebind_aliases(name: str, by_role: dict[str, Any]) -> None:
 
 
 def _roles() -> list[str]:
-    return sorted(
-        {key.partition("@")[0] for key, one in connections.settings.items() if "@" in key and NAME_KEY in one}
-    )
+    return sorted({key.partition("@")[0] for key, one in handler().settings.items() if "@" in key and NAME_KEY in one})
 
 
 def _own() -> str:
-    return next((str(connections.settings[role].get(NAME_KEY, MAIN)) for role in _roles()), MAIN)
+    return next((str(handler().settings[role].get(NAME_KEY, MAIN)) for role in _roles()), MAIN)
 
 
 @dataclass(frozen=True)
@@ -129,7 +129,7 @@ def query_each[Found](
     `suffices`, the others get at most `grace` more seconds. A call that misses the deadline still runs to completion.
     Raises: whatever `function` raises, except errors from a lost connection or a timeout.
     """
-    for own in connections.all(initialized_only=True):
+    for own in handler().all(initialized_only=True):
         if own.settings_dict["OPTIONS"].get("pool") and not own.in_atomic_block:
             own.close()  # release it: if every waiting thread kept a connection, the queries would find the pool empty
     wanted = tuple(names() if among is None else among)
@@ -162,7 +162,7 @@ class _ThreadPool:
 
     def __init__(self, name: str) -> None:
         self._name = name
-        self._tasks = queue.SimpleQueue[tuple[Callable[[], Any], Future[Any]]]()
+        self._tasks = queue.SimpleQueue[Callable[[], None]]()
         self._idle, self._unstarted = threading.Semaphore(0), threading.Semaphore(MAX_THREADS)
 
     def submit[Found](self, function: Callable[[], Found]) -> Future[Found]:
@@ -172,13 +172,13 @@ class _ThreadPool:
                 future.set_exception(TimeoutError())
                 return future
             threading.Thread(target=self._serve, name=f"queries {self._name}", daemon=True).start()
-        self._tasks.put((lambda: context.run(function), future))
+        self._tasks.put(lambda: context.run(self._call, function, future))
         return future
 
     def _serve(self) -> None:
         while True:
             try:
-                self._call(*self._tasks.get(timeout=IDLE_SECONDS))
+                self._tasks.get(timeout=IDLE_SECONDS)()
             except queue.Empty:
                 if self._idle.acquire(blocking=False):  # otherwise a task is about to arrive
                     break
@@ -188,7 +188,7 @@ class _ThreadPool:
     def _call(self, function: Callable[[], Any], future: Future[Any]) -> None:
         try:
             try:
-                with watched(self._name):
+                with own_connections.using(mount.current.get()), watched(self._name):
                     found = function()
             finally:
                 close_old_connections()

@@ -7,6 +7,7 @@ from typing import Any, NoReturn, Self
 from django.db import models
 from django.db.models import F, Func, Q, Value
 
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.errors import ReadOnly
 from fencewatch.workitems.states import State
 
@@ -56,6 +57,11 @@ class WithDigest(Func):
 
 class ReadOnlyQuerySet[Row: models.Model](models.QuerySet[Row]):
     """A queryset whose writing and locking methods all raise ReadOnly."""
+
+    @property
+    def db(self) -> str:
+        """The alias to read from. No router is asked, because a host project's would name the host's database."""
+        return self._db or DASHBOARD  # type: ignore[attr-defined]
 
     create = get_or_create = update_or_create = bulk_create = bulk_update = refuse
     update = _update = delete = _raw_delete = select_for_update = refuse

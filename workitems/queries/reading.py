@@ -22,7 +22,8 @@ def select[Row: models.Model](model: type[Row], rest: str, params: dict[str, Any
 
     `rest` is the text after the FROM clause, in which the table has the alias `i`.
     """
-    using, fields = router.db_for_read(model), model._meta.concrete_fields
+    using = router.db_for_read(model) if model._meta.managed else DASHBOARD  # only users and sessions are managed
+    fields = model._meta.concrete_fields
     names, are_json = [field.attname for field in fields], [isinstance(field, models.JSONField) for field in fields]
     found = []
     sql = f"SELECT {columns_of(model)} FROM {model._meta.db_table} i {rest}"  # noqa: S608

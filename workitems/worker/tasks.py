@@ -15,6 +15,7 @@ from django.db import connections, transaction
 from fencewatch.compat.names import restore
 from fencewatch.workitems import protocol
 from fencewatch.workitems.conf import options, wake_ups
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.worker import failures, payload_checker, reconciler
@@ -73,12 +74,12 @@ def wake_on_commit(*, using: str = "worker") -> None:
     transaction.on_commit(publish, using=using, robust=True)
 
 
-def ask_on_commit(*, using: str = "default") -> None:
+def ask_on_commit(*, using: str = DASHBOARD) -> None:
     """Wake a worker to run reconciles when the transaction on `using` commits, without waiting for Celery beat."""
     transaction.on_commit(publish_reconcile, using=using, robust=True)
 
 
-def check_on_commit(*, using: str = "default") -> None:
+def check_on_commit(*, using: str = DASHBOARD) -> None:
     """Wake a worker to validate payloads when the transaction on `using` commits, without waiting for Celery beat."""
     transaction.on_commit(publish_check, using=using, robust=True)
 

@@ -12,14 +12,13 @@ from collections.abc import Generator, Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
-from django.conf import settings
-
 from fencewatch.dashboard.people.access import Person, operator_context
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.audit import exports
 from fencewatch.workitems.audit.entries import EntryFilters, keys, position_of, rows_of
 from fencewatch.workitems.audit.exports import Export
 from fencewatch.workitems.audit.proofs import restores, sealed
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 
@@ -77,7 +76,7 @@ class ExportFile:
             with closing(self._zip):
                 manifest = yield from self._contents()
                 self._add("manifest.json", (json.dumps(manifest, indent=1, ensure_ascii=False) + "\n").encode())
-                self._add(CHECKER, (settings.ROOT / "workitems/audit" / CHECKER).read_bytes())
+                self._add(CHECKER, (options.ROOT / "workitems/audit" / CHECKER).read_bytes())
             yield self._sink.take()
             whole = True
         finally:

@@ -6,10 +6,11 @@ from typing import Any
 from urllib.parse import urlencode
 
 from django import forms
-from django.contrib.auth import get_user_model
 from django.http import QueryDict
 
 from fencewatch.dashboard.people.access import Tenant
+from fencewatch.dashboard.people.names import id_of
+from fencewatch.dashboard.templating import Form
 from fencewatch.workitems.audit import short_ids
 from fencewatch.workitems.audit.entries import COMMAND, OUTCOMES, EntryFilters
 from fencewatch.workitems.audit.presets import PRESETS
@@ -78,7 +79,7 @@ class MomentField(forms.CharField):
             raise forms.ValidationError(WRITE_A_TIME) from None
 
 
-class EntryFilterForm(forms.Form):
+class EntryFilterForm(Form):
     """The form that parses the audit log page's filters from the query string."""
 
     since = MomentField(label="From (UTC)", max_length=40, required=False)
@@ -196,6 +197,4 @@ def user_id_of(text: str) -> int | None:
         return 0
     if text.isascii() and text.isdecimal():
         return min(int(text), 2**63 - 1) or NOBODY
-    numbers = get_user_model().objects.using("accounts").values_list("pk", flat=True)
-    found = numbers.filter(username=text).first() or numbers.filter(username=plain(text)).first()
-    return NOBODY if found is None else int(found)
+    return id_of(text) or id_of(plain(text)) or NOBODY

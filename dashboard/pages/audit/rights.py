@@ -15,6 +15,7 @@ from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.people.access import PersonRequest, Tenant, operator_view
 from fencewatch.dashboard.people.names import names_of
+from fencewatch.dashboard.templating import Form
 from fencewatch.workitems.audit.entries import audit_scope
 from fencewatch.workitems.audit.rights_history import Names, Rights, Span, rights_csv, rights_during
 from fencewatch.workitems.db.tenancy import ROLES
@@ -41,7 +42,7 @@ class DayField(forms.DateField):
         )
 
 
-class RightsForm(forms.Form):
+class RightsForm(Form):
     """The filters of the rights page. Without a day, it shows today."""
 
     on = DayField("On (UTC)")

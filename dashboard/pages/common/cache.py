@@ -10,11 +10,10 @@ from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from typing import Any, cast
 
-from django.conf import settings
-
 from fencewatch.dashboard.people import sources
 from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.people.sessions import has_just_acted
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import shards
 
 _lock = threading.Lock()
@@ -28,13 +27,13 @@ def cached[Found](request: PersonRequest, name: Hashable, reads: Callable[[], Fo
     cache, to see its effect. `request.read_at` and `request.sources` are set to the time and WAL position at which the
     result was read.
     """
-    if has_just_acted(request) or not settings.SHARED_SECONDS:
+    if has_just_acted(request) or not options.SHARED_SECONDS:
         return reads()
     # A user who must not read a lagging replica must not get values that others read from it either.
     name = (name, sources.allows_lag(), request.person.source and request.person.source.unfit)
     own: Future[Any] = Future()
     with _lock:
-        oldest = time.monotonic() - settings.SHARED_SECONDS
+        oldest = time.monotonic() - options.SHARED_SECONDS
         for key in [key for key, (read_at, old) in _read.items() if read_at <= oldest and old.done()]:
             del _read[key]
         request.read_at, answer = _read.setdefault(

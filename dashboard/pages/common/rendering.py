@@ -5,15 +5,13 @@ import time
 import zlib
 from typing import Any
 
-from django.conf import settings
 from django.http import HttpRequest, HttpResponse, HttpResponseNotModified, HttpResponseRedirect
-from django.shortcuts import render
-from django.template.loader import render_to_string
 
 from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.routing.actions import page_of_form
 from fencewatch.dashboard.sharding.request_state import shard_state_of
+from fencewatch.dashboard.templating import is_watching, render, render_to_string
 from fencewatch.version import __version__
 from fencewatch.workitems.alerting.notifications.descriptions import SUSPENDED
 from fencewatch.workitems.alerting.notifications.health import HealthProblem
@@ -87,7 +85,7 @@ def _age(request: PersonRequest) -> str:
 
 def watch_status(request: Any) -> mirror.Status | None:
     """Return the status of `fencewatch watch`'s local copy of a work table; None in other modes or before sign-in."""
-    if not getattr(settings, "WATCHES", False) or not hasattr(request, "person"):
+    if not is_watching() or not hasattr(request, "person"):
         return None
     if not hasattr(request, "watch"):
         request.watch = mirror.status()

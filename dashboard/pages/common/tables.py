@@ -6,11 +6,11 @@ from typing import Any
 
 import django_tables2 as tables
 from django.http import HttpRequest
-from django.template.loader import get_template
 from django_tables2.tables import TableOptions
 
 from fencewatch.dashboard.pages.common.known_filters import UnknownFilter
 from fencewatch.dashboard.pages.common.table_rows import rows_html
+from fencewatch.dashboard.templating import get_template
 
 SORT = "sort"
 
@@ -19,7 +19,7 @@ class Cell(tables.Column):
     """A column whose cells are the partial of its name in the table's `cells` template.
 
     The partial sees the page's context, the record as `row`, and the column as `column`. A column can be sorted if it
-    has `order_by`. `partial` names another partial, for columns that share one.
+    has `order_by`. `partial` names another partial, for columns that share one, or `template#partial`.
     """
 
     empty_values = ()
@@ -31,9 +31,9 @@ class Cell(tables.Column):
     def render(self, record: Any, table: Any, bound_column: Any, value: Any) -> str:
         name = self.partial or bound_column.name
         if name not in table.partials:
-            table.partials[name] = get_template(f"{table.cells}#{name}")
+            table.partials[name] = get_template(name if "#" in name else f"{table.cells}#{name}")
         with table.context.push(row=record, column=bound_column, value=value):
-            return str(table.partials[name].template.render(table.context))
+            return str(table.partials[name].render(table.context))
 
 
 class _Columns(dict[str, Any]):

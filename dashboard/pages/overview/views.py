@@ -5,7 +5,6 @@ from typing import Any
 
 from django.http import HttpResponse
 from django.template.backends.utils import csrf_input
-from django.template.loader import render_to_string
 from django.utils.safestring import SafeString
 from django.views.decorators.http import require_safe
 
@@ -19,6 +18,7 @@ from fencewatch.dashboard.pages.overview.tables import CausesTable
 from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
 from fencewatch.dashboard.sharding.request_state import shard_state_of
+from fencewatch.dashboard.templating import render_to_string
 from fencewatch.workitems.queries.causes import SHOWN, Waiting, for_person
 
 # Stands for each user's own token in the cached HTML. User input cannot imitate it, because templates escape `<`.

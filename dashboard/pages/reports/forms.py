@@ -10,6 +10,7 @@ from django.http import QueryDict
 from fencewatch.dashboard.pages.audit.forms import MomentField
 from fencewatch.dashboard.pages.reports.preview import KIND_WORDS, MEANING_WORDS
 from fencewatch.dashboard.people.access import Tenant
+from fencewatch.dashboard.templating import Form
 from fencewatch.workitems.operations.reports.columns import Columns, guessed, guessed_kinds, hash_of_value
 from fencewatch.workitems.operations.reports.lines import Covered
 from fencewatch.workitems.operations.reports.provider_file import ENCODINGS, Described
@@ -21,7 +22,7 @@ NOT_CHOSEN = "-1"  # the status field's value until the user picks a column or "
 ORDER_NEEDED = "Day and month could be swapped in this file. Say which comes first."
 
 
-class FileForm(forms.Form):
+class FileForm(Form):
     """The upload form: a provider's report, with the job type and tenant that it covers."""
 
     type = forms.ChoiceField(label="Job type")
@@ -51,7 +52,7 @@ def _column(label: str) -> forms.TypedChoiceField:
     return forms.TypedChoiceField(label=label, coerce=int, required=False, empty_value=None)
 
 
-class ColumnsForm(forms.Form):
+class ColumnsForm(Form):
     """The form that maps a report's columns, and each value of its status and type columns, to a meaning."""
 
     key = forms.TypedChoiceField(label="Idempotency key, or the provider’s reference", coerce=int)

@@ -4,7 +4,6 @@ import uuid
 from collections.abc import Buffer, Callable
 from typing import Any
 
-from django.conf import settings
 from django.contrib import messages
 from django.http import HttpResponse, HttpResponseRedirect
 from django.urls import reverse
@@ -17,6 +16,7 @@ from fencewatch.dashboard.pages.retention.tables import FinishedWorkTable, Other
 from fencewatch.dashboard.people.access import PersonRequest, Tenant, operator_view
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.models import Erasure, LegalHold
 from fencewatch.workitems.queries.reading import database_clock, stamp_of
@@ -51,7 +51,7 @@ def preview(request: PersonRequest) -> HttpResponse:
         which = "Enter operation ids, or choose everything of the tenant; not both."
         fault = "Choose a tenant." if tenant is None else which
         return _data(request, {"fault": fault, "of": "erase"}, status=422)
-    answer = erasures.preview(tenant.digest, operations, key=settings.CONTEXT_KEY or b"")
+    answer = erasures.preview(tenant.digest, operations, key=options.CONTEXT_KEY or b"")
     if answer.erasure_id is None:
         return _data(request, {"fault": answer.sentence, "of": "erase"}, status=STATUSES[answer.outcome])
     address = reverse("erasure", args=[answer.erasure_id])

@@ -1,7 +1,5 @@
 """The tables of the review pages."""
 
-from django_tables2 import TemplateColumn
-
 from fencewatch.dashboard.pages.audit.tables import EntriesTable
 from fencewatch.dashboard.pages.common.tables import Cell, Table
 
@@ -47,8 +45,8 @@ class ReviewedTable(EntriesTable):
     caption = "Entries to review"
 
     when = Cell("When")  # `sort` belongs to the summary
-    choose = TemplateColumn(template_name=f"{PeriodsTable.cells}#choose", verbose_name="Tick")
-    marked = TemplateColumn(template_name=f"{PeriodsTable.cells}#marked", verbose_name="Mark")
+    choose = Cell("Tick", partial=f"{PeriodsTable.cells}#choose")
+    marked = Cell("Mark", partial=f"{PeriodsTable.cells}#marked")
 
     class Meta(EntriesTable.Meta):
         attrs = {"class": "audit-table entries reviewed"}

@@ -4,7 +4,6 @@ import secrets
 import time
 from threading import Lock
 
-from django.conf import settings
 from django.db import DatabaseError, InterfaceError
 from django.http import Http404, HttpRequest, HttpResponse
 from django.views.decorators.http import require_safe
@@ -12,6 +11,7 @@ from django.views.decorators.http import require_safe
 from fencewatch.dashboard.pages.common.database_errors import UNKNOWN_PROBLEM, database_problem
 from fencewatch.dashboard.people import high_water
 from fencewatch.workitems.alerting.metrics.exposition import CONTENT_TYPE, exposition
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import shards
 
 CACHE_SECONDS = 5
@@ -53,10 +53,10 @@ kept = _Cache()
 @require_safe
 def metrics(request: HttpRequest) -> HttpResponse:
     """Serve the metrics, summed over all tenants. Respond with 404 if no token is configured and 401 for a wrong one."""
-    if not settings.METRICS_TOKEN:
+    if not options.METRICS_TOKEN:
         raise Http404
     scheme, _, given = request.headers.get("Authorization", "").partition(" ")
-    if scheme.lower() != "bearer" or not secrets.compare_digest(given.encode(), settings.METRICS_TOKEN.encode()):
+    if scheme.lower() != "bearer" or not secrets.compare_digest(given.encode(), options.METRICS_TOKEN.encode()):
         return HttpResponse(status=401, headers={"WWW-Authenticate": "Bearer"}, content_type="text/plain")
     status, body = kept.answer()
     return HttpResponse(body, status=status, content_type=CONTENT_TYPE)

@@ -12,6 +12,7 @@ from django.http import QueryDict
 from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.people.access import Person
+from fencewatch.dashboard.templating import Form
 from fencewatch.workitems.queries.lists import spell_window
 from fencewatch.workitems.queries.overview import UNREGISTERED, WINDOWS, BadFilter, Filters, JobFacts
 from fencewatch.workitems.queries.scope import EVENTS, SORTS
@@ -71,7 +72,7 @@ class JobTypesField(forms.MultipleChoiceField):
         return len(value) <= 100 and "\0" not in value
 
 
-class FilterForm(forms.Form):
+class FilterForm(Form):
     """The form that parses the work list's filters from the query string.
 
     An invalid value is an error, because ignoring it would list more items than the user asked for.

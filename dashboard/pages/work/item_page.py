@@ -3,7 +3,6 @@
 from collections.abc import Mapping
 from typing import Any
 
-from django.conf import settings
 from django.urls import reverse
 
 from fencewatch.dashboard.pages.common.action_forms import (
@@ -18,6 +17,7 @@ from fencewatch.dashboard.pages.work.history_table import HistoryTable
 from fencewatch.dashboard.pages.work.next_action import primary_action, refusals
 from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.people.names import names_of
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.operations import actions, approvals
 from fencewatch.workitems.queries.diagnosis import diagnose
 from fencewatch.workitems.queries.overview import Item
@@ -68,7 +68,7 @@ def item_context(
         if item.facts.registered and "replace" in applicable_actions(item)
         else (),
         "trace_id": trace_id,
-        "trace_url": settings.TRACE_URL.replace("{trace_id}", trace_id),
+        "trace_url": options.TRACE_URL.replace("{trace_id}", trace_id),
         "live_url": f"{own}?before={before}" if before.isdecimal() else own,
     }
 

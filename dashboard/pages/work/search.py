@@ -2,7 +2,6 @@
 
 from dataclasses import dataclass
 
-from django.conf import settings
 from django.http import HttpResponse
 from django.shortcuts import redirect
 from django.urls import reverse
@@ -13,6 +12,7 @@ from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
 from fencewatch.dashboard.sharding.request_state import shard_state_of
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.operations.search import Searched, search
@@ -51,7 +51,7 @@ def _read(request: PersonRequest) -> _Read:
     if request.method != "POST" or (wanted and wanted.has_prefix and begins and begins.rows):
         return _Read(begins=begins)
     try:
-        answer = search(_asked(request), key=settings.CONTEXT_KEY or b"")
+        answer = search(_asked(request), key=options.CONTEXT_KEY or b"")
     except BadIdentifier as error:
         return _Read(refused=(400, f"This is not a digest or an operation id: {error}"))
     if answer.outcome != "applied":

@@ -23,6 +23,7 @@ from fencewatch.workitems.cluster.replicas.positions import (
 )
 from fencewatch.workitems.conf.databases import DASHBOARD, REPLICA
 from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.own_connections import for_thread
 
 log = logging.getLogger(__name__)
 
@@ -39,7 +40,7 @@ class Monitor(threading.Thread):
     """The monitoring thread for one shard's replica. `fault` is the problem found by the last check, if any."""
 
     def __init__(self, database: str) -> None:
-        super().__init__(name=f"watches the replica of {database}", daemon=True)
+        super().__init__(target=for_thread(self._watch), name=f"watches the replica of {database}", daemon=True)
         self.database = database
         self.fault: Unfit | None = Unfit.UNREACHABLE
         self.has_checked = threading.Event()
@@ -60,7 +61,7 @@ class Monitor(threading.Thread):
                 return replace(now, lsn=last.lsn)
         return now
 
-    def run(self) -> None:
+    def _watch(self) -> None:
         with (
             shards.on_shard(self.database),
             _unpooled(DASHBOARD) as primary,

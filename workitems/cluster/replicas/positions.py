@@ -12,10 +12,10 @@ from dataclasses import dataclass
 from typing import Any
 
 import psycopg
-from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper as Connection
 
 from fencewatch.workitems.conf.databases import REPLICA
+from fencewatch.workitems.db.own_connections import handler
 
 SILENT_SECONDS = 2.0  # the timeout for a query that normally takes a millisecond
 
@@ -96,7 +96,7 @@ class Replica:
 
 def with_replica() -> list[str]:
     """Return the names of the shards that have a replica."""
-    return [alias.removeprefix(REPLICA) for alias in connections.settings if alias.startswith(REPLICA)]
+    return [alias.removeprefix(REPLICA) for alias in handler().settings if alias.startswith(REPLICA)]
 
 
 def query_primary(connection: Connection, database: str, *, user_id: int = 0) -> Primary:

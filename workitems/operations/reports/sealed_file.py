@@ -12,7 +12,8 @@ from typing import IO
 from uuid import UUID
 
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
-from django.conf import settings
+
+from fencewatch.workitems.conf import options
 
 PART_BYTES = 1_000_000
 _LABEL = b"fencewatch/report/1"
@@ -35,4 +36,4 @@ def unseal(sealed: bytes, *, report: UUID, number: int) -> bytes:
 
 
 def _cipher(report: UUID) -> AESGCM:
-    return AESGCM(hmac.digest(settings.SECRET_KEY.encode(), _LABEL + report.bytes, "sha256"))
+    return AESGCM(hmac.digest(options.SECRET_KEY.encode(), _LABEL + report.bytes, "sha256"))

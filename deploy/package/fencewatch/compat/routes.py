@@ -24,6 +24,7 @@ from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page,
 from fencewatch.dashboard.pages.inbox import views as inbox
 from fencewatch.dashboard.pages.work import actions
 from fencewatch.dashboard.people.access import operator_context
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.operations import approvals
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
@@ -114,7 +115,7 @@ def _each(request: Any, ticks: dict[str, int], act: Act, *, form: UUID, then: st
     if others == answers:
         return _refused(request, reasons, status=status_of(others[0]))
     for wake in (wake_on_commit, ask_on_commit, check_on_commit):
-        wake(using="default")
+        wake(using=DASHBOARD)
     text = f"Done for {len(answers) - len(others)} of {len(answers)}. {reasons}"
     messages.add_message(request, messages.WARNING if others else messages.SUCCESS, text.strip())
     return SeeOther(then)

@@ -1,0 +1,72 @@
+"""The dashboard's own template engine. A host project's templates, tags and formats neither affect it nor see it."""
+
+import functools
+from collections.abc import Mapping
+from importlib import import_module
+from typing import Any
+
+from django import forms
+from django.conf import settings
+from django.forms import renderers
+from django.http import HttpRequest, HttpResponse
+from django.template import Engine, Template
+from django.template.backends.django import get_package_libraries
+from django.template.context import make_context
+from django.utils.safestring import SafeString
+
+from fencewatch.workitems.conf import options
+
+
+class Form(forms.Form):
+    """A form whose widgets look the same whatever the setting FORM_RENDERER is."""
+
+    default_renderer = renderers.DjangoTemplates()
+
+
+def is_watching() -> bool:
+    """Return whether this is the read-only dashboard of `fencewatch watch`."""
+    return options.is_own_project() and getattr(settings, "WATCHES", False)
+
+
+def mode(request: HttpRequest) -> dict[str, bool]:
+    """Context processor: `mounted` tells whether the pages run inside a host project."""
+    return {"mounted": not options.is_own_project()}
+
+
+@functools.cache
+def _engine(watches: bool) -> Engine:
+    tags = import_module("fencewatch.dashboard.templatetags")
+    return Engine(
+        dirs=[str(options.ROOT / folder) for folder in ("templates/watch",) * watches + ("templates",)],
+        context_processors=[
+            "django.template.context_processors.request",
+            "django.contrib.messages.context_processors.messages",
+            f"{__name__}.mode",
+        ],
+        libraries={
+            **{module.rpartition(".")[2]: module for module in get_package_libraries(tags)},
+            "cache": f"{__name__}.fragments",
+            "django_tables2": f"{__name__}.tables",
+            "l10n": "django.templatetags.l10n",
+            "static": f"{__name__}.static",
+        },
+    )
+
+
+def get_template(name: str) -> Template:
+    """Return a template of the dashboard, or a partial such as `dashboard/tables/work.html#state`."""
+    return _engine(is_watching()).get_template(name)
+
+
+def render_to_string(
+    name: str, context: Mapping[str, Any] | None = None, request: HttpRequest | None = None
+) -> SafeString:
+    """Render a template of the dashboard. Numbers are never localised, because forms send them back."""
+    return get_template(name).render(make_context(dict(context or {}), request, use_l10n=False, use_tz=True))
+
+
+def render(
+    request: HttpRequest | None, name: str, context: Mapping[str, Any] | None = None, *, status: int = 200
+) -> HttpResponse:
+    """Respond with a template of the dashboard, in UTF-8."""
+    return HttpResponse(render_to_string(name, context, request), "text/html; charset=utf-8", status=status)
