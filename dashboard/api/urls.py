@@ -3,7 +3,7 @@
 from django.http import HttpRequest, HttpResponse
 from django.urls import path, re_path
 
-from fencewatch.dashboard.api import endpoints, items, openapi, problems  # noqa: F401
+from fencewatch.dashboard.api import batches, endpoints, holds, items, openapi, problems, webhooks  # noqa: F401
 
 
 @endpoints.answering

@@ -97,8 +97,7 @@ def query_shards[Found](
     def read() -> tuple[Found, int | None, str | None] | None:
         set_script_prefix(prefix)
         try:
-            _catch_up(sharding)
-            return _renewing_permissions(
+            return with_newest_permissions(
                 sharding, lambda: sources.reading(request, in_context) if is_for_page else in_context()
             )
         except RightsExpired:
@@ -122,11 +121,13 @@ def query_shards[Found](
     return {name: one[0] for name, one in answers.found.items() if one}
 
 
-def _renewing_permissions[Found](sharding: ShardState, reads: Callable[[], Found]) -> Found:
-    """Call `reads`. If this shard's copy of the permissions has expired, renew it from the shard `main` and retry.
+def with_newest_permissions[Found](sharding: ShardState, reads: Callable[[], Found]) -> Found:
+    """Bring the current shard's copy of the permissions up to date, and call `reads`.
 
-    The keeper normally renews the copy, so it expires only when no keeper is running.
+    If the copy has expired, renew it from the shard `main` and retry. The keeper normally renews it, so it expires only
+    when no keeper is running.
     """
+    _catch_up(sharding)
     try:
         return reads()
     except RightsExpired:

@@ -85,7 +85,7 @@ VERBS_OF_KIND = {
     "overrides": "confirm_lossless end_resend_period lift_legal_hold",
     "rights": "member_add member_remove member_change team_add team_remove team_change right_give right_take"
     " right_change rights_limit account_deactivate account_activate account_delete worker_allow worker_withdraw"
-    " worker_change producer_add producer_revoke producer_change",
+    " worker_change producer_add producer_revoke producer_change webhook_token_add webhook_token_revoke",
     "doubles": "double_effect close_double",
 }
 KIND_OF_VERB = {verb: kind for kind, verbs in VERBS_OF_KIND.items() for verb in verbs.split()}

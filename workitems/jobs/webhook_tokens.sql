@@ -40,7 +40,8 @@ BEGIN
     PERFORM fencewatch.enter(
         CASE WHEN NEW.revoked_at IS NULL THEN 'webhook_token_add' ELSE 'webhook_token_revoke' END, 'applied',
         of_tenant => t.digest, why => fencewatch.reason_given(),
-        of_subject => jsonb_build_object('is', to_jsonb(NEW) - '{token_hash,tenants,created_at}'::text[]))
+        of_subject => jsonb_build_object('of', NEW.label,
+                                         'is', to_jsonb(NEW) - '{token_hash,label,tenants,created_at}'::text[]))
        FROM unnest(NEW.tenants) t (digest);
     RETURN NULL;
 END $$;

@@ -2,9 +2,11 @@
 
 from collections.abc import Mapping
 from typing import Any
+from uuid import UUID
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
+from fencewatch.workitems.operations import approvals
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, submit_item_action
 from fencewatch.workitems.operations.approvals import payload_faults
 from fencewatch.workitems.operations.messages import refusal_message, unfit
@@ -32,6 +34,15 @@ def request_agreement(
     """Ask a second user to approve an action. The request lapses if the item's state or fence changes from `seen`."""
     parts = _parts(op_digest, given, using=using)
     return submit_item_action("request", op_digest, seen, subject=verb, **parts, using=using)
+
+
+def decide_request(request_id: UUID, decision: str, *, reason: str, token: UUID | None) -> ActionResult:
+    """Agree to, decline or withdraw a request for a second approver, and wake the processes that follow it up."""
+    answer = approvals.decide(request_id, decision, reason=reason, token=token)
+    if answer.outcome == "applied":
+        wake_on_commit(using=DASHBOARD)
+        ask_on_commit()
+    return answer
 
 
 def wake_for(verb: str) -> None:

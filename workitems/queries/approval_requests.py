@@ -6,12 +6,12 @@ from dataclasses import dataclass
 from typing import Any
 from uuid import UUID
 
-from django.db.models import BooleanField, F, Func, Q
+from django.db.models import BooleanField, F, Func, Q, QuerySet
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.models import SecondPersonRequest, WorkItem
+from fencewatch.workitems.models import ActionToken, SecondPersonRequest, Tenant, WorkItem
 from fencewatch.workitems.queries.reading import database_clock, select, stamp_of
 from fencewatch.workitems.queries.scope import Scope
 
@@ -19,6 +19,7 @@ SHOWN = 200
 _TO_DECIDE = "SELECT fencewatch.requests_to_decide() + fencewatch.batches_to_decide() + fencewatch.erasures_to_decide()"
 OF_ITEM = 10
 LATELY = datetime.timedelta(days=7)
+_UNCHANGED = Func(F("request_id"), function="fencewatch.is_as_asked", output_field=BooleanField())
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -103,12 +104,11 @@ def requests(scope: Scope) -> Requests:
     at = database_clock()
     objects = SecondPersonRequest.objects
     visible = objects.for_all() if scope.sees_all else objects.for_tenants(scope.tenants)
-    unchanged = Func(F("request_id"), function="fencewatch.is_as_asked", output_field=BooleanField())
     not_ended = visible.filter(ended_at__isnull=True, expires_at__gt=at)
-    open_now = list(not_ended.filter(unchanged).order_by("requested_at")[: SHOWN + 1])
+    open_now = list(not_ended.filter(_UNCHANGED).order_by("requested_at")[: SHOWN + 1])
     ended = visible.filter(requested_at__gt=at - LATELY).filter(Q(ended_at__isnull=False) | Q(expires_at__lte=at))
     found = _requests(open_now[:SHOWN], at=at)
-    decided = _requests([*ended.order_by("-requested_at")[:50], *not_ended.exclude(unchanged)[:50]], at=at)
+    decided = _requests([*ended.order_by("-requested_at")[:50], *not_ended.exclude(_UNCHANGED)[:50]], at=at)
     # Some items may have changed since the first statement.
     decided += tuple(request for request in found if not request.waits)
     return Requests(
@@ -117,6 +117,38 @@ def requests(scope: Scope) -> Requests:
         decided=tuple(sorted(decided, key=lambda request: request.ended_at or request.requested_at, reverse=True)),
         cut=len(open_now) > SHOWN,
     )
+
+
+def newest(*, waiting: bool, before: tuple[datetime.datetime, UUID] | None, take: int) -> tuple[Request, ...]:
+    """Return up to `take` approval requests, newest first, that were sent `before` a time and id.
+
+    With `waiting`, leave out those that have ended, have expired, or whose item has changed.
+    """
+    at, found = database_clock(), _here()
+    if waiting:
+        found = found.filter(_UNCHANGED, ended_at__isnull=True, expires_at__gt=at)
+    if before:
+        found = found.filter(requested_at__lte=before[0]).exclude(requested_at=before[0], request_id__gte=before[1])
+    return _requests(list(found.order_by("-requested_at", "-request_id")[:take]), at=at)
+
+
+def by_id(request_id: UUID) -> Request | None:
+    """Return an approval request, or None if it does not exist or this user may not see it."""
+    return next(iter(_requests(list(_here().filter(request_id=request_id)), at=database_clock())), None)
+
+
+def sent_with(token: UUID) -> Request | None:
+    """Return the approval request that this user sent with this idempotency token, or None if it is no longer kept."""
+    sent = ActionToken.objects.get(token=token)
+    found = _here().filter(op_digest=sent.op_digest, verb=sent.subject, requested_by=sent.user_id)
+    first = found.filter(requested_at__gte=sent.at).order_by("requested_at")[:1]
+    return next(iter(_requests(list(first), at=database_clock())), None)
+
+
+def _here() -> QuerySet[SecondPersonRequest]:
+    """Return the requests that the user may see, without the copies that a tenant's move leaves on its old shard."""
+    here = Tenant.objects.for_all().filter(lives_in=None).values("tenant_digest")
+    return SecondPersonRequest.objects.for_all().filter(tenant_digest__in=here)
 
 
 def answers_to(found: Sequence[Request]) -> Mapping[UUID, Sequence[RequestDecision]]:

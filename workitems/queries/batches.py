@@ -101,6 +101,20 @@ def batches() -> tuple[Batch, ...]:
     return tuple(Batch.objects.filter(made_at__gt=since, started_at__isnull=False).order_by("-started_at")[:SHOWN])
 
 
+def newest(*, stage: str | None, before: tuple[datetime.datetime, UUID] | None, take: int) -> list[Batch]:
+    """Return up to `take` batches, newest first, that were made `before` a time and id."""
+    found = Batch.objects.filter(stage=stage) if stage else Batch.objects.all()
+    if before:
+        found = found.filter(made_at__lte=before[0]).exclude(made_at=before[0], batch_id__gte=before[1])
+    return list(found.order_by("-made_at", "-batch_id")[:take])
+
+
+def made_with(token: UUID, *, user_id: int) -> Batch | None:
+    """Return the batch that a user made lately with this idempotency token, which `chosen_by` holds as `once`."""
+    lately = Batch.objects.filter(made_by=user_id, made_at__gt=database_clock() - LATELY)
+    return lately.filter(chosen_by__once=str(token)).first()
+
+
 def asked() -> tuple[Batch, ...]:
     """Return the batches that await a second approver, oldest first."""
     return tuple(Batch.objects.filter(stage="asked").order_by("started_at")[:SHOWN])

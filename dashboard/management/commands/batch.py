@@ -12,6 +12,7 @@ from uuid import UUID, uuid4
 
 from django.core.management.base import CommandError
 
+from fencewatch.dashboard.api.batch_shapes import progress_as_json
 from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, Caller
 from fencewatch.dashboard.management.commands.work import EXIT, NO_SUCH_ITEM
 from fencewatch.dashboard.management.list_options import add_filter_flags, filters_of, query_of
@@ -112,18 +113,8 @@ class Command(PlainCommand):
             self.stderr.write(refusal_message("no_such_batch"))
             return NO_SUCH_ITEM
         of = found.batch
-        output = {
-            "batch": str(batch),
-            "verb": of.verb,
-            "stage": stage_of(of),
-            "items": of.items,
-            "not_examined": found.unexamined,
-            "needs_second_person": of.takes_two,
-            "forecast": {part.key: part.count for part in found.expected if part.key},
-            "results": {part.key: part.count for part in found.kinds},
-        }
         if as_json:
-            self.stdout.write(json.dumps(output))
+            self.stdout.write(json.dumps(progress_as_json(found)))
             return 0
         lines = [f"{VERBS[of.verb].button}: {of.items:,} items, {stage_of(of)}. Batch {batch}"]
         if of.proof:

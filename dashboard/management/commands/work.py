@@ -29,7 +29,6 @@ from fencewatch.dashboard.management.item_output import (
 from fencewatch.dashboard.management.list_options import add_filter_flags, filters_of
 from fencewatch.dashboard.people.access import Person, TooSlow
 from fencewatch.workitems.audit.id_export import Selection
-from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.identifiers import full, show_fence
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, parse
 from fencewatch.workitems.jobs.payloads.json_errors import why_unparseable
@@ -39,7 +38,14 @@ from fencewatch.workitems.models import SecondPersonRequest
 from fencewatch.workitems.operations import actions, approvals
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.operations.perform import Given, because_of, perform_action, request_agreement, wake_for
+from fencewatch.workitems.operations.perform import (
+    Given,
+    because_of,
+    decide_request,
+    perform_action,
+    request_agreement,
+    wake_for,
+)
 from fencewatch.workitems.queries import find as finding
 from fencewatch.workitems.queries import merging, overview
 from fencewatch.workitems.queries.approval_requests import requests
@@ -51,7 +57,6 @@ from fencewatch.workitems.text.invisible import plain
 from fencewatch.workitems.verbs import ON_ITEMS
 from fencewatch.workitems.verbs.others import ON_REQUESTS
 from fencewatch.workitems.verbs.row import Choice, Input, Payload, Verb
-from fencewatch.workitems.worker.tasks import ask_on_commit, wake_on_commit
 
 EXIT = {"applied": 0, "changed": 3, "refused": 4, "busy": 5}
 NO_SUCH_ITEM = 6
@@ -187,10 +192,7 @@ class Command(PlainCommand):
     def _act(self, options: dict[str, Any]) -> int:
         code, once = options["verb"], options["once"] or uuid4()
         if code in DECISIONS:
-            answer = approvals.decide(options["request"], code, reason=options["reason"], token=once)
-            if answer.outcome == "applied":
-                ask_on_commit()
-                wake_on_commit(using=DASHBOARD)
+            answer = decide_request(options["request"], code, reason=options["reason"], token=once)
             return self._answer(options, answer, {"request": str(options["request"]), "verb": code, "once": str(once)})
         digest, given = _digest(options["digest"]), _given(COMMANDS[code], options)
         seen = ExpectedState(state=options["state"], fence=options["fence"], reason=options["reason"], token=once)

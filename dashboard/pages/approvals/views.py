@@ -25,11 +25,11 @@ from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.sharding.fan_out import Parts, fans_out
-from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.operations import approvals
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.operations.perform import decide_request
 from fencewatch.workitems.queries.approval_requests import Request, RequestDecision, answers_to
 from fencewatch.workitems.queries.approval_requests import requests as read_requests
 from fencewatch.workitems.queries.batches import asked
@@ -38,7 +38,6 @@ from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.retention.kept import erasures_asked
 from fencewatch.workitems.verbs import VERBS
 from fencewatch.workitems.verbs.row import Verb
-from fencewatch.workitems.worker.tasks import ask_on_commit, wake_on_commit
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -63,12 +62,10 @@ def decide(request: PersonRequest, decision: str) -> HttpResponse:
         request_id = UUID(of)
     except ValueError:
         return missing(request)
-    answer = approvals.decide(request_id, decision, reason=texts["reason"], token=token)
+    answer = decide_request(request_id, decision, reason=texts["reason"], token=token)
     if answer.because == "no_such_request":
         return missing(request)
     if answer.outcome == "applied":
-        wake_on_commit(using=DASHBOARD)
-        ask_on_commit()
         return SeeOther(f"{reverse('requests')}?did={token}")
     context, _ = _context(request, tried=(of, decision), answer=answer, given=texts)
     forms = [form for part in ("yours", "asked") for card in context[part] for form in card.forms]

@@ -1,0 +1,123 @@
+"""Endpoints that list, set and release the holds of job types."""
+
+import datetime
+from typing import Annotated, TypedDict
+
+from pydantic import AwareDatetime, Field
+
+from fencewatch.dashboard.api.actions import KEY, action_token, applied
+from fencewatch.dashboard.api.context import ApiRequest, as_user
+from fencewatch.dashboard.api.endpoints import endpoint
+from fencewatch.dashboard.api.fields import Body, Time
+from fencewatch.dashboard.pages.common.cross_shard import SECONDS
+from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.operations import actions
+from fencewatch.workitems.operations.actions import ActionResult
+from fencewatch.workitems.queries import overview
+from fencewatch.workitems.queries.overview import JobFacts
+from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.verbs import VERBS
+
+
+class Hold(TypedDict):
+    """A job type and its hold."""
+
+    job_type: str
+    is_held: bool
+    held_until: Annotated[Time | None, Field(description="The end of its hold, which may be in the past.")]
+    reason: str | None
+    held_by: Annotated[int | None, Field(description="The user's id. Null for a command or a failed check.")]
+
+
+class Holds(TypedDict):
+    """All job types, by name."""
+
+    holds: list[Hold]
+
+
+class HoldResult(TypedDict):
+    """A hold that was set or released."""
+
+    outcome: str
+    repeated: bool
+    hold: Annotated[Hold, Field(description="The job type as it is now.")]
+    missing_shards: Annotated[list[str], Field(description="Shards that the change has not reached yet.")]
+
+
+class Release(Body):
+    """A job type's hold as the caller saw it, and the reason for changing it."""
+
+    job_type: str = Field(max_length=100)
+    held_until: AwareDatetime | None = Field(strict=False, description="`held_until` exactly as the list showed it.")
+    reason: str
+
+
+class NewHold(Release):
+    """A job type's hold as the caller saw it, and the new one."""
+
+    hours: int = Field(gt=-(2**31), lt=2**31, description="1 to 720, from now.", examples=[4])
+
+
+@endpoint("GET", "holds", name="holds", response=Holds, tag="holds")
+def list_holds(request: ApiRequest) -> Holds:
+    """List the job types with their holds.
+
+    The list is complete, and has no pages.
+    """
+    with as_user(request) as person:
+        at = database_clock()
+        return Holds(holds=[] if person.scope.is_empty else [_as_json(one, at) for one in overview.job_types()])
+
+
+@endpoint(
+    "POST", "holds", name="holds", response=HoldResult, tag="holds", errors=[409], description=VERBS["hold"].effect
+)
+def hold(request: ApiRequest, body: NewHold, key: str = KEY) -> HoldResult:
+    """Put a job type on hold."""
+    with as_user(request, writes=True) as person:
+        token = action_token(person, key)
+        answer = actions.hold(body.job_type, seen_until=_seen(body), hours=body.hours, reason=body.reason, token=token)
+        result = _result(answer, body.job_type)
+    return _synced(result)
+
+
+@endpoint("POST", "holds/release", name="hold-release", response=HoldResult, tag="holds", errors=[409])
+def release_hold(request: ApiRequest, body: Release, key: str = KEY) -> HoldResult:
+    """End the hold of a job type."""
+    with as_user(request, writes=True) as person:
+        token = action_token(person, key)
+        answer = actions.release_hold(body.job_type, seen_until=_seen(body), reason=body.reason, token=token)
+        result = _result(answer, body.job_type)
+    return _synced(result)
+
+
+def _seen(body: Release) -> datetime.datetime | None:
+    """Return the hold's end in UTC, because PostgreSQL refuses some offsets that RFC 3339 allows."""
+    try:
+        return body.held_until and body.held_until.astimezone(datetime.UTC)
+    except OverflowError:  # no hold ends in the year 1 or 9999, so it has changed
+        return datetime.datetime.min.replace(tzinfo=datetime.UTC)
+
+
+def _result(answer: ActionResult, job_type: str) -> HoldResult:
+    applied(answer)
+    facts = next((one for one in overview.job_types() if one.name == job_type), None)
+    hold = _as_json(facts or JobFacts(name=job_type, registered=False), database_clock())
+    return HoldResult(outcome=answer.outcome, repeated=answer.repeated, hold=hold, missing_shards=[])
+
+
+def _synced(result: HoldResult) -> HoldResult:
+    """Carry a committed change to the other shards, and name those that miss it."""
+    result["missing_shards"] = sorted(metadata_sync.sync(role="accounts", seconds=SECONDS))
+    return result
+
+
+def _as_json(facts: JobFacts, at: datetime.datetime) -> Hold:
+    is_held = facts.held_until is not None and facts.held_until > at
+    return Hold(
+        job_type=facts.name,
+        is_held=is_held,
+        held_until=facts.held_until.isoformat() if facts.held_until else None,
+        reason=facts.held_reason if is_held else None,
+        held_by=facts.held_by if is_held else None,
+    )
