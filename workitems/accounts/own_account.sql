@@ -44,7 +44,7 @@ BEGIN
     IF NOT FOUND THEN
         RETURN false;
     END IF;
-    PERFORM fencewatch.enter('password_change', 'applied', of_subject => jsonb_build_object('user_id', of_user));
+    PERFORM fencewatch.enter_own(of_user, 'password_change');
     RETURN true;
 END $$;
 

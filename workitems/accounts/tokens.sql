@@ -40,15 +40,26 @@ END $$;
 CREATE TRIGGER name_token BEFORE INSERT ON audit_entry FOR EACH ROW
     WHEN (strpos(current_setting('fencewatch.context', true), ':') > 0) EXECUTE FUNCTION fencewatch.name_token();
 
+-- Audit a change that a user has made to their own account. The accounts role vouches for the user, as at sign-in.
+CREATE OR REPLACE FUNCTION fencewatch.enter_own(of_user bigint, of_verb text, details jsonb DEFAULT '{}') RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    former text := coalesce(current_setting('fencewatch.context', true), '');
+BEGIN
+    PERFORM fencewatch.stand_in(of_user);
+    PERFORM fencewatch.enter(of_verb, 'applied', of_subject => jsonb_build_object('user_id', of_user) || details);
+    PERFORM set_config('fencewatch.context', former, true);
+END $$;
+
 -- Audit a token's creation and its revocation by its user, on main only. The label stays out, since entries are never
 -- erased. fencewatch.end_tokens audits the other ways in which a token ends.
 CREATE OR REPLACE FUNCTION fencewatch.enter_token() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF NOT EXISTS (SELECT FROM fencewatch.parcel_key k WHERE k.is_taking) THEN
-        PERFORM fencewatch.enter(TG_ARGV[0], 'applied', of_subject => jsonb_strip_nulls(jsonb_build_object(
-            'user_id', NEW.user_id, 'token_id', NEW.token_id, 'scope', NEW.scope,
-            'tenants', cardinality(NEW.tenant_digests), 'until', (NEW.expires_at AT TIME ZONE 'UTC')::date)));
+        PERFORM fencewatch.enter_own(NEW.user_id, TG_ARGV[0], jsonb_strip_nulls(jsonb_build_object(
+            'token_id', NEW.token_id, 'scope', NEW.scope, 'tenants', cardinality(NEW.tenant_digests),
+            'until', (NEW.expires_at AT TIME ZONE 'UTC')::date)));
     END IF;
     RETURN NULL;
 END $$;

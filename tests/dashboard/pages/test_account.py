@@ -37,7 +37,9 @@ def ada(tenants: tuple[str, str]) -> Any:
 
 
 def subjects(superuser: Any, verb: str) -> list[Any]:
-    return [one for (one,) in superuser.execute("SELECT subject FROM audit_entry WHERE verb = %s", [verb])]
+    """The subjects of the entries of this verb whose actor is the user that they are about."""
+    own = "SELECT subject FROM audit_entry WHERE verb = %s AND to_jsonb(actor) = subject -> 'user_id'"
+    return [one for (one,) in superuser.execute(own, [verb])]
 
 
 def label_and_digest(superuser: Any, tenant_id: str) -> tuple[str, str]:
