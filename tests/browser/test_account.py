@@ -5,8 +5,8 @@ from playwright.sync_api import Page, expect
 
 from fencewatch.dashboard.people import tokens
 from tests.browser.sign_in import sign_in
-from tests.factories.account_page import IPHONE, NEW_PASSWORD, browser, is_signed_in
-from tests.factories.people import PASSWORD, add_person
+from tests.factories.account_page import IPHONE, NEW_PASSWORD, is_signed_in
+from tests.factories.people import PASSWORD, add_person, signed_in
 from tests.fixtures.processes import Pages
 from tests.fixtures.readability import assert_fits_and_is_readable
 
@@ -17,8 +17,10 @@ def test_somebody_makes_a_token_ends_a_session_and_changes_the_password(
     page: Page, pages: Pages, tenants: tuple[str, str]
 ) -> None:
     ada = add_person("ada", *tenants)
-    phone = browser(agent=IPHONE)
     sign_in(page, pages, "ada")
+    ada.refresh_from_db()  # the server has replaced the tests' cheap hash
+    phone = signed_in(ada, HTTP_USER_AGENT=IPHONE)
+    assert is_signed_in(phone)
     page.click(".me summary")
     page.get_by_role("link", name="Your account").click()
     page.click("#add-token summary")

@@ -28,4 +28,5 @@ class TokensTable(Table):
     scope = Cell("Scope")
     used = Cell("Last used")
     ends = Cell("Expires")
+    ended = Cell("Why it ended")
     revoke = Cell("Action")

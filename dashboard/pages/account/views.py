@@ -137,8 +137,8 @@ def _tokens(request: PersonRequest, at: datetime.datetime) -> dict[str, Any]:
     longest = tokens.longest_days(person.user_id)
     valid, ended = ([row for row in rows if (row["token"].status == "good") is wanted] for wanted in (True, False))  # type: ignore[attr-defined]
     return {
-        "tokens": TokensTable(valid) if valid else None,
-        "ended_tokens": TokensTable(ended, exclude=["revoke"]) if ended else None,
+        "tokens": TokensTable(valid, exclude=["ended"]) if valid else None,
+        "ended_tokens": TokensTable(ended, exclude=["ends", "revoke"]) if ended else None,
         "most_tokens": tokens.MOST_TOKENS,
         "token_days": sorted({min(days, longest) for days in DAYS}),
         "token_form": {"scope": "read", "days": str(min(30, longest))},

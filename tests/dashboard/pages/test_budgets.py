@@ -53,6 +53,7 @@ BUDGETS = {
     "review": ("/audit/reviews/2025-03/", 26, 10),
     "export-ids": ("/work/ids/?state=unknown", 18, 8),
     "entry": ("/audit/1/", 13, 4),
+    "account": ("/account/", 16, 8),
 }
 FORMS = {
     *(
@@ -74,6 +75,13 @@ FORMS = {
         "erasure-agree",
         "erasure-cancel",
         "sign-out",
+        *(
+            "account-password",
+            "account-end-session",
+            "account-end-sessions",
+            "account-add-token",
+            "account-revoke-token",
+        ),
         "close-double",
         "review-mark",
         "review-sign-off",

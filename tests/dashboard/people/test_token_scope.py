@@ -37,7 +37,10 @@ def ada(tenants: tuple[str, str]) -> Any:
 
 @pytest.fixture
 def digests(tenants: tuple[str, str], superuser: Any) -> list[bytes]:
-    return [superuser.execute("SELECT tenant_digest FROM tenant WHERE tenant_id = %s", [one]).fetchone()[0] for one in tenants]
+    return [
+        superuser.execute("SELECT tenant_digest FROM tenant WHERE tenant_id = %s", [one]).fetchone()[0]
+        for one in tenants
+    ]
 
 
 @pytest.fixture
@@ -114,7 +117,7 @@ def test_a_read_only_token_lists_and_finds_but_no_command_acts(
     (tmp_path / "report.csv").write_text("key\n1\n")
     for command in [
         reconcile(tenants[0]),
-        ("work", "export-ids", "--state", "unknown", "--reason", "x", "--to", str(tmp_path / "ids.csv")),
+        ("work", "export-ids", "--state", "unknown", "--reason", "x", str(tmp_path / "ids.csv")),
         ("batch", "new", "verdict", "--state", "unknown"),
         ("batch", "cancel", str(uuid4()), "--reason", "x"),
         ("erase", "preview", "north", "--everything"),
@@ -135,11 +138,15 @@ def test_an_action_stays_in_the_tokens_tenants_and_its_entry_names_the_token(
     with pytest.raises((SystemExit, CommandError)):
         run(*reconcile(tenants[1]))
     assert run(*reconcile(tenants[0]))["outcome"] == "applied"
-    applied = "SELECT tenant_digest, subject -> 'by_token' FROM audit_entry WHERE verb = 'reconcile' AND outcome = 'applied'"
+    applied = (
+        "SELECT tenant_digest, subject -> 'by_token' FROM audit_entry WHERE verb = 'reconcile' AND outcome = 'applied'"
+    )
     assert superuser.execute(applied).fetchall() == [(digests[0], token.token_id)]
 
 
-def test_a_narrowed_token_whose_row_lacks_its_scope_is_not_valid(ada: Any, digests: list[bytes], superuser: Any) -> None:
+def test_a_narrowed_token_whose_row_lacks_its_scope_is_not_valid(
+    ada: Any, digests: list[bytes], superuser: Any
+) -> None:
     """A shard keeps such a row if it got the token while it still had the earlier schema."""
     secrets = [tokens.make(user=ada, label="", days=1, **one) for one in ({"scope": "read"}, {"tenants": digests}, {})]
     superuser.execute("UPDATE personal_token SET scope = DEFAULT, tenant_digests = DEFAULT")
