@@ -119,7 +119,7 @@ def test_a_read_only_token_lists_and_finds_but_no_command_acts(
         reconcile(tenants[0]),
         ("work", "export-ids", "--state", "unknown", "--reason", "x", str(tmp_path / "ids.csv")),
         ("batch", "new", "verdict", "--state", "unknown"),
-        ("batch", "cancel", str(uuid4()), "--reason", "x"),
+        ("batch", "cancel", str(uuid4())),
         ("erase", "preview", "north", "--everything"),
         ("report", str(tmp_path / "report.csv"), "--job-type", "test.job"),
     ]:
