@@ -11,7 +11,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import environment
-from fencewatch.workitems.conf.options import is_own_project
+from fencewatch.workitems.conf.mount import is_own_project
 
 # The alias of the dashboard's connection, with the role `fencewatch_web`. In a host project `default` is the host's.
 DASHBOARD = "fencewatch_web" if settings.configured and not is_own_project() else "default"

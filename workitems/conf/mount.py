@@ -8,6 +8,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import Any
 
+from django.conf import settings
 from django.db.utils import ConnectionHandler
 
 
@@ -21,3 +22,8 @@ class Mount:
 
 
 current: ContextVar[Mount | None] = ContextVar("fencewatch_mount", default=None)
+
+
+def is_own_project() -> bool:
+    """Return whether this process runs with Fencewatch's own Django settings, and not inside a host project."""
+    return getattr(settings, "IS_FENCEWATCH", False)

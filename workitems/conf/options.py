@@ -11,12 +11,7 @@ from typing import TYPE_CHECKING
 from django.conf import settings
 
 from fencewatch.workitems.conf import mount
-
-
-def is_own_project() -> bool:
-    """Return whether this process runs with Fencewatch's own Django settings, and not inside a host project."""
-    return getattr(settings, "IS_FENCEWATCH", False)
-
+from fencewatch.workitems.conf.mount import is_own_project as is_own_project
 
 if TYPE_CHECKING:  # mypy sees each setting with its type, and no `__getattr__` that would accept any name
     from fencewatch.workitems.conf.page_settings import *  # noqa: F403
