@@ -3,7 +3,6 @@
 import datetime
 from typing import Any
 
-from django.conf import settings
 from django.http import HttpRequest
 from django.views.decorators.debug import sensitive_variables
 from ninja.security.base import AuthBase
@@ -13,6 +12,7 @@ from fencewatch.dashboard.api.problems import Problem
 from fencewatch.dashboard.people import sign_in_limits, tokens
 from fencewatch.dashboard.people.sign_in import client_ip
 from fencewatch.dashboard.people.sign_in_limits import Limit
+from fencewatch.workitems.conf import options
 
 FAILURES_PER_MINUTE = 30
 _CHALLENGE = 'Bearer realm="fencewatch"'
@@ -64,7 +64,7 @@ class PersonalToken(Bearer):
 
 def count(*subject: str, per_minute: int | None = None) -> None:
     """Count a request against the rate limit of `subject`. Raise a problem with status 429 if it is used up."""
-    most = per_minute or settings.API_REQUESTS_PER_MINUTE
+    most = per_minute or options.API_REQUESTS_PER_MINUTE
     limit = Limit(subject=("api", str(most), *subject), tries=most, refill_every=datetime.timedelta(minutes=1) / most)
     if not sign_in_limits.take([limit]):
         wait = max(1, sign_in_limits.wait([limit]))

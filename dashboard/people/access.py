@@ -14,7 +14,6 @@ from collections.abc import Buffer, Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Any, Concatenate
 
-from django.conf import settings
 from django.db import OperationalError, connections, transaction
 from django.db.models import QuerySet
 from django.http import HttpRequest, HttpResponseBase, StreamingHttpResponse
@@ -27,6 +26,7 @@ from fencewatch.dashboard.people.signed_out import is_poll, signed_out
 from fencewatch.dashboard.people.tokens import Token
 from fencewatch.version import __version__
 from fencewatch.workitems.accounts import host_users
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
 from fencewatch.workitems.errors import FencewatchError, RightsExpired
@@ -222,7 +222,7 @@ def operator_context(
     if token and writes and not (token.may_act or only_searches):
         raise ReadOnlyToken
     try:
-        if writes and settings.PEOPLE_TABLE:
+        if writes and options.PEOPLE_TABLE:
             host_users.refresh()  # refresh all accounts, because a two-person approval also checks the other user's
         high_water.compare_once()
         with (
@@ -250,7 +250,7 @@ def operator_context(
 
             signed = functools.partial(
                 mint,
-                key=settings.CONTEXT_KEY or b"",  # the dashboard's settings require a key
+                key=options.CONTEXT_KEY or b"",  # the dashboard's settings require a key
                 user_id=user_id,
                 expires_at=expires_at,
                 backend_pid=backend_pid,

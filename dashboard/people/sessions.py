@@ -8,16 +8,15 @@ copy on a shard that missed the sign-out.
 from collections.abc import Callable
 from typing import Any
 
-from django.conf import settings
 from django.contrib.auth import SESSION_KEY
 from django.contrib.sessions.backends import db
 from django.contrib.sessions.backends.base import UpdateError
-from django.contrib.sessions.models import Session
 from django.db import DatabaseError, OperationalError
 from django.http import HttpRequest
 from django.utils import timezone
 
 from fencewatch.compat.sessions import with_new_backend
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import execute, fetch_all
 from fencewatch.workitems.queries.reading import select
@@ -46,7 +45,7 @@ class SessionStore(db.SessionStore):
         """Return the session's data. An ended or unknown session is empty, and its key is discarded."""
         wanted = {"key": self.session_key, "now": timezone.now()}
         found = in_each_shard(
-            lambda: select(Session, "WHERE i.session_key = %(key)s AND i.expire_date > %(now)s", wanted)
+            lambda: select(self.model, "WHERE i.session_key = %(key)s AND i.expire_date > %(now)s", wanted)
         )
         copies = [copy for of_one in found for copy in of_one]
         if copies and all(copy.session_data for copy in copies):
@@ -101,4 +100,4 @@ def has_just_acted(request: HttpRequest) -> bool:
     """Return whether this request is a POST, or the user's last POST is so recent that cached data may predate it."""
     # The period is longer than the cache's lifetime, to allow for clock skew between web hosts.
     since: float = timezone.now().timestamp() - request.session.get(ACTED_AT, 0)
-    return request.method == "POST" or since < 3 * settings.SHARED_SECONDS
+    return request.method == "POST" or since < 3 * options.SHARED_SECONDS

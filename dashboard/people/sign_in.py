@@ -28,6 +28,7 @@ from django.views.decorators.debug import sensitive_variables
 
 from fencewatch.dashboard.people import sign_in_limits
 from fencewatch.dashboard.people.sign_in_limits import Limit
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.queries.overview import spell
@@ -152,7 +153,7 @@ def client_ip(request: HttpRequest | None) -> str:
             break
         address = getattr(address, "ipv4_mapped", None) or address
         nearest = str(address if address.version == 4 else ip_network((int(address), 48), strict=False))
-        if not any(address in network for network in settings.PROXIES):
+        if not any(address in network for network in options.PROXIES):
             break
     return nearest
 

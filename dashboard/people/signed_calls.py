@@ -10,8 +10,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from django.conf import settings
-
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_row, fetch_value
 
@@ -27,5 +26,5 @@ def signed_call(function: str, arguments: Mapping[str, Any], *, user_id: int) ->
     )
     transaction_id = fetch_value("SELECT pg_current_xact_id()::text", using=DASHBOARD)
     message = f"call|{function}|{user_id}|{transaction_id}|{request}"
-    signature = hmac.digest(settings.CONTEXT_KEY or b"", message.encode(), hashlib.sha256)
+    signature = hmac.digest(options.CONTEXT_KEY or b"", message.encode(), hashlib.sha256)
     return tuple(fetch_row(f"SELECT * FROM fencewatch.{function}(%s, %s)", [request, signature], using=DASHBOARD))  # noqa: S608

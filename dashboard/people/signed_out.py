@@ -1,14 +1,17 @@
 """Responses to unauthenticated requests."""
 
+from urllib.parse import urlsplit
+
 from django.conf import settings
 from django.contrib.auth import REDIRECT_FIELD_NAME
-from django.contrib.auth.views import redirect_to_login
-from django.http import HttpRequest, HttpResponse, QueryDict
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect, QueryDict
 from django.shortcuts import resolve_url
 from django_htmx.http import HttpResponseClientRedirect
 from django_htmx.middleware import HtmxDetails
 
 from fencewatch.dashboard.routing.actions import page_of_form
+from fencewatch.dashboard.templating import render
+from fencewatch.version import __version__
 
 
 def is_poll(request: HttpRequest) -> bool:
@@ -23,14 +26,12 @@ def signed_out(request: HttpRequest) -> HttpResponse:
     htmx gets 401 with HX-Redirect instead of a redirect, so that polling stops and the sign-in form is not swapped into
     the page.
     """
-    ended = getattr(request, "session_ended", "")
+    if getattr(request, "host_user", None):  # signed in to the host project, and unknown to Fencewatch
+        return render(request, "dashboard/no_role.html", {"version": __version__}, status=403)
     if not HtmxDetails(request):
         back = request.get_full_path() if request.method == "GET" else page_of_form(request)
-        response: HttpResponse = redirect_to_login(back, resolve_url(settings.LOGIN_URL), REDIRECT_FIELD_NAME)
-        if not back or ended:
-            response["Location"] = _sign_in_url(back=back, ended=ended)
-        return response
-    url = _sign_in_url(back=_page_of(request), ended=ended)
+        return HttpResponseRedirect(sign_in_url(request, back=back))
+    url = sign_in_url(request, back=_page_of(request))
     response = HttpResponseClientRedirect(
         url, content="You are signed out. Sign in again.\n", content_type="text/plain"
     )
@@ -38,14 +39,15 @@ def signed_out(request: HttpRequest) -> HttpResponse:
     return response
 
 
-def _sign_in_url(*, back: str, ended: str) -> str:
-    query = QueryDict(mutable=True)
+def sign_in_url(request: HttpRequest, *, back: str) -> str:
+    """Return the URL of the sign-in page, which is the host project's if the pages are mounted, with a link back."""
+    url = urlsplit(getattr(request, "host_sign_in", "") or resolve_url(settings.LOGIN_URL))
+    query = QueryDict(url.query, mutable=True)
     if back:
-        query[REDIRECT_FIELD_NAME] = back
-    if ended:
+        query[REDIRECT_FIELD_NAME] = request.build_absolute_uri(back) if url.netloc else back
+    if ended := getattr(request, "session_ended", ""):
         query["ended"] = ended
-    url = resolve_url(settings.LOGIN_URL)
-    return f"{url}?{query.urlencode(safe='/')}" if query else url
+    return url._replace(query=query.urlencode(safe="/")).geturl()
 
 
 def _page_of(request: HttpRequest) -> str:

@@ -13,12 +13,12 @@ from dataclasses import dataclass
 from typing import Any
 from uuid import UUID
 
-from django.conf import settings
 from django.contrib.auth import get_backends
 from django.db import DatabaseError, transaction
 from django.views.decorators.debug import sensitive_variables
 
 from fencewatch.workitems.accounts import host_users
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row
 from fencewatch.workitems.text.invisible import hidden_in
 
@@ -144,7 +144,7 @@ def authenticate(secret: str) -> Token | None:
     """Return the valid token with this secret, or None. Raises: PeopleUnreadable."""
     hashes = {"full": _hash(secret.strip(), is_narrowed=False), "narrowed": _hash(secret.strip(), is_narrowed=True)}
     found = fetch_row(_FIND, hashes, using="accounts")
-    if found and settings.PEOPLE_TABLE:
+    if found and options.PEOPLE_TABLE:
         # Look again after the refresh, which is what revokes the token after a change in the host's table.
         found = host_users.refresh(found[1]) and fetch_row(_FIND, hashes, using="accounts")
     if not found:

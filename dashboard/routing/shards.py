@@ -19,7 +19,11 @@ SHARD_PATH = re.compile(rf"/in/({NAME_PATTERN})(/.*)")
 CROSS_SHARD_ROUTES = frozenset(
     {"overview", "trends", "work", "find", "export-ids", "inbox", "requests", "batches", "batch-new", "audit", "health"}
 )
-UNSHARDED_ROUTES = frozenset({"alive", "sign-in", "confirm-sign-in", "sign-out", "runbooks", "runbook"})
+UNSHARDED_ROUTES = frozenset(
+    {"alive", "sign-in", "confirm-sign-in", "sign-out", "runbooks", "runbook"}
+    | {"account", "account-add-token", "account-revoke-token"}
+    | {"account-password", "account-end-session", "account-end-sessions"}
+)
 OBJECT_KEYS = frozenset({"digest", "batch_id", "report", "erasure_id"})  # URL parameters that identify an object
 
 

@@ -71,6 +71,11 @@ def find(name: str) -> HostUser | None:
     return found[0] if len(found) == 1 else None
 
 
+def with_key(host_id: str) -> HostUser | None:
+    """Return the host project's user with this primary key, or None. Raises PeopleUnreadable."""
+    return next(iter(_read(0, [host_id])), None)
+
+
 def upsert(user: HostUser) -> int:
     """Create or update this user's row in fencewatch.auth_user, and return the row's id."""
     name, password, is_active = user.copy

@@ -8,11 +8,12 @@ from django.contrib.auth.password_validation import validate_password
 
 from fencewatch.dashboard.people import tokens
 from fencewatch.dashboard.people.access import Tenant
+from fencewatch.dashboard.templating import Form
 
 DAYS = (1, 7, 30, 90, 366)  # the lives that the page offers
 
 
-class TokenForm(forms.Form):
+class TokenForm(Form):
     """The form for a new token. `tokens.make` checks the ranges."""
 
     form_id = forms.UUIDField(error_messages=dict.fromkeys(("required", "invalid"), "Send the form again."))
@@ -30,7 +31,7 @@ class TokenForm(forms.Form):
         self.fields["tenant"].choices = [(one.full, one.label) for one in tenants]  # type: ignore[attr-defined]
 
 
-class PasswordForm(forms.Form):
+class PasswordForm(Form):
     """The form for a new password. The view checks the current one, because that is rate-limited."""
 
     current = forms.CharField(strip=False, error_messages={"required": "Type your current password."})

@@ -49,7 +49,12 @@ def is_newer(*, using: str = "owner") -> bool:
 def why_not_run(alias: str) -> str | None:
     """Return why this code cannot run against the database, or None."""
     with unpooled_cursor(alias) as cursor:
-        found = read(cursor)
+        return why_not_run_on(cursor)
+
+
+def why_not_run_on(cursor: Any) -> str | None:
+    """Return why this code cannot run against the database of an open cursor, or None."""
+    found = read(cursor)
     if found and found.schema < SCHEMA:
         return (
             f"The database has schema {found.schema}, and this version needs {SCHEMA}. Run `fencewatch migrate` with"

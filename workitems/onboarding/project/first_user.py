@@ -92,8 +92,6 @@ def _require_usable(found: list[Any], name: str, table: str, columns: list[str])
         why = f"{table} has {'several users' if found else 'no user'} whose {columns[1]} is {name}"
     elif not found[0][1]:
         why = f"the user {name} is not active"
-    elif not found[0][0]:
-        why = f"the user {name} has no password"
     else:
         return
     raise CannotSetUp(f"{why}. Give --person an account that can sign in to your project. Nothing was changed.")

@@ -1,0 +1,42 @@
+"""The mounted dashboard's URLconf: that of `fencewatch web`, with the host project's sign-in in place of its own."""
+
+import contextlib
+from collections.abc import Iterator
+
+import ninja  # noqa: F401  # it registers a converter once, which the host may need too
+from django.urls import converters, path, resolvers
+
+from fencewatch.dashboard.mounted import sign_in
+from fencewatch.dashboard.routing.actions import post_only
+
+
+@contextlib.contextmanager
+def _own_converters() -> Iterator[None]:
+    """Keep the path converters that the block registers to itself. Django has one registry, and refuses a name twice."""
+    registered = converters.REGISTERED_CONVERTERS
+    of_host = dict(registered)
+
+    def put(chosen: dict[str, object]) -> None:
+        registered.clear()
+        registered.update(chosen)
+        converters.get_converters.cache_clear()  # type: ignore[attr-defined]
+        resolvers._route_to_regex.cache_clear()  # type: ignore[attr-defined]
+
+    put({name: one for name, one in of_host.items() if type(one).__module__.startswith("ninja.")})
+    try:
+        yield
+    finally:
+        put(of_host)
+
+
+with _own_converters():
+    from fencewatch.dashboard import urls
+
+urlpatterns = [
+    *(route for route in urls.urlpatterns if route not in urls.own_sign_in),
+    path("sign-in/confirm/", sign_in.confirm, name="confirm-sign-in"),
+    path("sign-out/", post_only(sign_in.sign_out), name="sign-out"),
+]
+
+handler404 = urls.handler404
+handler500 = urls.handler500
