@@ -42,10 +42,14 @@ BEGIN
         by_month := '{}';
         totals := '{0,0,0}';
         FOR m IN SELECT * FROM fencewatch.months_of(of_period) LOOP
-            SELECT count(*) AS entries, count(*) FILTER (WHERE person IN (e.actor, e.second_person)) AS own
+            SELECT coalesce(sum(g.entries), 0) AS entries,
+                   coalesce(sum(g.entries) FILTER (WHERE fencewatch.same_person(person, g.actor)
+                                                      OR fencewatch.same_person(person, g.second_person)), 0) AS own
               INTO counted
-              FROM fencewatch.audit_entry e
-             WHERE e.at >= m.since AND e.at < m.until AND (tenant IS NULL OR e.tenant_digest = tenant);
+              FROM (SELECT e.actor, e.second_person, count(*) AS entries
+                      FROM fencewatch.audit_entry e
+                     WHERE e.at >= m.since AND e.at < m.until AND (tenant IS NULL OR e.tenant_digest = tenant)
+                     GROUP BY e.actor, e.second_person) g;
             SELECT coalesce(sum(k.marks), 0) AS marks, count(*) FILTER (WHERE k.newest = 'follow_up') AS follow_ups
               INTO marked
               FROM (SELECT count(*) AS marks, (array_agg(e.subject ->> 'mark' ORDER BY e.entry_id DESC))[1] AS newest

@@ -227,7 +227,7 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.agree_to_batch(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    press.because := CASE WHEN fencewatch.same_person(press.other, press.person) THEN 'own_request' END;
+    press.because := fencewatch.second_person_fault(press.other, press.person, 'own_request');
     UPDATE fencewatch.batch b
        SET stage = 'running',
            agreed_by = press.person,

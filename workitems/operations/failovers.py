@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 from datetime import datetime
 
+from fencewatch.workitems.accounts.same_person import ONE_PERSON
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
 
@@ -47,6 +48,7 @@ _SENTENCES = {
     "expired": "The proposal expired after 24 hours. Propose it again.",
     "proposer_may_no_longer": "The user who proposed it no longer has the permission. Propose it yourself, and let"
     " another user confirm.",
+    **ONE_PERSON,
     "same_person": "You proposed it yourself. Another person must confirm it.",
 }
 

@@ -12,15 +12,6 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_agg(r.timeline) FROM reached r
 $$;
 
--- True if two accounts belong to one human: they are the same account, or share an e-mail address.
-CREATE OR REPLACE FUNCTION fencewatch.same_person(one bigint, other bigint) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT one = other
-        OR EXISTS (SELECT FROM fencewatch.auth_user a
-                     JOIN fencewatch.auth_user b ON lower(btrim(a.email)) = lower(btrim(b.email))
-                    WHERE a.id = one AND b.id = other AND btrim(a.email) <> '')
-$$;
-
 -- These functions return applied, changed, refused or busy with a reason code. They do not raise on a refusal, as that
 -- would roll back its audit entry.
 CREATE OR REPLACE FUNCTION fencewatch.propose_lossless(since bigint, until bigint, why text, proof text,
@@ -57,7 +48,8 @@ BEGIN
                     WHEN found_row.withdrawn_at IS NOT NULL THEN 'withdrawn'
                     WHEN found_row.confirmed_at IS NOT NULL THEN 'confirmed_already'
                     WHEN found_row.expires_at <= clock_timestamp() THEN 'expired'
-                    WHEN fencewatch.same_person(found_row.proposed_by, person) THEN 'same_person'
+                    WHEN fencewatch.same_person(found_row.proposed_by, person)
+                    THEN fencewatch.second_person_fault(found_row.proposed_by, person, 'same_person')
                     WHEN NOT fencewatch.is_entitled(found_row.proposed_by, 'propose_lossless', NULL)
                     THEN 'proposer_may_no_longer' END;
     outcome := CASE WHEN because IS NULL THEN 'applied'
@@ -115,8 +107,8 @@ GRANT SELECT, INSERT, UPDATE ON lossless_failover TO fencewatch_actions;
 GRANT SELECT ON lossless_failover TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.nothing_lost(bigint, bigint), fencewatch.safe_timelines()
     TO fencewatch_web, fencewatch_worker, fencewatch_keeping, fencewatch_actions;
-GRANT EXECUTE ON FUNCTION fencewatch.same_person(bigint, bigint), fencewatch.timeline(),
-    fencewatch.context_user(), fencewatch.context_parts() TO fencewatch_actions;
+GRANT EXECUTE ON FUNCTION fencewatch.timeline(), fencewatch.context_user(), fencewatch.context_parts()
+    TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.propose_lossless, fencewatch.confirm_lossless, fencewatch.withdraw_lossless
     TO fencewatch_web;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_actions;

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+from fencewatch.workitems.accounts.same_person import ONE_PERSON
 from fencewatch.workitems.verbs import VERBS
 
 _FAULTS_SHOWN = 5
@@ -37,7 +38,8 @@ _BECAUSE = {
     "request_expired": "The request expired. Send a new one if it is still needed.",
     "requester_may_no_longer": "The user who sent the request no longer has the permission. Send a new request if it is"
     " still needed.",
-    "own_request": "This is your own request. Another person must decide.",
+    **ONE_PERSON,
+    "own_request": "This is your own request, or that of an account with your e-mail address. Another person must decide.",
     "not_your_request": "Only the person who sent the request can withdraw it. Decline it instead.",
     "not_your_team": "It belongs to another producer team, which must decide. `fencewatch team add` adds users to a"
     " team.",

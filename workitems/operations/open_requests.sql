@@ -20,9 +20,9 @@ $$;
 -- The code that bars the current user from deciding a request, or null.
 CREATE OR REPLACE FUNCTION fencewatch.bars_from_deciding(of_request uuid) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN fencewatch.same_person(r.requested_by, fencewatch.context_user()) THEN 'own_request'
-                WHEN NOT fencewatch.still_may(r) THEN 'requester_may_no_longer'
-                ELSE fencewatch.not_theirs(r.verb, r.tenant_digest, r.job_type) END
+    SELECT coalesce(fencewatch.second_person_fault(r.requested_by, fencewatch.context_user(), 'own_request'),
+                    CASE WHEN NOT fencewatch.still_may(r) THEN 'requester_may_no_longer'
+                         ELSE fencewatch.not_theirs(r.verb, r.tenant_digest, r.job_type) END)
       FROM fencewatch.second_person_request r
      WHERE r.request_id = of_request AND fencewatch.context_sees(r.tenant_digest)
 $$;

@@ -268,7 +268,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN r.ended_at IS NOT NULL THEN 'decided_already'
                 WHEN r.expires_at <= clock_timestamp() THEN 'request_expired'
                 WHEN press.verb = 'withdraw' THEN CASE WHEN r.requested_by <> press.person THEN 'not_your_request' END
-                WHEN fencewatch.same_person(r.requested_by, press.person) THEN 'own_request'
+                WHEN fencewatch.same_person(r.requested_by, press.person)
+                THEN fencewatch.second_person_fault(r.requested_by, press.person, 'own_request')
                 WHEN press.verb = 'agree' AND NOT fencewatch.still_may(r) THEN 'requester_may_no_longer'
                 WHEN char_length(r.input ->> 'operation') >= 4
                      AND strpos(lower(press.why), lower(r.input ->> 'operation')) > 0 THEN 'reason_names_the_item'
@@ -295,6 +296,6 @@ GRANT UPDATE (ended_at, ended_as, ended_by, ended_why, ended_xid) ON second_pers
 GRANT SELECT, DELETE ON second_person_request TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION
     fencewatch.with_request, fencewatch.decide, fencewatch.decision_refusal, fencewatch.open_request,
-    fencewatch.agreed, fencewatch.same_person, fencewatch.still_may
+    fencewatch.agreed, fencewatch.still_may
     TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.request_waits TO fencewatch_reconciling;

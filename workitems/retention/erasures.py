@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from itertools import batched
 from typing import Any
 
+from fencewatch.workitems.accounts.same_person import ONE_PERSON
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import execute, fetch_row
 from fencewatch.workitems.operations.search import mask
@@ -26,6 +27,7 @@ _SENTENCES = {
     "no_such_item": "There is no such operation in this tenant, or retention has removed it.",
     "changed_meanwhile": "Another user decided first, so nothing was done. Reload the page.",
     "on_legal_hold": "A legal hold protects this tenant or a part of it. It must be lifted first.",
+    **ONE_PERSON,
     "same_person": "You requested this yourself. Another user must agree.",
     "requester_may_no_longer": "The requester has lost the permission for this. Cancel it, and request it yourself.",
 }

@@ -151,7 +151,8 @@ BEGIN
     -- A legal hold that somebody places at this moment comes before this, or is refused.
     PERFORM FROM fencewatch.tenant t WHERE t.tenant_digest = e.tenant_digest FOR UPDATE;
     because := CASE WHEN e.erasure_id IS NULL OR NOT fencewatch.context_sees(e.tenant_digest) THEN 'no_such_erasure'
-                    WHEN fencewatch.same_person(e.made_by, fencewatch.context_user()) THEN 'same_person'
+                    WHEN fencewatch.same_person(e.made_by, fencewatch.context_user())
+                    THEN fencewatch.second_person_fault(e.made_by, fencewatch.context_user(), 'same_person')
                     WHEN NOT fencewatch.is_entitled(e.made_by, 'erase', e.tenant_digest) THEN 'requester_may_no_longer'
                     ELSE fencewatch.erasure_refusal(e, why) END;
     IF because IS NULL AND e.agreed_by = fencewatch.context_user() THEN   -- a second press of the same button

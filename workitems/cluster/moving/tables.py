@@ -75,6 +75,7 @@ STAYING = (
     *("rollup", "rollup_delta", "cause_rollup", "marker", "worker_release"),
 )
 OF_NO_TENANT = (
+    *("account_tie", "one_time_link"),
     *("adoption", "archive_round", "audit_leaf", "audit_publication", "audit_seal", "audit_unsealed", "auth_group"),
     *("auth_group_permissions", "auth_permission", "auth_user", "auth_user_groups", "auth_user_user_permissions"),
     *("check_round", "context_key", "control_check", "counted", "decided", "django_content_type", "django_migrations"),

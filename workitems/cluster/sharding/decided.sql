@@ -59,7 +59,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     VALUES ('auth_user', false), ('membership', true), ('verb_right', true), ('team_member', true),
            ('teams_decide', false), ('personal_token', false), ('worker_scope', true), ('context_key', false),
            ('job_type', true), ('replaced_task', true), ('statement', true), ('drill', true),
-           ('retention_rule', false), ('key_namespace', false), ('job_name', false), ('webhook_token', true)
+           ('retention_rule', false), ('key_namespace', false), ('job_name', false),
+           ('account_tie', true), ('webhook_token', true)
 $$;
 
 -- The triggers are deferred to the commit, so the version row is the last that a transaction locks, and causes no

@@ -56,6 +56,7 @@ BEGIN
        FROM (SELECT role, tenant_id FROM fencewatch.worker_scope
              EXCEPT SELECT role, tenant_id
                       FROM jsonb_populate_recordset(NULL::fencewatch.worker_scope, content -> 'worker_scope')) x;
+    PERFORM fencewatch.restore_ties(content -> 'account_tie');
     INSERT INTO fencewatch.teams_decide (only_row) SELECT true WHERE content -> 'teams_decide' <> '[]'
     ON CONFLICT DO NOTHING;
     PERFORM fencewatch.raise_version();
