@@ -12,6 +12,7 @@ from fencewatch.dashboard.pages.common.rendering import missing
 from fencewatch.dashboard.pages.inbox import urls as inbox
 from fencewatch.dashboard.pages.job_types import urls as job_types
 from fencewatch.dashboard.pages.overview import urls as overview
+from fencewatch.dashboard.pages.people import urls as people
 from fencewatch.dashboard.pages.reports import urls as reports
 from fencewatch.dashboard.pages.retention import urls as retention
 from fencewatch.dashboard.pages.reviews import urls as reviews
@@ -37,6 +38,7 @@ urlpatterns = [
     *retention.urlpatterns,
     *audit.urlpatterns,
     *reviews.urlpatterns,
+    *people.urlpatterns,
     *account.urlpatterns,
     *account.own_sign_in,
     *sign_in.urlpatterns,

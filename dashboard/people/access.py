@@ -29,6 +29,7 @@ from fencewatch.workitems.accounts import host_users
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
+from fencewatch.workitems.db.tenancy import ADMINISTRATOR
 from fencewatch.workitems.errors import FencewatchError, RightsExpired
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Tenant as TenantRow
@@ -51,7 +52,9 @@ SELECT ARRAY(SELECT m.tenant_digest FROM fencewatch.membership m WHERE m.user_id
 _MENU = """
 SELECT ARRAY(SELECT (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = own.digest)
                FROM unnest(%(tenants)s::bytea[]) AS own (digest)),
-       fencewatch.may_somewhere('read_audit')
+       fencewatch.may_somewhere('read_audit'), a.digests, a.labels
+  FROM (SELECT coalesce(array_agg(tenant_digest), '{}'), coalesce(array_agg(label), '{}')
+          FROM fencewatch.own_administration()) a (digests, labels)
 """
 
 
@@ -95,6 +98,8 @@ class Menu:
 
     roles: tuple[tuple[str, str], ...]  # pairs of role and tenant name
     reads_audit: bool  # in at least one tenant
+    administers: bool  # at least one tenant
+    administers_all: bool
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -119,21 +124,32 @@ class Person:
     @functools.cached_property
     def menu(self) -> Menu:
         """The user's roles and audit permission for the page header, queried once and then cached."""
-        labels, reads_audit = fetch_row(
+        labels, reads_audit, administered, their_labels = fetch_row(
             _MENU, {"tenants": [one.tenant_digest for one in self.memberships]}, using=DASHBOARD
         )
+        held = [*self.memberships, *(Membership(tenant_digest=one, role=ADMINISTRATOR) for one in administered)]
         roles = (
-            (one.role, _tenant(one.tenant_digest, label).label if one.tenant_digest else "all tenants")
-            for one, label in zip(self.memberships, labels, strict=True)
+            (one.role, tenant_of(one.tenant_digest, label).label if one.tenant_digest else "all tenants")
+            for one, label in zip(held, labels + their_labels, strict=True)
         )
-        return Menu(roles=tuple(roles), reads_audit=reads_audit)
+        return Menu(
+            roles=tuple(roles),
+            reads_audit=reads_audit,
+            administers=bool(administered),
+            administers_all=None in administered,
+        )
+
+    @property
+    def only_administers(self) -> bool:
+        """True for an administrator who has no other role, and so sees no work."""
+        return not self.memberships and self.menu.administers
 
     @functools.cached_property
     def tenants(self) -> tuple[Tenant, ...]:
         """The first `TENANTS_LISTED` visible tenants, ordered by name. Use it inside `operator_context`."""
         sql = f"SELECT i.tenant_digest, i.label FROM fencewatch.tenant i WHERE {self.scope.condition} ORDER BY 2, 1"  # noqa: S608
         return tuple(
-            _tenant(*row) for row in fetch_all(f"{sql} LIMIT {TENANTS_LISTED}", self.scope.params, using=DASHBOARD)
+            tenant_of(*row) for row in fetch_all(f"{sql} LIMIT {TENANTS_LISTED}", self.scope.params, using=DASHBOARD)
         )
 
     @functools.cached_property
@@ -149,7 +165,9 @@ class Person:
         It searches all of the user's tenants, not only those that `tenants` lists. Call it inside `operator_context`.
         """
         is_cut = len(self.tenants) == TENANTS_LISTED
-        seen = [_tenant(bytes(row.tenant_digest), row.label) for row in self._tenant_rows()] if is_cut else self.tenants
+        seen = (
+            [tenant_of(bytes(row.tenant_digest), row.label) for row in self._tenant_rows()] if is_cut else self.tenants
+        )
         found = [tenant for tenant in seen if named in (tenant.label, tenant.short, tenant.full)] or [
             tenant for tenant in seen if plain(named) in (plain(tenant.label), tenant.short, tenant.full)
         ]
@@ -305,7 +323,8 @@ def _within(
     return [one for one, _ in pairs], [role for _, role in pairs]
 
 
-def _tenant(digest: bytes, label: str) -> Tenant:
+def tenant_of(digest: bytes, label: str) -> Tenant:
+    """Return a tenant, named by its short digest if it has no label."""
     short = show(digest, prefix="tn")
     return Tenant(digest=digest, label=label or short, short=short)
 

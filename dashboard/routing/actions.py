@@ -26,6 +26,7 @@ PAGE_OF_FORM = {
     "erase": "data",
     "place-hold": "data",
     "lift-hold": "data",
+    "people-add": "people-add",
     "sign-out": "overview",
     "account-password": "account",
     "account-end-session": "account",
@@ -47,6 +48,8 @@ def page_of_form(request: HttpRequest) -> str:
         return reverse("batch", args=[match.kwargs["batch_id"]])
     if match and "erasure_id" in match.kwargs:
         return reverse("erasure", args=[match.kwargs["erasure_id"]])
+    if match and "user_id" in match.kwargs:
+        return reverse("person", args=[match.kwargs["user_id"]])
     if match and "period" in match.kwargs:
         return reverse("review", args=[match.kwargs["period"]])
     if name in ("batch-new", "check-group"):  # the form's fields identify the list or inbox group that it was on

@@ -21,10 +21,13 @@ CROSS_SHARD_ROUTES = frozenset(
 )
 UNSHARDED_ROUTES = frozenset(
     {"alive", "sign-in", "confirm-sign-in", "sign-out", "runbooks", "runbook"}
+    | {"people", "people-add"}
     | {"account", "account-add-token", "account-revoke-token"}
     | {"account-password", "account-end-session", "account-end-sessions"}
 )
-OBJECT_KEYS = frozenset({"digest", "batch_id", "report", "erasure_id"})  # URL parameters that identify an object
+OBJECT_KEYS = frozenset(
+    {"digest", "batch_id", "report", "erasure_id", "user_id"}
+)  # URL parameters that identify an object
 
 
 def root_urlconf() -> str:

@@ -116,6 +116,7 @@ MAY_CALL: dict[str, set[str]] = {
         *TIMELINES,
         *("begin_export", "end_export", "inclusion_paths", "may_somewhere", "seal_status", "restore_entries"),
         "rights_record",
+        *("own_administration", "administered_tenants", "people", "administer"),
         *("holder_at", "was_active"),
         *("review_figures", "sign_off_fault", "sign_off", "mark_entries"),
         *("export_ids", "export_ids_refusal", "exported_ids", "exports_of"),
@@ -233,7 +234,7 @@ MAY_CALL: dict[str, set[str]] = {
         ),
         *("erase", "bucket_is_empty", "turn_history", "note_snapshots"),
         *("common_state", "pack_parcel", "take_parcel", "pack_traces", "take_traces", "take_receipt"),
-        *("find_twins", "begin_twin_search", "forget_drills"),
+        *("find_twins", "begin_twin_search", "forget_drills", "forget_rights"),
         *("begin_shadow", "report_shadow", "add_shadow_tasks", "put_shadow_findings", "end_shadow"),
     },
     "intake": {

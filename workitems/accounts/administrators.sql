@@ -64,7 +64,7 @@ CREATE OR REPLACE FUNCTION fencewatch.signed_request(of_function text, request t
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET debug_print_plan = off AS $$
     SELECT CASE WHEN EXISTS (
         SELECT FROM fencewatch.context_key k
-         WHERE k.retired_at IS NULL
+         WHERE k.retired_at IS NULL AND fencewatch.context_token() IS NULL   -- no token manages people
            AND sha256(signature) = sha256(fencewatch.keyed_digest(k.inner_pad, k.outer_pad, convert_to(
                    'call|' || of_function || '|' || fencewatch.context_user() || '|' || pg_current_xact_id() || '|'
                    || request, 'UTF8'))))

@@ -37,7 +37,8 @@ VALUES (%s, %s, %s, %s, %s, false, false, '', '', '', clock_timestamp())
 RETURNING id
 """
 _COPIES = """
-SELECT host_id, username, password, is_active FROM fencewatch.auth_user WHERE host_table = %s AND id = coalesce(%s, id)
+SELECT host_id, username, password, is_active, closed_at IS NOT NULL
+  FROM fencewatch.auth_user WHERE host_table = %s AND id = coalesce(%s, id)
 """
 _DEACTIVATE = """
 UPDATE fencewatch.auth_user SET is_active = false WHERE host_table = %s AND host_id = ANY (%s) AND is_active
@@ -112,12 +113,17 @@ def _refresh(user_id: int | None) -> tuple[bool, bool]:
     """Update this shard's copies of the host project's users. Return (any copy exists, any copy changed)."""
     copies = _copies(user_id)
     users = {user.host_id: user for user in _read(0, list(copies))}
-    changed = [user for user in users.values() if user.copy != copies[user.host_id]]
+    changed = [user for user in users.values() if _differs(user, *copies[user.host_id])]
     for user in changed:
         upsert(user)
-    if deleted := [host_id for host_id, (*_, is_active) in copies.items() if is_active and host_id not in users]:
+    if deleted := [host_id for host_id, (_, _, is_active, _) in copies.items() if is_active and host_id not in users]:
         execute(_DEACTIVATE, [options.PEOPLE_TABLE, deleted], using="accounts")
     return bool(copies), bool(changed or deleted)
+
+
+def _differs(user: HostUser, name: str, password: str, is_active: bool, is_closed: bool) -> bool:
+    """Return whether a copy is out of date. A closed account stays inactive, whatever the host project says."""
+    return user.copy != (name, password, user.is_active if is_closed else is_active)
 
 
 def user_id_of(name: str, *, also_deleted: bool = False) -> int | None:

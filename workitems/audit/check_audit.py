@@ -84,6 +84,7 @@ VERBS_OF_KIND = {
     "reveals": "reveal export_ids search export_audit",
     "overrides": "confirm_lossless end_resend_period lift_legal_hold",
     "rights": "member_add member_remove member_change team_add team_remove team_change right_give right_take"
+    " member_until team_until"
     " right_change rights_limit account_deactivate account_activate account_delete worker_allow worker_withdraw"
     " worker_change producer_add producer_revoke producer_change webhook_token_add webhook_token_revoke",
     "doubles": "double_effect close_double",

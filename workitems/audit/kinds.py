@@ -56,7 +56,7 @@ _KINDS = (
         meaning="Roles, teams, permissions, accounts, workers’ tenants and programs’ tokens",
         condition=_applied(
             *("member_add", "member_remove", "member_change", "team_add", "team_remove", "team_change"),
-            *("right_give", "right_take", "right_change", "rights_limit"),
+            *("member_until", "team_until", "right_give", "right_take", "right_change", "rights_limit"),
             *("account_deactivate", "account_activate", "account_delete"),
             *("worker_allow", "worker_withdraw", "worker_change", "producer_add", "producer_revoke", "producer_change"),
             *("webhook_token_add", "webhook_token_revoke"),

@@ -19,6 +19,7 @@ from fencewatch.workitems.text.spreadsheets import csv_lines
 
 RIGHTS_VERBS = (
     *("member_add", "member_remove", "member_change", "team_add", "team_remove", "team_change"),
+    *("member_until", "team_until"),
     *("right_give", "right_take", "right_change", "account_deactivate", "account_activate", "account_delete"),
 )
 HEADINGS = (
@@ -43,9 +44,9 @@ class Change:
     db_role: str | None = None
 
     def by(self, names: Names) -> str:
-        """Name the user, or the command's OS user or database role, that made this change."""
+        """Name the user, or the command's OS user or database role, that made this change, or say "end date"."""
         if self.entry_id is None:
-            return NOT_RECORDED
+            return self.db_role or NOT_RECORDED
         if self.actor is not None:
             return names.get(self.actor, f"user {self.actor}")
         return f"{self.os_user}, command" if self.os_user else self.db_role or ""
@@ -197,7 +198,10 @@ def _spans(facts: Sequence[_Fact], accounts_since: datetime.datetime | None) -> 
     bound = accounts_since if right.kind == "inactive" else None
     for fact in facts:
         if fact.entry_id is None:
-            yield span(began or Change(at=max(filter(None, (bound, fact.at)), default=None)), None)
+            if fact.is_held:
+                yield span(began or Change(at=max(filter(None, (bound, fact.at)), default=None)), None)
+            else:  # it has ended, and the keeper has not removed it yet
+                yield span(began or Change(at=bound), Change(at=fact.at, db_role=fact.db_role))
             return
         change = Change(
             at=fact.at, entry_id=fact.entry_id, actor=fact.actor, os_user=fact.os_user, db_role=fact.db_role

@@ -32,14 +32,16 @@ UPDATE this_database
 -- those in all tenants, and the teams and accounts of their holders. A row with an entry is a change, and `is_held`
 -- tells a grant from a removal. A row without an entry is held now. Three more kinds tell the limits of the record:
 -- `start` of the log, since when `accounts` are audited, and an `unclear` entry, which an earlier release wrote for an
--- UPDATE, with only the changed columns.
+-- UPDATE, with only the changed columns. A right that outlived its end date is removed at that date, by `end date`.
 CREATE OR REPLACE FUNCTION fencewatch.rights_record(of_tenant bytea)
 RETURNS TABLE (kind text, user_id bigint, role text, name text, tenant_digest bytea, label text, is_held boolean,
                at timestamptz, entry_id bigint, actor bigint, os_user text, db_role text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH facts (kind, user_id, role, name, tenant_digest, is_held, at, entry_id, actor, os_user, db_role) AS (
         SELECT v.kind, (r.named ->> 'user_id')::bigint, r.named ->> 'role', r.named ->> v.name_key, e.tenant_digest,
-               v.is_held, e.at, e.entry_id, e.actor, e.os_user, e.db_role
+               v.is_held, coalesce(d.ended_at, e.at), e.entry_id, CASE WHEN d.ended_at IS NULL THEN e.actor END,
+               CASE WHEN d.ended_at IS NULL THEN e.os_user END,
+               CASE WHEN d.ended_at IS NULL THEN e.db_role ELSE 'end date' END
           FROM (VALUES ('member_add', 'role', 'role', true), ('member_remove', 'role', 'role', false),
                        ('team_add', 'team', 'team', true), ('team_remove', 'team', 'team', false),
                        ('right_give', 'permission', 'verb', true), ('right_take', 'permission', 'verb', false),
@@ -50,12 +52,18 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
           JOIN fencewatch.audit_entry e ON e.verb = v.verb AND e.outcome = 'applied'
          CROSS JOIN LATERAL (SELECT coalesce(nullif(e.subject -> 'is', 'null'), e.subject -> 'was', e.subject))
                r (named)
+          LEFT JOIN LATERAL (SELECT (r.named ->> 'ends_at')::timestamptz) d (ended_at)
+                 ON NOT v.is_held AND d.ended_at < e.at
          WHERE r.named <> 'null'
         UNION ALL
-        SELECT 'role', m.user_id, m.role, m.role, m.tenant_digest, true, m.created_at, NULL, NULL, NULL, NULL
-          FROM fencewatch.membership m
+        SELECT 'role', m.user_id, m.role, m.role, m.tenant_digest, f.counts,
+               CASE WHEN f.counts THEN m.created_at ELSE m.ends_at END, NULL, NULL, NULL,
+               CASE WHEN NOT f.counts THEN 'end date' END
+          FROM fencewatch.membership m, fencewatch.in_force(m.ends_at) f (counts)
         UNION ALL
-        SELECT 'team', m.user_id, NULL, m.team, NULL, true, NULL, NULL, NULL, NULL, NULL FROM fencewatch.team_member m
+        SELECT 'team', m.user_id, NULL, m.team, NULL, f.counts, CASE WHEN NOT f.counts THEN m.ends_at END, NULL, NULL,
+               NULL, CASE WHEN NOT f.counts THEN 'end date' END
+          FROM fencewatch.team_member m, fencewatch.in_force(m.ends_at) f (counts)
         UNION ALL
         SELECT 'permission', NULL, r.role, r.verb, NULL, true, NULL, NULL, NULL, NULL, NULL FROM fencewatch.verb_right r
         UNION ALL

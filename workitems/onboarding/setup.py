@@ -35,7 +35,13 @@ from fencewatch.workitems.onboarding.project import (
 )
 from fencewatch.workitems.onboarding.project.description import Project
 from fencewatch.workitems.onboarding.project.urls import OWNER
-from fencewatch.workitems.onboarding.setup_steps import ALL_ROLES, ON_THIS_MACHINE, SetupSteps, place_of, with_defaults
+from fencewatch.workitems.onboarding.setup_steps import (
+    ON_THIS_MACHINE,
+    SetupSteps,
+    first_roles,
+    place_of,
+    with_defaults,
+)
 from fencewatch.workitems.onboarding.upgrades import format_1, survey
 from fencewatch.workitems.onboarding.upgrades import variables as former
 from fencewatch.workitems.retention.rules import name_owner
@@ -396,7 +402,7 @@ class Setup(SetupSteps):
         if fetch_all("SELECT FROM fencewatch.membership WHERE user_id = %s", [user_id_of(name)], using="owner"):
             self.say(f"{accounts} {name} has roles already; `fencewatch member add` adds more.")
             return
-        for role in ALL_ROLES:
+        for role in first_roles():
             call_command(
                 "member", "add", "--all-tenants", "--reason=added by set-up", "--", name, role, stdout=StringIO()
             )

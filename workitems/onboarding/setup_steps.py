@@ -16,7 +16,8 @@ from django.db import DatabaseError, IntegrityError, connections
 from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.workitems.conf import databases
-from fencewatch.workitems.db.tenancy import add_membership
+from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.db.tenancy import ADMINISTRATOR, add_membership
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.onboarding.project import database_setup, environment_file
 from fencewatch.workitems.retention.rules import name_owner
@@ -147,7 +148,7 @@ class SetupSteps:
         return True
 
     def _give_all_roles(self, person: Any) -> None:
-        for role in ALL_ROLES:
+        for role in first_roles():
             add_membership(user_id=person.pk, tenant_id=None, role=role, reason="added by set-up")
         name_owner(person.get_username(), reason="added by set-up")
 
@@ -163,3 +164,9 @@ class SetupSteps:
                 self.say(f"Added {name} to {ignored}, because {why}.")
             except OSError as error:
                 self.warn(f"Add {name} to {ignored}, because {why}. Set-up cannot: {error.strerror}.")
+
+
+def first_roles() -> tuple[str, ...]:
+    """Return the roles for a user whom set-up adds. Only an installation's first user becomes its administrator."""
+    is_first = not fetch_value("SELECT EXISTS (SELECT FROM fencewatch.membership)", using="owner")
+    return (*ALL_ROLES, ADMINISTRATOR) if is_first else ALL_ROLES

@@ -19,7 +19,7 @@ FORGET_ROWS = 1_000
 FORGET_ROUNDS = 20
 FORGETS = (
     *("forget", "forget_messages", "forget_history", "forget_reasons", "forget_payloads", "forget_reports"),
-    *("forget_drills", "forget_deleted"),
+    *("forget_drills", "forget_deleted", "forget_rights"),
 )
 STEP_SECONDS = (0.05, 0.15)  # the target duration of a step; its page count adapts to it
 MAX_PAGES = 1_024  # a cap, because every item on those pages may be due
@@ -33,7 +33,7 @@ _pages = 64
 
 
 def forget() -> None:
-    """Delete expired sessions, form tokens, messages, history, audit reasons and provider reports.
+    """Delete expired sessions, form tokens, messages, history, audit reasons, provider reports and ended roles.
 
     Each kind gets at most FORGET_ROUNDS batches per run. The task also records which PostgreSQL sessions hold a
     snapshot, because an old snapshot keeps vacuum from removing the deleted rows from disk.

@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 from typing import Any
 
-from django.http import HttpResponse
+from django.http import HttpResponse, HttpResponseRedirect
 from django.template.backends.utils import csrf_input
+from django.urls import reverse
 from django.utils.safestring import SafeString
 from django.views.decorators.http import require_safe
 
@@ -30,6 +31,8 @@ _CSRF = SafeString("<!--csrf-->")
 @accepts_filters(SORT)
 def overview_page(request: PersonRequest, parts: Parts[Snapshot]) -> HttpResponse:
     """Show health problems and the work that needs an operator."""
+    if request.person.only_administers:
+        return HttpResponseRedirect(reverse("people"))
     found = merged(list(parts.values()))
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.overview.at)

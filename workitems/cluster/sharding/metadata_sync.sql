@@ -77,6 +77,20 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       LEFT JOIN fencewatch.parcel_key k ON true
 $$;
 
+-- Move administrators and rights with an end date to a key of their own, which a shard with a schema before 9 ignores.
+-- It would reject the whole bundle for the former, and honour the latter for ever.
+CREATE OR REPLACE FUNCTION fencewatch.set_apart(content jsonb) RETURNS jsonb
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT content || jsonb_object_agg(t.name, p.plain)
+                   || jsonb_build_object('apart', jsonb_object_agg(t.name, p.apart))
+      FROM unnest('{membership,team_member}'::text[]) t (name),
+           LATERAL (SELECT coalesce(jsonb_agg(r) FILTER (WHERE is_plain), '[]'),
+                           coalesce(jsonb_agg(r) FILTER (WHERE NOT is_plain), '[]')
+                      FROM jsonb_array_elements(content -> t.name) r,
+                           LATERAL (SELECT r ->> 'ends_at' IS NULL AND r ->> 'role' IS DISTINCT FROM 'administrator')
+                           k (is_plain)) p (plain, apart)
+$$;
+
 -- Return the metadata that this shard sends to the others. STABLE, so that all of it comes from one snapshot.
 CREATE OR REPLACE FUNCTION fencewatch.parcel_content() RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -91,7 +105,7 @@ BEGIN
            INTO its_rows USING '{last_login,held_until,held_reason,held_by}'::text[];
         content := content || jsonb_build_object(of_table, coalesce(its_rows, '[]'));
     END LOOP;
-    RETURN content || jsonb_build_object(
+    RETURN fencewatch.set_apart(content) || jsonb_build_object(
         'from', (SELECT d.name FROM fencewatch.this_database d),
         'version', fencewatch.common_version(),
         'confirmation', fencewatch.confirmation(),
@@ -125,6 +139,8 @@ DECLARE
     here text := (SELECT d.name FROM fencewatch.this_database d);
     is_newer boolean;
 BEGIN
+    content := content || coalesce((SELECT jsonb_object_agg(a.key, (content -> a.key) || a.value)
+                                      FROM jsonb_each(content -> 'apart') a), '{}');
     UPDATE fencewatch.parcel_key SET is_taking = true;   -- the second of two couriers waits here
     PERFORM fencewatch.lock_job_types(), set_config('fencewatch.missing', '', true),
             set_config('fencewatch.context', '', true),
@@ -289,6 +305,11 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND t.held_until IS DISTINCT FROM h.held_until
        AND (h.held_until IS NOT NULL OR fencewatch.is_held_by_people(t));
 $$;
+
+-- Until now, this shard has ignored part of each bundle (set_apart). A lower version makes it take main's again.
+UPDATE decided SET version = version - 1
+ WHERE version > 0 AND (SELECT t.name FROM this_database t) <> 'main'
+   AND obj_description('fencewatch'::regnamespace, 'pg_namespace') ~ '^Fencewatch schema [1-8],';
 
 CREATE POLICY owner_take ON personal_token TO fencewatch_owner USING ((SELECT k.is_taking FROM parcel_key k));
 GRANT DELETE ON statement, drill TO fencewatch_actions;

@@ -30,6 +30,9 @@ BEGIN
        FROM jsonb_populate_recordset(NULL::fencewatch.webhook_token, content -> 'webhook_token') n
        JOIN fencewatch.webhook_token k USING (token_hash)
       WHERE n.revoked_at IS NOT NULL;
+    UPDATE fencewatch.auth_user u SET closed_at = n.closed_at
+      FROM jsonb_to_recordset(content -> 'auth_user') AS n (id bigint, closed_at timestamptz)
+     WHERE n.id = u.id AND n.closed_at IS NOT NULL AND u.closed_at IS NULL;
     UPDATE fencewatch.auth_user u SET is_active = false
      WHERE u.is_active AND u.id NOT IN (
          SELECT n.id FROM jsonb_to_recordset(content -> 'auth_user') AS n (id bigint, is_active boolean)
@@ -44,6 +47,15 @@ BEGIN
        FROM (SELECT user_id, tenant_id, role FROM fencewatch.membership
              EXCEPT SELECT user_id, tenant_id, role
                       FROM jsonb_populate_recordset(NULL::fencewatch.membership, content -> 'membership')) x;
+    PERFORM fencewatch.put_membership(m.user_id, m.tenant_id, m.role, n.ends_at, m.from_group)
+       FROM jsonb_populate_recordset(NULL::fencewatch.membership, content -> 'membership') n
+       JOIN fencewatch.membership m ON (m.user_id, m.role) = (n.user_id, n.role)
+                                   AND m.tenant_id IS NOT DISTINCT FROM n.tenant_id
+      WHERE n.ends_at < coalesce(m.ends_at, 'infinity');
+    PERFORM fencewatch.put_team_member(m.user_id, m.team, n.ends_at, m.from_group)
+       FROM jsonb_populate_recordset(NULL::fencewatch.team_member, content -> 'team_member') n
+       JOIN fencewatch.team_member m USING (user_id, team)
+      WHERE n.ends_at < coalesce(m.ends_at, 'infinity');
     PERFORM fencewatch.take_right(x.role, x.verb)
        FROM (SELECT role, verb FROM fencewatch.verb_right
              EXCEPT SELECT role, verb

@@ -56,6 +56,7 @@ FILES = (
     "accounts/same_person.sql",
     "audit/rights_history.sql",
     "accounts/own_account.sql",
+    "accounts/people.sql",
     "retention/rounds.sql",
     "operations/failovers.sql",
     "operations/rotation.sql",

@@ -5,16 +5,21 @@ from typing import Any
 
 from django.conf import settings
 from django.core.management.base import CommandError
+from django.db import transaction
 
 from fencewatch.workitems.accounts.host_users import user_id_of
-from fencewatch.workitems.db.statements import fetch_all
-from fencewatch.workitems.db.tenancy import ROLES, add_membership, remove_membership
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
+from fencewatch.workitems.db.tenancy import ADMINISTRATOR, MEMBER_ROLES, add_membership, remove_membership
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.management.cross_shard import MainShardCommand
+from fencewatch.workitems.management.end_dates import add_until, end_of, until_words
 
-_TENANT = "SELECT FROM fencewatch.tenant WHERE tenant_id = %s"
+_TENANT = "SELECT tenant_digest FROM fencewatch.tenant WHERE tenant_id = %s"
+_IS_LAST = "SELECT fencewatch.is_last_administrator(%s, %s)"
 _MEMBERS = """
-SELECT u.username, m.role, m.tenant_digest FROM fencewatch.membership m JOIN fencewatch.auth_user u ON u.id = m.user_id
+SELECT u.username, m.role, m.tenant_digest, m.ends_at
+  FROM fencewatch.membership m JOIN fencewatch.auth_user u ON u.id = m.user_id
+ WHERE fencewatch.in_force(m.ends_at)
  ORDER BY u.username, m.role, m.membership_id
 """
 
@@ -27,32 +32,50 @@ class Command(MainShardCommand):
         for verb, text in (("add", "grant a role to a user"), ("remove", "revoke a user's role")):
             subparser = verbs.add_parser(verb, help=text)
             subparser.add_argument("username")
-            subparser.add_argument("role", choices=ROLES)
+            subparser.add_argument("role", choices=MEMBER_ROLES)
             where = subparser.add_mutually_exclusive_group(required=True)
-            where.add_argument("--tenant", metavar="ID")
+            where.add_argument("--tenant", metavar="ID", action="append", help="can be repeated")
             where.add_argument("--all-tenants", action="store_true")
             subparser.add_argument("--reason", default="", help="why, for the audit log")
+            if verb == "add":
+                add_until(subparser)
+            subparser.add_argument("--even-if-last", action="store_true", help="also end the last administrator's role")
         verbs.add_parser("list", help="list the roles of all users")
 
     def handle(self, *args: Any, **options: Any) -> None:
         if options["verb"] == "list":
-            for username, role, digest in fetch_all(_MEMBERS, using="owner"):
-                self.stdout.write(
-                    f"{username}  {role}  {show(bytes(digest), prefix='tn') if digest else 'all tenants'}"
-                )
+            for username, role, digest, until in fetch_all(_MEMBERS, using="owner"):
+                tenant = show(bytes(digest), prefix="tn") if digest else "all tenants"
+                self.stdout.write(f"{username}  {role}  {tenant}{until_words(until)}")
             return
         user_id = user_id_of(options["username"], also_deleted=options["verb"] == "remove")
         if user_id is None:
             where = settings.PEOPLE_TABLE and f"{settings.PEOPLE_COLUMNS[1]} in {settings.PEOPLE_TABLE} has the names"
             make = "make one with `fencewatch createsuperuser --database accounts`"
             raise CommandError(f"there is no such user: {where or make}.")
-        tenant = None if options["all_tenants"] else options["tenant"]
-        if tenant is not None and not fetch_all(_TENANT, [tenant], using="owner"):
+        tenants = [None] if options["all_tenants"] else list(dict.fromkeys(options["tenant"]))
+        with transaction.atomic(using="owner"):
+            execute("SELECT fencewatch.lock_people()", using="owner")
+            said = [self._change(user_id, tenant, options) for tenant in tenants]
+        for tenant, line in zip(tenants, said, strict=True):
+            self.stdout.write(f"{tenant}: {line}" if len(tenants) > 1 else line)
+
+    def _change(self, user_id: int, tenant: str | None, options: dict[str, Any]) -> str:
+        """Give or take the role in one tenant, and return the line to print."""
+        name, role, until = options["username"], options["role"], end_of(options)
+        right = {"user_id": user_id, "tenant_id": tenant, "role": role, "reason": options["reason"]}
+        digest = tenant and fetch_value(_TENANT, [tenant], using="owner")
+        if tenant is not None and not digest:
             raise CommandError("there is no such tenant. `fencewatch tenant list` shows all.")
+        ends_it = role == ADMINISTRATOR and (options["verb"] == "remove" or until)
+        if ends_it and not options["even_if_last"] and fetch_value(_IS_LAST, [user_id, digest], using="owner"):
+            raise CommandError(
+                f"{name} is the last administrator there, and nothing was changed. First name another one, without"
+                " --until, or add --even-if-last."
+            )
         if options["verb"] == "add":
-            changed = add_membership(user_id=user_id, tenant_id=tenant, role=options["role"], reason=options["reason"])
-            self.stdout.write(f"{options['username']} is {options['role']} {'now' if changed else 'already'}")
-        elif remove_membership(user_id=user_id, tenant_id=tenant, role=options["role"], reason=options["reason"]):
-            self.stdout.write(f"{options['username']} is no longer {options['role']}")
-        else:
+            changed = add_membership(**right, until=until)
+            return f"{name} is {role} {'now' if changed else 'already'}{until_words(until)}"
+        if not remove_membership(**right):
             raise CommandError("this user does not have this role there.")
+        return f"{name} is no longer {role}"

@@ -9,18 +9,21 @@ from fencewatch.workitems.accounts.host_users import user_id_of
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.db.tenancy import add_to_team, remove_from_team
 from fencewatch.workitems.management.cross_shard import MainShardCommand
+from fencewatch.workitems.management.end_dates import add_until, end_of, until_words
 
 _TEAMS = """
 SELECT t.team, string_agg(u.username, ', ' ORDER BY u.username)
   FROM (SELECT DISTINCT producer_team AS team FROM fencewatch.job_type UNION SELECT team FROM fencewatch.team_member) t
-  LEFT JOIN fencewatch.team_member m ON m.team = t.team LEFT JOIN fencewatch.auth_user u ON u.id = m.user_id
+  LEFT JOIN fencewatch.team_member m ON m.team = t.team AND fencewatch.in_force(m.ends_at)
+  LEFT JOIN fencewatch.auth_user u ON u.id = m.user_id
  GROUP BY t.team ORDER BY t.team
 """
 # Teams without an active member. `teams_decide` has a row once any team has had a member.
 _EMPTY_TEAMS = """
 SELECT DISTINCT t.producer_team FROM fencewatch.job_type t, teams_decide
  WHERE t.name <> 'legacy' AND NOT EXISTS (SELECT FROM fencewatch.team_member m
-   JOIN fencewatch.auth_user u ON u.id = m.user_id WHERE m.team = t.producer_team AND u.is_active) ORDER BY 1
+   JOIN fencewatch.auth_user u ON u.id = m.user_id WHERE m.team = t.producer_team AND u.is_active
+    AND fencewatch.in_force(m.ends_at)) ORDER BY 1
 """
 
 
@@ -37,6 +40,8 @@ class Command(MainShardCommand):
             subparser.add_argument("username")
             subparser.add_argument("team", help="the producer team, as the job type names it")
             subparser.add_argument("--reason", default="", help="why, for the audit log")
+            if verb == "add":
+                add_until(subparser)
         verbs.add_parser("list", help="list all teams and their members")
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -56,8 +61,9 @@ class Command(MainShardCommand):
         if options["verb"] == "add":
             if not fetch_all("SELECT FROM fencewatch.job_type WHERE producer_team = %s LIMIT 1", [team], using="owner"):
                 raise CommandError("there is no such producer team. `fencewatch team list` shows all.")
-            changed = add_to_team(user_id=user_id, team=team, reason=reason)
-            self.stdout.write(f"{name} is in {team} {'now' if changed else 'already'}")
+            until = end_of(options)
+            changed = add_to_team(user_id=user_id, team=team, until=until, reason=reason)
+            self.stdout.write(f"{name} is in {team} {'now' if changed else 'already'}{until_words(until)}")
         elif remove_from_team(user_id=user_id, team=team, reason=reason):
             self.stdout.write(f"{name} is no longer in {team}")
         else:

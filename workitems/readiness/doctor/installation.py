@@ -236,7 +236,8 @@ def _project() -> Findings:
 
 def _users() -> Findings:
     has_tenant, has_member, keys = ask(
-        "SELECT EXISTS (SELECT FROM fencewatch.tenant), EXISTS (SELECT FROM fencewatch.membership),"
+        "SELECT EXISTS (SELECT FROM fencewatch.tenant), EXISTS (SELECT FROM fencewatch.membership m"
+        " WHERE m.role <> 'administrator' AND fencewatch.in_force(m.ends_at)),"
         " ARRAY(SELECT k.inner_pad FROM fencewatch.context_key k WHERE k.retired_at IS NULL)"
     )
     if not has_tenant:

@@ -1,0 +1,1 @@
+"""The administrators' pages: the list of people, and one person's roles, teams and account."""

@@ -1,0 +1,58 @@
+"""The decorator of all views that only administrators may use."""
+
+import functools
+from collections.abc import Callable
+from typing import Concatenate
+
+from django.contrib import messages
+from django.http import HttpRequest, HttpResponseBase
+
+from fencewatch.dashboard.pages.common.rendering import page
+from fencewatch.dashboard.people.access import PersonRequest, operator_view
+from fencewatch.dashboard.sharding.request_state import shard_state_of
+from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.db import availability, shards
+
+SYNC_SECONDS = 3.0
+
+
+def administrator_view[**P](
+    view: Callable[Concatenate[PersonRequest, P], HttpResponseBase],
+) -> Callable[Concatenate[HttpRequest, P], HttpResponseBase]:
+    """Run a view like `operator_view`, but on the shard `main`, and only for administrators. Others get 403.
+
+    After a POST that succeeds, sync the change to the other shards, and warn of each that it has not reached.
+    """
+
+    @operator_view
+    def on_main(request: PersonRequest, /, *args: P.args, **kwargs: P.kwargs) -> HttpResponseBase:
+        if not request.person.menu.administers:
+            return page(request, "people_refused", {}, status=403)
+        return view(request, *args, **kwargs)
+
+    @functools.wraps(view)
+    def inner(request: HttpRequest, /, *args: P.args, **kwargs: P.kwargs) -> HttpResponseBase:
+        if shard_state_of(request) is None:
+            return on_main(request, *args, **kwargs)
+        if shards.current_shard() != shards.MAIN and not _main_answers():
+            return _main_is_away(request)
+        with shards.watched(shards.MAIN):
+            response = on_main(request, *args, **kwargs)
+            has_changed = request.method == "POST" and response.status_code < 400 and hasattr(request, "person")
+            if has_changed and (faults := metadata_sync.sync(role="accounts", seconds=SYNC_SECONDS)):
+                messages.warning(request, metadata_sync.not_yet(faults))
+        return response
+
+    return inner
+
+
+def _main_answers() -> bool:
+    if availability.is_unreachable(shards.MAIN):
+        return False
+    return not metadata_sync.survey(role="accounts", with_news=False, seconds=SYNC_SECONDS, among=[shards.MAIN])[1]
+
+
+@operator_view
+def _main_is_away(request: PersonRequest) -> HttpResponseBase:
+    is_away = bool(request.person.menu.administers)
+    return page(request, "people_refused", {"is_away": is_away}, status=503 if is_away else 403)

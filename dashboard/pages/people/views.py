@@ -1,0 +1,173 @@
+"""The list of people, one person's page, and the forms that change roles, teams and accounts."""
+
+from typing import Any, cast
+
+from django.contrib import messages
+from django.core.exceptions import BadRequest
+from django.http import Http404, HttpResponse
+from django.urls import reverse
+from django.views.decorators.http import require_http_methods, require_safe
+
+from fencewatch.dashboard.pages.common.known_filters import UnknownFilter, accepts_filters
+from fencewatch.dashboard.pages.common.rendering import SeeOther, page
+from fencewatch.dashboard.pages.people.access import administrator_view
+from fencewatch.dashboard.pages.people.forms import AddForm, FilterForm, GiveForm, HeldForm, ReasonForm, find_tenant
+from fencewatch.dashboard.pages.people.tables import PeopleTable, RightsTable
+from fencewatch.dashboard.people import directory
+from fencewatch.dashboard.people.access import TENANTS_LISTED, PersonRequest
+from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.workitems.accounts import host_users
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.queries.reading import database_clock
+
+PAGE_SIZE = 50
+# For each reason code of fencewatch.administer: the status, and the words.
+REFUSALS = {
+    "not_permitted": (
+        403,
+        "You do not administer this tenant. Only an administrator of all tenants gives roles for all.",
+    ),
+    "not_signed": (403, "The database did not accept this request’s signature. Run `fencewatch doctor`."),
+    "other_tenants": (403, "This affects the whole account, which also has a role outside your tenants."),
+    "own_account": (403, "You cannot close your own account. Ask another administrator."),
+    "own_rights": (
+        403,
+        "Nobody gives themselves more rights, and this account counts as yours. Ask another administrator.",
+    ),
+    "no_such_user": (422, "No open account has exactly this name."),
+    "no_such_team": (422, "No job type names this producer team."),
+    "no_such_right": (409, "One of these roles or teams has just been removed. Choose again."),
+    "reason_missing": (422, "Give a reason of at most 2,000 characters. It goes into the audit log."),
+    "nothing_chosen": (422, "Choose at least one role or team."),
+    "date_passed": (422, "The end date has passed. Choose tomorrow or a later day."),
+    "account_closed": (409, "This account is closed. Reopen it first."),
+    "managed": (409, "The identity provider manages this right. Give it by hand to set an end date."),
+    "last_administrator": (409, "This is the last administrator there. First name another one, without an end date."),
+    "suspended": (409, "The database is suspended. Until that ends, rights can only be removed."),
+    "too_many_tries": (429, "Too many tries were refused. Wait a minute."),
+    "locked": (503, "Somebody else is changing people. Send the form again."),
+}
+_DONE = {
+    "give": "{name} has these roles and teams now.",
+    "take": "{name} no longer has these roles and teams.",
+    "end": "The end date is saved.",
+    "close": "The account of {name} is closed.",
+    "reopen": "The account of {name} is open again.",
+}
+
+
+@require_safe
+@administrator_view
+@accepts_filters(*FilterForm.base_fields)
+def people(request: PersonRequest) -> HttpResponse:
+    """List the accounts that have a role in the administrator's tenants, or all for an administrator of all."""
+    form = FilterForm(request.GET)
+    if not form.is_valid():
+        raise UnknownFilter(next(iter(form.errors)))
+    asked, tenants = form.cleaned_data, directory.administered_tenants()
+    tenant = find_tenant(tenants, asked["tenant"]) if asked["tenant"] else None
+    found: list[directory.Account] = []
+    matches = 0
+    if tenant or not asked["tenant"]:
+        found, matches = directory.accounts(
+            request.person,
+            search=asked["q"],
+            role=asked["role"],
+            tenant=tenant.digest if tenant else b"",
+            status=asked["status"],
+            after=asked["cursor"],
+            limit=PAGE_SIZE + 1,
+        )
+    context = {
+        "form": form,
+        "tenants": tenants[:TENANTS_LISTED],
+        "table": PeopleTable(found[:PAGE_SIZE]),
+        "matches": matches,
+        "onward": found[PAGE_SIZE - 1].username if len(found) > PAGE_SIZE else "",
+        "at": database_clock(),
+    }
+    return page(request, "people", context)
+
+
+@require_http_methods(["GET", "HEAD", "POST"])
+@administrator_view
+@accepts_filters()
+def add(request: PersonRequest) -> HttpResponse:
+    """Give roles to an existing account by its exact name, also to a host project's user who has never signed in."""
+    if request.method != "POST":
+        return page(request, "people_add", {"give": AddForm(person=request.person)})
+    form = AddForm(request.POST, person=request.person)
+    status, fault = 422, form.fault
+    if form.is_valid():
+        name = form.cleaned_data["name"]
+        if options.PEOPLE_TABLE and (user := host_users.find(name)) and user.is_active:
+            host_users.upsert(user)
+            name = user.copy[0]
+        result = directory.administer(request.person, "give", name, **form.asked())
+        if result.outcome == "applied":
+            messages.success(request, _DONE["give"].format(name=name))
+            return SeeOther(reverse("person", args=[result.user_id]))
+        status, fault = REFUSALS[result.because or ""]
+    return page(request, "people_add", {"give": form, "fault": fault}, status=status)
+
+
+@require_safe
+@administrator_view
+@accepts_filters()
+def person(request: PersonRequest, user_id: int) -> HttpResponse:
+    """Show one account, with the forms that change it."""
+    return person_page(request, user_id)
+
+
+def person_page(
+    request: PersonRequest, user_id: int, extra: dict[str, Any] | None = None, status: int = 200
+) -> HttpResponse:
+    """Render a person's page. Raise Http404 alike for an account that is absent and for one of other tenants."""
+    account = directory.account_of(request.person, user_id)
+    if account is None:
+        raise Http404
+    context = {
+        "account": account,
+        "rights": RightsTable([*account.roles, *account.teams]),
+        "held": HeldForm(),
+        "give": GiveForm(person=request.person),
+        "at": database_clock(),
+    }
+    return page(request, "person", context | (extra or {}), status=status)
+
+
+@post_only
+@administrator_view
+def change(request: PersonRequest, user_id: int) -> HttpResponse:
+    """Give or take roles and teams, set their end date, or close or reopen the account, as the field `change` says."""
+    what = cast(directory.Change, request.POST.get("change"))
+    if what not in _DONE:
+        raise BadRequest
+    if user_id >= 2**63:
+        raise Http404
+    section = {"give": "give", "take": "held", "end": "held"}.get(what, "closing")
+    data = request.POST.copy()
+    if what == "take":
+        data.pop("until", None)  # it shares its form with the end date
+    form = (
+        GiveForm(data, person=request.person) if what == "give" else {"held": HeldForm}.get(section, ReasonForm)(data)
+    )
+    account = directory.account_of(request.person, user_id)
+    status, fault = 422, form.fault
+    if form.is_valid():
+        result = directory.administer(request.person, what, user_id, **form.asked())
+        if account and result.outcome == "applied":
+            said = _DONE[what].format(name=account.username)
+            messages.success(request, "Nothing had to change." if result.because else said)
+            return SeeOther(_page_after(request, user_id))
+        status, fault = REFUSALS[result.because or ""]
+    if account is None:  # not raised, which would roll back the refusal's audit entry
+        return page(request, "missing", {"own_address": ""}, status=404)
+    return person_page(request, user_id, {section: form, "faults": {section: fault}}, status=status)
+
+
+def _page_after(request: PersonRequest, user_id: int) -> str:
+    """Return the URL of the nearest page that the administrator still sees after a change to this account."""
+    if directory.account_of(request.person, user_id):
+        return reverse("person", args=[user_id])
+    return reverse("people" if directory.administered_tenants() else "overview")

@@ -1,0 +1,46 @@
+"""The people pages with three shards: changes are made in main, and reach the others."""
+
+import pytest
+
+from fencewatch.dashboard.pages.people import access
+from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.retention import tasks
+from tests.factories.administrators import LATER, add_administrator, let_end
+from tests.factories.people import add_person, signed_in
+from tests.fixtures.several import Three
+
+
+@pytest.fixture(autouse=True)
+def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A busy machine is no slow database."""
+    monkeypatch.setattr(shards, "SHORT_GRACE_SECONDS", 60)
+    monkeypatch.setattr(access, "SYNC_SECONDS", 60)
+
+
+def test_a_change_reaches_every_shard_or_says_that_it_has_not(three: Three) -> None:
+    orient = three.add_tenant("tenant-orient", label="Orient", to="east")
+    client, ben = signed_in(add_administrator("ada", None)), add_person("ben")
+    url, east = f"/people/{ben.pk}/change/", three.superusers["east"]
+    give = {"change": "give", "role": "viewer", "tenant": orient.hex(), "until": "2999-01-01", "reason": "joined"}
+    assert client.get("/").headers["Location"] == "/people/"
+    assert client.post(url, give)["Location"] == f"/people/{ben.pk}/"
+    rows = "SELECT role, ends_at FROM membership ORDER BY 1"
+    assert east.execute(rows).fetchall() == [("administrator", None), ("viewer", LATER)]
+    content = three.superusers["main"].execute("SELECT fencewatch.parcel_content()").fetchone()
+    assert content
+    assert content[0]["membership"] == []  # all that a shard of an earlier release reads
+    with three.away("main"):
+        refused = client.post(url, {"change": "close", "reason": "left"})
+        assert (refused.status_code, "Nothing was changed" in refused.text) == (503, True)
+    with three.away("west"):
+        assert "west" in client.post(url, {"change": "close", "reason": "left"}, follow=True).text
+    assert east.execute("SELECT is_active FROM auth_user WHERE id = %s", [ben.pk]).fetchone() == (False,)
+
+    let_end(three.superusers["main"], ben)
+    metadata_sync.sync()
+    with shards.on_shard("east"):
+        assert east.execute("SELECT fencewatch.forget_rights(9)").fetchone() == (0,)
+    tasks.forget()
+    metadata_sync.sync()
+    assert east.execute(rows).fetchall() == [("administrator", None)]
