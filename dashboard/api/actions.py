@@ -5,7 +5,7 @@ from typing import Annotated, Any, TypedDict
 from uuid import UUID, uuid4
 
 from django.conf import settings
-from ninja import Header
+from ninja.params.functions import Header
 from pydantic import Field
 
 from fencewatch.dashboard.api.fields import Fence
@@ -16,7 +16,7 @@ from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.messages import refusal_message
 
 KEY: Any = Header(
-    "",
+    None,
     alias="Idempotency-Key",
     pattern=r"^[!-~]{1,255}$",
     description="Any new text, such as a UUID. A repeat with the same key gets the first answer and does nothing.",
@@ -24,9 +24,11 @@ KEY: Any = Header(
 """The default of an endpoint's argument `key: str`, which makes it read the header."""
 
 _ABSENT = ("no_such_item", "no_such_request", "no_such_batch", "no_such_job_type")
+_STATUSES = {"suspended": 503, "sign_in_not_recent": 403}
 # The pages' messages for these codes speak of forms.
 _MESSAGES = {
     "token_reused": "This Idempotency-Key was already used with other input. Use a new key.",
+    "sign_in_not_recent": "Its job type demands a recent sign-in, which a token cannot show. Use the dashboard.",
     "changed_meanwhile": "It changed after you read it, so nothing was done. Read it again, then decide.",
 }
 
@@ -40,7 +42,7 @@ class Result(TypedDict):
     repeated: Annotated[bool, Field(description="True if this is the first answer to a repeated request.")]
 
 
-def action_token(person: Person, key: str) -> UUID:
+def action_token(person: Person, key: str | None) -> UUID:
     """Return the action token for a user's idempotency key, or a new one if there is no key.
 
     Tokens are unique across users, so it is keyed: nobody can use up the token of another user's key.
@@ -58,8 +60,8 @@ def applied(answer: ActionResult, *, message: str = "") -> Result:
     code = answer.because or answer.outcome
     if code in _ABSENT:
         raise absent(code)
-    now = {"state": answer.state_now, "fence": str(answer.fence_now)} if answer.state_now else {}
-    status = 503 if code == "suspended" else status_of(answer)
+    now: dict[str, Any] = {"state": answer.state_now, "fence": str(answer.fence_now)} if answer.state_now else {}
+    status = _STATUSES.get(code) or status_of(answer)
     detail = _MESSAGES.get(code) or message or refusal_message(code)
     raise Problem(status, code, detail, repeated=answer.repeated, **now)
 

@@ -6,10 +6,9 @@ from typing import Any
 from django.http import HttpRequest
 from django.views.decorators.debug import sensitive_variables
 from ninja.security.base import AuthBase
-from structlog.contextvars import bind_contextvars
 
 from fencewatch.dashboard.api.problems import Problem
-from fencewatch.dashboard.people import sign_in_limits, tokens
+from fencewatch.dashboard.people import sign_in_limits
 from fencewatch.dashboard.people.sign_in import client_ip
 from fencewatch.dashboard.people.sign_in_limits import Limit
 from fencewatch.workitems.conf import options
@@ -46,20 +45,6 @@ class Bearer(AuthBase):
             "The token is not valid here. It may have expired or been revoked. Make a new one.",
             headers={"WWW-Authenticate": f'{_CHALLENGE}, error="invalid_token"'},
         )
-
-
-class PersonalToken(Bearer):
-    """A user's personal token. Its holder is the user."""
-
-    openapi_description = "A personal token, from the account page or from `fencewatch token add`."
-
-    @sensitive_variables()
-    def identify(self, request: HttpRequest, token: str, *, acts: bool) -> Any | None:
-        user = tokens.user_of(token)
-        if user is not None:
-            bind_contextvars(user_id=user.pk)
-            count("user", str(user.pk))
-        return user
 
 
 def count(*subject: str, per_minute: int | None = None) -> None:

@@ -9,6 +9,7 @@ from django.http import HttpRequest
 
 from fencewatch.dashboard.api.problems import Problem
 from fencewatch.dashboard.people.access import Person, TooSlow, operator_context
+from fencewatch.dashboard.people.tokens import Token
 from fencewatch.dashboard.sharding import fan_out
 from fencewatch.dashboard.sharding.ownership import Holds, holds_item
 from fencewatch.dashboard.sharding.request_state import shard_state_of
@@ -17,19 +18,22 @@ from fencewatch.workitems.errors import RightsExpired
 
 
 class ApiRequest(HttpRequest):
-    """A request to an endpoint. `auth` is the holder of its token: the user, for a personal token."""
+    """A request to an endpoint. `auth` is the holder of its token, and `token` the same if that is a personal one."""
 
     auth: Any
+    token: Token
 
 
 @contextmanager
-def as_user(request: ApiRequest, *, writes: bool = False) -> Iterator[Person]:
+def as_user(request: ApiRequest, *, writes: bool = False, only_searches: bool = False) -> Iterator[Person]:
     """Open the user's `operator_context` on the current shard.
 
     A `Problem` that is raised inside does not roll the transaction back, because a refusal has an audit entry.
     """
-    refusal = None
-    with operator_context(request.auth.pk, username=request.auth.get_username(), writes=writes, is_poll=True) as person:
+    refusal, token = None, request.token
+    with operator_context(
+        token.user_id, username=token.username, writes=writes, is_poll=True, token=token, only_searches=only_searches
+    ) as person:
         try:
             yield person
         except Problem as problem:
@@ -39,7 +43,7 @@ def as_user(request: ApiRequest, *, writes: bool = False) -> Iterator[Person]:
 
 
 def query_each[Found](
-    request: ApiRequest, reads: Callable[[Person], Found], *, writes: bool = False
+    request: ApiRequest, reads: Callable[[Person], Found], *, writes: bool = False, only_searches: bool = False
 ) -> tuple[dict[str, Found], list[str]]:
     """Call `reads` on every shard as the user. Return the results by shard, and the shards that did not answer.
 
@@ -47,9 +51,11 @@ def query_each[Found](
     """
     sharding = shard_state_of(request)
     if sharding is None:
-        with as_user(request, writes=writes) as person:
+        with as_user(request, writes=writes, only_searches=only_searches) as person:
             return {"": reads(person)}, []
-    found = fan_out.query_shards(request, sharding, lambda own: reads(own.person), is_for_page=writes)
+    found = fan_out.query_shards(
+        request, sharding, lambda own: reads(own.person), is_for_page=writes, only_searches=only_searches
+    )
     if not found and "expired" in sharding.missing.values():
         raise RightsExpired
     if not found:

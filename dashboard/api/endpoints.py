@@ -19,10 +19,12 @@ from ninja.operation import Operation
 from ninja.parser import Parser
 
 from fencewatch.dashboard.api import bodies, problems
-from fencewatch.dashboard.api.authentication import Bearer, PersonalToken
+from fencewatch.dashboard.api.authentication import Bearer
+from fencewatch.dashboard.api.personal_token import PersonalToken
 from fencewatch.dashboard.api.problems import Problem
 from fencewatch.dashboard.middleware.shard_routing import AccountsShard
 from fencewatch.dashboard.people import sources
+from fencewatch.dashboard.people.tokens import Token
 from fencewatch.dashboard.routing import converters  # noqa: F401
 from fencewatch.dashboard.sharding.request_state import shard_state_of
 from fencewatch.workitems.cluster.replicas.positions import Unfit
@@ -98,7 +100,7 @@ def answering(view: Callable[..., HttpResponseBase]) -> Callable[..., HttpRespon
     @functools.wraps(view)
     def inner(request: HttpRequest, **parts: Any) -> HttpResponseBase:
         try:
-            # The copy keeps the token's user from middleware, which might start a session for it.
+            # The view sets attributes such as `user`, which middleware must not see.
             response = view(copy.copy(request), **parts)
         except Exception as error:  # noqa: BLE001
             response = problems.of_exception(request, error).response()
@@ -140,7 +142,9 @@ def _view(operations: dict[str, Operation]) -> Callable[..., HttpResponseBase]:
 
 def _run(request: Any, *, operation: Operation, parts: dict[str, Any]) -> HttpResponseBase:
     about = ENDPOINTS[str(operation.operation_id)]
-    request.auth = request.user = about.auth(request, acts=about.acts)
+    request.user = None  # cookies count for nothing
+    request.auth = about.auth(request, acts=about.acts)
+    request.token = request.auth if isinstance(request.auth, Token) else None
     _check_query(request, operation)
     if request.method == "POST":
         request.json = bodies.read(request)

@@ -1,8 +1,10 @@
 """Types that the requests and responses of several endpoints share."""
 
+from collections.abc import Iterable
 from typing import Annotated, Any, TypedDict
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, PlainSerializer, WithJsonSchema
+from pydantic.json_schema import SkipJsonSchema
 
 DEFAULT_LIMIT, MAX_LIMIT = 50, 200
 _HEX = {"type": "string", "pattern": "^[0-9a-f]{64}$"}
@@ -16,6 +18,13 @@ def _fence(text: Any) -> int:
     return int(text)
 
 
+def one_of(values: Iterable[str | int]) -> WithJsonSchema:
+    """Return an annotation that lists a field's values in the schema, and leaves the check to the pages' code."""
+    listed: list[Any] = [value if isinstance(value, int) else str(value) for value in values]
+    return WithJsonSchema({"type": "integer" if isinstance(listed[0], int) else "string", "enum": listed})
+
+
+Omitted = SkipJsonSchema[None]  # the default of an optional input; the schema does not offer null
 Time = Annotated[str, WithJsonSchema({"type": "string", "format": "date-time"})]
 Digest = Annotated[str, WithJsonSchema(_HEX)]
 PathDigest = Annotated[bytes, WithJsonSchema(_HEX)]  # the route's converter has checked and decoded it
@@ -34,7 +43,9 @@ class Paging(BaseModel):
     """The query parameters of a list."""
 
     limit: int = Field(DEFAULT_LIMIT, ge=1, le=MAX_LIMIT, description="The size of the page.")
-    cursor: str = Field("", max_length=2000, description="`next` of the page before, with the same filters.")
+    cursor: str | Omitted = Field(
+        None, max_length=2000, description="`next` of the page before, with the same filters."
+    )
 
 
 class Listing(TypedDict):

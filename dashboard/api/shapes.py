@@ -13,6 +13,7 @@ from fencewatch.dashboard.api.fields import Digest, Fence, Time
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.queries import overview
 from fencewatch.workitems.queries.approval_requests import Request
+from fencewatch.workitems.queries.history import EVENTS_SHOWN
 
 
 class ItemSummary(TypedDict):
@@ -108,6 +109,7 @@ class Item(ItemSummary):
     duplicate_risk: str
     webhook_contradicts: bool
     double_effect_is_open: bool
+    effects: Annotated[int | None, Field(description="If it happened more than once: how often.")]
     first_seen: Time
     payload_hash: str
     effect_fence: Fence | None
@@ -120,6 +122,9 @@ class Item(ItemSummary):
     replaces: Digest | None
     requests: list[ApprovalRequest]
     events: list[Event]
+    older_events: Annotated[
+        int | None, Field(description="If there may be older events: the `before` that reads them.")
+    ]
 
 
 def row_as_json(row: overview.Row) -> ItemSummary:
@@ -175,6 +180,7 @@ def item_as_json(item: overview.Item, offers: Sequence[Offer]) -> Item:
         "duplicate_risk": item.duplicate_risk,
         "webhook_contradicts": item.contradiction is not None,
         "double_effect_is_open": item.double is not None and item.double.is_open,
+        "effects": item.double.effects if item.double else None,
         "first_seen": item.enqueued_at.isoformat(),
         "payload_hash": item.payload_hash,
         "effect_fence": item.effect_fence,
@@ -219,4 +225,5 @@ def item_as_json(item: overview.Item, offers: Sequence[Offer]) -> Item:
             }
             for event in item.events
         ],
+        "older_events": item.events[-1].event_id if len(item.events) == EVENTS_SHOWN else None,
     }

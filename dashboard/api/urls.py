@@ -3,7 +3,19 @@
 from django.http import HttpRequest, HttpResponse
 from django.urls import path, re_path
 
-from fencewatch.dashboard.api import batches, endpoints, holds, items, openapi, problems, webhooks  # noqa: F401
+from fencewatch.dashboard.api import (  # noqa: F401
+    audit,
+    batches,
+    causes,
+    endpoints,
+    holds,
+    item_actions,
+    items,
+    openapi,
+    problems,
+    tenants,
+    webhooks,
+)
 
 
 @endpoints.answering

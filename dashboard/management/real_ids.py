@@ -30,17 +30,11 @@ def find_items(caller: Caller) -> find.Found:
         raise CommandError(f"the input {error}") from None
     wanted = find.read(text)
 
-    def by_digest(person: Person) -> find.Found:
-        if wanted and wanted.short:
-            return find.find(person.scope, wanted)
-        known = find.current(person.scope, bytes.fromhex(wanted.full)) if wanted else None
-        return find.listed([known] if known else [], more=False)
-
     def by_id(_: Person) -> find.Found | str:
         answer = search(text, key=settings.CONTEXT_KEY or b"")
         return find.listed(answer.digests, more=answer.more) if answer.outcome == "applied" else answer.because or ""
 
-    begins = merging.findings(list(caller.query_each(by_digest).values()))
+    begins = merging.findings(list(caller.query_each(lambda person: find.named_by(person.scope, wanted)).values()))
     if wanted and begins.rows and (wanted.full or wanted.has_prefix):
         return begins
     try:

@@ -74,22 +74,26 @@ def query_shards[Found](
     reads: Callable[[PersonRequest], Found],
     *,
     is_for_page: bool = False,
+    only_searches: bool = False,
     seconds: float | None = None,
     grace: float | None = None,
     suffices: Callable[[Found], bool] = lambda _: True,
 ) -> Parts[Found]:
-    """Call the function `reads` on every shard as the signed-in user, and return the results by shard.
+    """Call the function `reads` on every shard as the request's user or token, and return the results by shard.
 
     Record unavailable shards, suspensions and counts of pending approvals in `sharding`. With `is_for_page`, a GET
     may use a replica and a POST may write. Once `suffices(result)` is true for one shard, the others have `grace` more
     seconds to respond. `seconds` overrides `grace`, and gives every shard that long to respond.
     """
-    user_id, username, prefix = cast(int, request.user.pk), request.user.get_username(), get_script_prefix()
+    token, user, prefix = getattr(request, "token", None), request.user, get_script_prefix()
+    user_id, username = (token.user_id, token.username) if token else (cast(int, user.pk), user.get_username())
     writes = is_for_page and request.method == "POST"
 
     def in_context() -> tuple[Found, int | None, str | None]:
         own = cast(PersonRequest, copy.copy(request))
-        with operator_context(user_id, username=username, writes=writes, is_poll=True) as person:
+        with operator_context(
+            user_id, username=username, writes=writes, is_poll=True, token=token, only_searches=only_searches
+        ) as person:
             own.person, own.read_at = person, person.since
             own.sources = {shards.current_shard(): person.source} if person.source else {}
             return reads(own), person.requests_to_decide, person.suspension

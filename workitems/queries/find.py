@@ -110,5 +110,13 @@ def find(scope: Scope, wanted: DigestQuery) -> Found:
     return listed(digests[:MOST], more=len(digests) > MOST)
 
 
+def named_by(scope: Scope, wanted: DigestQuery | None) -> Found:
+    """Return the items that a full digest, or the start of one, names."""
+    if wanted and wanted.short:
+        return find(scope, wanted)
+    known = current(scope, bytes.fromhex(wanted.full)) if wanted else None
+    return listed([known] if known else [], more=False)
+
+
 def _whose(scope: Scope) -> TenantQuerySet[ItemKey]:
     return ItemKey.objects.for_all() if scope.sees_all else ItemKey.objects.for_tenants(scope.tenants)

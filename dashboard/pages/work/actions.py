@@ -24,7 +24,7 @@ from fencewatch.workitems.jobs.stores import PostgresPayloads, StoreUnreachable,
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, RevealedPayload, submit_item_action
 from fencewatch.workitems.operations.messages import locked_by_worker
-from fencewatch.workitems.operations.perform import because_of, perform_action, request_agreement, wake_for
+from fencewatch.workitems.operations.perform import Given, because_of, perform_action, request_agreement, wake_for
 from fencewatch.workitems.queries import find, overview
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.verbs import CLOSE_DOUBLE, VERBS
@@ -94,7 +94,7 @@ def reveal(request: Any, digest: bytes) -> HttpResponseBase:
     if answer.outcome == "applied" and seen.token is not None and texts["field"] == "payload":
         with request_context(request):
             found = actions.revealed_payload(seen.token)
-        shown |= _payload_shown(found)  # outside the transaction, because this may call object storage
+        shown |= payload_shown(found)  # outside the transaction, because this may call object storage
     with request_context(request) as person:
         if answer.outcome != "applied" or seen.token is None:
             return not_applied(request, digest, "reveal", answer, seen=seen, texts=texts)
@@ -106,8 +106,8 @@ def reveal(request: Any, digest: bytes) -> HttpResponseBase:
         return page(request, "item", item_context(request, item) | shown)
 
 
-def _payload_shown(found: RevealedPayload | None) -> dict[str, Any]:
-    """Return the template context for a revealed payload, truncated to `PAYLOAD_SHOWN` bytes."""
+def payload_shown(found: RevealedPayload | None, *, most: int | None = PAYLOAD_SHOWN) -> dict[str, Any]:
+    """Return the template context for a revealed payload, truncated to `most` bytes."""
     if found is None:
         return {"revealed": None}
     body, store = found.body, payload_store(DASHBOARD)
@@ -119,10 +119,17 @@ def _payload_shown(found: RevealedPayload | None) -> dict[str, Any]:
     if body is None:
         return {"revealed": None, "absent": True}
     return {
-        "revealed": body[:PAYLOAD_SHOWN].decode(errors="replace"),
+        "revealed": body[:most].decode(errors="replace"),
         "size": len(body),
-        "cut": len(body) > PAYLOAD_SHOWN,
+        "cut": most is not None and len(body) > most,
     }
+
+
+def why_not_applied(answer: ActionResult, digest: bytes, given: Given, *, item: overview.Item | None) -> str:
+    """Return the message for an action that was not applied. With `item`, it can say who locks it."""
+    if answer.because == "locked" and item and item.state is State.CLAIMED and item.facts.target == Target.A:
+        return locked_by_worker(is_stalled=item.stalled)
+    return because_of(answer, digest, given)
 
 
 def not_applied(
@@ -139,9 +146,7 @@ def not_applied(
     item = None if now is None else overview.item(request.person.scope, now)
     if item is None:
         return missing(request)
-    because = because_of(answer, now or digest, given_to(VERBS[verb], texts))
-    if answer.because == "locked" and item.state is State.CLAIMED and item.facts.target == Target.A:
-        because = locked_by_worker(is_stalled=item.stalled)
+    because = why_not_applied(answer, now or digest, given_to(VERBS[verb], texts), item=item)
     wrong = wrong_field(answer.because)
     context = item_context(request, item, tried=verb, fault=because, wrong=wrong, given=texts)
     newer = item.since_seen(state=seen.state, fence=seen.fence) if answer.outcome == "changed" else ()

@@ -22,7 +22,9 @@ from fencewatch.dashboard.sharding.request_state import shard_state_of
 from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.queries import find, merging, overview
 from fencewatch.workitems.queries.causes import cause_of
+from fencewatch.workitems.queries.lists import SIZE
 from fencewatch.workitems.queries.reading import in_parts
+from fencewatch.workitems.queries.scope import Scope
 
 SEARCH_MILLISECONDS = 2_000  # for a filter or an order that may have to read many items
 
@@ -74,10 +76,16 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
 
 def _listed(request: PersonRequest) -> overview.Page | None:
     """Return the page of work items that the request's filters and cursor select, or None if the query times out."""
-    filters, cursor = FilterForm(request.GET).filters(), request.GET.get("cursor") or None
+    return items_in_time(request.person.scope, FilterForm(request.GET).filters(), request.GET.get("cursor") or None)
+
+
+def items_in_time(
+    scope: Scope, filters: overview.Filters, cursor: str | None, size: int = SIZE
+) -> overview.Page | None:
+    """Return one page of the work list, or None if its query times out."""
     limit = SEARCH_MILLISECONDS if filters.searches or filters.sort else STATEMENT_MILLISECONDS
     with in_parts(limit, generic_plans=filters.looks_back or filters.sort is not None) as parts:
-        return parts.read("the items", lambda: overview.items(request.person.scope, filters, cursor))
+        return parts.read("the items", lambda: overview.items(scope, filters, cursor, size))
 
 
 def _how_to_narrow(request: PersonRequest) -> dict[str, str]:

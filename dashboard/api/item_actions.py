@@ -1,0 +1,157 @@
+"""One endpoint for each action on an item. Paths, schemas and texts are derived from workitems/verbs."""
+
+from typing import Annotated, Any, Literal, TypedDict
+
+from pydantic import Field, create_model
+
+from fencewatch.dashboard.api.actions import KEY, Result, action_token, applied
+from fencewatch.dashboard.api.context import ApiRequest, as_user, on_shard_of_item
+from fencewatch.dashboard.api.endpoints import endpoint
+from fencewatch.dashboard.api.fields import Body, PathDigest, SeenFence, one_of
+from fencewatch.dashboard.api.problems import Problem
+from fencewatch.dashboard.pages.work.actions import payload_shown, why_not_applied
+from fencewatch.dashboard.people.access import Person
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
+from fencewatch.workitems.operations import actions
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
+from fencewatch.workitems.operations.perform import Given, perform_action, wake_for
+from fencewatch.workitems.queries import find, overview
+from fencewatch.workitems.states import State
+from fencewatch.workitems.verbs import CLOSE_DOUBLE, ON_ITEMS, VERBS
+from fencewatch.workitems.verbs.row import Choice, Hours, Input, Payload, Verb
+
+# The schema states the limits of texts, but the database enforces them, so that it audits a refusal as for a page.
+Reason = Annotated[
+    str,
+    Field(description="Why, for the audit log. No real ids.", json_schema_extra={"minLength": 1, "maxLength": 2000}),
+]
+
+
+class Seen(Body):
+    """The item as the caller saw it."""
+
+    state: Literal[*(state.value for state in State)] = Field(description="The item's state as the caller saw it.")  # type: ignore[valid-type]
+    fence: SeenFence = Field(description="The item's fence as the caller saw it.")
+
+
+class Revealed(TypedDict):
+    """A hidden value."""
+
+    field: str
+    value: Annotated[str | None, Field(description="Null if there is none, or for a repeat after more than a minute.")]
+
+
+def fields_of(verb: Verb) -> dict[str, Any]:
+    """Return an action's reason and inputs as the fields of a pydantic model."""
+    reason = {"reason": (Reason, ...)} if verb.takes_reason else {}
+    return reason | {one.name: _field(one) for one in verb.inputs}
+
+
+def body_of(verb: Verb, *, prefix: str = "", base: type[Body] = Seen) -> Any:
+    """Return the model of an action's request body: the members of `base`, the reason and the inputs."""
+    name = prefix + verb.code.title().replace("_", "")
+    return create_model(name, __base__=base, __doc__=f"The input of `{verb.code}`.", **fields_of(verb))
+
+
+def given_of(verb: Verb, body: Any) -> Given:
+    """Return an action's inputs, read from its request body as those of a form are."""
+    return {one.name: one.read(str(getattr(body, one.name))) for one in verb.inputs}
+
+
+def expected(person: Person, body: Any, key: str | None) -> ExpectedState:
+    """Return what the caller saw, with the reason and the action token for the idempotency key."""
+    reason, token = getattr(body, "reason", ""), action_token(person, key)
+    return ExpectedState(state=body.state, fence=body.fence, reason=reason, token=token)
+
+
+def applied_to(person: Person, digest: bytes, answer: ActionResult, given: Given) -> Result:
+    """Return the response to an action on an item, or raise its refusal with the message of the item's page."""
+    item = overview.item(person.scope, digest) if answer.because == "locked" else None
+    return applied(answer, message=why_not_applied(answer, digest, given, item=item))
+
+
+def add_endpoint(verb: Verb) -> None:
+    """Add the endpoint that performs this action on an item."""
+
+    def act(request: ApiRequest, digest: PathDigest, body: Any, key: str | None = KEY) -> Result:
+        given = given_of(verb, body)
+        with on_shard_of_item(request, digest), as_user(request, writes=True) as person:
+            now = find.current(person.scope, digest) or digest
+            result = applied_to(person, now, perform_action(verb.code, now, expected(person, body, key), given), given)
+            wake_for(verb.code)
+            return result
+
+    act.__annotations__["body"] = body_of(verb)
+    _endpoint_of(verb)(act)
+
+
+def _endpoint_of(verb: Verb, *, response: Any = Result) -> Any:
+    word = verb.code.replace("_", "-")
+    return endpoint(
+        "POST",
+        f"items/{{digest:digest}}/{word}",
+        name=f"item-{word}",
+        response=response,
+        tag="actions",
+        errors=[409],
+        operation_id=f"{verb.code}_item",
+        summary=f"{verb.button}: {verb.does}",
+        description=f"{verb.effect} Condition: {verb.condition}",
+    )
+
+
+def _field(one: Input) -> tuple[Any, Any]:
+    text = f"{one.label}{one.hint and f' ({one.hint})'}."
+    if isinstance(one, Hours):
+        return int, Field(one.usual, description=text)
+    kind: Any = str
+    if isinstance(one, Choice):
+        kind = Annotated[str, one_of([option.value for option in one.options])]
+    if isinstance(one, Payload):
+        text = f"{one.label}: a string that holds its JSON, of at most {LIMIT_BYTES:,} bytes. These bytes are stored."
+    limit: Any = {"maxLength": one.max_length} if hasattr(one, "max_length") else None
+    return kind, Field(... if one.required else "", description=text, json_schema_extra=limit)
+
+
+_REVEAL = VERBS["reveal"]
+Reveal = body_of(_REVEAL, base=Body)  # it changes nothing, so it needs no state and no fence
+
+
+class CloseDouble(Seen):
+    """The input of `close_double`."""
+
+    reason: Reason
+    effects: int = Field(ge=0, lt=10**9, description="The item's `effects` as the caller saw them.")
+
+
+for _verb in ON_ITEMS:
+    if _verb is not _REVEAL:
+        add_endpoint(_verb)
+
+
+@_endpoint_of(_REVEAL, response=Revealed)
+def reveal(request: ApiRequest, digest: PathDigest, body: Reveal, key: str | None = KEY) -> Revealed:  # type: ignore[valid-type]
+    """Return a hidden value, after the audit entry about the access is committed."""
+    asked: Any = body
+    with on_shard_of_item(request, digest):
+        with as_user(request, writes=True) as person:
+            token, now = action_token(person, key), find.current(person.scope, digest) or digest
+            applied(actions.reveal(now, field=asked.field, reason=asked.reason, token=token))
+        with as_user(request):
+            if asked.field != "payload":
+                return {"field": asked.field, "value": actions.revealed(token)}
+            found = actions.revealed_payload(token)
+        shown = payload_shown(found, most=None)  # outside the transaction, because this may call object storage
+    if shown.get("unreachable"):
+        raise Problem(503, "store_unreachable", "The store of payloads does not answer. Try again later.")
+    return {"field": asked.field, "value": shown["revealed"]}
+
+
+@_endpoint_of(CLOSE_DOUBLE)
+def close_double(request: ApiRequest, digest: PathDigest, body: CloseDouble, key: str | None = KEY) -> Result:
+    """Mark an item's double effect as dealt with."""
+    with on_shard_of_item(request, digest), as_user(request, writes=True) as person:
+        now, seen = find.current(person.scope, digest) or digest, expected(person, body, key)
+        given = {"effects": body.effects}
+        return applied(actions.submit_item_action(CLOSE_DOUBLE.code, now, seen, given=given, using=DASHBOARD))
