@@ -10,10 +10,8 @@ import datetime
 import functools
 import mimetypes
 import re
-import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractContextManager
-from importlib import import_module
 from typing import Any
 from uuid import uuid4
 
@@ -28,6 +26,7 @@ from django.urls import get_script_prefix, get_urlconf, set_script_prefix, set_u
 from django.utils import timezone, translation
 from structlog.contextvars import bind_contextvars
 
+from fencewatch.dashboard.mounted.handler import Handler
 from fencewatch.dashboard.pages.common.uploads import AnonymousFileUploadHandler
 from fencewatch.dashboard.people.sign_in_flow import PROOF
 from fencewatch.dashboard.routing.shards import root_urlconf
@@ -50,7 +49,7 @@ HEADERS = {
 _STATIC = re.compile(r"static/([0-9a-f]{12})/(.+)")
 _OF_HOST = ("current_app", "csrf_processing_done", "_messages", "_cached_user", "_acached_user", "auser", "htmx")
 _TYPES = {"css": "text/css; charset=utf-8", "js": "text/javascript; charset=utf-8", "woff2": "font/woff2"}
-_loading = threading.Lock()
+_handler = Handler().answer
 
 type Inside = Callable[[], AbstractContextManager[None]]
 
@@ -71,9 +70,7 @@ def answer(request: HttpRequest, *, mount: Mount, path: str, signed_in_at_key: s
             own.session[PROOF] = {"method": "host", "at": at}
     bind_contextvars(request_id=str(uuid4()))  # for the audit log, which must not take an id from a header
     with inside():
-        with _loading:
-            handler = _handler()
-        response = handler(own)
+        response = _handler(own)
     own.session.pop(PROOF, None)
     if getattr(own, "ends_host_session", False):
         logout(request)
@@ -83,14 +80,6 @@ def answer(request: HttpRequest, *, mount: Mount, path: str, signed_in_at_key: s
         _stream(response, inside, is_async=isinstance(request, ASGIRequest))
     response._resource_closers.append(own.close)  # type: ignore[attr-defined]  # its uploads
     return _with_headers(response)
-
-
-@functools.cache
-def _handler() -> Any:
-    import_module(root_urlconf())  # first, because the pages register path converters
-    from fencewatch.dashboard.mounted.handler import Handler
-
-    return Handler().answer
 
 
 @contextlib.contextmanager

@@ -4,10 +4,9 @@ import contextlib
 from collections.abc import Iterator
 
 import ninja  # noqa: F401  # it registers a converter once, which the host may need too
-from django.urls import converters, path, resolvers
+from django.urls import URLPattern, converters, path, resolvers
 
-from fencewatch.dashboard.mounted import sign_in
-from fencewatch.dashboard.routing.actions import post_only
+_SIGN_IN_PAGES = tuple(f"fencewatch.dashboard.pages.{name}." for name in ("sign_in", "second_factor", "oidc"))
 
 
 @contextlib.contextmanager
@@ -31,9 +30,17 @@ def _own_converters() -> Iterator[None]:
 
 with _own_converters():
     from fencewatch.dashboard import urls
+    from fencewatch.dashboard.mounted import sign_in
+    from fencewatch.dashboard.routing.actions import post_only
+
+
+def is_of_own_sign_in(route: URLPattern) -> bool:
+    """Return whether a route belongs to Fencewatch's own passwords, second factors, single sign-on or sessions."""
+    return route in urls.account.own_sign_in or route.callback.__module__.startswith(_SIGN_IN_PAGES)
+
 
 urlpatterns = [
-    *(route for route in urls.urlpatterns if route not in urls.own_sign_in),
+    *(route for route in urls.urlpatterns if not is_of_own_sign_in(route)),
     path("sign-in/confirm/", sign_in.confirm, name="confirm-sign-in"),
     path("sign-out/", post_only(sign_in.sign_out), name="sign-out"),
 ]

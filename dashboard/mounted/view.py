@@ -2,6 +2,7 @@
 
 import contextvars
 import logging
+import threading
 from typing import Any
 
 from django.conf import settings
@@ -19,6 +20,7 @@ from django.views.decorators.debug import sensitive_post_parameters, sensitive_v
 from fencewatch.dashboard.mounted import checks, configuration
 
 log = logging.getLogger(__name__)
+_loading = threading.Lock()
 
 SIGNED_IN_AT = "fencewatch_host_signed_in_at"  # in the host's session
 NOT_SET_UP = "Fencewatch's dashboard is not set up in this project. `manage.py check` names what is missing.\n"
@@ -36,7 +38,9 @@ def serve(request: HttpRequest, *ignored: Any, fencewatch_path: str, **more: Any
     except ImproperlyConfigured as error:
         log.error("The dashboard cannot be served: %s", error)
         return HttpResponse(NOT_SET_UP, "text/plain; charset=utf-8", status=503, headers={"Cache-Control": "no-store"})
-    from fencewatch.dashboard.mounted import application
+    with _loading:  # the routes first, because they keep the pages' path converters out of the host's registry
+        from fencewatch.dashboard.mounted import routes  # noqa: F401, I001
+        from fencewatch.dashboard.mounted import application
 
     # In a copy of the context, so that what the dashboard binds for its log lines ends with its part of the request.
     return contextvars.copy_context().run(
