@@ -31,10 +31,10 @@ outage: ## let the payment API of the running demo fail for some seconds, so tha
 quick: lint ## the linters, and all tests that start no other programs: two minutes
 	@exec $(PYTHON) -m pytest -n 3 -m "not long and not programs" $(ARGS)
 
-test: system-packages $(if $(ARGS),venv,lint) ## the linters and the whole suite; ARGS=tests/protocol runs only that folder
+test: system-packages .venv-fuzzer/installed $(if $(ARGS),venv,lint) ## the linters and the whole suite; ARGS=tests/protocol runs only that folder
 	@exec $(PYTHON) -m pytest $(if $(filter true,$(CI)),--durations=40) $(ARGS)
 
-test-long: system-packages venv ## the tests marked long: endurance tests, 10 million rows, model checks
+test-long: system-packages .venv-fuzzer/installed ## the tests marked long: endurance tests, 10 million rows, model checks
 	@exec $(PYTHON) -m pytest -n 0 -m long --timeout=0 $(ARGS)
 
 hosts: venv ## kill and cut off eleven hosts under load, as root: 20 minutes; FAULTS="db1 worker2:cut" RATE=20 is quicker
@@ -68,6 +68,13 @@ sizing: venv ## measure what one item costs, for docs/scale/sizing.md: ten minut
 	.uv/bin/uv venv --quiet --no-project --clear --python $(PYTHON) .venv-peers
 	UV_SYSTEM_CERTS=1 .uv/bin/uv pip sync --quiet --link-mode copy --python .venv-peers/bin/python --require-hashes \
 		--only-binary :all: --no-binary erlpack requirements/peers.txt
+	@touch $@
+
+# So does the fuzzer of the HTTP API.
+.venv-fuzzer/installed: requirements/schemathesis.txt | venv
+	.uv/bin/uv venv --quiet --no-project --clear --python $(PYTHON) .venv-fuzzer
+	UV_SYSTEM_CERTS=1 .uv/bin/uv pip sync --quiet --link-mode copy --python .venv-fuzzer/bin/python --require-hashes \
+		--only-binary :all: requirements/schemathesis.txt
 	@touch $@
 
 requirements/node_modules/.package-lock.json: requirements/package-lock.json
