@@ -18,13 +18,18 @@ def _fence(text: Any) -> int:
     return int(text)
 
 
+def _never(_: Any) -> None:
+    raise ValueError("give a valid value, or leave it out")
+
+
 def one_of(values: Iterable[str | int]) -> WithJsonSchema:
     """Return an annotation that lists a field's values in the schema, and leaves the check to the pages' code."""
     listed: list[Any] = [value if isinstance(value, int) else str(value) for value in values]
     return WithJsonSchema({"type": "integer" if isinstance(listed[0], int) else "string", "enum": listed})
 
 
-Omitted = SkipJsonSchema[None]  # the default of an optional input; the schema does not offer null
+# The default of an optional input. The schema does not offer null, and an explicit one is refused.
+Omitted = Annotated[None, BeforeValidator(_never), SkipJsonSchema()]
 Time = Annotated[str, WithJsonSchema({"type": "string", "format": "date-time"})]
 Digest = Annotated[str, WithJsonSchema(_HEX)]
 PathDigest = Annotated[bytes, WithJsonSchema(_HEX)]  # the route's converter has checked and decoded it
