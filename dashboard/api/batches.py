@@ -131,7 +131,7 @@ def _add_decision(verb: Verb) -> None:
     word = verb.code.partition("_")[0]
     model = Start if word == "start" else Agreement if verb.takes_reason else Nothing
 
-    def decide(request: ApiRequest, batch_id: UUID, body: Any, key: str = KEY) -> BatchResult:
+    def decide(request: ApiRequest, batch_id: UUID, body: Any, key: str | None = KEY) -> BatchResult:
         with _on_its_shard(request, batch_id), as_user(request, writes=True) as person:
             answer = operations.decide(
                 verb.code,

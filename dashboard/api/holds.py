@@ -72,7 +72,7 @@ def list_holds(request: ApiRequest) -> Holds:
 @endpoint(
     "POST", "holds", name="holds", response=HoldResult, tag="holds", errors=[409], description=VERBS["hold"].effect
 )
-def hold(request: ApiRequest, body: NewHold, key: str = KEY) -> HoldResult:
+def hold(request: ApiRequest, body: NewHold, key: str | None = KEY) -> HoldResult:
     """Put a job type on hold."""
     with as_user(request, writes=True) as person:
         token = action_token(person, key)
@@ -82,7 +82,7 @@ def hold(request: ApiRequest, body: NewHold, key: str = KEY) -> HoldResult:
 
 
 @endpoint("POST", "holds/release", name="hold-release", response=HoldResult, tag="holds", errors=[409])
-def release_hold(request: ApiRequest, body: Release, key: str = KEY) -> HoldResult:
+def release_hold(request: ApiRequest, body: Release, key: str | None = KEY) -> HoldResult:
     """End the hold of a job type."""
     with as_user(request, writes=True) as person:
         token = action_token(person, key)

@@ -4,6 +4,7 @@ from django.http import HttpRequest, HttpResponse
 from django.urls import path, re_path
 
 from fencewatch.dashboard.api import (  # noqa: F401
+    approvals,
     audit,
     batches,
     causes,
@@ -11,6 +12,7 @@ from fencewatch.dashboard.api import (  # noqa: F401
     holds,
     item_actions,
     items,
+    new_batches,
     openapi,
     problems,
     tenants,

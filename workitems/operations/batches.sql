@@ -3,7 +3,8 @@
 
 -- Create an empty batch. Returns null if the user has the permission in no tenant, or the action cannot be batched.
 -- Only a user's newest five unstarted batches are kept. `of_proof` and `with_two` are for batches from a provider's
--- report, which carry evidence and need two-person approval.
+-- report, which carry evidence and need two-person approval. If `chosen` has the idempotency token `once`, the result
+-- is also null if the user has made a batch with it in the last 30 days; a concurrent call waits for the first.
 CREATE OR REPLACE FUNCTION fencewatch.open_batch(
     of_verb text, chosen jsonb, of_proof text DEFAULT '', with_two boolean DEFAULT false)
 RETURNS uuid
@@ -15,6 +16,14 @@ BEGIN
     IF NOT EXISTS (SELECT FROM fencewatch.verbs() v WHERE v.verb = of_verb AND v.for_many)
        OR NOT coalesce(fencewatch.may_somewhere(of_verb), false) THEN
         RETURN NULL;
+    END IF;
+    IF chosen ? 'once' THEN
+        PERFORM pg_advisory_xact_lock(hashtextextended('fencewatch.open_batch', person));
+        IF EXISTS (SELECT FROM fencewatch.batch b
+                    WHERE b.made_at > (SELECT clock_timestamp() - interval '30 days')
+                      AND b.made_by = person AND b.chosen_by -> 'once' = chosen -> 'once') THEN
+            RETURN NULL;
+        END IF;
     END IF;
     DELETE FROM fencewatch.batch b
      WHERE b.batch_id = ANY (ARRAY(SELECT o.batch_id FROM fencewatch.batch o

@@ -1,0 +1,145 @@
+"""Endpoints that send, list, read and decide requests for a second approver."""
+
+from contextlib import AbstractContextManager
+from typing import Annotated, Any, TypedDict
+from uuid import UUID
+
+from ninja import Query
+from pydantic import Field
+
+from fencewatch.dashboard.api.actions import KEY, Result, absent, action_token, applied
+from fencewatch.dashboard.api.context import ApiRequest, as_user, on_shard_of, on_shard_of_item
+from fencewatch.dashboard.api.endpoints import endpoint
+from fencewatch.dashboard.api.fields import Body, Listing, Paging, PathDigest, Time
+from fencewatch.dashboard.api.item_actions import applied_to, body_of, expected, given_of
+from fencewatch.dashboard.api.newest_first import newest_first
+from fencewatch.dashboard.api.shapes import ApprovalRequest, request_as_json
+from fencewatch.workitems.operations.perform import decide_request, request_agreement
+from fencewatch.workitems.queries import approval_requests, find
+from fencewatch.workitems.verbs import ON_REQUESTS, REQUEST, TAKES_TWO, VERBS, Verb
+
+
+class RequestQuery(Paging):
+    """The query parameters of the list of requests."""
+
+    waiting: bool = Field(False, description="Only requests that have not ended, and whose item has not changed.")
+
+
+class Requests(Listing):
+    """A page of requests for a second approver."""
+
+    requests: list[ApprovalRequest]
+
+
+class Finding(TypedDict):
+    """A verdict about the item. `person` is null if the target system gave it."""
+
+    person: int | None
+    verdict: str
+    at: Time
+    words: str | None
+
+
+class RequestDetails(ApprovalRequest):
+    """A request for a second approver, with the verdicts that the approver should know, and with its decision."""
+
+    requested_at: Time
+    verdicts: list[Finding]
+    ended_at: Time | None
+    ended_by: int | None
+    ended_why: str | None
+
+
+class Sent(Result):
+    """A request that was sent."""
+
+    request: Annotated[str | None, Field(description="Its id. Null if a repeat finds that it is no longer kept.")]
+
+
+@endpoint("GET", "requests", name="requests", response=Requests, tag="requests")
+def list_requests(request: ApiRequest, query: Query[RequestQuery]) -> Requests:
+    """List requests for a second approver, newest first."""
+    found, listing = newest_first(
+        request,
+        query,
+        lambda before, take: approval_requests.newest(waiting=query.waiting, before=before, take=take),
+        lambda one: (one.requested_at, one.request_id),
+    )
+    return {"requests": [request_as_json(one) for one in found], **listing}
+
+
+@endpoint("GET", "requests/{uuid:request_id}", name="request", response=RequestDetails, tag="requests")
+def get_request(request: ApiRequest, request_id: UUID) -> RequestDetails:
+    """Read a request for a second approver."""
+    with _on_its_shard(request, request_id), as_user(request):
+        found = approval_requests.by_id(request_id)
+        if found is None:
+            raise absent("no_such_request")
+        answers = approval_requests.answers_to([found])[request_id]
+    return {
+        **request_as_json(found),
+        "requested_at": found.requested_at.isoformat(),
+        "verdicts": [
+            {"person": one.person, "verdict": one.verdict, "at": one.at.isoformat(), "words": one.words}
+            for one in answers
+        ],
+        "ended_at": found.ended_at.isoformat() if found.ended_at else None,
+        "ended_by": found.ended_by,
+        "ended_why": found.ended_why,
+    }
+
+
+def _add_request(verb: Verb) -> None:
+    """Add the endpoint that requests a second approver for this action on an item."""
+
+    def send(request: ApiRequest, digest: PathDigest, body: Any, key: str | None = KEY) -> Sent:
+        given = given_of(verb, body)
+        with on_shard_of_item(request, digest), as_user(request, writes=True) as person:
+            now, seen = find.current(person.scope, digest) or digest, expected(person, body, key)
+            result = applied_to(person, now, request_agreement(verb.code, now, seen, given), given)
+            sent = seen.token and approval_requests.sent_with(seen.token)
+        return {**result, "request": str(sent.request_id) if sent else None}
+
+    send.__annotations__["body"] = body_of(verb, prefix="Request")
+    endpoint(
+        "POST",
+        f"items/{{digest:digest}}/{verb.code}/request",
+        name=f"request-{verb.code}",
+        response=Sent,
+        tag="requests",
+        errors=[409],
+        operation_id=f"request_{verb.code}",
+        summary=f"{REQUEST.button}: {verb.button.lower()}",
+        description=f"{REQUEST.effect} Condition: {REQUEST.condition}",
+    )(send)
+
+
+def _add_decision(verb: Verb) -> None:
+    """Add the endpoint of one decision on a request."""
+
+    def decide(request: ApiRequest, request_id: UUID, body: Any, key: str | None = KEY) -> Result:
+        with _on_its_shard(request, request_id), as_user(request, writes=True) as person:
+            return applied(decide_request(request_id, verb.code, reason=body.reason, token=action_token(person, key)))
+
+    decide.__annotations__["body"] = body_of(verb, base=Body)
+    endpoint(
+        "POST",
+        f"requests/{{uuid:request_id}}/{verb.code}",
+        name=f"request-{verb.code}",
+        response=Result,
+        tag="requests",
+        errors=[409],
+        operation_id=f"{verb.code}_request",
+        summary=verb.command.capitalize(),
+        description=f"{verb.effect} Condition: {verb.condition}",
+    )(decide)
+
+
+def _on_its_shard(request: ApiRequest, request_id: UUID) -> AbstractContextManager[None]:
+    return on_shard_of(request, lambda _: approval_requests.by_id(request_id) is not None)
+
+
+for _code in TAKES_TWO:
+    _add_request(VERBS[_code])
+for _verb in ON_REQUESTS:
+    _add_decision(_verb)
