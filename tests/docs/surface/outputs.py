@@ -176,6 +176,12 @@ def _of_intake(tenant: str) -> Iterator[str]:
     yield from post(message(), Authorization=None)
     yield from post(b"{}", "/intake/database/")
     yield from _run("producer revoke", made["producer"])[1]
+    made, found = _run(
+        "webhook_token add", "--tenant", tenant, "--job-type", "test.job", "--label", "shop", "--days", 1
+    )
+    yield from found
+    yield from _run("webhook_token list")[1]
+    yield from _run("webhook_token revoke", made["id"])[1]
 
 
 def _of_messages(tenant: str, broker: Broker, folder: Path) -> Iterator[str]:

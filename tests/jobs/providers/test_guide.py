@@ -8,11 +8,13 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+import httpx
 import pytest
-from django.test import RequestFactory
+from django.test import Client, RequestFactory, override_settings
 
 from fencewatch import Job
 from fencewatch.providers import Adyen, PayPal, Stripe
+from fencewatch.workitems.jobs import webhook_tokens
 from fencewatch.workitems.jobs.classification.classifier import REFUSALS
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.producer import tenant_is
@@ -32,6 +34,7 @@ class Page:
     server: Server
     tenant: str
     superuser: Any
+    view: str = "stripe_webhook"
 
     def start(self, name: str, key: str = "7", **arguments: Any) -> str:
         self.job, self.key = self.names[name], key
@@ -130,7 +133,7 @@ def tell(page: Page, kind: str, refund: dict[str, Any], secret: Any = SETTINGS["
     headers = {"Stripe-Signature": f"t={now},v1={signature}"}
     request = RequestFactory().post("/", body, content_type="application/json", headers=headers)
     with tenant_is(page.tenant):
-        return int(page.names["stripe_webhook"](request).status_code)
+        return int(page.names[page.view](request).status_code)
 
 
 @with_sdk
@@ -157,6 +160,29 @@ def test_the_webhook_settles_an_item_only_if_stripe_has_signed_it(
     ]
     assert (others, page.stands) == ([400, 200, 200, 200], before)
     assert ([tell(page, "refund.updated", refund) for _ in range(2)], page.stands) == ([200, 200], end)
+
+
+@with_sdk
+def test_the_gateway_reports_over_http_only_what_stripe_has_signed(page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
+    def post(url: str, *, headers: dict[str, str], json: Any) -> httpx.Response:
+        answer = Client().post(httpx.URL(url).path, json, content_type="application/json", headers=headers)
+        return httpx.Response(answer.status_code, request=httpx.Request("POST", url))
+
+    monkeypatch.setattr(httpx, "post", post)
+    page.view = "stripe_gateway"
+    page.server.plan(STRIPE.pending)
+    before = page.start("pay_back", charge="ch_1", cents=250)
+    key = page.server.calls[0].body.partition("metadata%5Bkey%5D=")[2]
+    refund = {**STRIPE.pending.body, "status": "succeeded", "metadata": {"key": key}}
+    token = webhook_tokens.add(tenant_ids=[page.tenant], job_types=["billing.pay_back"], label="Stripe", days=1)
+    with override_settings(WEBHOOK_TOKEN=token.secret):
+        assert (tell(page, "refund.updated", refund, "guessed"), page.stands) == (400, before)
+        for one in (refund, refund, refund | {"status": "failed"}):
+            assert tell(page, "refund.updated", one) == 200
+        assert page.stands == "succeeded settled_by_webhook"
+        webhook_tokens.revoke(token.token_id)
+        with pytest.raises(httpx.HTTPStatusError, match="401"):
+            tell(page, "refund.updated", refund)
 
 
 @pytest.mark.parametrize(
