@@ -24,6 +24,7 @@ from fencewatch.workitems.queries.reading import select
 ACTED_AT = "fencewatch_acted_at"  # session key: the time of the user's last POST
 SIGNED_IN_AT = "fencewatch_signed_in_at"
 SEEN_AT = "fencewatch_seen_at"
+ENDS_AT = "fencewatch_ends_at"  # session key: the end of a session that is shorter than usual
 SECONDS = 5
 _UPDATE = """
 UPDATE django_session SET session_data = %(data)s, expire_date = %(until)s, user_id = %(user)s WHERE session_key = %(key)s

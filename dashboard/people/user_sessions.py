@@ -17,7 +17,7 @@ from django.http import HttpRequest
 from django.utils import timezone
 from django.utils.crypto import salted_hmac
 
-from fencewatch.dashboard.people.sessions import SEEN_AT, SIGNED_IN_AT, SessionStore, in_each_shard
+from fencewatch.dashboard.people.sessions import ENDS_AT, SEEN_AT, SIGNED_IN_AT, SessionStore, in_each_shard
 from fencewatch.dashboard.people.sign_in import client_ip
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 
@@ -87,7 +87,7 @@ def note_client(request: HttpRequest) -> None:
 
 
 def why_ended(session: Any, user: Any, *, now: float) -> str:
-    """Return "revoked", "idle" or "too-long" if a session of this user, as `get_user` loads it, has ended, else ""."""
+    """Return "revoked", "idle", "too-long" or "short" if a session of this user, as `get_user` loads it, has ended, else ""."""
     ended_at = getattr(user, "sessions_ended_at", None)
     if ended_at and ended_at.timestamp() > session.get(ENDED_BEFORE, 0):
         return "revoked"
@@ -95,6 +95,8 @@ def why_ended(session: Any, user: Any, *, now: float) -> str:
         return "idle"
     if now - session.get(SIGNED_IN_AT, now) > settings.SESSION_ABSOLUTE_SECONDS:
         return "too-long"
+    if now > session.get(ENDS_AT, now):
+        return "short"
     return ""
 
 

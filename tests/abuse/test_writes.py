@@ -117,6 +117,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("begin_export", "end_export", "inclusion_paths", "may_somewhere", "seal_status", "restore_entries"),
         "rights_record",
         *("own_administration", "administered_tenants", "people", "administer"),
+        *("make_link", "open_links", "revoke_link", "link_with", "use_link", "confirm_person", "ties_of"),
         *("holder_at", "was_active"),
         *("review_figures", "sign_off_fault", "sign_off", "mark_entries"),
         *("export_ids", "export_ids_refusal", "exported_ids", "exports_of"),

@@ -12,7 +12,7 @@ REFUSALS = {
     "not_permitted": "You are not an administrator of all these tenants.",
     "nothing_chosen": "Choose at least one role and one tenant.",
     "no_such_role": "There is no such role.",
-    "no_such_team": "A team's name has 1 to 200 characters.",
+    "no_such_team": "No job type names this producer team.",
     "ends_in_the_past": "The end date has passed. Choose a later one, or none.",
     "reason_missing": "Enter a reason of 1 to 2,000 characters.",
     "suspended": "The database is suspended after a restore. Try again after `fencewatch restored`.",

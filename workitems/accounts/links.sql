@@ -13,7 +13,8 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
                                                                 WHERE t.tenant_digest = d AND t.erased_since IS NULL))
              THEN 'not_permitted'
              WHEN NOT l.roles <@ '{viewer,operator,approver,auditor,administrator}' THEN 'no_such_role'
-             WHEN EXISTS (SELECT FROM unnest(l.teams) t WHERE coalesce(char_length(t) NOT BETWEEN 1 AND 200, true))
+             WHEN EXISTS (SELECT FROM unnest(l.teams) t
+                           WHERE NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.producer_team = t))
              THEN 'no_such_team'
              WHEN l.ends_at <= clock_timestamp() THEN 'ends_in_the_past' END
     ELSE coalesce(
@@ -31,7 +32,7 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.link_works(l fencewatch.one_time_link) RETURNS boolean
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(l.expires_at > clock_timestamp() AND l.timeline = ANY (fencewatch.safe_timelines())
-                    AND (l.kind = 'sign_in' OR NOT fencewatch.awaits_epoch())
+                    AND (l.kind = 'sign_in' OR fencewatch.suspension() IS NULL)
                     AND fencewatch.link_refusal(l) IS NULL, false)
 $$;
 
@@ -77,7 +78,7 @@ BEGIN
     END IF;
     l.made_by := fencewatch.context_user();
     because := coalesce(fencewatch.link_refusal(l), fencewatch.link_reason_fault(l.reason),
-                        CASE WHEN fencewatch.awaits_epoch() THEN 'suspended' END);
+                        CASE WHEN fencewatch.suspension() IS NOT NULL THEN 'suspended' END);
     IF because IS NULL THEN
         PERFORM fencewatch.store_link(l, CASE l.kind WHEN 'invitation' THEN 168 ELSE 24 END * interval '1 hour');
     ELSE
@@ -109,10 +110,13 @@ CREATE OR REPLACE FUNCTION fencewatch.open_links()
 RETURNS TABLE (link_id bigint, kind text, maker text, user_id bigint, label text, roles text[], tenants text[],
                teams text[], ends_at timestamptz, expires_at timestamptz, works boolean)
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT l.link_id, l.kind, (SELECT u.username::text FROM fencewatch.auth_user u WHERE u.id = l.made_by), l.user_id,
-           l.label, l.roles, fencewatch.link_tenants(l), l.teams, l.ends_at, l.expires_at, fencewatch.link_works(l)
+    SELECT l.link_id, l.kind,
+           (SELECT u.username::text FROM fencewatch.auth_user u
+             WHERE u.id = l.made_by AND fencewatch.sees_account(c.person, u.id)),
+           l.user_id, coalesce((SELECT u.username::text FROM fencewatch.auth_user u WHERE u.id = l.user_id), l.label),
+           l.roles, fencewatch.link_tenants(l), l.teams, l.ends_at, l.expires_at, fencewatch.link_works(l)
       FROM fencewatch.one_time_link l, fencewatch.context_user() c (person)
-     WHERE l.expires_at > clock_timestamp()
+     WHERE l.expires_at > clock_timestamp() AND fencewatch.context_token() IS NULL
        AND CASE l.kind WHEN 'invitation' THEN NOT EXISTS (SELECT FROM unnest(l.tenants) d
                                                            WHERE NOT fencewatch.administers(c.person, d))
                        WHEN 'password' THEN fencewatch.administers_account(c.person, l.user_id) END
@@ -160,18 +164,6 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
      WHERE l.secret_hash = of_hash AND fencewatch.link_works(l)
 $$;
 
--- Make a user the actor of the next audit entries. The caller must put the earlier context back.
-CREATE OR REPLACE FUNCTION fencewatch.enter_as(person bigint) RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT set_config('fencewatch.context', c.body || '|' || encode(
-                          fencewatch.keyed_digest(k.inner_pad, k.outer_pad, convert_to(c.body, 'UTF8')), 'hex'), true)
-      FROM fencewatch.context_key k,
-           format('1|%s|some||%s|%s', person, extract(epoch FROM clock_timestamp())::bigint + 30,
-                  pg_backend_pid()) c (body)
-     WHERE k.retired_at IS NULL
-     LIMIT 1
-$$;
-
 -- The refusal code for an existing account that wants to accept an invitation, or null.
 CREATE OR REPLACE FUNCTION fencewatch.acceptance_refusal(l fencewatch.one_time_link, person bigint) RETURNS text
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
@@ -191,7 +183,7 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.give_invited(l fencewatch.one_time_link) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    PERFORM fencewatch.enter_as(l.made_by),
+    PERFORM fencewatch.stand_in(l.made_by),
             set_config('fencewatch.reason', format('Invitation %s: %s', l.link_id, l.reason), true);
     PERFORM fencewatch.put_membership(l.user_id, (SELECT t.tenant_id FROM fencewatch.tenant t WHERE t.tenant_digest = d),
                                       r, l.ends_at)
@@ -210,7 +202,7 @@ END $$;
 
 -- Use a link up, and return its account. The request has `secret_hash`, `link_id` and, where they apply, the new
 -- account's `username` and the hash `password`. An invitation without a name goes to the user in the signed context.
--- debug_print_plan is off because the plans would reveal the contexts that enter_as signs.
+-- debug_print_plan is off because the plans would reveal the contexts that stand_in signs.
 CREATE OR REPLACE FUNCTION fencewatch.use_link(request text, signature bytea, OUT because text, OUT person bigint)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET debug_print_plan = off AS $$
 DECLARE
@@ -220,6 +212,9 @@ DECLARE
 BEGIN
     IF given IS NOT NULL THEN
         PERFORM fencewatch.lock_people();
+        PERFORM FROM fencewatch.auth_user u   -- before the link, as in void_links
+          WHERE u.id = (SELECT o.user_id FROM fencewatch.one_time_link o WHERE o.link_id = (given ->> 'link_id')::bigint)
+            FOR NO KEY UPDATE;
         SELECT * INTO l FROM fencewatch.one_time_link o
          WHERE o.secret_hash = (given ->> 'secret_hash')::bytea AND o.link_id = (given ->> 'link_id')::bigint
            FOR UPDATE;
@@ -239,7 +234,7 @@ BEGIN
             because := 'name_taken';
             RETURN;
         END IF;
-        PERFORM fencewatch.enter_as(l.made_by);
+        PERFORM fencewatch.stand_in(l.made_by);
         PERFORM fencewatch.note_control(l.user_id, 'invitation');
     ELSIF l.kind = 'invitation' THEN
         l.user_id := fencewatch.context_user();
@@ -248,12 +243,18 @@ BEGIN
             PERFORM fencewatch.enter_link(l, 'use', because, NULL);
             RETURN;
         END IF;
+        -- The inviter may have made this account at the provider or in the host project. One with a role was let in before.
+        IF NOT EXISTS (SELECT FROM fencewatch.membership m
+                        WHERE m.user_id = l.user_id AND fencewatch.in_force(m.ends_at)) THEN
+            PERFORM fencewatch.stand_in(l.made_by);
+            PERFORM fencewatch.note_control(l.user_id, 'invitation');
+        END IF;
     ELSIF l.kind = 'password' THEN
-        PERFORM fencewatch.enter_as(l.made_by);
+        PERFORM fencewatch.stand_in(l.made_by);
         PERFORM fencewatch.note_control(l.user_id, 'password');
     END IF;
     DELETE FROM fencewatch.one_time_link o WHERE o.link_id = l.link_id;
-    PERFORM fencewatch.enter_as(l.user_id);
+    PERFORM fencewatch.stand_in(l.user_id);
     PERFORM fencewatch.enter_link(l, 'use', NULL, NULL);
     IF l.kind = 'password' THEN
         UPDATE fencewatch.auth_user u SET password = given ->> 'password' WHERE u.id = l.user_id;
@@ -263,6 +264,17 @@ BEGIN
     PERFORM set_config('fencewatch.context', context, true);
     person := l.user_id;
 END $$;
+
+-- A new password voids the links into an account. Closing it also voids those that it made, so reopening revives none.
+CREATE OR REPLACE FUNCTION fencewatch.void_links() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    DELETE FROM fencewatch.one_time_link l WHERE l.user_id = NEW.id OR l.made_by = NEW.id AND NOT NEW.is_active;
+    RETURN NULL;
+END $$;
+CREATE TRIGGER void_links AFTER UPDATE ON auth_user FOR EACH ROW
+    WHEN (OLD.password <> NEW.password OR OLD.is_active AND NOT NEW.is_active) EXECUTE FUNCTION fencewatch.void_links();
+ALTER TABLE auth_user ENABLE ALWAYS TRIGGER void_links;
 
 ALTER TABLE one_time_link ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON one_time_link TO fencewatch_owner USING (true) WITH CHECK (true);

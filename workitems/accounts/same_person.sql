@@ -110,6 +110,7 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.confirmation_refusal(person bigint, of_user bigint) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(fencewatch.account_refusal(person, of_user),
+                    CASE WHEN fencewatch.suspension() IS NOT NULL THEN 'suspended' END,
                     (SELECT 'not_independent' FROM unnest(fencewatch.accounts_behind(of_user, '{separated}')) a
                       WHERE fencewatch.same_person(person, a)
                       LIMIT 1))
@@ -144,6 +145,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                'refusal', fencewatch.confirmation_refusal(c.person, of_user),
                'is_unlinked', fencewatch.is_unlinked(of_user)
                               AND EXISTS (SELECT FROM fencewatch.auth_user u WHERE fencewatch.has_identity(u.id)),
+               'may_have_password', NOT fencewatch.has_identity(of_user)
+                                    AND EXISTS (SELECT FROM fencewatch.auth_user u
+                                                 WHERE u.id = of_user AND u.host_table IS NULL),
                'ties', ARRAY(SELECT jsonb_build_object('kind', t.kind, 'at', t.at, 'by', u.username)
                                FROM fencewatch.account_tie t
                                LEFT JOIN fencewatch.auth_user u
@@ -154,7 +158,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                                                    AND e.kind = 'separated')
                               ORDER BY t.tie_id))
       FROM fencewatch.context_user() c (person)
-     WHERE fencewatch.sees_account(c.person, of_user)
+     WHERE fencewatch.sees_account(c.person, of_user) AND fencewatch.context_token() IS NULL
 $$;
 
 -- Record from the shell that an account is a person of its own, even beside those who invited or reset it.

@@ -32,6 +32,7 @@ HELP = f"""Fencewatch {__version__} runs background work that must not happen tw
   fencewatch backup    create a role for pg_dump, or restore a dump
   fencewatch tenant, member, team, permission (or right)
                        manage tenants, users' roles, teams and permissions
+  fencewatch user      let a user in when no other way works
   fencewatch shard     add and list shards (or: database)
   fencewatch notifications
                        list and test notification channels (or: notices)

@@ -16,6 +16,7 @@ from fencewatch.workitems.text.invisible import hidden_in
 ENDED = {
     "idle": "You were signed out after 15 minutes without a click. Sign in to continue.",
     "too-long": "You were signed out after 8 hours. Sign in to continue.",
+    "short": "A session from a sign-in link ends after an hour. Sign in to continue.",
     "revoked": "This session was ended from another one, or by an administrator. Sign in to continue.",
     "left": "You are signed out.",
 }

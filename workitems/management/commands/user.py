@@ -1,0 +1,54 @@
+"""`fencewatch user`: let a user in when no other way works, and confirm that an account is a person of its own."""
+
+from argparse import ArgumentParser
+from typing import Any
+
+from django.core.management.base import CommandError
+from django.views.decorators.debug import sensitive_variables
+
+from fencewatch.workitems.accounts import links
+from fencewatch.workitems.accounts.host_users import user_id_of
+from fencewatch.workitems.conf import options as settings
+from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.statements import execute, fetch_value
+from fencewatch.workitems.management.cross_shard import MainShardCommand
+
+
+class Command(MainShardCommand):
+    help = "Let a user in when no other way works, or confirm an account (as the owner role). Each step is audited."
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        verbs = parser.add_subparsers(dest="verb", required=True)
+        for verb, text in (
+            ("sign-in-link", "print a link that signs this user in once, for an hour, also when passwords are off"),
+            ("confirm", "record that this account is a person of its own, whoever invited or reset it"),
+        ):
+            subparser = verbs.add_parser(verb, help=text)
+            subparser.add_argument("username")
+            subparser.add_argument("--reason", required=True, help="why, for the audit log")
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        if not options["reason"].strip() or len(options["reason"]) > 2000:
+            raise CommandError("--reason needs 1 to 2,000 characters.")
+        user_id = user_id_of(options["username"])
+        if user_id is None:
+            raise CommandError("there is no such user. `fencewatch member list` shows all that have a role.")
+        with audit_context(reason=options["reason"]):
+            said = {"sign-in-link": _sign_in_link, "confirm": _confirm}[options["verb"]](user_id, options["username"])
+        self.stdout.write(said)
+
+
+@sensitive_variables()
+def _sign_in_link(user_id: int, name: str) -> str:
+    secret = links.new_secret()
+    sql = "SELECT fencewatch.make_sign_in_link(%s, %s)"
+    if fetch_value(sql, [user_id, links.hash_of(secret)], using="owner"):
+        raise CommandError("this account is closed. Choose another user, or create one and give it a role.")
+    base = (settings.URL or "").rstrip("/")
+    how = "Open this link" if base else "FENCEWATCH_URL is not set. Add this to the dashboard's URL, and open it"
+    return f"{how} within 15 minutes. It signs in once as {name}, for an hour:\n{base}/link/#{secret}"
+
+
+def _confirm(user_id: int, name: str) -> str:
+    execute("SELECT fencewatch.separate_account(%s)", [user_id], using="owner")
+    return f"{name} counts as a person of their own now, until the next reset by an administrator"
