@@ -4,7 +4,6 @@ import hmac
 from typing import Annotated, Any, TypedDict
 from uuid import UUID, uuid4
 
-from django.conf import settings
 from ninja.params.functions import Header
 from pydantic import Field
 
@@ -12,6 +11,7 @@ from fencewatch.dashboard.api.fields import Fence
 from fencewatch.dashboard.api.problems import Problem
 from fencewatch.dashboard.pages.common.rendering import status_of
 from fencewatch.dashboard.people.access import Person
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.messages import refusal_message
 
@@ -50,7 +50,7 @@ def action_token(person: Person, key: str | None) -> UUID:
     if not key:
         return uuid4()
     text = f"idempotency key|{person.user_id}|{key}".encode()
-    return UUID(bytes=hmac.digest(settings.CONTEXT_KEY or b"", text, "sha256")[:16])
+    return UUID(bytes=hmac.digest(options.CONTEXT_KEY or b"", text, "sha256")[:16])
 
 
 def applied(answer: ActionResult, *, message: str = "") -> Result:

@@ -2,7 +2,6 @@
 
 from typing import Annotated, Any, Literal, TypedDict
 
-from django.conf import settings
 from django.http import QueryDict
 from ninja import Query
 from ninja.params import functions
@@ -18,6 +17,7 @@ from fencewatch.dashboard.pages.work.filters import FIELDS, FilterForm
 from fencewatch.dashboard.pages.work.search import NOT_SEARCHED
 from fencewatch.dashboard.pages.work.views import items_in_time
 from fencewatch.dashboard.people.access import Person, TooSlow
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.operations.search import Searched, search
@@ -138,7 +138,7 @@ def find_items(request: ApiRequest, body: Wanted) -> Findings:
         begins = find.named_by(person.scope, wanted)
         if wanted and begins.rows and (wanted.full or wanted.has_prefix):
             return begins, None
-        searched = search(body.q, key=settings.CONTEXT_KEY or b"")
+        searched = search(body.q, key=options.CONTEXT_KEY or b"")
         return find.listed(searched.digests, more=searched.more) if searched.digests else begins, searched
 
     try:

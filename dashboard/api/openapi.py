@@ -21,13 +21,15 @@ _ERRORS: dict[int, tuple[str, dict[str, Any]]] = {
     408: ("The request took too long to arrive.", {}),
     409: ("It changed after the caller saw it, or the idempotency key was used with other input.", {}),
     413: (f"The body has more than {MAX_API_BYTES:,} bytes.", {}),
+    414: ("The request line is too long.", {}),
     415: ("The body is not declared as JSON in UTF-8.", {}),
     422: ("The input is not valid, or the action is refused.", {}),
     429: ("A rate limit is used up.", {"Retry-After": _RETRY | {"required": True}}),
+    431: ("The headers are too large, or too many.", {}),
     500: ("An unexpected error.", {}),
     503: ("A database is down, slow, locked or suspended.", {"Retry-After": _RETRY | {"required": True}}),
 }
-_EVERYWHERE = (400, 401, 403, 404, 405, 408, 413, 415, 422, 429, 500, 503)
+_EVERYWHERE = (400, 401, 403, 404, 405, 408, 413, 414, 415, 422, 429, 431, 500, 503)
 _PROBLEM = {
     "type": "object",
     "description": "An error, as in RFC 9457.",

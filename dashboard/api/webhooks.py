@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Annotated, Literal, TypedDict
+from typing import Annotated, Any, Literal, TypedDict
 
 from django.db import InterfaceError, OperationalError, transaction
 from django.http import HttpRequest
@@ -106,7 +106,8 @@ def settle(request: ApiRequest, body: Report) -> Settlement:
         raise invalid(("body", str(error))) from None
     if settled.because:
         status, detail = _REFUSALS[settled.because]
-        raise Problem(status, settled.because, detail, **({"state": settled.state} if settled.state else {}))
+        now: dict[str, Any] = {"state": settled.state} if settled.state else {}
+        raise Problem(status, settled.because, detail, **now)
     return Settlement(outcome=settled.outcome, state=settled.state)
 
 

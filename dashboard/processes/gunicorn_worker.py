@@ -7,15 +7,18 @@ Otherwise a few slow clients could occupy all threads. An incomplete request cos
 import json
 import socket
 import sys
+import threading
 import time
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
+from http import HTTPStatus
 from selectors import EVENT_READ, EVENT_WRITE
 from typing import Any
 
 from django.conf import settings
 from gunicorn import util
+from gunicorn.http.errors import LimitRequestHeaders, LimitRequestLine, ParseException
 from gunicorn.http.parser import RequestParser
 from gunicorn.workers.gthread import TConn, ThreadWorker
 
@@ -36,6 +39,11 @@ _PARSED_BYTES = 8_192  # fed to the parser at a time, because it copies its buff
 _SEND_BUFFER_BYTES = 1024 * 1024  # larger than a page, so that no thread waits for a slow client
 # Some builds of Python, such as conda-forge's, lack this name, though the kernel has the option.
 _NOTSENT_LOWAT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", {"linux": 25, "darwin": 0x201}.get(sys.platform))
+_UNPARSED: dict[type[Exception], tuple[int, str, str]] = {
+    LimitRequestLine: (414, "too_large", "The request line is too long. Use fewer or shorter filters."),
+    LimitRequestHeaders: (431, "too_large", "The headers are too large, or too many."),
+}
+_MALFORMED = (400, "bad_request", "The request is not valid HTTP.")
 
 
 class Connection(TConn):
@@ -55,6 +63,7 @@ class BufferingWorker(ThreadWorker):
         super().__init__(*args, **kwargs)
         self._waiting: dict[Connection, None] = {}  # an ordered set, oldest first
         self._held = 0
+        self._thread = threading.local()
 
     def accept(self, listener: socket.socket) -> None:
         """Accept a connection. If there are too many, close the one that waited longest."""
@@ -68,6 +77,20 @@ class BufferingWorker(ThreadWorker):
         with suppress(OSError):  # the client may have left
             client.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _SEND_BUFFER_BYTES)
         self._expect(Connection(self.cfg, client, address, listener.getsockname()), seconds=HEAD_SECONDS)
+
+    def handle(self, conn: Connection) -> Any:
+        """Parse and handle a buffered request. Runs in a pool thread."""
+        self._thread.is_for_api = conn.incoming.is_for_api
+        return super().handle(conn)
+
+    def handle_error(self, req: Any, client: socket.socket, addr: Any, exc: Exception) -> None:
+        """Answer a request that cannot be parsed, in the HTTP API with a problem instead of gunicorn's page."""
+        if not (isinstance(exc, ParseException) and self._thread.is_for_api):
+            super().handle_error(req, client, addr, exc)
+            return
+        self.log.warning("Invalid request to the HTTP API: %s", type(exc).__name__)  # its text may quote a token
+        with suppress(OSError):
+            _send_problem(client, *_UNPARSED.get(type(exc), _MALFORMED))
 
     def handle_request(self, req: Any, conn: Connection) -> Any:
         """Handle a buffered request. Runs in a pool thread."""
@@ -99,13 +122,16 @@ class BufferingWorker(ThreadWorker):
             with suppress(OSError):
                 seconds = _body_seconds(conn) if conn.incoming.has_head else HEAD_SECONDS
                 text = f"The request took more than {seconds} seconds. Send it again."
-                self.send_timeout(conn.sock, text)
+                self.send_timeout(conn, text)
             self._forget(conn)
             self._finish(conn)
 
-    def send_timeout(self, client: socket.socket, text: str) -> None:
+    def send_timeout(self, conn: Connection, text: str) -> None:
         """Send status 408 without blocking."""
-        util.write_error(client, 408, "Request Timeout", text)
+        if conn.incoming.is_for_api:
+            _send_problem(conn.sock, 408, "too_slow", text)
+        else:
+            util.write_error(conn.sock, 408, "Request Timeout", text)
 
     def _cap_keepalive(self, deadline: float) -> None:
         """At shutdown, shorten the deadline of idle connections, so that only requests in progress are awaited."""
@@ -205,11 +231,21 @@ class BufferingWorker(ThreadWorker):
 class IntakeWorker(BufferingWorker):
     """The HTTP intake's worker, which reports timeouts as JSON."""
 
-    def send_timeout(self, client: socket.socket, text: str) -> None:
+    def send_timeout(self, conn: Connection, text: str) -> None:
         """Send status 408 with a JSON body, like the intake's other refusals."""
-        body = json.dumps({"outcome": "refused", "reason": "too_slow", "detail": text})
-        head = "HTTP/1.1 408 Request Timeout\r\nConnection: close\r\nContent-Type: application/json\r\n"
-        util.write_nonblock(client, f"{head}Content-Length: {len(body)}\r\n\r\n{body}".encode())
+        _send_json(conn.sock, 408, "application/json", {"outcome": "refused", "reason": "too_slow", "detail": text})
+
+
+def _send_problem(client: socket.socket, status: int, code: str, detail: str) -> None:
+    """Send an error in the format of dashboard/api/problems.py."""
+    body = {"type": "about:blank", "title": HTTPStatus(status).phrase, "status": status, "code": code, "detail": detail}
+    _send_json(client, status, "application/problem+json", body)
+
+
+def _send_json(client: socket.socket, status: int, media_type: str, value: dict[str, Any]) -> None:
+    body = json.dumps(value)
+    head = f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\nConnection: close\r\nContent-Type: {media_type}\r\n"
+    util.write_nonblock(client, f"{head}Content-Length: {len(body)}\r\n\r\n{body}".encode())
 
 
 def _body_seconds(conn: Connection) -> int:

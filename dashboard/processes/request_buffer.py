@@ -32,12 +32,16 @@ class Incoming:
         self.is_whole = False
         self.expects_continue = False  # the client waits for permission to send the body
         self.has_file = False
-        self.is_for_api = False
         self._most = most
         self._is_refused = False  # the API answers an announced body that is too large at once
         self._chunked = False
         self._chunks = 0
         self._at = 0  # the end of the request, or how far it was searched
+
+    @property
+    def is_for_api(self) -> bool:
+        """True if the request's path is in the HTTP API, even if its head is incomplete."""
+        return _TO_API.match(self.data) is not None
 
     def add(self, data: bytes) -> bool:
         """Append bytes. Return True if the request can be handled now, because it is complete or too large."""
@@ -58,7 +62,6 @@ class Incoming:
         self.has_file = head.startswith(FILES_GO_TO)
         if self.has_file:
             self._most = MAX_FILE_BYTES
-        self.is_for_api = _TO_API.match(head) is not None
         if self.is_for_api:
             self._most = min(self._most, MAX_API_BYTES)
         length = _LENGTH.search(head)
