@@ -37,7 +37,11 @@ PEOPLE = (
     Person(username="udo", role="auditor"),
     Person(username="ute", role="auditor", tenants=("acme-eu", "borealis-us", "cygnus-apac")),
     Person(username="omar", role="operator"),
+    Person(username="alma", role="administrator"),
 )
+# Users who only appear on the page of people, and have no password.
+GUEST = Person(username="gustav", role="viewer", tenants=("borealis-us", "cygnus-apac"))  # his role has an end date
+LEAVER = Person(username="lena", role="viewer", tenants=("cygnus-apac",))  # her account is closed
 # .demo/env exports each user's credentials as FENCEWATCH_DEMO_<name>_USER and FENCEWATCH_DEMO_<name>_PASSWORD.
 SHELL_NAMES = {
     "vera": "VIEWER",
@@ -47,6 +51,7 @@ SHELL_NAMES = {
     "udo": "AUDITOR",
     "ute": "SECOND_AUDITOR",
     "omar": "ALL_TENANTS",
+    "alma": "ADMINISTRATOR",
 }
 
 RELEASE = "shop-4.12.0"  # of the application that the workers run

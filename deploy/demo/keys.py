@@ -29,7 +29,10 @@ def load(*, folder: Path) -> Keys:
     path = folder / "keys.json"
     if path.exists():
         stored = json.loads(path.read_text())
-        # An earlier version of the demo had fewer roles.
+        # An earlier version of the demo had fewer users and roles.
+        if added := {one.username: new_password() for one in PEOPLE if one.username not in stored["people"]}:
+            stored["people"] |= added
+            write_private(path, json.dumps(stored))
         return Keys(**stored | {"roles": {role: secrets.token_hex(16) for role in ROLES} | stored["roles"]})
     keys = Keys(
         roles={role: secrets.token_hex(16) for role in ROLES},

@@ -4,6 +4,7 @@ It is a separate program because it needs Django settings for every role, which 
 started.
 """
 
+import datetime
 import json
 import os
 import sys
@@ -15,10 +16,21 @@ import psycopg
 from botocore.exceptions import ClientError
 from django.conf import settings
 from django.core.management import call_command
-from django.db import connections
+from django.db import connections, transaction
 
 from fencewatch.demo import keys
-from fencewatch.demo.company import ANY_KEY, LEDGER_TABLE, PEOPLE, REGION, TABLES, TENANTS, Person, url_of
+from fencewatch.demo.company import (
+    ANY_KEY,
+    GUEST,
+    LEAVER,
+    LEDGER_TABLE,
+    PEOPLE,
+    REGION,
+    TABLES,
+    TENANTS,
+    Person,
+    url_of,
+)
 
 if TYPE_CHECKING:
     from types_boto3_dynamodb import DynamoDBClient
@@ -33,6 +45,7 @@ ATTESTATIONS = {
     "data_flow_review": "udo, with the list of systems that get names, numbers and amounts",
 }
 NOT_REVIEWED = ("assistant.offer", "data_flow_review")
+GUEST_DAYS = 30
 LEGACY_PROGRESS_SECONDS = 15  # so that an old worker without progress shows within the demo's first minute
 
 
@@ -56,6 +69,7 @@ def main() -> None:
         audit_history.generate(superuser)
     _print_step("rights, job types")
     _add_rights(users)
+    add_guest_and_leaver()
     with connections["owner"].cursor() as cursor:
         legacy = json.dumps({"name": "legacy", "progress_seconds": LEGACY_PROGRESS_SECONDS})
         cursor.execute("SELECT fencewatch.put_job_type(%s::jsonb)", [legacy])
@@ -108,6 +122,36 @@ def _add_rights(users: dict[Person, int]) -> None:
             add_membership(user_id=user_id, tenant_id=tenant_id, role=person.role)
 
 
+def add_guest_and_leaver() -> None:
+    """Add a user whose role ends in a month and one whose account is closed, unless an earlier start has."""
+    from django.contrib.auth.models import User
+
+    from fencewatch.workitems.db.statements import execute, fetch_value
+    from fencewatch.workitems.db.tenancy import add_membership
+
+    today = fetch_value("SELECT date_trunc('day', clock_timestamp(), 'UTC')", using="owner")
+    for person, until, why in (
+        (GUEST, today + datetime.timedelta(days=GUEST_DAYS), "helps support for a month"),
+        (LEAVER, None, "joins the team"),
+    ):
+        user, is_new = User.objects.using("accounts").get_or_create(
+            username=person.username, defaults={"password": "!", "email": _email(person)}
+        )
+        if not is_new:
+            continue
+        for tenant_id in person.tenants:
+            add_membership(user_id=user.pk, tenant_id=tenant_id, role=person.role, until=until, reason=why)
+        if person is LEAVER:
+            with transaction.atomic(using="owner"):
+                execute("SELECT set_config('fencewatch.reason', 'has left the company', true)", using="owner")
+                sql = "UPDATE fencewatch.auth_user SET closed_at = clock_timestamp() WHERE id = %s"
+                execute(sql, [user.pk], using="owner")
+
+
+def _email(person: Person) -> str:
+    return f"{person.username}@example.com"
+
+
 def _add_attestations() -> None:
     from fencewatch.workitems.alerting.runbooks import site
     from fencewatch.workitems.models import JobType, Statement
@@ -128,7 +172,8 @@ def _add_attestations() -> None:
 def _add_user(person: Person, *, password: str) -> int:
     from django.contrib.auth.models import User
 
-    user = User.objects.using("accounts").filter(username=person.username).first() or User(username=person.username)
+    user = User.objects.using("accounts").filter(username=person.username).first()
+    user = user or User(username=person.username, email=_email(person))
     if not (user.pk and user.check_password(password)):  # each hash takes a tenth of a second
         user.set_password(password)
         user.save(using="accounts")
