@@ -44,7 +44,7 @@ class HostAccounts(LimitedTries):
             return None
         if not _matches(password, person.password) or not person.is_active:
             return None
-        return get_user_model().objects.get(pk=host_users.upsert(person))
+        return get_user_model().objects.filter(pk=host_users.upsert(person), is_active=True).first()  # or closed
 
     def get_user(self, user_id: int) -> Any:
         """Return the user for a session or token, or None if the host has deactivated or deleted the account."""

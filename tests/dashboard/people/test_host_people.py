@@ -8,6 +8,7 @@ from unittest.mock import patch
 import psycopg
 import pytest
 from django.conf import global_settings
+from django.contrib.auth import authenticate
 from django.contrib.auth.hashers import BCryptSHA256PasswordHasher, PBKDF2PasswordHasher, make_password
 from django.core.management import CommandError, call_command
 from django.test import Client, override_settings
@@ -282,3 +283,11 @@ def test_the_script_of_the_roles_gives_the_rights_which_are_no_drift(
 
 def test_names_of_tables_and_columns_are_quoted() -> None:
     assert 'GRANT SELECT ("a""b", "c; --") ON "Main"."x;y" TO' in grant_statements("Main.x;y", ['a"b', "c; --"])
+
+
+def test_an_account_that_an_administrator_closed_cannot_sign_in(add: Add, superuser: Any) -> None:
+    add()
+    give(ADA)
+    superuser.execute("UPDATE auth_user SET closed_at = now()")
+    assert attempt()[1] == attempt(password="wrong")[1] != 302
+    assert authenticate(username=ADA, password=PASSWORD) is None  # as commands ask
