@@ -1,5 +1,7 @@
 """Tags and filters for audit log entries."""
 
+import contextlib
+import datetime
 import json
 from collections.abc import Mapping
 from typing import Any
@@ -26,6 +28,25 @@ _WEBHOOK_REFUSALS = {
     "ambiguous": "may mean another item or an earlier call",
     "no_such_item": "no item has this key",
     "not_sent": "the item was not sent",
+}
+_PEOPLE_CHANGES = {
+    "member_add": "role given",
+    "member_remove": "role removed",
+    "member_until": "",
+    "team_add": "added to the team",
+    "team_remove": "removed from the team",
+    "team_until": "",
+    "account_deactivate": "account closed",
+    "account_activate": "account reopened",
+}
+_PEOPLE_REFUSALS = {
+    "no_such_user": "no such account in their tenants",
+    "other_tenants": "the account has roles in other tenants",
+    "own_account": "nobody closes their own account",
+    "own_rights": "nobody gives themselves a right",
+    "last_administrator": "it is the last administrator",
+    "managed": "the identity provider manages this right",
+    "not_signed": "the dashboard had not signed this request",
 }
 
 
@@ -90,6 +111,22 @@ def final_state(entry: Entry) -> str:
 @register.filter
 def refused_because(entry: Entry) -> str:
     """Describe why the operator action that an audit entry records was not applied."""
-    return (_WEBHOOK_REFUSALS.get(entry.outcome_reason or "") if entry.verb == "webhook" else "") or word(
-        entry.outcome_reason
+    phrases = (
+        _WEBHOOK_REFUSALS if entry.verb == "webhook" else _PEOPLE_REFUSALS if entry.verb in _PEOPLE_CHANGES else {}
     )
+    return phrases.get(entry.outcome_reason or "") or word(entry.outcome_reason)
+
+
+@register.filter
+def change_of_person(entry: Entry) -> str:
+    """Describe an applied change to a role, team or account, such as `role given, until 2027-03-01 00:00 UTC`."""
+    if entry.outcome != "applied" or entry.verb not in _PEOPLE_CHANGES:
+        return ""
+    after = {name: new for name, _, new in entry.subject_rows}
+    words = [_PEOPLE_CHANGES[entry.verb]]
+    if group := after.get("from_group"):
+        words.append(f"through the group {group}")
+    with contextlib.suppress(TypeError, ValueError):  # no end, or `infinity`
+        end = datetime.datetime.fromisoformat(after.get("ends_at"))  # type: ignore[arg-type]
+        words.append(f"until {end.astimezone(datetime.UTC):%Y-%m-%d %H:%M} UTC")
+    return ", ".join(filter(None, words)) or "no longer has an end date"
