@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.browser.sign_in import sign_in
+from tests.browser.sign_in import give_session
 from tests.factories.administrators import add_administrator
 from tests.factories.people import add_person
 from tests.fixtures.processes import Pages
@@ -17,7 +17,8 @@ def test_an_administrator_gives_a_role_takes_another_and_closes_the_account(
 ) -> None:
     add_administrator("ada", None)
     add_person("ben", tenants[0])
-    sign_in(page, pages, "ada")
+    give_session(page, pages, "ada")
+    page.goto(pages.url)
     expect(page.locator("h1")).to_have_text("People")
     assert_fits_and_is_readable(page)
     page.get_by_role("link", name="ben").click()

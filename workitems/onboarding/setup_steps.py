@@ -15,7 +15,7 @@ from django.contrib.auth import get_user_model
 from django.db import DatabaseError, IntegrityError, connections
 from psycopg.conninfo import conninfo_to_dict
 
-from fencewatch.workitems.conf import databases
+from fencewatch.workitems.conf import databases, options
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.db.tenancy import ADMINISTRATOR, add_membership
 from fencewatch.workitems.errors import FencewatchError
@@ -23,6 +23,10 @@ from fencewatch.workitems.onboarding.project import database_setup, environment_
 from fencewatch.workitems.retention.rules import name_owner
 
 ALL_ROLES = ("operator", "approver", "auditor")
+_HAS_MEMBER = """
+SELECT EXISTS (SELECT FROM fencewatch.membership m JOIN fencewatch.auth_user u ON u.id = m.user_id
+                WHERE u.host_table IS NOT DISTINCT FROM %s)
+"""
 # Defaults for trying Fencewatch on this machine. docs/operate/running.md covers production.
 LOCAL_HOSTS = {"FENCEWATCH_ALLOWED_HOSTS": "127.0.0.1,localhost"}
 ON_THIS_MACHINE = {
@@ -167,6 +171,6 @@ class SetupSteps:
 
 
 def first_roles() -> tuple[str, ...]:
-    """Return the roles for a user whom set-up adds. Only an installation's first user becomes its administrator."""
-    is_first = not fetch_value("SELECT EXISTS (SELECT FROM fencewatch.membership)", using="owner")
+    """Return the roles for a user whom set-up adds. Only the first who can sign in becomes an administrator."""
+    is_first = not fetch_value(_HAS_MEMBER, [options.PEOPLE_TABLE or None], using="owner")
     return (*ALL_ROLES, ADMINISTRATOR) if is_first else ALL_ROLES

@@ -34,7 +34,7 @@ REFUSALS = {
         403,
         "Nobody gives themselves more rights, and this account counts as yours. Ask another administrator.",
     ),
-    "no_such_user": (422, "No open account has exactly this name."),
+    "no_such_user": (422, "You administer no account with exactly this name. Invite the person instead."),
     "no_such_team": (422, "No job type names this producer team."),
     "no_such_right": (409, "One of these roles or teams has just been removed. Choose again."),
     "reason_missing": (422, "Give a reason of at most 2,000 characters. It goes into the audit log."),
@@ -83,6 +83,7 @@ def people(request: PersonRequest) -> HttpResponse:
         "tenants": tenants[:TENANTS_LISTED],
         "table": PeopleTable(found[:PAGE_SIZE]),
         "matches": matches,
+        "may_add": options.PEOPLE_TABLE and request.person.menu.administers_all,
         "onward": found[PAGE_SIZE - 1].username if len(found) > PAGE_SIZE else "",
         "at": database_clock(),
     }
@@ -93,14 +94,14 @@ def people(request: PersonRequest) -> HttpResponse:
 @administrator_view
 @accepts_filters()
 def add(request: PersonRequest) -> HttpResponse:
-    """Give roles to an existing account by its exact name, also to a host project's user who has never signed in."""
+    """Give roles by user name. An administrator of all tenants can name a host project's user who is not listed yet."""
     if request.method != "POST":
         return page(request, "people_add", {"give": AddForm(person=request.person)})
     form = AddForm(request.POST, person=request.person)
     status, fault = 422, form.fault
     if form.is_valid():
         name = form.cleaned_data["name"]
-        if options.PEOPLE_TABLE and (user := host_users.find(name)) and user.is_active:
+        if form.has_all and options.PEOPLE_TABLE and (user := host_users.find(name)) and user.is_active:
             host_users.upsert(user)
             name = user.copy[0]
         result = directory.administer(request.person, "give", name, **form.asked())

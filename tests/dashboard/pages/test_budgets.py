@@ -54,6 +54,9 @@ BUDGETS = {
     "export-ids": ("/work/ids/?state=unknown", 18, 8),
     "entry": ("/audit/1/", 13, 4),
     "account": ("/account/", 16, 8),
+    "people": ("/people/", 16, 8),
+    "people-add": ("/people/add/", 14, 10),
+    "person": ("/people/{person}/", 20, 10),
 }
 FORMS = {
     *(
@@ -82,6 +85,7 @@ FORMS = {
             "account-add-token",
             "account-revoke-token",
         ),
+        "person-change",
         "close-double",
         "review-mark",
         "review-sign-off",
@@ -116,12 +120,13 @@ def site(cluster: Cluster) -> Iterator[Site]:
         for number in range(200):
             add_tenant(tenant_id=f"tenant-{number}")
         ada = add_person("ada", None)
-        for role in ("approver", "auditor"):
+        for role in ("approver", "auditor", "administrator"):
             add_membership(user_id=ada.pk, tenant_id=None, role=role)
         client = signed_in(ada)
         file, tenant = provider_file([line("a key")]), bytes(row(north)["tenant_digest"]).hex()
         places = {
             "item": digest_of(north),
+            "person": add_person("ben", north).pk,
             "batch": client.post("/batches/new/", {"verb": "redrive", "state": "unknown"})["Location"],
             "report": client.post("/reports/", {"type": JOB_TYPE, "file": file, "end": "yes"})["Location"],
             "erasure": client.post("/data/erase/", {"tenant": tenant, "whole": "1"})["Location"],

@@ -59,7 +59,7 @@ def test_another_tenants_people_and_label_are_absent(superuser: Any) -> None:
     add_person("nobody")
     client = signed_in(ada)
     pages = [client.get(path) for path in ("/people/", f"/people/{ben.pk}/", "/people/add/")]
-    assert names_on(pages[0]) == ["<b>ben", "ada"] or names_on(pages[0]) == ["ada", "<b>ben"]
+    assert sorted(names_on(pages[0])) == ["<b>ben", "ada"]
     for page in pages:
         assert "Nordic" in page.text
         assert not re.search(f"Canary|{full(SOUTH)}|{NORTH}|{SOUTH}|<b>ben", page.text)
@@ -71,6 +71,8 @@ def test_another_tenants_people_and_label_are_absent(superuser: Any) -> None:
         assert len({(one.status_code, text(one)) for one in map(send, (sam.pk, 99_999))}) == 1
         assert {send(n).status_code for n in (sam.pk, 10**30)} == {404}
     assert superuser.execute("SELECT FROM audit_entry WHERE outcome_reason = 'no_such_user'").fetchall()
+    last = {"change": "take", "right": f"operator:{full(NORTH)}", "reason": "why"}
+    assert client.post(f"/people/{ben.pk}/change/", last)["Location"] == "/people/"  # ben is foreign now
 
 
 def test_the_list_is_filtered_and_paged(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -95,7 +97,7 @@ def test_the_list_is_filtered_and_paged(monkeypatch: pytest.MonkeyPatch) -> None
 
 def test_the_forms_give_end_and_take(superuser: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(forms, "TENANTS_LISTED", 1)
-    client, ben = signed_in(add_administrator("ada", NORTH, SOUTH)), add_person("ben")
+    client, ben = signed_in(add_administrator("ada", None)), add_person("ben")
     give = {"role": ["viewer", "auditor"], "tenant": full(SOUTH), "more_tenants": "Nordic\n", "reason": "joined"}
     missed = client.post("/people/add/", give | {"name": "Ben"})
     assert (missed.status_code, 'value="joined"' in missed.text) == (422, True)
@@ -109,7 +111,7 @@ def test_the_forms_give_end_and_take(superuser: Any, monkeypatch: pytest.MonkeyP
     assert (
         client.post(url, ticked | {"change": "end", "until": "2999-01-01"}, follow=True).text.count("01-01 00:00") == 4
     )
-    assert client.post(url, ticked | {"change": "take"})["Location"] == "/people/"
+    assert client.post(url, ticked | {"change": "take"})["Location"] == f"/people/{ben.pk}/"
     assert roles_of(superuser, ben) == set()
 
 
@@ -132,10 +134,14 @@ def test_a_projects_user_gets_a_role_before_signing_in_and_stays_closed(superuse
     superuser.execute(f"CREATE TABLE {table} (id int, name text, password text, is_active boolean)")
     superuser.execute(f"INSERT INTO {table} VALUES (7, 'eve', 'x', true)")
     superuser.execute(grant_statements(table, columns).encode())
-    ada = add_administrator("ada", NORTH)
-    client = signed_in(ada)
+    ada = add_administrator("ada", None)
+    client, of_north = signed_in(ada), signed_in(add_administrator("nora", NORTH))
+    give = {"name": "eve", "role": "viewer", "tenant": full(NORTH), "reason": "x"}
     with override_settings(PEOPLE_TABLE=table, PEOPLE_COLUMNS=columns):
-        added = client.post("/people/add/", {"name": "eve", "role": "viewer", "tenant": full(NORTH), "reason": "x"})
+        assert {of_north.post("/people/add/", give | {"name": name}).status_code for name in ("eve", "no")} == {422}
+        assert superuser.execute("SELECT FROM auth_user WHERE host_id = '7'").fetchall() == []
+        assert ["/people/add/" in one.get("/people/").text for one in (client, of_north)] == [True, False]
+        added = client.post("/people/add/", give)
         eve = int(added["Location"].split("/")[2])
         assert administer(ada, "close", eve) == "applied"
         assert host_users._refresh(eve) == (True, False)  # and so syncs nothing
@@ -146,3 +152,25 @@ def test_a_projects_user_gets_a_role_before_signing_in_and_stays_closed(superuse
         superuser.execute(f"UPDATE {table} SET is_active = false")
         assert administer(ada, "reopen", eve) == "unchanged"
         assert "Activate it there" in client.get(added["Location"]).text
+
+
+def test_the_audit_page_tells_each_change_in_words() -> None:
+    ada, ben, viewer = add_administrator("ada", None), add_person("ben"), ("viewer", NORTH)
+    administer(ada, "give", ben, viewer, until=LATER, reason="joined")
+    for change in ("end", "take"):
+        administer(ada, change, ben, viewer)
+    for change in ("close", "reopen"):
+        administer(ada, change, ben)
+    administer(ada, "give", ada, viewer)
+    auditor = signed_in(add_person("udo", None, role="auditor"))
+    response = auditor.get("/audit/?actor=ada")
+    assert re.findall(r'<small class="of-person">([^<]+)', response.text) == [
+        "account reopened",
+        "account closed",
+        "role removed",
+        "no longer has an end date",
+        "role given, until 2999-01-01 00:00 UTC",
+    ]
+    assert "nobody gives themselves a right" in text(response)
+    oldest = re.findall(r'href="(/audit/\d+/)" data-row', response.text)[-1]
+    assert "Role given, until 2999-01-01 00:00 UTC." in text(auditor.get(oldest))
