@@ -116,6 +116,7 @@ MAY_CALL: dict[str, set[str]] = {
         *TIMELINES,
         *("begin_export", "end_export", "inclusion_paths", "may_somewhere", "seal_status", "restore_entries"),
         "rights_record",
+        *("webhook_token_of", "settle_by_token"),
         *("own_administration", "administered_tenants", "people", "administer"),
         *("make_link", "open_links", "revoke_link", "link_with", "use_link", "confirm_person", "ties_of"),
         *("holder_at", "was_active"),

@@ -33,6 +33,7 @@ NOT_OF_TENANTS = {
         "notice",
         "notice_channel",
         "personal_token",
+        "webhook_token",  # like a personal token, it lists digests, which match nothing after an erasure
     ),
     *("replaced_task", "report_columns", "retention_count", "retention_round", "retention_rule", "sign_in_failure"),
     *("archive_round", "sign_in_limit", "history_part", "history_round", "held_snapshot"),
