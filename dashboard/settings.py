@@ -86,6 +86,7 @@ MIDDLEWARE = [
     "django.middleware.clickjacking.XFrameOptionsMiddleware",
     "django_htmx.middleware.HtmxMiddleware",
     "django_structlog.middlewares.RequestMiddleware",
+    "fencewatch.dashboard.middleware.second_factor.SecondFactorRequired",
     "fencewatch.dashboard.middleware.replicas.ReplicaPositions",
     "fencewatch.dashboard.middleware.shard_routing.RouteToShard",
     "fencewatch.dashboard.middleware.SlowQueries",
@@ -141,6 +142,11 @@ AUTH_PASSWORD_VALIDATORS = [
     {"NAME": "django.contrib.auth.password_validation.MinimumLengthValidator", "OPTIONS": {"min_length": 12}},
     {"NAME": "django.contrib.auth.password_validation.CommonPasswordValidator"},
 ]
+SECOND_FACTOR_ROLES = environment.choices(
+    "FENCEWATCH_SECOND_FACTOR_ROLES",
+    "dashboard: roles whose users must have a second factor, comma separated",
+    among=("viewer", "operator", "approver", "auditor", "administrator"),
+)
 SESSION_ENGINE = "fencewatch.dashboard.people.sessions"
 SESSION_IDLE_SECONDS = 15 * 60
 SESSION_ABSOLUTE_SECONDS = 8 * 60 * 60

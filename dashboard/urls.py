@@ -16,6 +16,7 @@ from fencewatch.dashboard.pages.people import urls as people
 from fencewatch.dashboard.pages.reports import urls as reports
 from fencewatch.dashboard.pages.retention import urls as retention
 from fencewatch.dashboard.pages.reviews import urls as reviews
+from fencewatch.dashboard.pages.second_factor import urls as second_factor
 from fencewatch.dashboard.pages.sign_in import urls as sign_in
 from fencewatch.dashboard.pages.status import urls as status
 from fencewatch.dashboard.pages.status.errors import server_error
@@ -23,6 +24,7 @@ from fencewatch.dashboard.pages.trends import urls as trends
 from fencewatch.dashboard.pages.work import urls as work
 from fencewatch.dashboard.pages.work.views import work as work_list
 
+own_sign_in = [*account.own_sign_in, *sign_in.urlpatterns, *second_factor.urlpatterns]  # absent when mounted
 urlpatterns = [
     *routes.patterns(),  # deprecated routes come first, because `reverse` takes the last route of a name
     path("work/", routes.with_old_filters(work_list), name="work"),
@@ -40,8 +42,7 @@ urlpatterns = [
     *reviews.urlpatterns,
     *people.urlpatterns,
     *account.urlpatterns,
-    *account.own_sign_in,
-    *sign_in.urlpatterns,
+    *own_sign_in,
     *api.urlpatterns,
 ]
 

@@ -3,13 +3,16 @@
 import os
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
+from getpass import getpass
 from pathlib import Path
 from typing import Any
 
 from django.core.management.base import CommandError
+from django.utils import timezone
 
 from fencewatch.dashboard.people import tokens
 from fencewatch.dashboard.people.access import Person, ReadOnlyToken, TooSlow, operator_context
+from fencewatch.dashboard.people.sign_in import by_password
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.errors import RightsExpired
@@ -24,6 +27,7 @@ MAX_TOKEN_BYTES = 16 * 1024
 REFUSED = 4  # the exit code
 READ_ONLY = "this token is read-only. To act, make one with `fencewatch token add --scope act`."
 FILE_HELP = "a file with your token, instead of FENCEWATCH_TOKEN"
+SIGN_IN_HELP = "ask for this user's password and code instead of a token, for a job type that needs a recent sign-in"
 AUTH_HELP = (
     "Authenticate with a token from `fencewatch token add`, in FENCEWATCH_TOKEN or a file. Run it on a dashboard host."
 )
@@ -32,20 +36,27 @@ AUTH_HELP = (
 class Caller:
     """The user whose access token a command was given, with methods that query the shards as that user.
 
+    With `sign_in`, it is the user of that name, who is asked for their password and code.
     The constructor first syncs permissions to all shards. It raises CommandError if that or the authentication fails.
     """
 
-    def __init__(self, token_file: Path | None) -> None:
+    def __init__(self, token_file: Path | None, *, sign_in: str | None = None) -> None:
         faults = metadata_sync.sync(role="accounts")
         self._faults = {name: fault for name, fault in faults.items() if name in selected() and fault != "suspended"}
         self._databases = [name for name in selected() if name not in self._faults]
         if not self._databases:
             raise CommandError(metadata_sync.about(self._faults))
         with shards.on_shard(self._databases[0]):
-            self._token = _valid_token(token_file)
+            if sign_in is None:
+                token = _valid_token(token_file)
+                self._who: dict[str, Any] = {"user_id": token.user_id, "username": token.username, "token": token}
+            else:
+                user = by_password(username=sign_in, password=getpass(f"Password of {sign_in}: "))
+                now = timezone.now().timestamp()
+                self._who = {"user_id": user.pk, "username": user.get_username(), "signed_in_at": now}
 
     def _open(self, **options: Any) -> AbstractContextManager[Person]:
-        return operator_context(self._token.user_id, username=self._token.username, token=self._token, **options)
+        return operator_context(**self._who, **options)
 
     @contextmanager
     def context(self, *, writes: bool = False) -> Iterator[Person]:

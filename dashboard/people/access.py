@@ -21,7 +21,7 @@ from psycopg.errors import LockNotAvailable, QueryCanceled
 from psycopg_pool import PoolTimeout
 from structlog.contextvars import get_contextvars
 
-from fencewatch.dashboard.people import high_water, sources
+from fencewatch.dashboard.people import high_water, sign_in_flow, sources
 from fencewatch.dashboard.people.signed_out import is_poll, signed_out
 from fencewatch.dashboard.people.tokens import Token
 from fencewatch.version import __version__
@@ -219,6 +219,12 @@ def mint(
     return f"{body}|{hmac.new(key, (body + more).encode(), hashlib.sha256).hexdigest()}{more}"
 
 
+def _signed_time(at: int, *, user_id: int, expires_at: int, backend_pid: int) -> str:
+    """Return the time of a sign-in, signed for one context (operations/recent_sign_in.sql)."""
+    message = f"signed in|{user_id}|{expires_at}|{backend_pid}|{at}"
+    return f"{at}|{hmac.new(options.CONTEXT_KEY or b'', message.encode(), hashlib.sha256).hexdigest()}"
+
+
 @contextlib.contextmanager
 def operator_context(
     user_id: int,
@@ -228,12 +234,14 @@ def operator_context(
     is_poll: bool = False,
     token: Token | None = None,
     only_searches: bool = False,
+    signed_in_at: float | None = None,
 ) -> Iterator[Person]:
     """Open a transaction in which row-level security shows only this user's tenants.
 
     By default it is read-only and uses one snapshot; pass `writes` to perform actions. The context ends with the
     transaction, or after 30 seconds. Do not nest it or keep it open while a streaming response is sent.
     A `token` limits it to the token's scope. A read-only token may write only the record of a search (`only_searches`).
+    `signed_in_at`, in epoch seconds, is for job types that demand a recent sign-in. It is ignored with a token.
     Raises: TooSlow if a statement takes more than 5 seconds; Busy if no connection is free; PeopleUnreadable;
     RightsExpired; ReadOnlyToken.
     """
@@ -284,6 +292,9 @@ def operator_context(
             sees_all = None in digests
             context = signed(sees_all=sees_all, tenants=() if sees_all else set(digests))
             cursor.execute("SELECT FROM set_config('fencewatch.context', %s, true)", [context])
+            if writes and signed_in_at is not None and token is None:
+                proof = _signed_time(int(signed_in_at), user_id=user_id, expires_at=expires_at, backend_pid=backend_pid)
+                cursor.execute("SELECT FROM set_config('fencewatch.signed_in', %s, true)", [proof])
             rights = zip(digests, roles, strict=True)
             person = Person(
                 user_id=user_id,
@@ -310,7 +321,14 @@ def operator_context(
 def request_context(request: Any, *, writes: bool = False, is_poll: bool = False) -> Iterator[Person]:
     """Open `operator_context` for the request's authenticated user, and set `request.person`."""
     user, token = request.user, getattr(request, "token", None)
-    with operator_context(user.pk, username=user.get_username(), writes=writes, is_poll=is_poll, token=token) as person:
+    with operator_context(
+        user.pk,
+        username=user.get_username(),
+        writes=writes,
+        is_poll=is_poll,
+        token=token,
+        signed_in_at=sign_in_flow.signed_in_at(request) if writes else None,
+    ) as person:
         request.person, request.read_at = person, person.since
         yield person
 

@@ -15,6 +15,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import timedelta
+from getpass import getpass
 from ipaddress import ip_address, ip_network
 from typing import Any
 
@@ -26,7 +27,7 @@ from django.db import DatabaseError
 from django.http import HttpRequest, HttpResponse
 from django.views.decorators.debug import sensitive_variables
 
-from fencewatch.dashboard.people import sign_in_limits
+from fencewatch.dashboard.people import second_factor, sign_in_limits
 from fencewatch.dashboard.people.sign_in_limits import Limit
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_row
@@ -101,14 +102,22 @@ class LimitedTries(ModelBackend):
         return user
 
 
+@sensitive_variables("password")
 def by_password(*, username: str, password: str) -> Any:
-    """Authenticate the user of a command. Raise CommandError on failure."""
+    """Authenticate the user of a command, and ask for a code if they have a second factor. Raises: CommandError."""
     try:
         user = authenticate(username=username, password=password)
     except RetryLater as error:
         raise CommandError(str(error)) from None
     if user is None or user.pk is None:
         raise CommandError("wrong name or password, or the account is closed.")
+    if second_factor.factor_of(user.pk):
+        try:
+            second_factor.use_code(user.pk, getpass("Code from your app, or a recovery code: "))
+        except second_factor.Refused as error:
+            raise CommandError(str(error)) from None
+    elif second_factor.is_required(user.pk):
+        raise CommandError("your role requires a second factor. Sign in to the dashboard and set one up.")
     return user
 
 
@@ -123,6 +132,11 @@ def remember_browser(response: HttpResponse, *, username: str) -> None:
         httponly=True,
         samesite="Lax",
     )
+
+
+def is_known_browser(request: HttpRequest, username: str) -> bool:
+    """Return whether this user has signed in with this browser before."""
+    return bool(_known_browser(request, username))
 
 
 def _known_browser(request: HttpRequest | None, username: str) -> str:

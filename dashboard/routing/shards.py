@@ -24,6 +24,7 @@ UNSHARDED_ROUTES = frozenset(
     | {"people", "people-add"}
     | {"account", "account-add-token", "account-revoke-token"}
     | {"account-password", "account-end-session", "account-end-sessions"}
+    | {"sign-in-code", "second-factor", "second-factor-renew", "second-factor-off"}
 )
 OBJECT_KEYS = frozenset(
     {"digest", "batch_id", "report", "erasure_id", "user_id"}

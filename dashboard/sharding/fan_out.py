@@ -10,7 +10,7 @@ from django.db import DatabaseError, OperationalError
 from django.http import HttpRequest, HttpResponseBase
 from django.urls import get_script_prefix, set_script_prefix
 
-from fencewatch.dashboard.people import high_water, sources
+from fencewatch.dashboard.people import high_water, sign_in_flow, sources
 from fencewatch.dashboard.people.access import PersonRequest, TooSlow, operator_context, operator_view
 from fencewatch.dashboard.sharding.request_state import ShardState, shard_state_of
 from fencewatch.workitems.cluster.sharding import metadata_sync
@@ -88,11 +88,18 @@ def query_shards[Found](
     token, user, prefix = getattr(request, "token", None), request.user, get_script_prefix()
     user_id, username = (token.user_id, token.username) if token else (cast(int, user.pk), user.get_username())
     writes = is_for_page and request.method == "POST"
+    signed_in_at = sign_in_flow.signed_in_at(request) if writes else None
 
     def in_context() -> tuple[Found, int | None, str | None]:
         own = cast(PersonRequest, copy.copy(request))
         with operator_context(
-            user_id, username=username, writes=writes, is_poll=True, token=token, only_searches=only_searches
+            user_id,
+            username=username,
+            writes=writes,
+            is_poll=True,
+            token=token,
+            only_searches=only_searches,
+            signed_in_at=signed_in_at,
         ) as person:
             own.person, own.read_at = person, person.since
             own.sources = {shards.current_shard(): person.source} if person.source else {}

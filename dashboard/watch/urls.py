@@ -8,7 +8,13 @@ urlpatterns = [
     path("act/", views.how_to_act, name="how-to-act"),
     path("inbox/items/", views.group, name="group"),
     path("health/", views.health, name="health"),
-    *(route for route in urls.urlpatterns if not str(route.name).startswith(("api-", "account", "people", "person"))),
+    *(
+        route
+        for route in urls.urlpatterns
+        if not str(route.name).startswith(
+            ("api-", "account", "people", "person", "second-factor", "sign-in-code", "confirm-sign-in")
+        )
+    ),
 ]
 
 handler404 = urls.handler404

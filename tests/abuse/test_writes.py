@@ -119,6 +119,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("webhook_token_of", "settle_by_token"),
         *("own_administration", "administered_tenants", "people", "administer"),
         *("make_link", "open_links", "revoke_link", "link_with", "use_link", "confirm_person", "ties_of"),
+        *("change_second_factor", "reset_second_factor"),
         *("holder_at", "was_active"),
         *("review_figures", "sign_off_fault", "sign_off", "mark_entries"),
         *("export_ids", "export_ids_refusal", "exported_ids", "exports_of"),
@@ -139,7 +140,13 @@ MAY_CALL: dict[str, set[str]] = {
         *("drilled_at", "drill_results", "cut_overs", "shadow_clean_since"),
         *("bars_from_deciding", "is_as_asked", "places_of", "next_asks", "requests_to_decide", "evidence_for"),
     },
-    "accounts": {"common_version", "common_state", "pack_parcel", "take_parcel"},
+    "accounts": {
+        *("second_factor_of", "has_any_role", "use_time_step", "use_recovery_code"),
+        "common_version",
+        "common_state",
+        "pack_parcel",
+        "take_parcel",
+    },
     "worker": {
         *CHECK_IN,
         *("restored_timeline", "may_have_run"),

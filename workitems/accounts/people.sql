@@ -24,7 +24,8 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.ways_in(u fencewatch.auth_user) RETURNS text[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_remove(ARRAY[
-        CASE WHEN u.host_table IS NOT NULL THEN 'project account' WHEN u.password !~ '^(!|$)' THEN 'password' END
+        CASE WHEN u.host_table IS NOT NULL THEN 'project account' WHEN u.password !~ '^(!|$)' THEN 'password' END,
+        (SELECT 'second factor' FROM fencewatch.second_factor_of(u.id))
     ], NULL)
 $$;
 

@@ -26,6 +26,8 @@ REFUSALS = {
     "not_permitted": "You may not reveal the ids of all these items. Filter by a tenant in which you may, or ask an"
     " administrator.",
     "too_many_items": f"An export holds at most {MOST:,} items. Filter by a shorter time, a job type or a tenant.",
+    "sign_in_not_recent": "The job type of some of these items needs a recent sign-in. Confirm your sign-in, then"
+    " export again. A command takes --sign-in NAME.",
     "no_items": "There are no such items.",
     "not_all_seen": "A database does not answer, so items may be missing. Try again, or export one database's list.",
     "reason_missing": "Enter a reason of 1 to 2,000 characters.",

@@ -64,7 +64,7 @@ BEGIN
         RETURN;
     END IF;
     because := coalesce(fencewatch.export_ids_refusal(of_items, total), press.because,
-                        fencewatch.export_reason_fault(of_items, why),
+                        fencewatch.export_sign_in_fault(of_items), fencewatch.export_reason_fault(of_items, why),
                         CASE WHEN fencewatch.entered_in_a_minute(press.person, 'export_ids', 'applied') >= 10
                              THEN 'too_many_exports' END);
     outcome := CASE WHEN because IS NULL THEN 'applied' ELSE 'refused' END;
@@ -79,6 +79,8 @@ BEGIN
                          jsonb_agg(encode(i.op_digest, 'hex') ORDER BY i.op_digest) AS items
                     FROM fencewatch.items_to_export(of_items[:10001]) i
                    GROUP BY i.tenant_digest) t ON true;
+    DELETE FROM fencewatch.action_token k   -- the form may be sent again
+     WHERE k.token = press.token AND export_ids.because = 'sign_in_not_recent';
     UPDATE fencewatch.action_token k
        SET outcome = export_ids.outcome, because = export_ids.because
      WHERE k.token = press.token;

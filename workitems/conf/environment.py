@@ -90,6 +90,14 @@ def words(name: str, about: str = "", default: str = "") -> list[str]:
     return [word.strip() for word in text(name, about, default).split(",") if word.strip()]
 
 
+def choices(name: str, about: str, *, among: tuple[str, ...]) -> list[str]:
+    """Parse the environment variable `name` as a comma-separated list of words from `among`."""
+    found = words(name, about)
+    if unknown := [word for word in found if word not in among]:
+        raise ImproperlyConfigured(f"{name} has the unknown word {unknown[0]!r}. Choose from {', '.join(among)}.")
+    return found
+
+
 def release(name: str, about: str) -> str:
     """Return the application's release from `name`, or else from a variable that another tool sets. Empty if unknown."""
     given = text(name, about)

@@ -47,6 +47,7 @@ class JobType:
     `second_person`: the actions that need two-person approval.
     `approve_first_run`: no item runs until a user has approved it.
     `hold_twins`: an item needs approval if one with the same payload was enqueued within this time; None: never.
+    `recent_sign_in`: users may act on its items only this soon after they signed in; None: at any time.
     `together`: the handler receives a list of items, which share one transaction.
     `batch`: how many items the old function `run_batch` claims at once.
     `publish_outcomes`: the outbox reports each item's outcome to other systems.
@@ -81,6 +82,7 @@ class JobType:
     second_person: tuple[str, ...]
     approve_first_run: bool
     hold_twins: timedelta | None = None
+    recent_sign_in: timedelta | None = None
     publish_outcomes: bool
     runbook: str = ""
     no_reconciler_because: str
@@ -182,4 +184,6 @@ class JobType:
             "key_verified_by": self.key.verified_by if self.key else "",
             "key_expires_on": self.key.expires_on if self.key else None,
             "schemas": {str(version): schema for version, schema in self.schema.items()},
+            # Only if it is used, so that other job types keep the fingerprint that earlier releases compute.
+            **({"recent_sign_in_seconds": int(self.recent_sign_in.total_seconds())} if self.recent_sign_in else {}),
         }

@@ -70,6 +70,11 @@ def _faults_of_options(job: JobType) -> Iterator[tuple[str, str]]:
         yield "approve_first_run", "cannot be enforced for foreign workers; leave foreign_claims out."
     if job.hold_twins is not None:
         yield from _faults_of_hold_twins(job)
+    recent: object = job.recent_sign_in
+    if recent is not None and not (
+        isinstance(recent, timedelta) and timedelta(minutes=1) <= recent <= timedelta(hours=8)
+    ):
+        yield "recent_sign_in", "must be a timedelta from one minute to eight hours, such as timedelta(minutes=5)."
 
 
 def _faults_of_hold_twins(job: JobType) -> Iterator[tuple[str, str]]:

@@ -21,6 +21,8 @@ log = logging.getLogger(__name__)
 CACHE_SECONDS = 5.0
 LOG_SECONDS = 60.0
 STILL_A_TASK = "%s still runs as a Celery task. Cut it over before you remove `instead_of`."
+# After a sync by an earlier release, their fingerprint no longer shows the option.
+_DEMANDING = "SELECT name FROM fencewatch.job_type WHERE recent_sign_in_seconds IS NOT NULL"
 
 _cache: dict[str, tuple[float, Mapping[str, str]]] = {}
 _cache_lock = Lock()
@@ -72,6 +74,7 @@ def sync(
         execute("SELECT fencewatch.lock_job_types()", using=using)
         remember(job_types.values(), using=using)
         found = difference(job_types, using=using)
+        demanding = {name for (name,) in fetch_all(_DEMANDING, using=using)}
         for name, job in sorted(job_types.items()):
             module = getattr(inspect.unwrap(getattr(job.handler, "function", job.handler)), "__module__", None)
             given = {
@@ -79,7 +82,7 @@ def sync(
                 "former": job.former and _definition(job.former, module),
                 "names": names.get(name, [name]),
                 # `drops_repeats` is not in the fingerprint. The database skips unchanged rows.
-                "differs": name not in found.unchanged or job.api is not None,
+                "differs": name not in found.unchanged or job.api is not None or name in demanding,
                 "by_worker": by_worker,
             }
             answers[name] = fetch_value(SQL["register_job_type"], given, using=using)
@@ -98,7 +101,8 @@ def sync(
 
 def _definition(job: JobType, module: str | None) -> str:
     more = {"module": module, "drops_repeats": None if job.api is None else job.api.drops_repeats}
-    return json.dumps({**job.row, "fingerprint": job.fingerprint, **more}, default=str)
+    # A definition without `recent_sign_in_seconds`, as from an earlier release, keeps the stored value.
+    return json.dumps({"recent_sign_in_seconds": None, **job.row, "fingerprint": job.fingerprint, **more}, default=str)
 
 
 def hold(name: str, *, until: datetime, reason: str, using: str = "owner") -> bool:

@@ -61,6 +61,7 @@ def job_type(
     second_person: Iterable[str] = (),
     approve_first_run: bool = False,
     hold_twins: timedelta | None = None,
+    recent_sign_in: timedelta | None = None,
     publish_outcomes: bool = False,
     runbook: str = "",
     instead_of: object = None,
@@ -81,6 +82,7 @@ def job_type(
     `second_person`: the actions that need two-person approval. A redrive at target D always does.
     `hold_twins`: hold an item for approval as a suspected duplicate if one with the same payload was enqueued within
     this time, as when a client retries with a new operation id.
+    `recent_sign_in`: users may act on its items only this soon after they signed in, and never with a token.
     `together`: for target A. The handler takes a list of `Work`, and writes for all in one transaction. If it fails, it
     is called again for each item, with a list of one.
     `runbook`: the URL of the job type's runbook, which the dashboard and notifications link to.
@@ -123,6 +125,7 @@ def job_type(
             second_person=tuple(second_person),
             approve_first_run=approve_first_run,
             hold_twins=hold_twins,
+            recent_sign_in=recent_sign_in,
             publish_outcomes=publish_outcomes,
             runbook=runbook,
             no_reconciler_because=no_reconciler_because

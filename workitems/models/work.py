@@ -88,6 +88,7 @@ class JobType(ReadOnlyModel):
     second_person = models.JSONField()
     approve_first_run = models.BooleanField()
     hold_twins_seconds = models.IntegerField(null=True)
+    recent_sign_in_seconds = models.IntegerField(null=True)
     publish_outcomes = models.BooleanField()
     runbook = models.TextField()
     held_until = models.DateTimeField(null=True)

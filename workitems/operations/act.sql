@@ -152,7 +152,7 @@ BEGIN
         IF press.is_repeated THEN
             RETURN;
         END IF;
-        press.because := coalesce(press.because, fencewatch.text_fault(press),
+        press.because := coalesce(press.because, fencewatch.press_sign_in_fault(press), fencewatch.text_fault(press),
                                   -- verbs on one item are refused by fencewatch.standing_refusal
                                   CASE WHEN press.verb IN ('request', 'agree', 'start_batch', 'agree_to_batch',
                                                            'resume_batch', 'prove')
@@ -277,7 +277,7 @@ BEGIN
         press.because := coalesce(press.because, 'changed_meanwhile');
     END IF;
     PERFORM fencewatch.enter_press(press);
-    IF press.outcome = 'busy' THEN   -- the form may be sent again
+    IF press.outcome = 'busy' OR press.because = 'sign_in_not_recent' THEN   -- the form may be sent again
         DELETE FROM fencewatch.action_token k WHERE k.token = press.token;
     ELSE
         UPDATE fencewatch.action_token k

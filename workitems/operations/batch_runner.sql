@@ -22,6 +22,7 @@ BEGIN
     IF FOUND THEN
         PERFORM set_config('fencewatch.software_version', software, true);
         PERFORM fencewatch.stand_in(b.made_by);
+        PERFORM fencewatch.stand_in_signed_in();
         IF b.stage = 'preview' THEN
             acted := fencewatch.examine_batch(b.batch_id, 500);
         ELSIF b.stage = 'asked' THEN   -- nobody has agreed in time

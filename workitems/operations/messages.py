@@ -12,6 +12,8 @@ _BECAUSE = {
     "no_such_item": "There is no such item, or you may not see it.",
     "no_such_job_type": "There is no job type with this name.",
     "not_permitted": "Your roles in this tenant do not allow this. Ask an administrator.",
+    "sign_in_not_recent": "Its job type needs a recent sign-in. Confirm your sign-in, then try again. A token never"
+    " counts; a command takes --sign-in NAME.",
     "token_missing": "This form is not valid for you. Reload the page and use the new form.",
     "token_reused": "This form was already submitted with different input. Reload the page for a new form.",
     "reason_missing": "Enter a reason of 1 to 2,000 characters.",

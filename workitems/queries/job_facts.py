@@ -46,6 +46,7 @@ class JobFacts:
     second_person: Sequence[str] = ()
     approve_first_run: bool = False
     hold_twins_seconds: int | None = None
+    recent_sign_in_seconds: int | None = None
     publish_outcomes: bool = False
     runbook: str = ""
     reconciles: bool = False

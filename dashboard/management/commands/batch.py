@@ -13,7 +13,7 @@ from uuid import UUID, uuid4
 from django.core.management.base import CommandError
 
 from fencewatch.dashboard.api.batch_shapes import progress_as_json
-from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, Caller
+from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, SIGN_IN_HELP, Caller
 from fencewatch.dashboard.management.commands.work import EXIT, NO_SUCH_ITEM
 from fencewatch.dashboard.management.list_options import add_filter_flags, filters_of, query_of
 from fencewatch.dashboard.people.access import Person, TooSlow
@@ -63,10 +63,12 @@ class Command(PlainCommand):
         actions.add_parser("show", help="show a batch's progress and results").add_argument("batch", type=pasted_uuid)
         for subparser in actions.choices.values():
             subparser.add_argument("--json", action="store_true", help="print JSON")
-            subparser.add_argument("--token-file", type=Path, help=FILE_HELP)
+            who = subparser.add_mutually_exclusive_group()
+            who.add_argument("--token-file", type=Path, help=FILE_HELP)
+            who.add_argument("--sign-in", metavar="NAME", help=SIGN_IN_HELP)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        caller = Caller(options["token_file"])
+        caller = Caller(options["token_file"], sign_in=options["sign_in"])
         if options["action"] == "new":
             database = caller.where_items(_filters(options))
         else:

@@ -17,7 +17,7 @@ from django.core.management.base import CommandError, CommandParser
 
 from fencewatch.compat import commands as old
 from fencewatch.dashboard.management import real_ids
-from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, Caller, has_item
+from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, SIGN_IN_HELP, Caller, has_item
 from fencewatch.dashboard.management.item_output import (
     item_as_json,
     item_as_text,
@@ -115,10 +115,12 @@ class Command(PlainCommand):
             subparser.add_argument("--once", type=pasted_uuid, metavar="UUID", help=ONCE_HELP)
         for subparser in verbs.choices.values():
             subparser.add_argument("--json", action="store_true", help="print JSON")
-            subparser.add_argument("--token-file", type=Path, help=FILE_HELP)
+            who = subparser.add_mutually_exclusive_group()
+            who.add_argument("--token-file", type=Path, help=FILE_HELP)
+            who.add_argument("--sign-in", metavar="NAME", help=SIGN_IN_HELP)
 
     def handle(self, *args: Any, **options: Any) -> None:
-        caller = Caller(options["token_file"])
+        caller = Caller(options["token_file"], sign_in=options["sign_in"])
         if options["verb"] == "export-ids":
             self._export_ids(options, caller)
             return

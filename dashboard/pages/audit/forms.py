@@ -28,6 +28,7 @@ QUERY_NAMES = {"since": "from", "until": "to"}  # `from` is a keyword in Python
 ADMINISTRATION = (
     *(verb for verb in RIGHTS_VERBS if not verb.endswith("_change")),
     *("search", "tokens_end", "mark_entry", "sign_off", "double_effect", "export_ids"),
+    *("second_factor_on", "second_factor_off", "second_factor_reset", "recovery_code_use", "recovery_codes_renew"),
     *("decisions_lost", "rights_limit", "adopt_again", "adopt_undo"),
     *("suspend", "restored", "seals_lost", "end_resend_period"),
     *("job_type_put", "job_type_retire", "propose_lossless", "confirm_lossless", "withdraw_lossless"),

@@ -139,5 +139,5 @@ class SeeOther(HttpResponseRedirect):
 def status_of(answer: ActionResult) -> int:
     """Return the HTTP status code for the result of an operator action that was not applied."""
     if answer.outcome == "refused":
-        return {"not_permitted": 403, "token_reused": 409}.get(answer.because or "", 422)
+        return {"not_permitted": 403, "sign_in_not_recent": 403, "token_reused": 409}.get(answer.because or "", 422)
     return {"changed": 409, "busy": 503}[answer.outcome]

@@ -29,7 +29,14 @@ from fencewatch.workitems.queries.scope import BadFilter, Scope
 VERB = "export_ids"
 CHOOSING = (*FIELDS, "item", "batch")
 _OF_FORMS = ("csrfmiddlewaretoken", "position", "verb", "token", "reason", "format")
-_STATUS = {"not_permitted": 403, "token_reused": 409, "expired": 409, "too_many_exports": 429, "not_all_seen": 503}
+_STATUS = {
+    "not_permitted": 403,
+    "sign_in_not_recent": 403,
+    "token_reused": 409,
+    "expired": 409,
+    "too_many_exports": 429,
+    "not_all_seen": 503,
+}
 
 
 @require_http_methods(["GET", "HEAD", "POST"])
@@ -93,6 +100,7 @@ def _form(request: HttpRequest, *, tried: str = "") -> HttpResponseBase:
             "gone": count - len({digest for part in parts for digest in part.found}),
             "chosen": _chosen(data),
             "back": reverse("batch", args=[selection.batch]) if selection.batch else listed,
+            "confirm_back": f"{request.path}?{urlencode(_chosen(data))}",
             "barred": id_export.REFUSALS.get(barred or ""),
             "fault": id_export.REFUSALS.get(tried),
             "token": token_for(own.person.user_id, VERB, _subject(data)),

@@ -60,7 +60,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
            ('teams_decide', false), ('personal_token', false), ('worker_scope', true), ('context_key', false),
            ('job_type', true), ('replaced_task', true), ('statement', true), ('drill', true),
            ('retention_rule', false), ('key_namespace', false), ('job_name', false),
-           ('account_tie', true), ('webhook_token', true)
+           ('account_tie', true), ('webhook_token', true), ('second_factor', false)
 $$;
 
 -- The triggers are deferred to the commit, so the version row is the last that a transaction locks, and causes no

@@ -43,6 +43,7 @@ BEGIN
     UPDATE fencewatch.auth_user u SET sessions_ended_at = n.sessions_ended_at
       FROM jsonb_to_recordset(content -> 'auth_user') AS n (id bigint, sessions_ended_at timestamptz)
      WHERE n.id = u.id AND n.sessions_ended_at > coalesce(u.sessions_ended_at, '-infinity');
+    PERFORM fencewatch.restore_second_factors(content -> 'second_factor');
     PERFORM fencewatch.remove_membership(x.user_id, x.tenant_id, x.role)
        FROM (SELECT user_id, tenant_id, role FROM fencewatch.membership
              EXCEPT SELECT user_id, tenant_id, role

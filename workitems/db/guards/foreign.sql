@@ -79,7 +79,9 @@ DECLARE
     former fencewatch.job_type;
 BEGIN
     PERFORM pg_advisory_xact_lock(hashtextextended('fencewatch.declare_job_types', 0));
-    FOR one IN SELECT defaults || (SELECT jsonb_object_agg(k, v) FROM jsonb_each(d) e (k, v) WHERE v <> 'null')
+    -- recent_sign_in_seconds has no default, so that a keeper of an earlier release, which never sends it, keeps it.
+    FOR one IN SELECT defaults || (SELECT jsonb_object_agg(k, v) FROM jsonb_each(d) e (k, v)
+                                    WHERE v <> 'null' OR k = 'recent_sign_in_seconds')
                  FROM jsonb_array_elements(definitions) d
                 UNION ALL
                SELECT defaults || jsonb_build_object('name', t.name, 'fingerprint', 'removed', 'owner', t.owner,
@@ -93,7 +95,8 @@ BEGIN
             RAISE EXCEPTION 'the job type % exists already, and is not from a file: choose another name', former.name
                 USING ERRCODE = 'FW002';
         END IF;
-        CONTINUE WHEN former.fingerprint = one ->> 'fingerprint';
+        CONTINUE WHEN former.fingerprint = one ->> 'fingerprint'
+                      AND coalesce(one -> 'recent_sign_in_seconds' = to_jsonb(former) -> 'recent_sign_in_seconds', true);
         PERFORM fencewatch.put_job_type(one || jsonb_build_object(
             'declared_at', clock_timestamp(), 'foreign_claims', true, 'auto_redrives', 0,
             'max_attempts', least(5, (one ->> 'attempts_ceiling')::int),

@@ -22,6 +22,7 @@ class Command(MainShardCommand):
         for verb, text in (
             ("sign-in-link", "print a link that signs this user in once, for an hour, also when passwords are off"),
             ("confirm", "record that this account is a person of its own, whoever invited or reset it"),
+            ("reset-second-factor", "remove this user's second factor, and end their sessions and tokens"),
         ):
             subparser = verbs.add_parser(verb, help=text)
             subparser.add_argument("username")
@@ -34,7 +35,7 @@ class Command(MainShardCommand):
         if user_id is None:
             raise CommandError("there is no such user. `fencewatch member list` shows all that have a role.")
         with audit_context(reason=options["reason"]):
-            said = {"sign-in-link": _sign_in_link, "confirm": _confirm}[options["verb"]](user_id, options["username"])
+            said = _VERBS[options["verb"]](user_id, options["username"])
         self.stdout.write(said)
 
 
@@ -52,3 +53,13 @@ def _sign_in_link(user_id: int, name: str) -> str:
 def _confirm(user_id: int, name: str) -> str:
     execute("SELECT fencewatch.separate_account(%s)", [user_id], using="owner")
     return f"{name} counts as a person of their own now, until the next reset by an administrator"
+
+
+def _reset_second_factor(user_id: int, name: str) -> str:
+    sql = "SELECT fencewatch.remove_second_factor(%s, current_setting('fencewatch.reason'))"
+    if not fetch_value(sql, [user_id], using="owner"):
+        raise CommandError(f"{name} has no second factor.")
+    return f"{name} signs in without a code now. Their sessions and tokens have ended."
+
+
+_VERBS = {"sign-in-link": _sign_in_link, "confirm": _confirm, "reset-second-factor": _reset_second_factor}

@@ -32,7 +32,7 @@ _OWNERS = ("owner", "producer_team", "system_owner")
 _DURATIONS = {"lease": "lease_seconds", "progress": "progress_seconds", "answer_valid": "answer_valid_seconds"}
 _KEYS = (
     *(*_PREFIXES, *_OWNERS, "runbook", "target", "remembers_keys", "side_effect", "attempts_ceiling"),
-    *("settle_time", *_DURATIONS, "second_person", "reconcile", "payloads"),
+    *("settle_time", *_DURATIONS, "second_person", "recent_sign_in", "reconcile", "payloads"),
 )
 
 
@@ -93,7 +93,7 @@ def declare(job_types: Sequence[Declared], *, using: str = "owner") -> list[str]
         for job in job_types:
             if (job.name,) in of_code:
                 job.table.refuse("", "has the name of a job type in Python code. Choose another name.")
-        rows = json.dumps([job.row for job in job_types])
+        rows = json.dumps([{"recent_sign_in_seconds": None, **job.row} for job in job_types])
         return list(fetch_value("SELECT fencewatch.declare_job_types(%s::jsonb)", [rows], using=using))
 
 
@@ -136,6 +136,8 @@ def _columns(table: Table) -> dict[str, Any]:
         row["side_effect"] = table.choice("side_effect", [str(kind) for kind in SideEffect])
     if "attempts_ceiling" in table:
         row["attempts_ceiling"] = table.number("attempts_ceiling", 1, most=1_000_000)
+    if "recent_sign_in" in table:
+        row["recent_sign_in_seconds"] = table.seconds("recent_sign_in", least="1m", most="8h")
     if "settle_time" in table:
         row["settle_seconds"] = table.seconds("settle_time", most="30d")
     if target == Target.C and "remembers_keys" not in table:

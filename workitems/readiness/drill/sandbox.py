@@ -102,6 +102,7 @@ def sandbox(job: JobType) -> Iterator[Sandbox]:
         foreign_claims=False,
         approve_first_run=False,
         hold_twins=None,
+        recent_sign_in=None,
         publish_outcomes=False,
         former=None,  # drill the job itself, even while a Celery task still runs in its place
     )

@@ -1,0 +1,11 @@
+from django.urls import path
+
+from fencewatch.dashboard.pages.second_factor import reset, views
+
+urlpatterns = [
+    path("sign-in/code/", views.code, name="sign-in-code"),
+    path("account/second-factor/", views.set_up, name="second-factor"),
+    path("account/second-factor/recovery-codes/", views.renew, name="second-factor-renew"),
+    path("account/second-factor/off/", views.switch_off, name="second-factor-off"),
+    path("people/<int:user_id>/second-factor/", reset.reset, name="second-factor-reset"),
+]
