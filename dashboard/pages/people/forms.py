@@ -19,7 +19,7 @@ ROLE_HINTS = {
     "operator": "acts on items",
     "approver": "decides about payloads",
     "auditor": "reads the audit log",
-    "administrator": "manages people, sees no work",
+    "administrator": "manages people",
 }
 _TENANT = rf"{ALL_TENANTS}|[0-9a-f]{{64}}"
 
