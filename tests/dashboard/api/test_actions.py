@@ -12,9 +12,10 @@ from django.db import connections
 from fencewatch.dashboard.pages.common.action_forms import token_for
 from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.states import State
-from fencewatch.workitems.verbs import ITEM_VERBS, VERBS
-from tests.factories.actions import WHY, check_payload_now, form_values, reconcile_with
+from fencewatch.workitems.verbs import ITEM_VERBS
+from tests.factories.actions import WHY
 from tests.factories.api_client import Api, api_of, problem
+from tests.factories.api_items import body_for, ready_for
 from tests.factories.items import add_job_type, make_item, row
 from tests.factories.page_forms import press
 from tests.factories.people import add_person, signed_in
@@ -33,21 +34,6 @@ def olga(tenants: tuple[str, str]) -> Any:
     user = add_person("olga", tenants[0])
     add_membership(user_id=user.pk, tenant_id=tenants[0], role="approver")
     return user
-
-
-def ready_for(verb: str, user: Any, tenant: str, operation: str) -> str:
-    """Make an item to which this action applies, and return its digest."""
-    claim = make_item(VERBS[verb].states[-1 if verb == "reveal" else 0], tenant, operation)
-    if verb in ("redrive", "abandon", "verdict"):
-        reconcile_with(user, claim, "cannot_tell" if verb == "verdict" else "did_not_happen")
-    if verb == "approve":
-        check_payload_now(user, claim.op_digest, tenant, operation)
-    return claim.op_digest.hex()
-
-
-def body_for(verb: str, api: Api, digest: str, **changes: str) -> dict[str, Any]:
-    body = api.seen(digest) | form_values(verb) | changes
-    return {name: body[name] for name in ("reason", "field")} if verb == "reveal" else body
 
 
 @pytest.mark.parametrize("verb", ITEM_VERBS)
