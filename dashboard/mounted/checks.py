@@ -19,6 +19,7 @@ from django.urls import NoReverseMatch, URLPattern, get_script_prefix, is_valid_
 from django.utils.module_loading import import_string
 
 from fencewatch.dashboard.mounted import configuration
+from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.management import extras
 
 _SET_UP = "Run `fencewatch setup --people project --person NAME` in this folder."
@@ -36,7 +37,9 @@ class CheckedPattern(URLPattern):
 
 
 def require_usable(request: HttpRequest) -> None:
-    """Raise ImproperlyConfigured if a package is missing, or the request has passed no session and authentication."""
+    """Raise ImproperlyConfigured in the host's tests, if a package is missing, or if the request has no user."""
+    if stand_in.in_test_database():
+        raise ImproperlyConfigured("tests are running, and the dashboard's roles would connect to the real database.")
     if problems := _of_packages():
         raise ImproperlyConfigured(problems[0].msg)
     if not hasattr(request, "session") or not hasattr(request, "user"):
@@ -84,7 +87,8 @@ def _has_sign_in_page() -> bool:
     except NoReverseMatch:
         return False
     path = "/" + url.path.removeprefix(get_script_prefix()).lstrip("/")
-    return bool(url.netloc or is_valid_path(path) or is_valid_path(f"{path}/"))
+    matches = filter(None, map(is_valid_path, (path, f"{path}/")))
+    return bool(url.netloc) or any("fencewatch_path" not in match.kwargs for match in matches)  # ours takes any path
 
 
 def _of_variables() -> Iterator[checks.CheckMessage]:

@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Iterator
 
-import ninja  # noqa: F401  # it registers a converter once, which the host may need too
+import ninja  # noqa: F401  # it registers `uuidstr` only once, and the host may use it too
 from django.urls import URLPattern, converters, path, resolvers
 
 _SIGN_IN_PAGES = tuple(f"fencewatch.dashboard.pages.{name}." for name in ("sign_in", "second_factor", "oidc"))

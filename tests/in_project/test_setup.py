@@ -262,7 +262,6 @@ BOTH, FIRST, REPEATED = ("first", "repeated"), ("first",), ("repeated",)
 REFUSALS: dict[str, tuple[tuple[str, ...], str, Obstacle, str]] = {
     "unknown user": (BOTH, "--people project --person nobody", nothing, "no user whose email is nobody"),
     "inactive user": (BOTH, "--people project --person gone@shop.example", nothing, "is not active"),
-    "user without password": (BOTH, "--people project --person sso@shop.example", nothing, "has no password"),
     "unknown user, printed": (BOTH, "--print --people project --person nobody", nothing, "no user whose"),
     "foreign user table": (BOTH, "--people project --person eve@shop.example", FOREIGN_USERS, "GRANT SELECT ("),
     "hidden user table": (BOTH, "--people project --person eve@shop.example", HIDDEN_USERS, "row-level security"),

@@ -8,6 +8,7 @@ import datetime
 
 from django.db import models
 
+from fencewatch.workitems.conf.options import is_own_project
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.models.querysets import ReadOnlyQuerySet, TenantQuerySet, WorkItemQuerySet, refuse
 from fencewatch.workitems.states import LEGACY, State
@@ -19,6 +20,8 @@ class ReadOnlyModel(models.Model):
     class Meta:
         abstract = True
         managed = False
+        # In a host project the label is of no installed app, so that `apps.get_models()` stays the project's own.
+        app_label = "workitems" if is_own_project() else "fencewatch_dashboard"
 
     save = save_base = delete = asave = adelete = refuse
 

@@ -13,6 +13,7 @@ from io import StringIO
 from django.conf import settings
 from django.core.management import call_command
 
+from fencewatch.workitems.accounts import host_users
 from fencewatch.workitems.accounts.host_users import user_id_of
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db.restore import marks
@@ -399,6 +400,11 @@ class Setup(SetupSteps):
     def _add_host_user(self, name: str) -> None:
         """Give the project's user `name` all dashboard roles, unless somebody has chosen that user's roles."""
         accounts = f"\nUsers sign in with their accounts in {settings.PEOPLE_TABLE}."
+        if (user := host_users.find(name)) and user.password[:1] in ("", "!"):
+            self.warn(
+                f"  note: {name} has no password, and so cannot sign in to `fencewatch web`. Mount the dashboard in"
+                ' your project: path("ops/", include("fencewatch.urls")).'
+            )
         if fetch_all("SELECT FROM fencewatch.membership WHERE user_id = %s", [user_id_of(name)], using="owner"):
             self.say(f"{accounts} {name} has roles already; `fencewatch member add` adds more.")
             return

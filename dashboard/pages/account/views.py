@@ -100,7 +100,7 @@ def _sections(request: PersonRequest) -> dict[str, Any]:
 
 def password_elsewhere(request: HttpRequest) -> str:
     """Return where the user's password is managed, as a sentence, or "" if the user can change it here."""
-    if not options.is_own_project() or settings.PEOPLE_TABLE:
+    if not options.is_own_project() or options.PEOPLE_TABLE:
         return "You sign in with the account of your own project. Change its password there."
     if not getattr(settings, "PASSWORDS", True) or not request.user.has_usable_password():  # type: ignore[union-attr]
         return "You do not sign in with a password here. If you use single sign-on, change it at your provider."

@@ -79,10 +79,10 @@ def require_own_account(name: str | None, owner_url: str) -> None:
 
 
 def _accounts(connection: psycopg.Connection[Any], name: str, table: str, columns: list[str]) -> list[Any]:
-    """Return (has a password, is active) for each account of this name."""
-    _, login, password, *active = map(sql.Identifier, columns)
-    query = sql.SQL("SELECT {}::text !~ '^(!|$)', {} FROM {} WHERE {}::text = %s").format(
-        password, active[0] if active else sql.SQL("true"), sql.Identifier(*table.split(".")), login
+    """Return the active flag of each account of this name."""
+    _, login, _, *active = map(sql.Identifier, columns)
+    query = sql.SQL("SELECT {} FROM {} WHERE {}::text = %s").format(
+        active[0] if active else sql.SQL("true"), sql.Identifier(*table.split(".")), login
     )
     return connection.execute(query, [name]).fetchall()
 
@@ -90,7 +90,7 @@ def _accounts(connection: psycopg.Connection[Any], name: str, table: str, column
 def _require_usable(found: list[Any], name: str, table: str, columns: list[str]) -> None:
     if len(found) != 1:
         why = f"{table} has {'several users' if found else 'no user'} whose {columns[1]} is {name}"
-    elif not found[0][1]:
+    elif not found[0][0]:
         why = f"the user {name} is not active"
     else:
         return
