@@ -11,6 +11,7 @@ from fencewatch.dashboard.pages.batches import urls as batches
 from fencewatch.dashboard.pages.common.rendering import missing
 from fencewatch.dashboard.pages.inbox import urls as inbox
 from fencewatch.dashboard.pages.job_types import urls as job_types
+from fencewatch.dashboard.pages.links import urls as links
 from fencewatch.dashboard.pages.overview import urls as overview
 from fencewatch.dashboard.pages.people import urls as people
 from fencewatch.dashboard.pages.reports import urls as reports
@@ -41,6 +42,7 @@ urlpatterns = [
     *audit.urlpatterns,
     *reviews.urlpatterns,
     *people.urlpatterns,
+    *links.urlpatterns,
     *account.urlpatterns,
     *own_sign_in,
     *api.urlpatterns,

@@ -1,10 +1,14 @@
 from django.urls import path
 
-from fencewatch.dashboard.pages.people import views
+from fencewatch.dashboard.pages.people import links, views
 
 urlpatterns = [
     path("people/", views.people, name="people"),
     path("people/add/", views.add, name="people-add"),
+    path("people/invitations/", links.invite, name="people-invite"),
+    path("people/invitations/revoke/", links.revoke, name="people-revoke-link"),
+    path("people/<int:user_id>/password-link/", links.password_link, name="person-password-link"),
+    path("people/<int:user_id>/confirm/", links.confirm, name="person-confirm"),
     path("people/<int:user_id>/", views.person, name="person"),
     path("people/<int:user_id>/change/", views.change, name="person-change"),
 ]

@@ -13,7 +13,7 @@ from fencewatch.dashboard.pages.common.rendering import SeeOther, page
 from fencewatch.dashboard.pages.people.access import administrator_view
 from fencewatch.dashboard.pages.people.forms import AddForm, FilterForm, GiveForm, HeldForm, ReasonForm, find_tenant
 from fencewatch.dashboard.pages.people.tables import PeopleTable, RightsTable
-from fencewatch.dashboard.people import directory
+from fencewatch.dashboard.people import directory, links, ties
 from fencewatch.dashboard.people.access import TENANTS_LISTED, PersonRequest
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.workitems.accounts import host_users
@@ -131,6 +131,8 @@ def person_page(
         "account": account,
         "rights": RightsTable([*account.roles, *account.teams]),
         "held": HeldForm(),
+        "ties": ties.ties_of(user_id),
+        "has_passwords": links.has_passwords(),
         "give": GiveForm(person=request.person),
         "at": database_clock(),
     }

@@ -56,6 +56,7 @@ BUDGETS = {
     "account": ("/account/", 16, 8),
     "people": ("/people/", 16, 8),
     "people-add": ("/people/add/", 14, 10),
+    "people-invite": ("/people/invitations/", 16, 10),
     "person": ("/people/{person}/", 20, 10),
 }
 FORMS = {
@@ -86,6 +87,7 @@ FORMS = {
             "account-revoke-token",
         ),
         "person-change",
+        *("link", "people-revoke-link", "person-password-link", "person-confirm"),
         "close-double",
         "review-mark",
         "review-sign-off",
