@@ -22,13 +22,12 @@ CROSS_SHARD_ROUTES = frozenset(
 UNSHARDED_ROUTES = frozenset(
     {"alive", "sign-in", "confirm-sign-in", "sign-out", "runbooks", "runbook"}
     | {"people", "people-add", "people-invite", "people-revoke-link", "person-confirm", "person-password-link", "link"}
+    | {"person", "person-change", "second-factor-reset"}
     | {"account", "account-add-token", "account-revoke-token"}
     | {"account-password", "account-end-session", "account-end-sessions"}
     | {"sign-in-code", "second-factor", "second-factor-renew", "second-factor-off"}
 )
-OBJECT_KEYS = frozenset(
-    {"digest", "batch_id", "report", "erasure_id", "user_id"}
-)  # URL parameters that identify an object
+OBJECT_KEYS = frozenset({"digest", "batch_id", "report", "erasure_id"})  # URL parameters that identify an object
 
 
 def root_urlconf() -> str:

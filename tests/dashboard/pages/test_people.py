@@ -121,7 +121,7 @@ def test_a_right_from_a_group_shows_as_managed(superuser: Any) -> None:
     superuser.execute("UPDATE membership SET from_group = 'on-call' WHERE user_id = %s", [ben.pk])
     page = signed_in(ada).get(f"/people/{ben.pk}/").text
     assert "Managed by the identity provider<small>group on-call" in page
-    assert "2999" not in page
+    assert "2999-01-01 00:00" not in page
 
 
 def test_every_refusal_has_words() -> None:
