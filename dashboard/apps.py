@@ -10,7 +10,7 @@ class DashboardConfig(AppConfig):
     def ready(self) -> None:
         # Importing `celery` binds the shared tasks to this project's broker, so that every process can send wake-ups.
         from fencewatch.dashboard import celery  # noqa: F401
-        from fencewatch.dashboard.processes import checks  # noqa: F401
+        from fencewatch.dashboard.processes import checks, oidc_checks  # noqa: F401
         from fencewatch.workitems.db.guards import safe_roles
 
         safe_roles.listen()

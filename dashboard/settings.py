@@ -20,7 +20,7 @@ from django.utils.csp import CSP
 from fencewatch.compat import CHECKOUT
 from fencewatch.dashboard.celery_settings import *  # noqa: F403
 from fencewatch.dashboard.processes import logs
-from fencewatch.workitems.conf import databases, environment
+from fencewatch.workitems.conf import databases, environment, oidc
 from fencewatch.workitems.conf.page_settings import *  # noqa: F403
 from fencewatch.workitems.conf.page_settings import INSECURE_HTTP, POOL_SIZE, ROOT, SECRET_KEY
 from fencewatch.workitems.conf.work_settings import *  # noqa: F403
@@ -147,6 +147,7 @@ SECOND_FACTOR_ROLES = environment.choices(
     "dashboard: roles whose users must have a second factor, comma separated",
     among=("viewer", "operator", "approver", "auditor", "administrator"),
 )
+OIDC, PASSWORDS = oidc.read(insecure_http=INSECURE_HTTP, people_table=PEOPLE_TABLE, serves_pages=SERVES_PAGES)
 SESSION_ENGINE = "fencewatch.dashboard.people.sessions"
 SESSION_IDLE_SECONDS = 15 * 60
 SESSION_ABSOLUTE_SECONDS = 8 * 60 * 60

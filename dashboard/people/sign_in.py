@@ -27,7 +27,7 @@ from django.db import DatabaseError
 from django.http import HttpRequest, HttpResponse
 from django.views.decorators.debug import sensitive_variables
 
-from fencewatch.dashboard.people import second_factor, sign_in_limits
+from fencewatch.dashboard.people import identities, second_factor, sign_in_limits
 from fencewatch.dashboard.people.sign_in_limits import Limit
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_row
@@ -60,7 +60,7 @@ class LimitedTries(ModelBackend):
         self, request: HttpRequest | None, username: str | None = None, password: str | None = None, **kwargs: Any
     ) -> Any:
         """Return the user with these credentials, or None."""
-        if username is None or password is None:
+        if username is None or password is None or not settings.PASSWORDS:
             return None
         browser = _known_browser(request, username)
         allowances = _allowances(username, browser=browser, address=client_ip(request))
@@ -72,6 +72,8 @@ class LimitedTries(ModelBackend):
             if taken is None:  # a concurrent request took the last token
                 raise _too_many(1)
             user = self.check(username, password)
+        if user is not None and identities.is_linked(user.pk):  # a password would outlast removal at the provider
+            user = None
         if user is None:
             found = get_user_model().objects.filter(username=username).values_list("pk", flat=True).first()
             sign_in_limits.record_failure(user_id=found or sign_in_limits.NOBODY)
@@ -105,6 +107,8 @@ class LimitedTries(ModelBackend):
 @sensitive_variables("password")
 def by_password(*, username: str, password: str) -> Any:
     """Authenticate the user of a command, and ask for a code if they have a second factor. Raises: CommandError."""
+    if not getattr(settings, "PASSWORDS", True):
+        raise CommandError("passwords are switched off. Create a token on your account page, and use that.")
     try:
         user = authenticate(username=username, password=password)
     except RetryLater as error:

@@ -19,6 +19,7 @@ from django.utils.crypto import salted_hmac
 
 from fencewatch.dashboard.people.sessions import ENDS_AT, SEEN_AT, SIGNED_IN_AT, SessionStore, in_each_shard
 from fencewatch.dashboard.people.sign_in import client_ip
+from fencewatch.dashboard.people.sign_in_flow import PROOF
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 
 ENDED_BEFORE = "fencewatch_ended_before"  # session key: the user's `sessions_ended_at` when the session began
@@ -91,6 +92,8 @@ def why_ended(session: Any, user: Any, *, now: float) -> str:
     ended_at = getattr(user, "sessions_ended_at", None)
     if ended_at and ended_at.timestamp() > session.get(ENDED_BEFORE, 0):
         return "revoked"
+    if not settings.PASSWORDS and session.get(PROOF, {}).get("method") not in ("oidc", "link"):
+        return "passwords-off"
     if now - session.get(SEEN_AT, now) > settings.SESSION_IDLE_SECONDS:
         return "idle"
     if now - session.get(SIGNED_IN_AT, now) > settings.SESSION_ABSOLUTE_SECONDS:

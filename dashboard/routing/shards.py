@@ -23,6 +23,7 @@ UNSHARDED_ROUTES = frozenset(
     {"alive", "sign-in", "confirm-sign-in", "sign-out", "runbooks", "runbook"}
     | {"people", "people-add", "people-invite", "people-revoke-link", "person-confirm", "person-password-link", "link"}
     | {"person", "person-change", "second-factor-reset"}
+    | {"oidc-start", "oidc-confirm", "oidc-callback", "oidc-link"}
     | {"account", "account-add-token", "account-revoke-token"}
     | {"account-password", "account-end-session", "account-end-sessions"}
     | {"sign-in-code", "second-factor", "second-factor-renew", "second-factor-off"}

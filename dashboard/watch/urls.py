@@ -12,7 +12,7 @@ urlpatterns = [
         route
         for route in urls.urlpatterns
         if not str(route.name).startswith(
-            ("api-", "account", "link", "people", "person", "second-factor", "sign-in-code", "confirm-sign-in")
+            ("api-", "oidc-", "account", "link", "people", "person", "second-factor", "sign-in-code", "confirm-sign-in")
         )
     ),
 ]

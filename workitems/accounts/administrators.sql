@@ -27,7 +27,8 @@ CREATE OR REPLACE FUNCTION fencewatch.administers_account(person bigint, of_user
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.sees_account(person, of_user)
            AND NOT EXISTS (SELECT FROM fencewatch.membership m
-                            WHERE m.user_id = of_user AND fencewatch.in_force(m.ends_at)
+                            WHERE m.user_id = of_user
+                              AND (fencewatch.in_force(m.ends_at) OR m.from_group IS NOT NULL)   -- a sign-in renews it
                               AND NOT fencewatch.administers(person, m.tenant_digest))
 $$;
 

@@ -25,6 +25,7 @@ CREATE OR REPLACE FUNCTION fencewatch.ways_in(u fencewatch.auth_user) RETURNS te
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_remove(ARRAY[
         CASE WHEN u.host_table IS NOT NULL THEN 'project account' WHEN u.password !~ '^(!|$)' THEN 'password' END,
+        CASE WHEN fencewatch.has_identity(u.id) THEN 'single sign-on' END,
         (SELECT 'second factor' FROM fencewatch.second_factor_of(u.id))
     ], NULL)
 $$;
@@ -227,15 +228,17 @@ BEGIN
 END $$;
 
 -- Remove roles and places in teams that have ended, and return their number. They stopped counting at their end, so
--- this only completes the audit log. The other shards follow main.
+-- this only completes the audit log. The other shards follow main. Rights from groups stay, since the next single
+-- sign-on renews them, and a removal would revoke the user's tokens.
 CREATE OR REPLACE FUNCTION fencewatch.forget_rights(max_rows int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' AS $$
 DECLARE
     ended_by CONSTANT timestamptz := clock_timestamp();
 BEGIN
     IF EXISTS (SELECT FROM fencewatch.parcel_key k, fencewatch.this_database d WHERE d.name <> 'main')
-       OR NOT EXISTS (SELECT FROM fencewatch.membership m WHERE m.ends_at <= ended_by
-                      UNION ALL SELECT FROM fencewatch.team_member m WHERE m.ends_at <= ended_by) THEN
+       OR NOT EXISTS (SELECT FROM fencewatch.membership m WHERE m.ends_at <= ended_by AND m.from_group IS NULL
+                      UNION ALL
+                      SELECT FROM fencewatch.team_member m WHERE m.ends_at <= ended_by AND m.from_group IS NULL) THEN
         RETURN 0;
     END IF;
     PERFORM set_config('fencewatch.reason', 'Its end date has passed.', true);
@@ -247,11 +250,11 @@ CREATE OR REPLACE FUNCTION fencewatch.remove_ended(ended_by timestamptz, max_row
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH roles AS (
         DELETE FROM fencewatch.membership m
-         WHERE m.ends_at <= ended_by
+         WHERE m.ends_at <= ended_by AND m.from_group IS NULL
            AND m.membership_id IN (SELECT e.membership_id FROM fencewatch.membership e
-                                    WHERE e.ends_at <= ended_by LIMIT max_rows)
+                                    WHERE e.ends_at <= ended_by AND e.from_group IS NULL LIMIT max_rows)
         RETURNING 1),
-    teams AS (DELETE FROM fencewatch.team_member m WHERE m.ends_at <= ended_by RETURNING 1)
+    teams AS (DELETE FROM fencewatch.team_member m WHERE m.ends_at <= ended_by AND m.from_group IS NULL RETURNING 1)
     SELECT (SELECT count(*) FROM roles) + (SELECT count(*) FROM teams)
 $$;
 

@@ -8,7 +8,7 @@
 CREATE OR REPLACE FUNCTION fencewatch.has_identity(person bigint) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN false;
+    RETURN EXISTS (SELECT FROM fencewatch.oidc_identity i WHERE i.user_id = person AND i.unlinked_at IS NULL);
 END $$;
 
 -- The account itself, and all whose holders could control it: those with its e-mail address, and those that invited or
@@ -28,6 +28,11 @@ BEGIN
                     WHERE t.user_id = r.id AND t.kind NOT IN ('confirmed', 'separated')
                       AND NOT EXISTS (SELECT FROM fencewatch.account_tie e
                                        WHERE e.user_id = r.id AND e.tie_id > t.tie_id AND e.kind = ANY (ended_by))
+                   UNION ALL   -- accounts that ever had the same identity at the provider
+                   SELECT b.user_id
+                     FROM fencewatch.oidc_identity a
+                     JOIN fencewatch.oidc_identity b USING (issuer, subject)
+                    WHERE a.user_id = r.id
                    UNION ALL
                    SELECT b.id
                      FROM fencewatch.auth_user a

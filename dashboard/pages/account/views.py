@@ -18,7 +18,7 @@ from fencewatch.dashboard.pages.account.forms import DAYS, TokenForm, faults_of
 from fencewatch.dashboard.pages.account.tables import SessionsTable, TokensTable
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, page
-from fencewatch.dashboard.people import sign_in_flow, tokens, user_sessions
+from fencewatch.dashboard.people import identities, sign_in_flow, tokens, user_sessions
 from fencewatch.dashboard.people.access import PersonRequest, operator_view, request_context
 from fencewatch.dashboard.people.sessions import in_each_shard
 from fencewatch.dashboard.people.signed_out import signed_out
@@ -94,7 +94,7 @@ def _sections(request: PersonRequest) -> dict[str, Any]:
     context = {"at": at, **_rights(), **_tokens(request, at)}
     if options.is_own_project():
         sessions = user_sessions.sessions_of(request)
-        context |= {"sessions": SessionsTable(sessions)}
+        context |= {"sessions": SessionsTable(sessions), **identities.account_section(request.person.user_id)}
     return context | {"password_elsewhere": password_elsewhere(request)}
 
 

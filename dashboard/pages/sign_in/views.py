@@ -3,6 +3,7 @@
 from typing import Any
 
 from django import forms
+from django.conf import settings
 from django.contrib.auth.forms import AuthenticationForm
 from django.contrib.auth.views import LoginView, LogoutView
 from django.http import HttpRequest, HttpResponse
@@ -18,6 +19,7 @@ ENDED = {
     "too-long": "You were signed out after 8 hours. Sign in to continue.",
     "short": "A session from a sign-in link ends after an hour. Sign in to continue.",
     "revoked": "This session was ended from another one, or by an administrator. Sign in to continue.",
+    "passwords-off": "Passwords have been switched off. Use single sign-on to continue.",
     "left": "You are signed out.",
 }
 
@@ -63,7 +65,8 @@ class SignIn(LoginView):
 
     def get_context_data(self, **kwargs: Any) -> dict[str, Any]:
         ended = ENDED.get(self.request.GET.get("ended", ""), "")
-        return super().get_context_data(**kwargs) | {"version": __version__, "ended": ended}
+        ways = {"has_oidc": settings.OIDC is not None, "has_passwords": settings.PASSWORDS}
+        return super().get_context_data(**kwargs) | ways | {"version": __version__, "ended": ended}
 
 
 class SignOut(LogoutView):

@@ -67,7 +67,7 @@ MOVED = (
 )
 # Each shard derives these from its items.
 DERIVED = ("item_key", "waiting_count")
-IN_EVERY_DATABASE = ("tenant", "erased_tenant", "membership", "worker_scope")
+IN_EVERY_DATABASE = ("tenant", "erased_tenant", "membership", "worker_scope", "group_mapping")
 # Records of what happened on one shard, often to several tenants at once. unfinished.sql applies erasures to them.
 STAYING = (
     *("audit_entry", "audit_text", "batch", "batch_item", "erasure", "erasure_item", "action_token", "taken_cause"),
@@ -75,6 +75,7 @@ STAYING = (
     *("rollup", "rollup_delta", "cause_rollup", "marker", "worker_release"),
 )
 OF_NO_TENANT = (
+    "oidc_identity",
     *("account_tie", "one_time_link"),
     *("adoption", "archive_round", "audit_leaf", "audit_publication", "audit_seal", "audit_unsealed", "auth_group"),
     *("auth_group_permissions", "auth_permission", "auth_user", "auth_user_groups", "auth_user_user_permissions"),

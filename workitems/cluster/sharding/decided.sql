@@ -60,6 +60,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
            ('teams_decide', false), ('personal_token', false), ('worker_scope', true), ('context_key', false),
            ('job_type', true), ('replaced_task', true), ('statement', true), ('drill', true),
            ('retention_rule', false), ('key_namespace', false), ('job_name', false),
+           ('oidc_identity', false), ('group_mapping', false),
            ('account_tie', true), ('webhook_token', true), ('second_factor', false)
 $$;
 

@@ -210,6 +210,7 @@ BEGIN
     UPDATE fencewatch.tenant t SET label = n.label
       FROM jsonb_populate_recordset(NULL::fencewatch.tenant, content -> 'tenants') n
      WHERE n.tenant_digest = t.tenant_digest AND n.label <> t.label;
+    PERFORM fencewatch.take_ends(content);
     FOR one IN SELECT * FROM fencewatch.decided_tables() t WHERE content ? t.name LOOP
         -- Main may still have roles in a tenant that was erased here.
         SELECT coalesce(jsonb_agg(r), '[]') INTO wanted

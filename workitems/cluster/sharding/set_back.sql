@@ -57,6 +57,7 @@ BEGIN
        FROM jsonb_populate_recordset(NULL::fencewatch.team_member, content -> 'team_member') n
        JOIN fencewatch.team_member m USING (user_id, team)
       WHERE n.ends_at < coalesce(m.ends_at, 'infinity');
+    PERFORM fencewatch.repeat_lost_unlinks(content -> 'group_mapping', content -> 'oidc_identity');
     PERFORM fencewatch.take_right(x.role, x.verb)
        FROM (SELECT role, verb FROM fencewatch.verb_right
              EXCEPT SELECT role, verb

@@ -1,0 +1,212 @@
+"""The exchange with the OpenID provider, by Authlib: discovery, authorization code with PKCE, and the ID token.
+
+Authlib checks state, nonce, signature, issuer, audience, `azp` and expiry. This module adds what it leaves to its caller:
+timeouts, https for the discovered endpoints, public-key signatures only, and that there is an ID token at all. Authlib
+would keep a provider's metadata and keys for good, so each step gets a new client. A withdrawn key then stops at once.
+"""
+
+import contextlib
+import math
+import re
+import threading
+import unicodedata
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from authlib.common.errors import AuthlibBaseError
+from authlib.integrations.django_client import DjangoIntegration, DjangoOAuth2App
+from django.conf import settings
+from django.http import HttpRequest
+from django.utils import timezone
+from django.views.decorators.debug import sensitive_variables
+from joserfc.errors import JoseError
+
+from fencewatch.workitems.conf.oidc import is_safe_url
+from fencewatch.workitems.errors import FencewatchError
+
+SECONDS = 5  # to connect, and for each read
+LEEWAY_SECONDS = 60  # for the provider's clock
+ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA", "Ed25519")
+_STATES = DjangoIntegration("oidc")  # keeps each attempt's state, nonce and code verifier in the session
+# A provider that hangs must leave threads for the other pages.
+_slots = threading.BoundedSemaphore(max(1, getattr(settings, "WEB_THREADS", 8) // 2))
+_CLAIM_FAULTS = {
+    "aud": "audience",
+    "azp": "audience",
+    "iss": "issuer",
+    "exp": "expired",
+    "iat": "clock",
+    "nbf": "clock",
+}
+# The provider's error codes that mean a wrong registration. Other text from outside is neither shown nor logged.
+_SET_UP_ERRORS = ("invalid_client", "unauthorized_client", "invalid_scope", "invalid_request")
+
+
+class Refused(FencewatchError):
+    """Single sign-on failed. Try again, or ask an administrator."""
+
+    def __init__(self, code: str, detail: str = "") -> None:
+        super().__init__(code)
+        self.code, self.detail = code, detail
+
+
+@dataclass(frozen=True, kw_only=True)
+class Claims:
+    """The provider's verified statement about a user."""
+
+    issuer: str
+    subject: str
+    name: str = "user"  # a proposal for the name of a new account
+    email: str = ""
+    groups: tuple[str, ...] = ()
+    groups_fault: str = ""  # missing, malformed or overage
+    auth_time: float | None = None  # when the user last proved who they are to the provider
+
+
+@sensitive_variables()
+def begin(request: HttpRequest, *, callback: str, attempt: Mapping[str, Any], is_fresh: bool) -> str:
+    """Return the provider's URL for a sign-in, and keep `attempt` for its callback. Raises Refused.
+
+    With `is_fresh`, the provider is asked to authenticate the user again.
+    """
+    with _client() as client:
+        again = {"prompt": "login", "max_age": "0"} if is_fresh else {}
+        made = client.create_authorization_url(callback, **again)
+        client.save_authorize_data(request, redirect_uri=callback, attempt=dict(attempt), **made)
+        return str(made["url"])
+
+
+def attempt_of(request: HttpRequest) -> dict[str, Any]:
+    """Return the attempt that this callback belongs to. Raises Refused if this browser did not begin it."""
+    found = _STATES.get_state_data(request.session, request.GET.get("state"))
+    if not found:
+        raise Refused("state")
+    return dict(found["attempt"])
+
+
+@sensitive_variables()
+def finish(request: HttpRequest) -> Claims:
+    """Exchange the callback's code, and return the verified claims. Each attempt works once. Raises Refused."""
+    try:
+        with _client() as client:
+            token = client.authorize_access_token(request, leeway=LEEWAY_SECONDS)
+            if "id_token" not in token:  # then `userinfo` would be the response's own, unverified field
+                raise Refused("token", "no ID token")
+            verified, name = token["userinfo"], settings.OIDC.groups_claim
+            found = verified
+            # Some providers keep the ID token short. Authlib checks that the subject is the same.
+            if name not in verified and not _is_overage(verified) and "userinfo_endpoint" in client.server_metadata:
+                found = {**client.userinfo(token=token), **verified}
+            return _claims(verified, found)
+    finally:
+        _STATES.clear_state_data(request.session, request.GET.get("state"))
+
+
+def probe() -> dict[str, Any]:
+    """Fetch the provider's metadata and keys as a sign-in does, and return the metadata. Raises Refused."""
+    with _client() as client:
+        if not client.fetch_jwk_set()["keys"]:
+            raise Refused("set_up", "the provider publishes no keys")
+        return dict(client.server_metadata)
+
+
+@contextlib.contextmanager
+def _client() -> Iterator[Any]:
+    """Yield a client with checked metadata, and turn each failure inside the block into Refused."""
+    if not _slots.acquire(timeout=0.5):
+        raise Refused("unreachable", "too many calls are waiting")
+    try:
+        yield _discover()
+    except AuthlibBaseError as error:
+        raise _refusal(error) from None
+    except OSError as error:  # includes all errors of `requests`
+        status = getattr(getattr(error, "response", None), "status_code", 503)
+        if isinstance(error, ValueError) or (status < 500 and status != 429):  # no JSON, a redirect or a wrong URL
+            raise Refused("malformed", type(error).__name__) from None
+        raise Refused("unreachable", type(error).__name__) from None
+    except (JoseError, ValueError, TypeError, LookupError, AttributeError) as error:  # JSON of another shape
+        raise Refused("malformed", type(error).__name__) from None
+    finally:
+        _slots.release()
+
+
+def _discover() -> Any:
+    provider = settings.OIDC
+    client = DjangoOAuth2App(
+        _STATES,
+        _STATES.name,
+        client_id=provider.client_id,
+        client_secret=provider.client_secret,
+        server_metadata_url=f"{provider.issuer.rstrip('/')}/.well-known/openid-configuration",
+        client_kwargs={
+            "scope": " ".join(provider.scopes),
+            "code_challenge_method": "S256",
+            "default_timeout": SECONDS,
+            "max_redirects": 0,  # a redirect could lead to plain http
+        },
+    )
+    metadata = client.load_server_metadata()
+    if metadata["issuer"].rstrip("/") != provider.issuer.rstrip("/"):
+        raise Refused("issuer")
+    optional = ["userinfo_endpoint"] if "userinfo_endpoint" in metadata else []
+    for name in ("authorization_endpoint", "token_endpoint", "jwks_uri", *optional):
+        if not is_safe_url(metadata.get(name), insecure_http=settings.INSECURE_HTTP):
+            raise Refused("set_up", f"{name} is not an https URL")
+    metadata["id_token_signing_alg_values_supported"] = list(ALGORITHMS)
+    methods = metadata.get("token_endpoint_auth_methods_supported") or []
+    if "client_secret_post" in methods and "client_secret_basic" not in methods:
+        client.client_kwargs["token_endpoint_auth_method"] = "client_secret_post"  # noqa: S105
+    return client
+
+
+def _refusal(error: AuthlibBaseError) -> Refused:
+    kind, code = type(error).__name__, error.error
+    if kind == "MismatchingIssuerError":
+        return Refused("issuer")
+    if kind == "InvalidIDTokenError":
+        claim = getattr(error.__cause__, "claim", None)
+        return Refused("expired" if code == "expired_token" else _CLAIM_FAULTS.get(str(claim), "token"), str(code))
+    if code in _SET_UP_ERRORS:
+        return Refused("set_up", str(code))
+    return Refused("state" if code == "invalid_grant" else "denied" if code == "access_denied" else "provider", kind)
+
+
+def _claims(verified: Mapping[str, Any], found: Mapping[str, Any]) -> Claims:
+    subject, at, email = verified["sub"], verified.get("auth_time"), found.get("email")
+    if at is None and not settings.OIDC.needs_auth_time:
+        at = timezone.now().timestamp()
+    if not _is_text(subject, most=255):
+        raise Refused("token", "the subject is not a short text")
+    groups, fault = found.get(settings.OIDC.groups_claim), ""
+    if groups is None:
+        groups, fault = [], "overage" if _is_overage(verified) else "missing"
+    elif not isinstance(groups, list) or not all(isinstance(group, str) for group in groups):
+        groups, fault = [], "malformed"
+    return Claims(
+        issuer=verified["iss"],
+        subject=subject,
+        name=_name(found.get("preferred_username")) or _name(found.get("name")) or "user",
+        email=str(email).strip() if _is_text(email, most=254) else "",
+        groups=tuple(group for group in groups if _is_text(group, most=300)),  # no other can be mapped
+        groups_fault=fault,
+        auth_time=at if isinstance(at, int | float) and math.isfinite(at) else None,
+    )
+
+
+def _is_overage(claims: Mapping[str, Any]) -> bool:
+    """Return whether the provider says that the groups did not fit into the token, as Entra ID does."""
+    elsewhere = claims.get("_claim_names")
+    return bool(claims.get("hasgroups")) or (isinstance(elsewhere, dict) and settings.OIDC.groups_claim in elsewhere)
+
+
+def _is_text(value: object, *, most: int) -> bool:
+    return isinstance(value, str) and 0 < len(value) <= most and value.isprintable()
+
+
+def _name(claimed: object) -> str:
+    """Reduce a claimed name to ASCII, so that it cannot imitate another account's name by similar letters."""
+    if not isinstance(claimed, str):
+        return ""
+    letters = unicodedata.normalize("NFKD", claimed).encode("ascii", "ignore").decode()
+    return re.sub(r"[^a-z0-9@.+_-]+", ".", letters.lower())[:100].strip(".-")

@@ -1,0 +1,63 @@
+"""`fencewatch group`: map the OpenID provider's groups to roles and teams."""
+
+from argparse import ArgumentParser
+from typing import Any
+
+from django.core.management.base import CommandError
+
+from fencewatch.workitems.db.audit_context import audit_context
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
+from fencewatch.workitems.db.tenancy import MEMBER_ROLES
+from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.management.cross_shard import MainShardCommand
+
+_TENANT = "SELECT FROM fencewatch.tenant WHERE tenant_id = %s"
+_TEAM = "SELECT FROM fencewatch.job_type WHERE producer_team = %s LIMIT 1"
+_MAPPINGS = "SELECT group_name, role, team, tenant_digest FROM fencewatch.group_mapping ORDER BY 1, 2, 3, mapping_id"
+
+
+class Command(MainShardCommand):
+    help = "Map groups of the single sign-on provider to roles and producer teams (as the owner role)."
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        verbs = parser.add_subparsers(dest="verb", required=True)
+        for verb, text in (
+            ("add", "give a role or a team to a group's members, from their next sign-in"),
+            ("remove", "remove a mapping, and at once the rights that it gave"),
+        ):
+            subparser = verbs.add_parser(verb, help=text)
+            subparser.add_argument("group", help="the group, exactly as the provider's claim names it")
+            subparser.add_argument("role", nargs="?", choices=MEMBER_ROLES)
+            where = subparser.add_mutually_exclusive_group(required=True)
+            where.add_argument("--tenant", metavar="ID")
+            where.add_argument("--all-tenants", action="store_true")
+            where.add_argument("--team", help="a producer team, instead of a role")
+            subparser.add_argument("--reason", default="", help="why, for the audit log")
+        verbs.add_parser("list", help="list all mappings")
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        if options["verb"] == "list":
+            for group, role, team, digest in fetch_all(_MAPPINGS, using="owner"):
+                where = show(bytes(digest), prefix="tn") if digest else "all tenants"
+                self.stdout.write(f"{group}  {role}  {where}" if role else f"{group}  team  {team}")
+            return
+        group, tenant, role, team = (options[name] for name in ("group", "tenant", "role", "team"))
+        is_added = options["verb"] == "add"
+        if not 0 < len(group) <= 300 or not group.isprintable():
+            raise CommandError("a group's name has 1 to 300 printable characters.")
+        if (role is None) == (team is None):
+            raise CommandError("give either a role with --tenant or --all-tenants, or only --team.")
+        if tenant is not None and not fetch_all(_TENANT, [tenant], using="owner"):
+            raise CommandError("there is no such tenant. `fencewatch tenant list` shows all.")
+        if is_added and team is not None and not fetch_all(_TEAM, [team], using="owner"):
+            raise CommandError("there is no such producer team. `fencewatch team list` shows all.")
+        sql = f"SELECT fencewatch.{'map_group' if is_added else 'unmap_group'}(%s, %s, %s, %s)"
+        with audit_context(reason=options["reason"]):
+            changed = fetch_value(sql, [group, tenant, role, team], using="owner")
+        right = role or f"the team {team}"
+        if is_added:
+            self.stdout.write(f"{group} gives {right} {'from the next sign-in' if changed else 'already'}")
+        elif changed:
+            self.stdout.write(f"{group} no longer gives {right}")
+        else:
+            raise CommandError("there is no such mapping. `fencewatch group list` shows all.")
