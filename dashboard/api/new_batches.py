@@ -142,9 +142,7 @@ def _freeze(body: NewBatch, steps: Iterable[list[bytes]], chosen_by: dict[str, A
         if not operations.fill(batch, steps):
             raise _no_items()
         if body.items and (changed := _changed(batch, body.items)):
-            detail = (
-                f"{len(changed):,} of the items changed after you read them, so no batch was made. Read them again."
-            )
+            detail = f"{len(changed):,} of the items changed after you read them. Read them again, and use a new key."
             raise Problem(409, "changed_meanwhile", detail, changed=changed[:CHANGES_SHOWN])
     return batch
 

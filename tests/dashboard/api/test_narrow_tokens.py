@@ -91,3 +91,22 @@ def test_a_read_token_reads_all_of_them_and_changes_none(ada, tenants):
                 else:
                     writes.add(problem(reader.post(path, {})))
     assert (reads, writes) == ({200}, {(403, "insufficient_scope")})
+
+
+def test_where_a_recent_sign_in_is_demanded_a_token_only_stops_things(ada, tenants):
+    api, bo, digest = api_of(ada), api_of(add_person("bo", None)), digest_of(tenants[0], "op-1")
+    request = f"requests/{api.post(f'items/{digest}/abandon/request', api.seen(digest)).json()['request']}"
+    asked, unstarted = (api.post("batches", QUEUED).json()["batches"][0] for _ in range(2))
+    seen = {"hash": asked["hash"], "reason": WHY}
+    api.post(f"batches/{asked['batch']}/start", seen)
+    add_job_type(second_person=["abandon"], recent_sign_in_seconds=300)
+    other = digest_of(tenants[1], "op-1")
+    for refused in (
+        api.post(f"items/{other}/abandon/request", api.seen(other)),
+        bo.post(f"{request}/agree", {"reason": WHY}),
+        api.post(f"batches/{unstarted['batch']}/start", seen),
+        bo.post(f"batches/{asked['batch']}/agree", seen),
+    ):
+        assert problem(refused) == (403, "sign_in_not_recent")
+    assert bo.post(f"{request}/decline", {"reason": WHY}).status_code == 200
+    assert bo.post(f"batches/{asked['batch']}/cancel", {}).json()["stage"] == "ending"
