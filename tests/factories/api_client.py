@@ -35,6 +35,18 @@ def api_of(user: Any, **token: Any) -> Api:
     return Api(tokens.make(user=user, label="tests", days=1, **token))
 
 
+def every(api: Api, path: str, member: str, **query: Any) -> list[Any]:
+    """All rows of a list, read in pages of two."""
+    rows: list[Any] = []
+    while True:
+        page = api.get(path, limit=2, **query).json()
+        assert len(page[member]) <= 2
+        rows += page[member]
+        if page["next"] is None:
+            return rows
+        query["cursor"] = page["next"]
+
+
 def problem(response: Any) -> tuple[int, str]:
     """The status and code of a response, which must be a problem."""
     assert response["Content-Type"] == "application/problem+json", response.content

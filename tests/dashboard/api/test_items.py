@@ -10,23 +10,11 @@ from fencewatch.dashboard.pages.work.filters import FIELDS
 from fencewatch.workitems import protocol
 from fencewatch.workitems.queries.scope import SORTS
 from fencewatch.workitems.states import State
-from tests.factories.api_client import Api, api_of, problem
+from tests.factories.api_client import api_of, every, problem
 from tests.factories.items import claim_one, enqueue, guard_off, make_item
 from tests.factories.people import add_person, digest_of, signed_in
 
 ABSENT = "0" * 64
-
-
-def every(api: Api, path: str, member: str, **query: Any) -> list[Any]:
-    """All rows of a list, read in pages of two."""
-    rows: list[Any] = []
-    while True:
-        page = api.get(path, limit=2, **query).json()
-        assert len(page[member]) <= 2
-        rows += page[member]
-        if page["next"] is None:
-            return rows
-        query["cursor"] = page["next"]
 
 
 def test_an_item_has_its_history_and_offers(people: tuple[str, str]) -> None:

@@ -4,8 +4,9 @@ import django
 
 django.setup()
 
-from tests.docs.surface import commands, imports, services  # noqa: E402
+from fencewatch.dashboard.api import openapi, urls  # noqa: E402, F401  # importing the routes adds the endpoints
+from tests.docs.surface import commands, http_api, imports, services  # noqa: E402
 from tests.docs.surface.comparison import SNAPSHOT  # noqa: E402
 
 released = SNAPSHOT.read_text().splitlines()
-print(*commands.lines(), *services.lines(), *imports.lines(released), sep="\n")
+print(*commands.lines(), *services.lines(), *http_api.lines(openapi.document()), *imports.lines(released), sep="\n")
