@@ -137,6 +137,7 @@ def _view(operations: dict[str, Operation]) -> Callable[..., HttpResponseBase]:
         with sources.using_policy(sources.ReadPolicy(unfit=Unfit.LACKS_ACTION)):  # callers read their own writes
             return run(request) if shard_state_of(request) else AccountsShard(run)(request)
 
+    view.__doc__ = " ".join(f"{method}: {one.summary}." for method, one in operations.items())
     return view
 
 

@@ -12,7 +12,6 @@ import httpx
 import pytest
 from django.conf import settings
 from django.test import Client
-from django.urls import get_resolver
 
 from fencewatch.dashboard.sharding import fan_out
 from fencewatch.workitems.audit import seals
@@ -25,6 +24,7 @@ from tests.factories.audit_log import write_entries
 from tests.factories.items import add_job_type, enqueue, make_item, quarantine
 from tests.factories.page_forms import form_on, press, start_batch, text
 from tests.factories.people import PASSWORD, add_person, digest_of, signed_in
+from tests.factories.routes import page_routes
 from tests.factories.second_person import request_verb
 from tests.fixtures.processes import Pages, wait_until
 from tests.fixtures.several import Three
@@ -259,7 +259,7 @@ def test_a_database_that_is_slow_or_silent_holds_nobody_up(
 
 def test_every_page_opens_in_each_database_and_no_link_of_it_is_dead(items: dict[str, str]) -> None:
     cora = person("cora", role="auditor")
-    pages = [f"/{one.pattern}" for one in get_resolver().url_patterns if not one.pattern.converters]
+    pages = [f"/{one.pattern}" for one in page_routes() if not one.pattern.converters]
     links = {f"/in/east{page}" for page in pages} - {
         f"/in/east/{page}" for page in ("metrics", "health/", "work/find/", "work/ids/", "causes/")
     }

@@ -11,7 +11,6 @@ from django.db import connections
 from django.test import override_settings
 from django.urls import resolve
 
-from fencewatch.dashboard import urls
 from fencewatch.dashboard.middleware import replicas
 from fencewatch.dashboard.pages.common import cache
 from fencewatch.workitems import protocol
@@ -25,11 +24,13 @@ from fencewatch.workitems.readiness.doctor.replicas import fault_of_replica
 from fencewatch.workitems.states import State
 from tests.cluster.replicas.streaming import CURRENT, Standby, await_source, forms, replicas_at, send, source
 from tests.factories.actions import reconcile_with
+from tests.factories.api_client import api_of
 from tests.factories.batches import preview
 from tests.factories.items import add_job_type, claim_one, enqueue, make_item, parked
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.provider_files import line, provider_file
+from tests.factories.routes import page_routes
 from tests.factories.second_person import request_verb
 from tests.factories.worker_reports import report_work
 from tests.fixtures.cluster import TEMPLATE, Database
@@ -67,7 +68,7 @@ def test_every_page_is_read_from_the_replica_and_each_form_has_its_position(
         "finding": "happened",
         "period": "2025-03",
     }
-    routes = [re.sub(r"<\w+:(\w+)>", r"{\1}", f"/{one.pattern}") for one in urls.urlpatterns]
+    routes = [re.sub(r"<\w+:(\w+)>", r"{\1}", f"/{one.pattern}") for one in page_routes()]
     addresses = [one.format(**parts) for one in routes if not re.search("{(verb|decision|hold)}", one)]
     addresses[addresses.index("/causes/")] += "?state=unknown&type=test.job"
     addresses += [f"/work/{digest_of(north, state)}/" for state in states]
@@ -90,6 +91,16 @@ def test_every_page_is_read_from_the_replica_and_each_form_has_its_position(
             assert page["Fencewatch-Source"] in text(page), address
             assert all(fields["position"] for fields in forms(page).values()), address
     assert others == {"alive", "health", "metrics", "batch-export", "report-list"}
+
+
+def test_the_http_api_reads_from_the_primary(replica: Standby, tenants: tuple[str, str]) -> None:
+    add_job_type()
+    api = api_of(add_person("olga", tenants[0]))
+    replica.catch_up()
+    with replica.held_back():
+        digest = make_item(State.CLAIMED, tenants[0]).op_digest.hex()
+        assert api.post(f"items/{digest}/revoke", api.seen(digest)).status_code == 200
+        assert [item["state"] for item in api.get("items").json()["items"]] == ["queued"]
 
 
 def test_a_replica_falls_behind_and_catches_up(replica: Standby, ada: Any, tenants: tuple[str, str]) -> None:

@@ -9,13 +9,13 @@ from django.template.base import Template
 from django.test import Client
 from django.test.utils import CaptureQueriesContext
 
-from fencewatch.dashboard.urls import urlpatterns
 from fencewatch.workitems.db.tenancy import add_membership, add_tenant
 from fencewatch.workitems.states import State
 from tests.factories.items import JOB_TYPE, add_job_type, make_item, row
 from tests.factories.many_items import fill
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.provider_files import line, provider_file
+from tests.factories.routes import page_routes
 from tests.fixtures.cluster import TENANTS, Cluster
 
 pytestmark = pytest.mark.xdist_group("budgets")
@@ -143,7 +143,7 @@ def seconds(client: Client, address: str) -> float:
 
 
 def test_every_page_has_a_budget() -> None:
-    assert {route.name for route in urlpatterns} - FORMS - FILES == set(BUDGETS)
+    assert {route.name for route in page_routes()} - FORMS - FILES == set(BUDGETS)
 
 
 @pytest.mark.parametrize("name", BUDGETS)

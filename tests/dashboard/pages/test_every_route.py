@@ -2,10 +2,9 @@
 
 import re
 
-from django.urls import get_resolver
-
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, signed_in
+from tests.factories.routes import page_routes
 from tests.fixtures.processes import ROOT
 
 FOR_MACHINES = {"/alive/", "/health/", "/metrics"}
@@ -14,7 +13,7 @@ FOR_MACHINES = {"/alive/", "/health/", "/metrics"}
 def test_no_list_or_summary_ignores_a_query_parameter(tenants):
     person = add_person("eva", None, role="auditor")
     eva = signed_in(person)
-    paths = {f"/{route.pattern}" for route in get_resolver().url_patterns if not route.pattern.converters}
+    paths = {f"/{route.pattern}" for route in page_routes() if not route.pattern.converters}
     answers = {path: eva.get(f"{path}?wroker=x") for path in sorted(paths - FOR_MACHINES)}
     shown = {path: answer for path, answer in answers.items() if answer.status_code not in (302, 405)}
     assert len(shown) > 15

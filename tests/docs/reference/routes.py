@@ -28,5 +28,5 @@ def _routes(patterns: Iterable[Any], prefix: str = "") -> Iterator[tuple[str, An
     for entry in patterns:
         if isinstance(entry, URLResolver):
             yield from _routes(entry.url_patterns, f"{prefix}{entry.pattern}")
-        else:
+        elif entry.name != "api-unknown":  # it answers 404
             yield f"{prefix}{entry.pattern}", entry.callback

@@ -34,6 +34,8 @@ def lines() -> Iterator[str]:
 def routes(patterns: Iterable[Any], prefix: str = "/") -> Iterator[str]:
     """Each address. A part that is one of some words gives an address for each word; any other part is `*`."""
     for entry in patterns:
+        if getattr(entry, "name", "") == "api-unknown":  # it answers 404
+            continue
         parts = re.split(r"<(?:\w+:)?(\w+)>", str(entry.pattern))
         choices = [_words(entry.pattern.converters[part].regex) if at % 2 else [part] for at, part in enumerate(parts)]
         for route in (prefix + "".join(words) for words in product(*choices)):
