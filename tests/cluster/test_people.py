@@ -6,7 +6,7 @@ from fencewatch.dashboard.pages.people import access
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.retention import tasks
-from tests.factories.administrators import LATER, add_administrator, let_end
+from tests.factories.administrators import LATER, add_administrator, administer, let_end
 from tests.factories.people import add_person, signed_in
 from tests.fixtures.several import Three
 
@@ -44,3 +44,21 @@ def test_a_change_reaches_every_shard_or_says_that_it_has_not(three: Three) -> N
     tasks.forget()
     metadata_sync.sync()
     assert east.execute(rows).fetchall() == [("administrator", None)]
+
+
+def test_a_main_that_was_set_back_repeats_lost_end_dates_and_closings(three: Three) -> None:
+    main, ada, ben = three.superusers["main"], add_administrator("ada", None), add_person("ben", None)
+    before = metadata_sync.state().version
+    main.execute("INSERT INTO team_member (user_id, team) VALUES (%s, 'checkout')", [ben.pk])
+    assert administer(ada, "end", ben, ("operator", None), teams=["checkout"], until=LATER) == "applied"
+    assert administer(ada, "close", ben) == "applied"
+    metadata_sync.sync()
+    main.execute("UPDATE membership SET ends_at = NULL; UPDATE team_member SET ends_at = NULL")
+    main.execute("UPDATE auth_user SET closed_at = NULL, is_active = true")
+    main.execute("UPDATE decided SET version = %s", [before])
+    metadata_sync.sync()
+    found = main.execute(
+        "SELECT u.is_active, u.closed_at IS NOT NULL, m.ends_at, t.ends_at"
+        " FROM auth_user u JOIN membership m ON m.user_id = u.id LEFT JOIN team_member t USING (user_id) ORDER BY u.id"
+    )
+    assert found.fetchall() == [(True, False, None, None), (False, True, LATER, LATER)]

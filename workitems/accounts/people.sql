@@ -96,14 +96,13 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Return the code with which a request of fencewatch.administer is refused, or null. No answer depends on an account
--- before the user is known to administer the tenants, and to see the account or to have its exact name.
+-- before the user is known to administer the tenants, and to see the account.
 CREATE OR REPLACE FUNCTION fencewatch.administration_refusal(asked jsonb, person bigint, u fencewatch.auth_user)
 RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     change CONSTANT text := asked ->> 'change';
     until CONSTANT timestamptz := asked ->> 'until';
-    is_seen CONSTANT boolean := fencewatch.sees_account(person, u.id);
     n record;
 BEGIN
     SELECT count(r.role) AS roles, count(r.team) AS teams,
@@ -126,10 +125,7 @@ BEGIN
         WHEN until <= clock_timestamp() THEN 'date_passed'
         -- A restore may have brought back an administrator who had been removed.
         WHEN change NOT IN ('take', 'close') AND fencewatch.suspension() IS NOT NULL THEN 'suspended'
-        WHEN asked ? 'name' AND fencewatch.entered_in_a_minute(person, 'member_add', 'refused') >= 10
-            THEN 'too_many_tries'
-        WHEN NOT is_seen AND (change = 'give' AND asked ? 'name' AND n.teams = 0 AND u.is_active) IS NOT TRUE
-            THEN 'no_such_user'
+        WHEN NOT fencewatch.sees_account(person, u.id) THEN 'no_such_user'
         WHEN (n.teams > 0 OR change IN ('close', 'reopen')) AND NOT fencewatch.administers_account(person, u.id)
             THEN 'other_tenants'
         WHEN change = 'close' AND u.id = person THEN 'own_account'
@@ -177,7 +173,7 @@ END $$;
 
 -- Change an account as the user in the signed context: all of the request or nothing. The request is JSON:
 --   change   give, take, end (set or clear the end date), close or reopen
---   user     the account's id; or `name`, to give roles to an account that the user does not see yet
+--   user     the account's id; or its `name`
 --   roles    [{role, tenant}], and `teams`, [name]
 --   until    the end, or null for none
 --   reason   required

@@ -44,7 +44,6 @@ REFUSALS = {
     "managed": (409, "The identity provider manages this right. Give it by hand to set an end date."),
     "last_administrator": (409, "This is the last administrator there. First name another one, without an end date."),
     "suspended": (409, "The database is suspended. Until that ends, rights can only be removed."),
-    "too_many_tries": (429, "Too many tries were refused. Wait a minute."),
     "locked": (503, "Somebody else is changing people. Send the form again."),
 }
 _DONE = {

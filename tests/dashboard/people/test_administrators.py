@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from django.core.management import CommandError, call_command
 from django.db import IntegrityError, connections
+from django.test import override_settings
 
 from fencewatch.dashboard.people import directory, signed_calls, tokens
 from fencewatch.dashboard.people.access import operator_context
@@ -16,6 +17,7 @@ from fencewatch.workitems.audit.rights_history import rights_during
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row, fetch_value
 from fencewatch.workitems.db.tenancy import add_membership, add_to_team
+from fencewatch.workitems.onboarding.setup_steps import first_roles
 from fencewatch.workitems.retention import tasks
 from fencewatch.workitems.states import State
 from tests.factories.administrators import (
@@ -73,11 +75,11 @@ def test_an_administrator_gets_no_tenant_in_any_context_and_no_permission(superu
 
 
 def test_roles_in_several_tenants_are_given_and_taken_once_with_an_entry_each(superuser: Any) -> None:
-    ada, ben = add_administrator("ada", NORTH, SOUTH), add_person("ben")
+    ada, ben = add_administrator("ada", NORTH, SOUTH), add_person("ben", SOUTH, role="viewer")
     both = [("operator", NORTH), ("operator", SOUTH)]
     assert administer(ada, "give", "ben", *both, reason="joined") == "applied"
     assert administer(ada, "give", "ben", *both, reason="joined") == "unchanged"
-    assert roles_of(superuser, ben) == set(both)
+    assert roles_of(superuser, ben) == {*both, ("viewer", SOUTH)}
     assert [administer(ada, "take", ben, both[0], reason="left") for _ in range(2)] == ["applied", "unchanged"]
     assert entries(superuser, ada) == [
         *[("member_add", "applied", None, "joined")] * 2,
@@ -88,7 +90,7 @@ def test_roles_in_several_tenants_are_given_and_taken_once_with_an_entry_each(su
 def test_an_administrator_of_one_tenant_reaches_no_other(superuser: Any) -> None:
     team = team_of_job_type(superuser)
     ada, ben = add_administrator("ada", NORTH), add_person("ben", NORTH, SOUTH)
-    hidden = [add_person("sam", SOUTH), add_person("nobody"), add_person("everywhere", None), 99_999]
+    hidden = [add_person("sam", SOUTH), add_person("nobody"), add_person("everywhere", None), 99_999, "sam", "no"]
     for tenant in (SOUTH, None, "absent"):
         for change in ("give", "take", "end"):
             assert administer(ada, change, ben, ("viewer", NORTH), ("operator", tenant)) == "not_permitted"
@@ -98,17 +100,10 @@ def test_an_administrator_of_one_tenant_reaches_no_other(superuser: Any) -> None
     assert {administer(ada, change, ben, teams=[team]) for change in ("give", "take", "close")} == {"other_tenants"}
     assert roles_of(superuser, ben) == {("operator", NORTH), ("operator", SOUTH)}
     refused = entries(superuser, ada)
-    assert (len(refused), {entry[1] for entry in refused}) == (32, {"refused"})
+    assert (len(refused), {entry[1] for entry in refused}) == (42, {"refused"})
     named = "SELECT DISTINCT tenant_digest FROM audit_entry WHERE actor = %s AND tenant_digest IS NOT NULL"
     assert superuser.execute(named, [ada.pk]).fetchall() == [(tenant_digest(NORTH),)]
     assert administer(ben, "give", "nobody", ("viewer", NORTH)) == "not_permitted"
-
-
-def test_guessing_names_is_limited() -> None:
-    ada = add_administrator("ada", NORTH)
-    add_person("ben")
-    assert {administer(ada, "give", f"guess {n}", ("viewer", NORTH)) for n in range(10)} == {"no_such_user"}
-    assert administer(ada, "give", "ben", ("viewer", NORTH)) == "too_many_tries"
 
 
 def test_bad_requests_are_refused(superuser: Any) -> None:
@@ -300,3 +295,11 @@ def test_the_command_takes_several_tenants_and_an_end_and_guards_the_last_admini
     assert roles_of(superuser, ada) == {("viewer", NORTH), ("viewer", SOUTH)}
     call_command("team", "add", "ada", team_of_job_type(superuser), "--until", "2999-01-01", stdout=io.StringIO())
     assert superuser.execute("SELECT ends_at FROM team_member").fetchall() == [(LATER,)]
+
+
+def test_only_the_first_user_of_set_up_becomes_an_administrator() -> None:
+    assert ADMIN in first_roles()
+    add_person("ada", NORTH)
+    assert ADMIN not in first_roles()
+    with override_settings(PEOPLE_TABLE="public.accounts_user"):  # ada cannot sign in any more
+        assert ADMIN in first_roles()
