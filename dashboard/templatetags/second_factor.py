@@ -1,4 +1,4 @@
-"""Template tags for the sections about a second factor on the account page and on a person's page."""
+"""Template tags for the section about a second factor on the account page."""
 
 from django import template
 

@@ -1,7 +1,7 @@
 """A second factor and a recent sign-in in a browser, with codes from pyotp."""
 
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import pyotp
@@ -14,10 +14,16 @@ from tests.browser.sign_in import sign_in
 from tests.factories.items import add_job_type, make_item, row
 from tests.factories.people import PASSWORD, add_person, digest_of
 from tests.factories.second_factor import proved
+from tests.fixtures.chromium import Complaints
 from tests.fixtures.processes import Pages
 from tests.fixtures.readability import assert_fits_and_is_readable
 
 pytestmark = pytest.mark.browser
+
+
+def next_code(app: pyotp.TOTP) -> str:
+    """The code after the current one, which the set-up may have used."""
+    return app.at(datetime.now(UTC) + timedelta(seconds=30))
 
 
 def enter_code(page: Page, code: str, button: str = "Verify") -> None:
@@ -36,8 +42,9 @@ def sign_out_and_give_password(page: Page, pages: Pages) -> None:
 
 
 def test_a_second_factor_from_set_up_to_recovery_code(
-    new_page: Callable[..., Page], pages: Pages, tenants: tuple[str, str]
+    new_page: Callable[..., Page], pages: Pages, tenants: tuple[str, str], complaints: Complaints
 ) -> None:
+    complaints.expect("status of 422")
     page = new_page()
     add_person("ada", tenants[0])
     sign_in(page, pages, "ada")
@@ -52,7 +59,7 @@ def test_a_second_factor_from_set_up_to_recovery_code(
     page.click("text=I have saved them")
     expect(page.locator("#second-factor")).to_contain_text("10 left")
 
-    for code, refusal in ((app.at(datetime.now(UTC), 1), "already used"), (recovery_code, "Wrong code")):
+    for code, refusal in ((next_code(app), "already used"), (recovery_code, "Wrong code")):
         sign_out_and_give_password(page, pages)
         enter_code(page, code)
         expect(page.locator("#overview")).to_be_visible()
@@ -63,8 +70,9 @@ def test_a_second_factor_from_set_up_to_recovery_code(
 
 
 def test_confirming_a_sign_in_keeps_the_reason_and_performs_nothing(
-    new_page: Callable[..., Page], pages: Pages, tenants: tuple[str, str], superuser: Any
+    new_page: Callable[..., Page], pages: Pages, tenants: tuple[str, str], superuser: Any, complaints: Complaints
 ) -> None:
+    complaints.expect("status of 403")
     page, ada = new_page(), add_person("ada", tenants[0])
     add_job_type(recent_sign_in_seconds=300)
     make_item(State.QUEUED, tenants[0])
@@ -84,7 +92,7 @@ def test_confirming_a_sign_in_keeps_the_reason_and_performs_nothing(
     page.click("#act-abandon >> text=Confirm your sign-in >> nth=-1")
     page.fill("#password", PASSWORD)
     page.get_by_role("button", name="Confirm").click()
-    enter_code(page, app.at(datetime.now(UTC), 1))
+    enter_code(page, next_code(app))
     expect(page.locator("#why-abandon")).to_be_visible()
     expect(page.locator("#why-abandon")).to_have_value("the order was cancelled")
     assert row(tenants[0])["state"] == "queued"
