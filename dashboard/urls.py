@@ -25,7 +25,8 @@ from fencewatch.dashboard.pages.trends import urls as trends
 from fencewatch.dashboard.pages.work import urls as work
 from fencewatch.dashboard.pages.work.views import work as work_list
 
-own_sign_in = [*account.own_sign_in, *sign_in.urlpatterns, *second_factor.urlpatterns]  # absent when mounted
+# A mounted dashboard has none of these.
+own_sign_in = [*account.own_sign_in, *people.own_sign_in, *sign_in.urlpatterns, *second_factor.urlpatterns]
 urlpatterns = [
     *routes.patterns(),  # deprecated routes come first, because `reverse` takes the last route of a name
     path("work/", routes.with_old_filters(work_list), name="work"),

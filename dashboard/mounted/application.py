@@ -17,7 +17,7 @@ from uuid import uuid4
 
 from asgiref.sync import sync_to_async
 from django.conf import settings
-from django.contrib.auth import logout
+from django.contrib.auth import SESSION_KEY, logout
 from django.contrib.auth.models import AnonymousUser
 from django.core.handlers.asgi import ASGIRequest
 from django.http import HttpRequest, HttpResponse, HttpResponseBase, StreamingHttpResponse
@@ -67,7 +67,9 @@ def answer(request: HttpRequest, *, mount: Mount, path: str, signed_in_at_key: s
     if not path.startswith("api/"):  # the API takes no session
         own.host_user, before = _host_user(request.user), request.session.get(SESSION_PART, {})
         own.session = copy.deepcopy(before)
-        if at := request.session.get(signed_in_at_key):
+        # Middleware for impersonation replaces `request.user`, and that user has not signed in.
+        is_own_session = own.host_user and own.host_user.host_id == request.session.get(SESSION_KEY)
+        if is_own_session and (at := request.session.get(signed_in_at_key)):
             own.session[PROOF] = {"method": "host", "at": at}
     bind_contextvars(request_id=str(uuid4()))  # for the audit log, which must not take an id from a header
     with inside():

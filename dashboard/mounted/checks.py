@@ -98,6 +98,12 @@ def _of_variables() -> Iterator[checks.CheckMessage]:
     except ImproperlyConfigured as error:
         yield checks.Warning(f"the dashboard cannot start: {error}", id="fencewatch.W044")
         return
+    if ignored := configuration.ignored(found):
+        yield checks.Warning(
+            f"the mounted dashboard uses this project's sign-in, and ignores {', '.join(ignored)}.",
+            hint="Enforce the same in this project. Then remove the variable here, or silence this check.",
+            id="fencewatch.W047",
+        )
     if absent := configuration.missing(found):
         hint = f"{_SET_UP} It writes them to fencewatch.env. If that file is elsewhere, name it in FENCEWATCH_ENV_FILE."
         yield checks.Warning(f"the dashboard needs {', '.join(absent)}.", hint=hint, id="fencewatch.W045")

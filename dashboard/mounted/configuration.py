@@ -19,6 +19,7 @@ REQUIRED = (
     "FENCEWATCH_SECRET_KEY",
     "FENCEWATCH_CONTEXT_KEY",
 )
+_OF_OWN_SIGN_IN = ("FENCEWATCH_SECOND_FACTOR_ROLES", "FENCEWATCH_OIDC_ISSUER", "FENCEWATCH_PASSWORDS")
 
 
 def read() -> Mount:
@@ -36,6 +37,12 @@ def missing(found: Mount) -> list[str]:
     """Return the names of the required variables that are not set."""
     with _applied(found):
         return [name for name in REQUIRED if not environment.text(name)]
+
+
+def ignored(found: Mount) -> list[str]:
+    """Return the names of the variables that are set, but apply only to the sign-in of `fencewatch web`."""
+    with _applied(found):
+        return [name for name in _OF_OWN_SIGN_IN if environment.text(name)]
 
 
 def databases_of(found: Mount) -> dict[str, dict[str, Any]]:

@@ -4,9 +4,7 @@ import contextlib
 from collections.abc import Iterator
 
 import ninja  # noqa: F401  # it registers `uuidstr` only once, and the host may use it too
-from django.urls import URLPattern, converters, path, resolvers
-
-_SIGN_IN_PAGES = tuple(f"fencewatch.dashboard.pages.{name}." for name in ("sign_in", "second_factor", "oidc"))
+from django.urls import converters, path, resolvers
 
 
 @contextlib.contextmanager
@@ -33,14 +31,8 @@ with _own_converters():
     from fencewatch.dashboard.mounted import sign_in
     from fencewatch.dashboard.routing.actions import post_only
 
-
-def is_of_own_sign_in(route: URLPattern) -> bool:
-    """Return whether a route belongs to Fencewatch's own passwords, second factors, single sign-on or sessions."""
-    return route in urls.account.own_sign_in or route.callback.__module__.startswith(_SIGN_IN_PAGES)
-
-
 urlpatterns = [
-    *(route for route in urls.urlpatterns if not is_of_own_sign_in(route)),
+    *(route for route in urls.urlpatterns if route not in urls.own_sign_in),
     path("sign-in/confirm/", sign_in.confirm, name="confirm-sign-in"),
     path("sign-out/", post_only(sign_in.sign_out), name="sign-out"),
 ]

@@ -17,9 +17,10 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA1
 from cryptography.hazmat.primitives.twofactor.totp import TOTP
-from django.conf import settings
 from django.utils import timezone
 from django.views.decorators.debug import sensitive_variables
+
+from fencewatch.workitems.conf import options
 
 STEP_SECONDS = 30
 RECOVERY_CODES = 10
@@ -44,7 +45,7 @@ def unseal(sealed: bytes, user_id: int) -> bytes | None:
 
 
 def _cipher(user_id: int) -> AESGCM:
-    return AESGCM(hmac.digest(settings.SECRET_KEY.encode(), b"fencewatch/second factor/1/%d" % user_id, "sha256"))
+    return AESGCM(hmac.digest(options.SECRET_KEY.encode(), b"fencewatch/second factor/1/%d" % user_id, "sha256"))
 
 
 def _generator(seed: bytes) -> TOTP:
@@ -58,7 +59,7 @@ def key_of(seed: bytes) -> str:
 
 def uri_of(seed: bytes, *, username: str) -> str:
     """Return the `otpauth:` URI of a QR code. It names the dashboard's host, to tell installations apart."""
-    host = urlsplit(settings.URL).hostname
+    host = urlsplit(options.URL).hostname
     name = username[:60].replace(":", " ")  # a colon ends the issuer
     return _generator(seed).get_provisioning_uri(f"{name} ({host})" if host else name, "Fencewatch")
 

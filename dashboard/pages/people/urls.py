@@ -7,8 +7,8 @@ urlpatterns = [
     path("people/add/", views.add, name="people-add"),
     path("people/invitations/", links.invite, name="people-invite"),
     path("people/invitations/revoke/", links.revoke, name="people-revoke-link"),
-    path("people/<int:user_id>/password-link/", links.password_link, name="person-password-link"),
     path("people/<int:user_id>/confirm/", links.confirm, name="person-confirm"),
     path("people/<int:user_id>/", views.person, name="person"),
     path("people/<int:user_id>/change/", views.change, name="person-change"),
 ]
+own_sign_in = [path("people/<int:user_id>/password-link/", links.password_link, name="person-password-link")]

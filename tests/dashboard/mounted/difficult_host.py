@@ -10,7 +10,7 @@ MIDDLEWARE += [
     "django.contrib.auth.middleware.LoginRequiredMiddleware",
     "django.middleware.locale.LocaleMiddleware",
     "django.middleware.csp.ContentSecurityPolicyMiddleware",
-    "mysite.own.note_what_is_left",
+    "mysite.own.impersonate_and_note_what_is_left",
 ]
 TEMPLATES[0]["DIRS"] = [BASE_DIR / "templates"]
 TEMPLATES[0]["OPTIONS"]["string_if_invalid"] = "OF THE HOST"
@@ -46,8 +46,10 @@ class Router:
     db_for_write = db_for_read
 
 
-def note_what_is_left(get_response):
+def impersonate_and_note_what_is_left(get_response):
     def middleware(request):
+        if name := request.headers.get("Impersonate"):
+            request.user = apps.get_model("auth.User").objects.get(username=name)
         response = get_response(request)
         left = [translation.get_language(), timezone.get_current_timezone_name(), reverse("work"), str(request.user)]
         left += [connections["accounts"].vendor, structlog.contextvars.get_contextvars()]

@@ -20,7 +20,14 @@ from tests.fixtures.mounted import SIGN_IN, Mounted, make_project
 pytestmark = pytest.mark.programs
 NORTH, SOUTH = "tenant-north", "tenant-south"
 TOKEN = {"label": "cron", "scope": "act", "days": "7"}
-ONLY_STAND_ALONE = {"sign-in", "account-password", "account-end-session", "account-end-sessions"}
+ONLY_STAND_ALONE = {"sign-in", "account-password", "account-end-session", "account-end-sessions"} | {
+    "sign-in-code",
+    "second-factor",
+    "second-factor-renew",
+    "second-factor-off",
+    "second-factor-reset",
+    "person-password-link",
+}
 
 
 @pytest.fixture(scope="module")
@@ -75,8 +82,8 @@ def test_a_member_acts_in_their_tenant_under_the_restricted_roles(site: Mounted)
     client.headers["X-Request-ID"] = "chosen by the client"
     assert submit(client, page, "/reconcile/", csrfmiddlewaretoken="x" * 32).status_code == 403
     assert "data-applied" in follow(client, submit(client, page, "/reconcile/")).text
-    [(entry,)] = sql(site, "SELECT to_jsonb(e) FROM audit_entry e WHERE verb = 'reconcile'").fetchall()
-    assert entry["actor"] == ada.pk
+    [(entry,)] = sql(site, "SELECT to_jsonb(e) FROM audit_entry e WHERE actor = %s", ada.pk).fetchall()
+    assert entry["verb"] == "reconcile"
     assert entry["request_id"] not in (None, "", "chosen by the client")
     pages = "SELECT usename FROM pg_stat_activity WHERE application_name = 'fencewatch web' AND datname = %s"
     assert set(sql(site, pages, site.database.name)) == {("fencewatch_web",)}
@@ -123,6 +130,14 @@ def test_a_token_needs_a_recent_sign_in_to_the_host_and_the_api_takes_no_session
     done = script.post(f"/api/v1/items/{digest_of(SOUTH)}/reconcile", json=body, headers={"Idempotency-Key": "one"})
     assert (done.status_code, "Set-Cookie" in done.headers) == (200, False), done.text
     assert script.get("/api/v1/openapi.json").json()["servers"][0]["url"].startswith("/ops")
+
+
+def test_a_job_type_can_demand_a_recent_sign_in_to_the_host(site: Mounted) -> None:
+    make_item(State.UNKNOWN, NORTH, "strict", job_type=add_job_type("test.strict", recent_sign_in_seconds=300))
+    user, path = add_person("rita", NORTH), f"/work/{digest_of(NORTH, 'strict')}/"
+    for seconds_ago, status in ((None, 403), (360, 403), (0, 303)):
+        client = site.client(user, seconds_ago=seconds_ago)
+        assert submit(client, client.get(path), "/reconcile/").status_code == status
 
 
 def test_there_is_no_second_way_to_sign_in(site: Mounted) -> None:

@@ -36,6 +36,7 @@ for name, change in {
     "extra": mock.patch.object(own.extras, "has", lambda name: False),
     "bad key": variable("CONTEXT_KEY", "xyz"),
     "no role": variable("WEB_DATABASE_URL", ""),
+    "second factor": variable("SECOND_FACTOR_ROLES", "operator"),
     "no table": variable("PEOPLE_TABLE", ""),
     "other table": variable("PEOPLE_TABLE", "public.customers"),
 }.items():
@@ -59,6 +60,7 @@ EXPECTED = {
     "extra": ("W041", "fencewatch[web]"),
     "bad key": ("W044", "FENCEWATCH_CONTEXT_KEY", "openssl rand"),
     "no role": ("W045", "FENCEWATCH_WEB_DATABASE_URL", "fencewatch setup"),
+    "second factor": ("W047", "FENCEWATCH_SECOND_FACTOR_ROLES"),
     "no table": ("W046", "--people project"),
     "other table": ("W046", "public.customers"),
 }

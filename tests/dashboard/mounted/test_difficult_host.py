@@ -97,6 +97,12 @@ def test_the_api_asks_for_a_token_although_the_host_requires_a_sign_in(site: Mou
     assert site.client().get("/api/v1/items").status_code == 401
 
 
+def test_a_sign_in_does_not_count_for_an_impersonated_user(site: Mounted, ada: httpx.Client) -> None:
+    site.adopt(add_person("ben", None, role="administrator"))
+    assert "Create link" in ada.get("/people/invitations/").text
+    assert "Confirm your sign-in" in ada.get("/people/invitations/", headers={"Impersonate": "ben"}).text
+
+
 def test_a_file_goes_up_and_a_stream_comes_down(ada: httpx.Client) -> None:
     page = ada.get("/reports/")
     file = provider_files.provider_file([provider_files.line("a")])

@@ -31,7 +31,7 @@ PATHS = (
     *("fencewatch.workitems.settings", "fencewatch.dashboard.settings", "fencewatch.dashboard.intake_settings"),
     *("fencewatch.dashboard.wsgi:application", "fencewatch.dashboard.intake_wsgi:application"),
     *("fencewatch.dashboard.gunicorn_pages:wsgi_app", "fencewatch.dashboard.gunicorn_intake:wsgi_app"),
-    "fencewatch.dashboard.celery:app",
+    *("fencewatch.dashboard.celery:app", "fencewatch.urls:urlpatterns"),
     "fencewatch.dashboard.people.host_sign_in:HostAccounts",
     "fencewatch.dashboard.people.sign_in:LimitedTries",
 )
