@@ -38,11 +38,12 @@ _PEOPLE_CHANGES = {
     "team_until": "",
     "account_deactivate": "account closed",
     "account_activate": "account reopened",
+    "second_factor_reset": "second factor removed, sessions and tokens ended",
 }
 _PEOPLE_REFUSALS = {
     "no_such_user": "no such account in their tenants",
     "other_tenants": "the account has roles in other tenants",
-    "own_account": "nobody closes their own account",
+    "own_account": "nobody does this to their own account",
     "own_rights": "nobody gives themselves a right",
     "last_administrator": "it is the last administrator",
     "managed": "the identity provider manages this right",

@@ -36,8 +36,7 @@ BEGIN
      WHERE f.user_id = of_user AND code_hash = ANY (f.recovery_hashes)
     RETURNING cardinality(f.recovery_hashes) INTO codes_left;
     IF FOUND THEN
-        PERFORM fencewatch.enter('recovery_code_use', 'applied',
-                                 of_subject => jsonb_build_object('user_id', of_user, 'codes_left', codes_left));
+        PERFORM fencewatch.enter_own(of_user, 'recovery_code_use', jsonb_build_object('codes_left', codes_left));
     END IF;
     RETURN codes_left;
 END $$;

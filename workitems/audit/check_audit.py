@@ -86,7 +86,7 @@ VERBS_OF_KIND = {
     "rights": "member_add member_remove member_change team_add team_remove team_change right_give right_take"
     " member_until team_until"
     " invitation_create invitation_revoke invitation_use person_confirm person_separate password_link_create"
-    " password_link_revoke password_link_use sign_in_link_create sign_in_link_use"
+    " password_link_revoke password_link_use sign_in_link_create sign_in_link_use second_factor_reset"
     " right_change rights_limit account_deactivate account_activate account_delete worker_allow worker_withdraw"
     " worker_change producer_add producer_revoke producer_change webhook_token_add webhook_token_revoke",
     "doubles": "double_effect close_double",

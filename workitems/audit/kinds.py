@@ -61,7 +61,7 @@ _KINDS = (
             *("worker_allow", "worker_withdraw", "worker_change", "producer_add", "producer_revoke", "producer_change"),
             *("invitation_create", "invitation_revoke", "invitation_use", "person_confirm", "person_separate"),
             *("password_link_create", "password_link_revoke", "password_link_use"),
-            *("sign_in_link_create", "sign_in_link_use"),
+            *("sign_in_link_create", "sign_in_link_use", "second_factor_reset"),
             *("webhook_token_add", "webhook_token_revoke"),
         ),
     ),

@@ -119,8 +119,8 @@ def test_a_recovery_code_works_once_and_only_until_it_is_renewed(ada: Any, app: 
     for ended in (renewed[0], app.recovery_codes[1], "", "\x00"):
         with pytest.raises(second_factor.Refused, match="Wrong code"):
             second_factor.use_code(ada.pk, ended)
-    assert [verb for verb, *_ in entries(superuser)[1:]] == [
-        *("recovery_code_use", "recovery_codes_renew", "recovery_code_use")
+    assert entries(superuser)[1:] == [
+        (verb, ada.pk, None) for verb in ("recovery_code_use", "recovery_codes_renew", "recovery_code_use")
     ]
 
 
