@@ -106,6 +106,7 @@ def configuration(*, level: str) -> dict[str, Any]:
             "django.request": {"level": "ERROR"},
             # an invalid Host header is text from an attacker
             "django.security.DisallowedHost": {"level": "CRITICAL"},
+            "authlib": {"level": "WARNING"},  # it logs each sign-in's PKCE verifier
             "httpx": {"level": "WARNING"},
             "httpcore": {"level": "WARNING"},  # the headers of a reply may hold identifiers and cookies
             "botocore": {"level": "WARNING"},

@@ -142,6 +142,7 @@ MAY_CALL: dict[str, set[str]] = {
     },
     "accounts": {
         *("second_factor_of", "has_any_role", "use_time_step", "use_recovery_code"),
+        "oidc_sign_in",
         "common_version",
         "common_state",
         "pack_parcel",

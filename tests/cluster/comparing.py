@@ -17,6 +17,7 @@ TABLES = (
     *("context_key", "job_type", "replaced_task", "statement", "drill", "retention_rule", "tenant", "job_name"),
     "webhook_token",
     "account_tie",
+    *("oidc_identity", "group_mapping"),
 )
 
 

@@ -10,6 +10,7 @@ RAW = {
     "payload": {"tenant_id", "payload_ref", "body"},
     "tenant": {"tenant_id"},
     "membership": {"tenant_id"},
+    "group_mapping": {"tenant_id"},
     "tenant_key": {"tenant_id"},
     "tombstone": {"tenant_id"},
     "payload_check": {"tenant_id", "operation_id"},

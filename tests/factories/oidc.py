@@ -6,12 +6,15 @@ import re
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import Any
+from unittest.mock import patch
 from urllib.parse import urlsplit
 
 import flask
 import httpx
 import oidc_provider_mock
+from authlib.integrations.flask_oauth2.requests import FlaskOAuth2Request
 from django.core.management import call_command
 from django.test import Client, override_settings
 from joserfc import jwt
@@ -42,7 +45,9 @@ class Mock:
     def answer(self, url: str, subject: str, **form: str) -> str:
         """Sign in at the provider's `url`, and return the path and query of the callback."""
         assert url.startswith(f"{self.url}/")
-        back = urlsplit(self.http.post(url, data={"sub": subject, **form}).headers["Location"])
+        response = self.http.post(url, data={"sub": subject, **form})
+        assert response.is_redirect, response.text
+        back = urlsplit(response.headers["Location"])
         return f"{back.path}?{back.query}"
 
     def sign_in(self, client: Client, subject: str, start: str = "/sign-in/oidc/") -> Any:
@@ -88,7 +93,9 @@ def running() -> Iterator[Mock]:
     app = oidc_provider_mock.app(require_nonce=True)
     server = make_server("127.0.0.1", 0, app, threaded=True)
     thread = threading.Thread(target=server.serve_forever, args=[0.01])
-    with httpx.Client(trust_env=False, timeout=60) as http:
+    # Version 0.4.8 reads two attributes of its requests that Authlib 1.10 has moved. Fencewatch never uses this class.
+    moved = {name: property(attrgetter(f"payload.{name}")) for name in ("redirect_uri", "data")}
+    with patch.multiple(FlaskOAuth2Request, create=True, **moved), httpx.Client(trust_env=False, timeout=60) as http:
         mock = Mock(url=f"http://127.0.0.1:{server.port}", http=http)
         app.after_request(mock.change)
         thread.start()

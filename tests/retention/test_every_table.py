@@ -35,6 +35,7 @@ NOT_OF_TENANTS = {
         "personal_token",
         "webhook_token",  # like a personal token, it lists digests, which match nothing after an erasure
         "second_factor",
+        "oidc_identity",
     ),
     *("replaced_task", "report_columns", "retention_count", "retention_round", "retention_rule", "sign_in_failure"),
     *("archive_round", "sign_in_limit", "history_part", "history_round", "held_snapshot"),

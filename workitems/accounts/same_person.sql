@@ -45,7 +45,9 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.is_unlinked(person bigint) RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN NOT fencewatch.has_identity(person)
+    RETURN NOT EXISTS (SELECT FROM fencewatch.oidc_identity a   -- it is linked, or gave its identity to another account
+                         JOIN fencewatch.oidc_identity b USING (issuer, subject)
+                        WHERE a.user_id = person AND b.unlinked_at IS NULL)
            AND NOT EXISTS (SELECT FROM fencewatch.account_tie t
                             WHERE t.user_id = person AND t.kind IN ('confirmed', 'separated'));
 END $$;
@@ -66,7 +68,11 @@ BEGIN
         RETURN CASE WHEN EXISTS (SELECT FROM fencewatch.auth_user a
                                    JOIN fencewatch.auth_user b ON lower(btrim(a.email)) = lower(btrim(b.email))
                                   WHERE a.id = one AND b.id = other AND btrim(a.email) <> '')
-                    THEN 'same_email' ELSE 'invited_or_reset' END;
+                    THEN 'same_email'
+                    WHEN EXISTS (SELECT FROM fencewatch.oidc_identity a
+                                   JOIN fencewatch.oidc_identity b USING (issuer, subject)
+                                  WHERE a.user_id = one AND b.user_id = other)
+                    THEN 'same_account' ELSE 'invited_or_reset' END;
     END IF;
     IF cardinality(ones) + cardinality(others) > 2 THEN
         ones := fencewatch.accounts_behind(one, '{separated,confirmed}');

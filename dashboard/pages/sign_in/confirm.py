@@ -2,6 +2,7 @@
 
 from urllib.parse import urlencode
 
+from django.conf import settings
 from django.contrib.auth import authenticate
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import reverse
@@ -9,7 +10,7 @@ from django.views.decorators.debug import sensitive_post_parameters
 from django.views.decorators.http import require_http_methods
 
 from fencewatch.dashboard.pages.common.rendering import page
-from fencewatch.dashboard.people import sign_in_flow
+from fencewatch.dashboard.people import identities, sign_in_flow
 from fencewatch.dashboard.people.sign_in import RetryLater
 from fencewatch.dashboard.people.signed_out import signed_out
 
@@ -21,8 +22,7 @@ def confirm(request: HttpRequest) -> HttpResponse:
     if not request.user.is_authenticated:
         return signed_out(request)
     back = sign_in_flow.local_url(request, request.POST.get("next") or request.GET.get("next", ""))
-    proof = sign_in_flow.proof_of(request)
-    if proof and proof.method == "oidc":
+    if settings.OIDC and identities.is_linked(request.user.pk):
         return HttpResponseRedirect(f"{reverse('oidc-confirm')}?{urlencode({'next': back}, safe='/')}")
     name = request.user.get_username()
     context = {"next": back, "name": name}

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.programs
 NORTH, SOUTH = "tenant-north", "tenant-south"
 TOKEN = {"label": "cron", "scope": "act", "days": "7"}
 ONLY_STAND_ALONE = {"sign-in", "account-password", "account-end-session", "account-end-sessions"} | {
+    *("oidc-start", "oidc-confirm", "oidc-callback", "oidc-link"),
     "sign-in-code",
     "second-factor",
     "second-factor-renew",

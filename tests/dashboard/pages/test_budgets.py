@@ -87,6 +87,7 @@ FORMS = {
             "account-revoke-token",
         ),
         "person-change",
+        *("oidc-start", "oidc-confirm", "oidc-callback", "oidc-link"),
         *("link", "people-revoke-link", "person-password-link", "person-confirm"),
         "close-double",
         "review-mark",
