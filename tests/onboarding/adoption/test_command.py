@@ -41,7 +41,9 @@ def test_a_dry_run_changes_nothing_and_one_command_leads_to_sign_ins(shop: Shop,
         " ARRAY(SELECT tenant_id FROM fencewatch.tenant ORDER BY 1), datdba::regrole::text"
         " FROM pg_database WHERE datname = 'shop'"
     )
-    assert found.fetchone() == (6, 1, ["tenant-0", "tenant-1"], "app")
+    assert found.fetchone() == (7, 1, ["tenant-0", "tenant-1"], "app")
+    administrators = "SELECT FROM fencewatch.membership WHERE role = 'administrator'"
+    assert shop.superuser.execute(administrators).rowcount == 1
     shop.as_app(INSERT, "tenant-0", "afterwards")
 
 
