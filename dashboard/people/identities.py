@@ -11,6 +11,7 @@ from django.conf import settings
 from django.db import transaction
 
 from fencewatch.version import __version__
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_row
 
 SIGNATURE_SECONDS = 30
@@ -61,7 +62,7 @@ def record_sign_in(**request: Any) -> tuple[int | None, str | None]:
             using="accounts",
         )
         text = json.dumps({"expires_at": expires_at, **request})
-        signature = hmac.digest(settings.CONTEXT_KEY or b"", f"oidc|{transaction_id}|{text}".encode(), "sha256")
+        signature = hmac.digest(options.CONTEXT_KEY or b"", f"oidc|{transaction_id}|{text}".encode(), "sha256")
         sql = "SELECT person, fault FROM fencewatch.oidc_sign_in(%s, %s)"
         user_id, fault = fetch_row(sql, [text, signature], using="accounts")
     return user_id, fault

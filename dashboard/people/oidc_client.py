@@ -22,6 +22,7 @@ from django.utils import timezone
 from django.views.decorators.debug import sensitive_variables
 from joserfc.errors import JoseError
 
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.oidc import is_safe_url
 from fencewatch.workitems.errors import FencewatchError
 
@@ -151,7 +152,7 @@ def _discover() -> Any:
         raise Refused("issuer")
     optional = ["userinfo_endpoint"] if "userinfo_endpoint" in metadata else []
     for name in ("authorization_endpoint", "token_endpoint", "jwks_uri", *optional):
-        if not is_safe_url(metadata.get(name), insecure_http=settings.INSECURE_HTTP):
+        if not is_safe_url(metadata.get(name), insecure_http=options.INSECURE_HTTP):
             raise Refused("set_up", f"{name} is not an https URL")
     metadata["id_token_signing_alg_values_supported"] = list(ALGORITHMS)
     methods = metadata.get("token_endpoint_auth_methods_supported") or []

@@ -20,14 +20,10 @@ from tests.fixtures.mounted import SIGN_IN, Mounted, make_project
 pytestmark = pytest.mark.programs
 NORTH, SOUTH = "tenant-north", "tenant-south"
 TOKEN = {"label": "cron", "scope": "act", "days": "7"}
-ONLY_STAND_ALONE = {"sign-in", "account-password", "account-end-session", "account-end-sessions"} | {
+ONLY_STAND_ALONE = {
+    *("sign-in", "account-password", "account-end-session", "account-end-sessions", "person-password-link"),
+    *("sign-in-code", "second-factor", "second-factor-renew", "second-factor-off", "second-factor-reset"),
     *("oidc-start", "oidc-confirm", "oidc-callback", "oidc-link"),
-    "sign-in-code",
-    "second-factor",
-    "second-factor-renew",
-    "second-factor-off",
-    "second-factor-reset",
-    "person-password-link",
 }
 
 

@@ -2,9 +2,11 @@
 
 import json
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
+from tests.factories.people import add_person
 from tests.fixtures.cluster import Cluster, Database
 from tests.fixtures.mounted import make_project
 
@@ -46,7 +48,10 @@ for name, change in {
 imported = sorted({"ninja", "django_tables2", "django_htmx", "fencewatch.dashboard.pages"} & set(sys.modules))
 with variable("WEB_DATABASE_URL", ""):
     status = Client(SERVER_NAME="127.0.0.1").get("/ops/").status_code
-print(json.dumps([found, imported, status]))
+with variable("WEB_DATABASE_URL", os.environ["SUPERUSER_URL"]):
+    client = Client(SERVER_NAME="127.0.0.1", raise_request_exception=False, HTTP_COOKIE=os.environ["COOKIE"])
+    refused = client.get("/ops/work/")
+print(json.dumps([found, imported, status, [refused.status_code, refused.text]]))
 """
 EXPECTED = {
     "nothing": (),
@@ -66,11 +71,19 @@ EXPECTED = {
 }
 
 
-def test_each_gap_is_named_with_its_fix(cluster: Cluster, database: Database, tmp_path: Path) -> None:
-    output = make_project(cluster, database, tmp_path).run("manage.py", "shell", "--verbosity", "0", "-c", CHECK_EACH)
-    found, imported, status = json.loads(output.partition("\n")[0])
+def test_each_gap_is_named_and_an_unsafe_role_is_refused(cluster: Cluster, database: Database, tmp_path: Path) -> None:
+    project = make_project(cluster, database, tmp_path)
+    output = project.run(
+        *("manage.py", "shell", "--verbosity", "0", "-c", CHECK_EACH),
+        SUPERUSER_URL=urlsplit(cluster.superuser_url)._replace(path=database.name).geturl(),
+        COOKIE=f"sessionid={project.cookies(add_person('ada', None))['sessionid']}",
+    )
+    found, imported, status, (refused, page) = json.loads(output.partition("\n")[0])
     for name, words in EXPECTED.items():
         assert len(found[name]) == bool(words), (name, found[name])
         assert all(word in found[name][0] for word in words), found[name]
     assert (imported, status) == ([], 503)
     assert "not set: FENCEWATCH_WEB_DATABASE_URL" in output
+    assert (refused, "is a superuser" in output.partition("\n")[2]) == (500, True)
+    assert "Fencewatch" in page
+    assert "Traceback" not in page, "the project has DEBUG on, and its debug page would show the keys"
