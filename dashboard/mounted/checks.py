@@ -5,6 +5,7 @@ A gap in the environment is only a warning, so that tests and builds without Fen
 
 import functools
 from collections.abc import Iterator
+from typing import Any
 from urllib.parse import urlsplit
 
 import django
@@ -53,7 +54,7 @@ def _of_packages() -> list[checks.CheckMessage]:
         message = f"the dashboard needs Django 6.1, and this project has {django.get_version()}."
         return [checks.Warning(message, hint=f"Upgrade Django. {instead}", id="fencewatch.W040")]
     if not extras.has("web"):
-        hint = f"Install Fencewatch as `fencewatch[web]`. {instead}"
+        hint = f"Install it from your source of Fencewatch: pip install '/path/to/fencewatch[web]'. {instead}"
         return [checks.Warning("the dashboard needs the extra `web`.", hint=hint, id="fencewatch.W041")]
     return []
 
@@ -87,7 +88,7 @@ def _has_sign_in_page() -> bool:
     except NoReverseMatch:
         return False
     path = "/" + url.path.removeprefix(get_script_prefix()).lstrip("/")
-    matches = filter(None, map(is_valid_path, (path, f"{path}/")))
+    matches: Iterator[Any] = filter(None, map(is_valid_path, (path, f"{path}/")))
     return bool(url.netloc) or any("fencewatch_path" not in match.kwargs for match in matches)  # ours takes any path
 
 

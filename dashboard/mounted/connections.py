@@ -15,7 +15,7 @@ from fencewatch.workitems.db.guards import safe_roles, versions
 class Connection(base.DatabaseWrapper):
     """A connection in UTC whatever USE_TZ says. It makes the checks that `fencewatch web` makes when it starts."""
 
-    timezone = datetime.UTC  # type: ignore[assignment]
+    timezone = datetime.UTC
     timezone_name = "UTC"
     _connection_pools: dict[str, Any] = {}  # Django keys its pools by alias, and the host may have the same one
     _is_schema_checked = False

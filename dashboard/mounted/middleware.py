@@ -90,7 +90,7 @@ class AppendSlash(Middleware):
 class Csrf(CsrfViewMiddleware):
     """Django's CSRF protection, with the dashboard's error page. It refuses an oversized upload before reading it."""
 
-    def process_view(self, request: HttpRequest, *args: Any) -> Any:  # type: ignore[override]
+    def process_view(self, request: HttpRequest, *args: Any) -> Any:
         if request.method == "POST" and is_too_large(request):
             request._mark_post_parse_error()  # type: ignore[attr-defined]
             return refuse_large(request)

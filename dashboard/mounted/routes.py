@@ -2,6 +2,7 @@
 
 import contextlib
 from collections.abc import Iterator
+from typing import Any
 
 import ninja  # noqa: F401  # it registers `uuidstr` only once, and the host may use it too
 from django.urls import converters, path, resolvers
@@ -13,7 +14,7 @@ def _own_converters() -> Iterator[None]:
     registered = converters.REGISTERED_CONVERTERS
     of_host = dict(registered)
 
-    def put(chosen: dict[str, object]) -> None:
+    def put(chosen: dict[str, Any]) -> None:
         registered.clear()
         registered.update(chosen)
         converters.get_converters.cache_clear()  # type: ignore[attr-defined]
