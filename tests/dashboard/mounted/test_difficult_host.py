@@ -79,11 +79,24 @@ def test_the_host_stays_as_it_was(site: Mounted, ada: httpx.Client, visited: dic
     assert ada.get(f"{site.origin}/links/").json() == {"item": "/intern/geld/work/ab12/"}
 
 
-def test_times_are_in_utc_and_an_action_gets_its_message(ada: httpx.Client) -> None:
+def test_an_item_shows_utc_and_takes_an_action(ada: httpx.Client) -> None:
     page = ada.get(f"/work/{digest_of(NORTH, State.UNKNOWN)}/")
     assert re.search(r'first seen <time [^>]*title="[^"]*22:15[^"]*UTC"', page.text)
     assert 'name="fence" value="1234"' in page.text
     assert "data-applied" in follow(ada, submit(ada, page, "/reconcile/")).text
+
+
+def test_a_message_arrives_and_a_date_is_english_and_in_utc(site: Mounted, ada: httpx.Client) -> None:
+    site.add_user("eva")
+    right = {"role": "viewer", "tenant": "all", "until": "2999-03-01"}
+    given = follow(ada, submit(ada, ada.get("/people/add/"), "/people/add/", name="eva", **right))
+    assert "data-applied>eva has these roles" in given.text
+    made = submit(ada, ada.get("/people/invitations/"), "/people/invitations/", label="Omar", **right)
+    visitor = site.client()
+    secret = re.findall(r"/link/#([\w-]+)", made.text)[0]
+    assert (
+        "1 Mar 2999, 00:00 UTC" in follow(visitor, submit(visitor, visitor.get("/link/"), "/link/", secret=secret)).text
+    )
 
 
 def test_errors_get_the_dashboards_pages(site: Mounted, ada: httpx.Client) -> None:
