@@ -29,6 +29,7 @@ CONFIGURATION = """
 [checks]
 positive_data_acceptance.enabled = false  # an action with valid input may be refused
 ignored_auth.enabled = false  # its wrong tokens would meet their rate limit
+negative_data_rejection.expected-statuses = ["4xx", "503"]  # its default lacks 414
 not_a_server_error.expected-statuses = ["2xx", "4xx", "503"]  # the test looks at each 503
 """
 # The operation, who may do it, its path parameters and its body.
