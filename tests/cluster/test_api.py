@@ -88,6 +88,7 @@ def test_a_repeat_after_a_move_does_not_act_again(three: Three, digests: dict[st
     body = api.seen(digests["main"])
     first = api.post(path, body, key="1").json()
     move("west")
-    assert api.post(path, body, key="1").json() == first | {"repeated": True}
+    again = api.post(path, body, key="1")  # the key stayed behind, so the fence refuses it
+    assert (*problem(again), again.json()["fence"]) == (409, "changed_meanwhile", first["fence"])
     assert len(values(three, "west", "SELECT fence FROM reconcile_run")) == 1
     assert len(api.get("items").json()["items"]) == 3

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from django.db import OperationalError
-from django.test import Client
+from django.test import Client, override_settings
 
 from fencewatch.dashboard.api import authentication, bodies, openapi
 from fencewatch.dashboard.api.endpoints import ENDPOINTS
@@ -84,12 +84,13 @@ def test_a_token_that_has_ended_is_refused_like_an_unknown_one(olga: Any, superu
     assert (ended.content, dict(ended.headers)) == (unknown.content, dict(unknown.headers))
 
 
-def test_a_users_tokens_share_a_rate_limit(olga: Any, people: tuple[str, str], settings: Any, superuser: Any) -> None:
+@override_settings(API_REQUESTS_PER_MINUTE=2)
+def test_a_users_tokens_share_a_rate_limit(olga: Any, people: tuple[str, str], superuser: Any) -> None:
     digest = make_item(State.CLAIMED, people[0]).op_digest.hex()
     api, second = api_of(olga), api_of(olga)
     body = api.seen(digest)
-    settings.API_REQUESTS_PER_MINUTE = 2
-    assert [one.get("tenants").status_code for one in (api, second)] == [200, 200]
+    assert second.get("tenants").status_code == 200
+    assert superuser.execute("SELECT tries FROM sign_in_limit").fetchall() == [(2,)]
     superuser.execute("UPDATE sign_in_limit SET full_at = full_at + interval '1 hour'")  # however slow this test is
     refused = api.post(f"items/{digest}/revoke", body, key="1")
     assert (*problem(refused), row(people[0])["state"]) == (429, "rate_limited", "claimed")
@@ -190,5 +191,5 @@ def test_the_guide_states_the_limits_statuses_and_actions() -> None:
         *(f"`{verb}`" for verb in ITEM_VERBS),
     ):
         assert fact in guide
-    statuses = re.findall(r"\d+", " ".join(re.findall(r"^\| ([\d, ]+) \|", guide, re.MULTILINE)))
+    statuses = re.findall(r"\d+", " ".join(re.findall(r"^\| ([45][\d, ]+) \|", guide, re.MULTILINE)))
     assert set(map(int, statuses)) == set(openapi._ERRORS)
