@@ -84,6 +84,7 @@ VERBS_OF_KIND = {
     "reveals": "reveal export_ids search export_audit",
     "overrides": "confirm_lossless end_resend_period lift_legal_hold",
     "rights": "member_add member_remove member_change team_add team_remove team_change right_give right_take"
+    " group_add group_remove identity_link identity_unlink"
     " member_until team_until"
     " invitation_create invitation_revoke invitation_use person_confirm person_separate password_link_create"
     " password_link_revoke password_link_use sign_in_link_create sign_in_link_use second_factor_reset"

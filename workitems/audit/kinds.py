@@ -62,6 +62,7 @@ _KINDS = (
             *("invitation_create", "invitation_revoke", "invitation_use", "person_confirm", "person_separate"),
             *("password_link_create", "password_link_revoke", "password_link_use"),
             *("sign_in_link_create", "sign_in_link_use", "second_factor_reset"),
+            *("group_add", "group_remove", "identity_link", "identity_unlink"),
             *("webhook_token_add", "webhook_token_revoke"),
         ),
     ),
