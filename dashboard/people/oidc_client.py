@@ -12,7 +12,7 @@ import threading
 import unicodedata
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, cast
 
 from authlib.common.errors import AuthlibBaseError
 from authlib.integrations.django_client import DjangoIntegration, DjangoOAuth2App
@@ -23,13 +23,13 @@ from django.views.decorators.debug import sensitive_variables
 from joserfc.errors import JoseError
 
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.conf.oidc import is_safe_url
+from fencewatch.workitems.conf.oidc import Provider, is_safe_url
 from fencewatch.workitems.errors import FencewatchError
 
 SECONDS = 5  # to connect, and for each read
 LEEWAY_SECONDS = 60  # for the provider's clock
 ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA", "Ed25519")
-_STATES = DjangoIntegration("oidc")  # keeps each attempt's state, nonce and code verifier in the session
+_STATES: Any = DjangoIntegration("oidc")  # keeps each attempt's state, nonce and code verifier in the session
 # A provider that hangs must leave threads for the other pages.
 _slots = threading.BoundedSemaphore(max(1, getattr(settings, "WEB_THREADS", 8) // 2))
 _CLAIM_FAULTS = {
@@ -65,6 +65,11 @@ class Claims:
     auth_time: float | None = None  # when the user last proved who they are to the provider
 
 
+def provider() -> Provider:
+    """Return the provider's settings. Call it only if single sign-on is on."""
+    return cast(Provider, settings.OIDC)
+
+
 @sensitive_variables()
 def begin(request: HttpRequest, *, callback: str, attempt: Mapping[str, Any], is_fresh: bool) -> str:
     """Return the provider's URL for a sign-in, and keep `attempt` for its callback. Raises Refused.
@@ -94,7 +99,7 @@ def finish(request: HttpRequest) -> Claims:
             token = client.authorize_access_token(request, leeway=LEEWAY_SECONDS)
             if "id_token" not in token:  # then `userinfo` would be the response's own, unverified field
                 raise Refused("token", "no ID token")
-            verified, name = token["userinfo"], settings.OIDC.groups_claim
+            verified, name = token["userinfo"], provider().groups_claim
             found = verified
             # Some providers keep the ID token short. Authlib checks that the subject is the same.
             if name not in verified and not _is_overage(verified) and "userinfo_endpoint" in client.server_metadata:
@@ -133,22 +138,22 @@ def _client() -> Iterator[Any]:
 
 
 def _discover() -> Any:
-    provider = settings.OIDC
+    chosen = provider()
     client = DjangoOAuth2App(
         _STATES,
         _STATES.name,
-        client_id=provider.client_id,
-        client_secret=provider.client_secret,
-        server_metadata_url=f"{provider.issuer.rstrip('/')}/.well-known/openid-configuration",
+        client_id=chosen.client_id,
+        client_secret=chosen.client_secret,
+        server_metadata_url=f"{chosen.issuer.rstrip('/')}/.well-known/openid-configuration",
         client_kwargs={
-            "scope": " ".join(provider.scopes),
+            "scope": " ".join(chosen.scopes),
             "code_challenge_method": "S256",
             "default_timeout": SECONDS,
             "max_redirects": 0,  # a redirect could lead to plain http
         },
     )
     metadata = client.load_server_metadata()
-    if metadata["issuer"].rstrip("/") != provider.issuer.rstrip("/"):
+    if metadata["issuer"].rstrip("/") != chosen.issuer.rstrip("/"):
         raise Refused("issuer")
     optional = ["userinfo_endpoint"] if "userinfo_endpoint" in metadata else []
     for name in ("authorization_endpoint", "token_endpoint", "jwks_uri", *optional):
@@ -175,11 +180,11 @@ def _refusal(error: AuthlibBaseError) -> Refused:
 
 def _claims(verified: Mapping[str, Any], found: Mapping[str, Any]) -> Claims:
     subject, at, email = verified["sub"], verified.get("auth_time"), found.get("email")
-    if at is None and not settings.OIDC.needs_auth_time:
+    if at is None and not provider().needs_auth_time:
         at = timezone.now().timestamp()
     if not _is_text(subject, most=255):
         raise Refused("token", "the subject is not a short text")
-    groups, fault = found.get(settings.OIDC.groups_claim), ""
+    groups, fault = found.get(provider().groups_claim), ""
     if groups is None:
         groups, fault = [], "overage" if _is_overage(verified) else "missing"
     elif not isinstance(groups, list) or not all(isinstance(group, str) for group in groups):
@@ -198,7 +203,7 @@ def _claims(verified: Mapping[str, Any], found: Mapping[str, Any]) -> Claims:
 def _is_overage(claims: Mapping[str, Any]) -> bool:
     """Return whether the provider says that the groups did not fit into the token, as Entra ID does."""
     elsewhere = claims.get("_claim_names")
-    return bool(claims.get("hasgroups")) or (isinstance(elsewhere, dict) and settings.OIDC.groups_claim in elsewhere)
+    return bool(claims.get("hasgroups")) or (isinstance(elsewhere, dict) and provider().groups_claim in elsewhere)
 
 
 def _is_text(value: object, *, most: int) -> bool:

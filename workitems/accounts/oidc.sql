@@ -163,15 +163,16 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
                               WHERE i.user_id = person AND i.unlinked_at IS NULL AND i.issuer = of_issuer)
                 THEN 'linked_already'
                 WHEN fencewatch.has_a_role(holder, by_hand => true)
-                     OR EXISTS (SELECT FROM fencewatch.second_factor f WHERE f.user_id = holder) THEN 'identity_in_use' END
+                     OR EXISTS (SELECT FROM fencewatch.second_factor f WHERE f.user_id = holder)
+                THEN 'identity_in_use' END
 $$;
 
 -- Record a sign-in that the provider has vouched for, and set the account's rights from groups to exactly what the
 -- claimed groups give. `fault` is null if the user may enter. A refusal keeps the removal of rights.
 --
 -- `request` is JSON: issuer, subject, groups, name, email, hours (how long the provider's word counts), is_invited,
--- link_to (an account that takes this identity, or null) and expires_at. `signature` is the context key's HMAC of it and
--- of this transaction's id, so the accounts role can neither forge nor replay a call.
+-- link_to (an account that takes this identity, or null) and expires_at. `signature` is the context key's HMAC of it
+-- and of this transaction's id, so the accounts role can neither forge nor replay a call.
 CREATE OR REPLACE FUNCTION fencewatch.oidc_sign_in(request text, signature bytea, OUT person bigint, OUT fault text)
 LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET debug_print_plan = off SET lock_timeout = '5s' AS $$

@@ -145,7 +145,7 @@ def _callback(request: HttpRequest) -> HttpResponse:
     )
     if claims.groups_fault:
         log.info("single sign-on without groups", because=claims.groups_fault, user_id=user.pk)
-        if claims.groups_fault != "missing":  # normal for a user without groups; the account page says it
+        if claims.groups_fault != "missing":  # normal for a user without groups
             messages.warning(request, _groups_note(claims.groups_fault))
     return response
 
@@ -163,11 +163,11 @@ def _record(request: HttpRequest, claims: Claims, *, link_to: int | None) -> Any
                 groups=claims.groups,
                 name=claims.name,
                 email=claims.email,
-                hours=settings.OIDC.hours,
+                hours=oidc_client.provider().hours,
                 is_invited=is_invited,
                 link_to=link_to,
             )
-            user = None if fault else get_user_model().objects.get(pk=user_id)
+            user = None if fault or user_id is None else get_user_model().objects.get(pk=user_id)
     except OperationalError as error:
         raise Refused("main_away", type(error.__cause__).__name__) from None
     behind = metadata_sync.sync(
@@ -181,4 +181,4 @@ def _record(request: HttpRequest, claims: Claims, *, link_to: int | None) -> Any
 
 
 def _groups_note(fault: str) -> str:
-    return GROUPS.get(fault, "").format(claim=settings.OIDC.groups_claim)
+    return GROUPS.get(fault, "").format(claim=oidc_client.provider().groups_claim)
