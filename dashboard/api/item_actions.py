@@ -1,5 +1,6 @@
 """One endpoint for each action on an item. Paths, schemas and texts are derived from workitems/verbs."""
 
+from collections.abc import Callable
 from typing import Annotated, Any, Literal, TypedDict
 
 from pydantic import Field, create_model
@@ -86,7 +87,7 @@ def add_endpoint(verb: Verb) -> None:
     _endpoint_of(verb)(act)
 
 
-def _endpoint_of(verb: Verb, *, response: Any = Result) -> Any:
+def _endpoint_of[View: Callable[..., Any]](verb: Verb, *, response: Any = Result) -> Callable[[View], View]:
     word = verb.code.replace("_", "-")
     return endpoint(
         "POST",

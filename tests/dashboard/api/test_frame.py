@@ -16,10 +16,10 @@ from fencewatch.dashboard.processes.request_buffer import MAX_API_BYTES
 from fencewatch.workitems.conf import page_settings
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import ITEM_VERBS, VERBS
-from tests.docs.pages import ROOT
 from tests.factories.api_client import Api, api_of, problem
 from tests.factories.items import make_item, row
 from tests.factories.people import add_person, signed_in
+from tests.fixtures.processes import ROOT
 
 # The guide names these as missing from the API.
 ONLY_ON_PAGES = {"take", "assign", "leave", "see_to", "prove", "confirm", "cut_over", "switch_back"}

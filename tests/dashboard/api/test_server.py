@@ -14,12 +14,11 @@ import pytest
 from fencewatch.dashboard.processes import gunicorn_worker
 from fencewatch.dashboard.processes.request_buffer import MAX_API_BYTES, Incoming
 from fencewatch.workitems.states import State
-from tests.docs.pages import ROOT
 from tests.factories.actions import reconcile_with
 from tests.factories.api_client import api_of
 from tests.factories.items import add_job_type, make_item, row
 from tests.factories.people import add_person
-from tests.fixtures.processes import WAIT_SECONDS, Pages
+from tests.fixtures.processes import ROOT, WAIT_SECONDS, Pages
 from tests.fixtures.skips import require
 
 pytestmark = pytest.mark.programs
