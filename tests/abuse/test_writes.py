@@ -119,7 +119,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("webhook_token_of", "settle_by_token"),
         *("own_administration", "administered_tenants", "people", "administer"),
         *("make_link", "open_links", "revoke_link", "link_with", "use_link", "confirm_person", "ties_of"),
-        *("change_second_factor", "reset_second_factor"),
+        *("change_second_factor", "reset_second_factor", "own_rights"),
         *("holder_at", "was_active"),
         *("review_figures", "sign_off_fault", "sign_off", "mark_entries"),
         *("export_ids", "export_ids_refusal", "exported_ids", "exports_of"),
@@ -141,7 +141,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("bars_from_deciding", "is_as_asked", "places_of", "next_asks", "requests_to_decide", "evidence_for"),
     },
     "accounts": {
-        *("second_factor_of", "has_any_role", "use_time_step", "use_recovery_code"),
+        *("second_factor_of", "has_any_role", "use_time_step", "change_password", "end_sessions", "use_recovery_code"),
         "oidc_sign_in",
         "common_version",
         "common_state",

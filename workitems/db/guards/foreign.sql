@@ -96,7 +96,7 @@ BEGIN
                 USING ERRCODE = 'FW002';
         END IF;
         CONTINUE WHEN former.fingerprint = one ->> 'fingerprint'
-                      AND coalesce(one -> 'recent_sign_in_seconds' = to_jsonb(former) -> 'recent_sign_in_seconds', true);
+            AND coalesce(one -> 'recent_sign_in_seconds' = to_jsonb(former) -> 'recent_sign_in_seconds', true);
         PERFORM fencewatch.put_job_type(one || jsonb_build_object(
             'declared_at', clock_timestamp(), 'foreign_claims', true, 'auto_redrives', 0,
             'max_attempts', least(5, (one ->> 'attempts_ceiling')::int),
