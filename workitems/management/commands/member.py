@@ -45,8 +45,8 @@ class Command(MainShardCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         if options["verb"] == "list":
             for username, role, digest, until in fetch_all(_MEMBERS, using="owner"):
-                tenant = show(bytes(digest), prefix="tn") if digest else "all tenants"
-                self.stdout.write(f"{username}  {role}  {tenant}{until_words(until)}")
+                place = show(bytes(digest), prefix="tn") if digest else "all tenants"
+                self.stdout.write(f"{username}  {role}  {place}{until_words(until)}")
             return
         user_id = user_id_of(options["username"], also_deleted=options["verb"] == "remove")
         if user_id is None:
