@@ -93,10 +93,10 @@ def held_by(request: HttpRequest) -> bytes:
     return bytes.fromhex(request.get_signed_cookie(_cookie(request), default="", max_age=COOKIE_SECONDS) or "")
 
 
-def is_invited(request: HttpRequest) -> bool:
-    """Return whether this browser has opened an invitation that still works."""
+def invitation_of(request: HttpRequest) -> int | None:
+    """Return the id of the invitation that this browser has opened, if it still works."""
     link = find(held) if (held := held_by(request)) else None
-    return link is not None and link.kind == "invitation"
+    return link.link_id if link and link.kind == "invitation" else None
 
 
 def hold(request: HttpRequest, response: HttpResponse, secret_hash: bytes) -> HttpResponse:

@@ -185,8 +185,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM fencewatch.stand_in(l.made_by),
             set_config('fencewatch.reason', format('Invitation %s: %s', l.link_id, l.reason), true);
-    PERFORM fencewatch.put_membership(l.user_id, (SELECT t.tenant_id FROM fencewatch.tenant t WHERE t.tenant_digest = d),
-                                      r, l.ends_at)
+    PERFORM fencewatch.put_membership(
+                l.user_id, (SELECT t.tenant_id FROM fencewatch.tenant t WHERE t.tenant_digest = d), r, l.ends_at)
        FROM unnest(l.roles) r, unnest(l.tenants) d
       WHERE (d IS NULL OR EXISTS (SELECT FROM fencewatch.tenant t WHERE t.tenant_digest = d))
         AND NOT EXISTS (SELECT FROM fencewatch.membership m
@@ -198,6 +198,21 @@ BEGIN
       WHERE NOT EXISTS (SELECT FROM fencewatch.team_member m
                          WHERE m.user_id = l.user_id AND m.team = t AND m.from_group IS NULL
                            AND coalesce(m.ends_at, 'infinity') >= coalesce(l.ends_at, 'infinity'));
+END $$;
+
+-- Tie an account to the maker of the invitation that lets it in, unless that is its latest tie.
+CREATE OR REPLACE FUNCTION fencewatch.tie_to_inviter(person bigint, of_link bigint) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    context CONSTANT text := coalesce(current_setting('fencewatch.context', true), '');
+    inviter CONSTANT bigint := (SELECT l.made_by FROM fencewatch.one_time_link l WHERE l.link_id = of_link);
+BEGIN
+    IF (SELECT t.kind = 'invitation' AND t.by_user = inviter FROM fencewatch.account_tie t
+         WHERE t.user_id = person ORDER BY t.tie_id DESC LIMIT 1) IS NOT TRUE THEN
+        PERFORM fencewatch.stand_in(inviter);
+        PERFORM fencewatch.note_control(person, 'invitation');
+        PERFORM set_config('fencewatch.context', context, true);
+    END IF;
 END $$;
 
 -- Use a link up, and return its account. The request has `secret_hash`, `link_id` and, where they apply, the new
@@ -213,7 +228,8 @@ BEGIN
     IF given IS NOT NULL THEN
         PERFORM fencewatch.lock_people();
         PERFORM FROM fencewatch.auth_user u   -- before the link, as in void_links
-          WHERE u.id = (SELECT o.user_id FROM fencewatch.one_time_link o WHERE o.link_id = (given ->> 'link_id')::bigint)
+          WHERE u.id = (SELECT o.user_id FROM fencewatch.one_time_link o
+                         WHERE o.link_id = (given ->> 'link_id')::bigint)
             FOR NO KEY UPDATE;
         SELECT * INTO l FROM fencewatch.one_time_link o
          WHERE o.secret_hash = (given ->> 'secret_hash')::bytea AND o.link_id = (given ->> 'link_id')::bigint
@@ -234,8 +250,7 @@ BEGIN
             because := 'name_taken';
             RETURN;
         END IF;
-        PERFORM fencewatch.stand_in(l.made_by);
-        PERFORM fencewatch.note_control(l.user_id, 'invitation');
+        PERFORM fencewatch.tie_to_inviter(l.user_id, l.link_id);
     ELSIF l.kind = 'invitation' THEN
         l.user_id := fencewatch.context_user();
         because := fencewatch.acceptance_refusal(l, l.user_id);
@@ -243,11 +258,10 @@ BEGIN
             PERFORM fencewatch.enter_link(l, 'use', because, NULL);
             RETURN;
         END IF;
-        -- The inviter may have made this account at the provider or in the host project. One with a role was let in before.
+        -- The inviter may have made this account at the provider or in the host project.
         IF NOT EXISTS (SELECT FROM fencewatch.membership m
                         WHERE m.user_id = l.user_id AND fencewatch.in_force(m.ends_at)) THEN
-            PERFORM fencewatch.stand_in(l.made_by);
-            PERFORM fencewatch.note_control(l.user_id, 'invitation');
+            PERFORM fencewatch.tie_to_inviter(l.user_id, l.link_id);
         END IF;
     ELSIF l.kind = 'password' THEN
         PERFORM fencewatch.stand_in(l.made_by);

@@ -170,9 +170,10 @@ $$;
 -- Record a sign-in that the provider has vouched for, and set the account's rights from groups to exactly what the
 -- claimed groups give. `fault` is null if the user may enter. A refusal keeps the removal of rights.
 --
--- `request` is JSON: issuer, subject, groups, name, email, hours (how long the provider's word counts), is_invited,
--- link_to (an account that takes this identity, or null) and expires_at. `signature` is the context key's HMAC of it
--- and of this transaction's id, so the accounts role can neither forge nor replay a call.
+-- `request` is JSON: issuer, subject, groups, name, email, hours (how long the provider's word counts), invitation
+-- (the id of one that the browser holds, or null), link_to (an account that takes this identity, or null) and
+-- expires_at. `signature` is the context key's HMAC of it and of this transaction's id, so the accounts role can
+-- neither forge nor replay a call.
 CREATE OR REPLACE FUNCTION fencewatch.oidc_sign_in(request text, signature bytea, OUT person bigint, OUT fault text)
 LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET debug_print_plan = off SET lock_timeout = '5s' AS $$
@@ -180,6 +181,7 @@ DECLARE
     asked record;
     claimed text[];
     is_new boolean := false;
+    needs_invitation boolean;
     until timestamptz;
 BEGIN
     -- Hashed once more, so that the time of the comparison tells nothing about the right signature.
@@ -193,7 +195,7 @@ BEGIN
     END IF;
     SELECT * INTO asked
       FROM jsonb_to_record(request::jsonb) AS r (issuer text, subject text, groups text[], name text, email text,
-                                                 hours int, is_invited boolean, link_to bigint, expires_at bigint);
+                                                 hours int, invitation bigint, link_to bigint, expires_at bigint);
     IF (asked.expires_at >= extract(epoch FROM clock_timestamp())) IS NOT TRUE THEN
         fault := 'not_signed';
         RETURN;
@@ -222,13 +224,16 @@ BEGIN
         UPDATE fencewatch.auth_user u SET password = fencewatch.no_password() WHERE u.id = asked.link_to;
         person := asked.link_to;
     ELSIF person IS NULL THEN
-        IF asked.is_invited IS NOT TRUE
-           AND NOT EXISTS (SELECT FROM fencewatch.rights_of_groups(claimed) r WHERE r.role IS NOT NULL) THEN
+        needs_invitation := NOT EXISTS (SELECT FROM fencewatch.rights_of_groups(claimed) r WHERE r.role IS NOT NULL);
+        IF needs_invitation AND NOT EXISTS (SELECT FROM fencewatch.one_time_link l
+                                             WHERE l.link_id = asked.invitation FOR SHARE) THEN
             fault := 'no_role';
             RETURN;
         END IF;
         person := fencewatch.add_oidc_account(asked.name);
         is_new := true;
+        -- Already now, since the inviter could give it a role without the invitation.
+        PERFORM fencewatch.tie_to_inviter(person, asked.invitation) WHERE needs_invitation;
     ELSIF NOT EXISTS (SELECT FROM fencewatch.auth_user u WHERE u.id = person AND u.is_active) THEN
         fault := 'closed';
         RETURN;
@@ -252,7 +257,7 @@ BEGIN
     PERFORM CASE WHEN r.role IS NULL THEN fencewatch.put_team_member(person, r.team, until, r.group_name)
                  ELSE fencewatch.put_membership(person, r.tenant_id, r.role, until, r.group_name) END
        FROM fencewatch.rights_of_groups(claimed) r;
-    IF asked.is_invited IS NOT TRUE AND asked.link_to IS NULL
+    IF asked.invitation IS NULL AND asked.link_to IS NULL
        AND NOT fencewatch.has_a_role(person, by_hand => false) THEN
         fault := 'no_role';
     END IF;

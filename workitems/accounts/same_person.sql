@@ -127,7 +127,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                       LIMIT 1))
 $$;
 
--- Confirm as an independent administrator that an account is a person of its own. The request has `user_id` and `reason`.
+-- Confirm as an independent administrator that an account is a person of its own. Takes `user_id` and `reason`.
 CREATE OR REPLACE FUNCTION fencewatch.confirm_person(request text, signature bytea, OUT because text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -143,9 +143,11 @@ BEGIN
     because := coalesce(fencewatch.confirmation_refusal(person, of_user),
                         CASE WHEN coalesce(given ->> 'reason' !~ '\S', true) OR char_length(given ->> 'reason') > 2000
                              THEN 'reason_missing' END);
-    INSERT INTO fencewatch.account_tie (user_id, by_user, kind) SELECT of_user, person, 'confirmed' WHERE because IS NULL;
+    INSERT INTO fencewatch.account_tie (user_id, by_user, kind)
+    SELECT of_user, person, 'confirmed' WHERE because IS NULL;
     PERFORM fencewatch.enter('person_confirm', CASE WHEN because IS NULL THEN 'applied' ELSE 'refused' END, because,
-                             of_subject => jsonb_build_object('user_id', of_user), why => left(given ->> 'reason', 2000));
+                             of_subject => jsonb_build_object('user_id', of_user),
+                             why => left(given ->> 'reason', 2000));
 END $$;
 
 -- An account's rows since the shell last separated it, for an administrator who sees the account; otherwise null. A

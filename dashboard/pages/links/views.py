@@ -75,7 +75,7 @@ def _use(request: HttpRequest, found: Link, held: bytes) -> HttpResponse:
         if is_accepted:  # a host project's user gets an account only now
             account = {"user_id": request.user.pk or host_users.upsert(request.host_user)}  # type: ignore[attr-defined]
         because, user_id = links.use(found, held, **account)
-        user = None if user_id is None or is_accepted else get_backends()[0].get_user(user_id)  # type: ignore[attr-defined]
+        user = None if user_id is None or is_accepted else get_backends()[0].get_user(user_id)
         if not because and (behind := metadata_sync.sync(role="accounts", seconds=SYNC_SECONDS)):
             messages.warning(request, metadata_sync.not_yet(behind))
     if because == "no_such_link" or not (because or is_accepted or user):

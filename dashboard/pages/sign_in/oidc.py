@@ -155,7 +155,7 @@ def _record(request: HttpRequest, claims: Claims, *, link_to: int | None) -> Any
     if shards.is_sharded() and metadata_sync.survey(role="accounts", seconds=SYNC_SECONDS, among=[shards.MAIN])[1]:
         raise Refused("main_away")
     try:
-        is_invited = links.is_invited(request)
+        invitation = links.invitation_of(request)
         with shards.watched(shards.MAIN):
             user_id, fault = identities.record_sign_in(
                 issuer=claims.issuer,
@@ -164,7 +164,7 @@ def _record(request: HttpRequest, claims: Claims, *, link_to: int | None) -> Any
                 name=claims.name,
                 email=claims.email,
                 hours=oidc_client.provider().hours,
-                is_invited=is_invited,
+                invitation=invitation,
                 link_to=link_to,
             )
             user = None if fault or user_id is None else get_user_model().objects.get(pk=user_id)
