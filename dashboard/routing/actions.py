@@ -36,6 +36,9 @@ PAGE_OF_FORM = {
     "account-end-sessions": "account",
     "account-add-token": "account",
     "account-revoke-token": "account",
+    "second-factor-renew": "account",
+    "second-factor-off": "account",
+    "oidc-link": "account",
 }
 
 

@@ -17,7 +17,7 @@ from fencewatch.dashboard.sharding import fan_out
 from fencewatch.workitems.audit import seals
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import availability, shards
-from fencewatch.workitems.db.tenancy import remove_membership
+from fencewatch.workitems.db.tenancy import add_membership, remove_membership
 from fencewatch.workitems.states import State
 from tests.factories.actions import WHY
 from tests.factories.audit_log import write_entries
@@ -258,8 +258,12 @@ def test_a_database_that_is_slow_or_silent_holds_nobody_up(
 
 
 def test_every_page_opens_in_each_database_and_no_link_of_it_is_dead(items: dict[str, str]) -> None:
-    cora = person("cora", role="auditor")
-    pages = [f"/{one.pattern}" for one in page_routes() if not one.pattern.converters]
+    user = add_person("cora", None, role="auditor")
+    add_membership(user_id=user.pk, tenant_id=None, role="administrator")
+    metadata_sync.sync()
+    cora = signed_in(user)
+    routes = [one for one in page_routes() if not str(one.pattern).startswith("sign-in/oidc/")]  # it is off
+    pages = [f"/{one.pattern}" for one in routes if not one.pattern.converters]
     links = {f"/in/east{page}" for page in pages} - {
         f"/in/east/{page}" for page in ("metrics", "health/", "work/find/", "work/ids/", "causes/")
     }

@@ -44,7 +44,7 @@ def test_every_page_is_read_from_the_replica_and_each_form_has_its_position(
     replica: Standby, tenants: tuple[str, str], superuser: Any
 ) -> None:
     north, eva, bob = tenants[0], add_person("eva", None), add_person("bob", None)
-    for role in ("auditor", "approver"):
+    for role in ("auditor", "approver", "administrator"):
         tenancy.add_membership(user_id=eva.pk, tenant_id=None, role=role)
     claim = parked(north, second_person=["redrive"])
     reconcile_with(bob, claim, "did_not_happen")
@@ -67,6 +67,7 @@ def test_every_page_is_read_from_the_replica_and_each_form_has_its_position(
         "name": "old-snapshot",
         "finding": "happened",
         "period": "2025-03",
+        "user_id": bob.pk,
     }
     routes = [re.sub(r"<\w+:(\w+)>", r"{\1}", f"/{one.pattern}") for one in page_routes()]
     addresses = [one.format(**parts) for one in routes if not re.search("{(verb|decision|hold)}", one)]
@@ -90,7 +91,8 @@ def test_every_page_is_read_from_the_replica_and_each_form_has_its_position(
         if "html" in page["Content-Type"]:
             assert page["Fencewatch-Source"] in text(page), address
             assert all(fields["position"] for fields in forms(page).values()), address
-    assert others == {"alive", "health", "metrics", "batch-export", "report-list"}
+    signing_in = {"link", "confirm-sign-in", "oidc-start", "oidc-confirm", "oidc-callback"}
+    assert others == {"alive", "health", "metrics", "batch-export", "report-list", *signing_in}
 
 
 def test_the_http_api_reads_from_the_primary(replica: Standby, tenants: tuple[str, str]) -> None:
