@@ -11,7 +11,7 @@ TESTS = ROOT / "tests"
 # These folders contain a kind of test that concerns many packages.
 KINDS_OF_TESTS = {
     *("abuse", "benchmarks", "browser", "compat", "conventions", "cutover", "docs", "faults", "histories", "model"),
-    *("in_project", "mutants", "soak", "upgrades"),
+    *("in_project", "matrix", "mutants", "soak", "upgrades"),
 }
 SHARED = {"factories", "fixtures"}
 
