@@ -3,7 +3,9 @@
 from typing import Any
 
 import pytest
+from django.conf import settings
 
+from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.retention import erasures
 from fencewatch.workitems.states import State
@@ -14,8 +16,6 @@ from tests.factories.links import invite, invited, link_in, password_link, use, 
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, signed_in
 from tests.factories.second_person import decide, request_verb
-from tests.retention import deciding
-from tests.retention.erasing import preview
 
 
 @pytest.fixture
@@ -96,14 +96,18 @@ def test_every_two_person_rule_refuses_with_the_cause_and_the_way_out(ada: Any, 
     request = request_verb(noor, "revoke", NORTH)
     batch = batches.preview(noor, "verdict", [make_item(State.UNKNOWN, NORTH, "op-2").op_digest])
     batches.start(noor, batch, verdict="cannot_tell")
-    erasure = preview(noor, tenant_digest(SOUTH), None)
-    assert deciding.decide(noor, erasures.start, erasure) == deciding.DONE
+    with operator_context(noor.pk, writes=True):
+        erasure = erasures.preview(tenant_digest(SOUTH) or b"", None, key=settings.CONTEXT_KEY).erasure_id
+        assert erasure
+        assert erasures.start(erasure, reason="contract ended").outcome == "applied"
+    with operator_context(omar.pk, writes=True):
+        of_erasure = erasures.agree(erasure, reason="checked").because
 
     superuser.execute("CREATE OR REPLACE FUNCTION fencewatch.timeline() RETURNS bigint LANGUAGE sql RETURN 2")
     refusals = [
         decide(omar, request).because,
         batches.decide(omar, "agree_to_batch", batch).because,
-        deciding.decide(omar, erasures.agree, erasure)[1],
+        of_erasure,
         failovers.confirm(omar, failovers.propose(noor).failover_id).because,
     ]
     assert refusals == ["same_administrator"] * 4
