@@ -204,6 +204,7 @@ def test_an_erased_tenant_vanishes_everywhere_and_ends_no_token(three: Three) ->
     far = three.add_tenant("tenant-far", label="Far", to="east")
     ada, grace = (add_person(name, "tenant-far", role="auditor") for name in ("ada", "grace"))
     tokens.make(user=ada, label="", days=1)
+    three.superusers["main"].execute("SELECT fencewatch.map_group('ops', 'tenant-far', 'operator', NULL)")
     metadata_sync.sync()
     with shards.on_shard("east"):
         with operator_context(ada.pk, writes=True):
@@ -223,6 +224,7 @@ def test_an_erased_tenant_vanishes_everywhere_and_ends_no_token(three: Three) ->
     carry()
     assert in_each(three, "SELECT label FROM tenant ORDER BY 1") == [["North", "South"]] * 3
     assert in_each(three, "SELECT revoked_at FROM personal_token") == [[None]] * 3
+    assert in_each(three, "SELECT group_name FROM group_mapping") == [[]] * 3
     assert unequal_tables(three) == []
     assert three.add_tenant("tenant-far", label="Again", to="west") != far
     assert in_each(three, "SELECT lives_in FROM tenant WHERE label = 'Again'") == [["west"], ["west"], [None]]
