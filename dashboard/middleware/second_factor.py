@@ -13,8 +13,10 @@ from fencewatch.dashboard.middleware import Middleware
 from fencewatch.dashboard.people.sign_in_flow import must_set_up
 from fencewatch.dashboard.people.signed_out import is_poll
 
-# An allow-list, so that a new route is closed too.
-OPEN_ROUTES = frozenset({"second-factor", "confirm-sign-in", "sign-in-code", "sign-out", "alive"})
+# An allow-list, so that a new route is closed too. The set-up needs a recent sign-in, which may lead to the provider.
+OPEN_ROUTES = frozenset(
+    {"second-factor", "confirm-sign-in", "oidc-confirm", "oidc-callback", "sign-in-code", "sign-out", "alive"}
+)
 
 
 class SecondFactorRequired(Middleware):

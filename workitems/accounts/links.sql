@@ -16,6 +16,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
              WHEN EXISTS (SELECT FROM unnest(l.teams) t
                            WHERE NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.producer_team = t))
              THEN 'no_such_team'
+             WHEN l.teams <> '{}' AND NOT fencewatch.may_give_teams(l.made_by) THEN 'first_team'
              WHEN l.ends_at <= clock_timestamp() THEN 'ends_in_the_past' END
     ELSE coalesce(
         CASE WHEN l.kind = 'password' THEN fencewatch.account_refusal(l.made_by, l.user_id) END,
@@ -172,9 +173,10 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
                 WHEN fencewatch.gives_to_self(l.made_by, person)
                 THEN CASE fencewatch.why_one_person(l.made_by, person) WHEN 'not_linked' THEN 'inviter_not_linked'
                                                                        ELSE 'own_invitation' END
-                -- A team counts in every tenant of its member.
+                -- A team counts in every tenant of its member. A sign-in renews a role from a group.
                 WHEN l.teams <> '{}' AND EXISTS (SELECT FROM fencewatch.membership m
-                                                  WHERE m.user_id = person AND fencewatch.in_force(m.ends_at)
+                                                  WHERE m.user_id = person
+                                                    AND (fencewatch.in_force(m.ends_at) OR m.from_group IS NOT NULL)
                                                     AND NOT fencewatch.administers(l.made_by, m.tenant_digest))
                 THEN 'teams_reach_further' END
 $$;

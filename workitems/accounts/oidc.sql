@@ -164,7 +164,11 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
                 THEN 'linked_already'
                 WHEN fencewatch.has_a_role(holder, by_hand => true)
                      OR EXISTS (SELECT FROM fencewatch.second_factor f WHERE f.user_id = holder)
-                THEN 'identity_in_use' END
+                THEN 'identity_in_use'
+                -- The holder could have given itself this account's roles.
+                WHEN holder = ANY (fencewatch.accounts_behind(person, '{separated}'))
+                     AND fencewatch.why_one_person(holder, person) = 'invited_or_reset'
+                THEN 'own_invitation' END
 $$;
 
 -- Record a sign-in that the provider has vouched for, and set the account's rights from groups to exactly what the

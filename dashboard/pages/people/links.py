@@ -24,7 +24,7 @@ from fencewatch.workitems.queries.reading import database_clock
 
 # A link is a new way in, so making one needs a recent sign-in. The form gets time to be filled in.
 RECENT_FOR_POST = 2 * sign_in_flow.RECENT
-_STATUS = dict.fromkeys(("not_permitted", "other_tenants", "own_password", "not_independent"), 403)
+_STATUS = dict.fromkeys(("not_permitted", "other_tenants", "own_password", "not_independent", "first_team"), 403)
 _STATUS |= dict.fromkeys(("suspended", "account_closed", "no_own_password", "no_such_link"), 409)
 
 

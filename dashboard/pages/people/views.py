@@ -17,6 +17,7 @@ from fencewatch.dashboard.people import directory, links, ties
 from fencewatch.dashboard.people.access import TENANTS_LISTED, PersonRequest
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.workitems.accounts import host_users
+from fencewatch.workitems.accounts.links import REFUSALS as LINK_REFUSALS
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.queries.reading import database_clock
 
@@ -36,6 +37,7 @@ REFUSALS = {
     ),
     "no_such_user": (422, "You administer no account with exactly this name. Invite the person instead."),
     "no_such_team": (422, "No job type names this producer team."),
+    "first_team": (403, LINK_REFUSALS["first_team"]),
     "no_such_right": (409, "One of these roles or teams has just been removed. Choose again."),
     "reason_missing": (422, "Give a reason of at most 2,000 characters. It goes into the audit log."),
     "nothing_chosen": (422, "Choose at least one role or team."),

@@ -59,6 +59,11 @@ FAULTS = {
         "This identity belongs to another account",
         "That account has roles of its own, or a second factor. Use it, or ask an administrator to remove them first.",
     ),
+    "own_invitation": Fault(
+        403,
+        "This identity’s account invited or reset this one",
+        "Nobody gives themselves a role. Use that account, and ask another administrator for the roles that you need.",
+    ),
     "not_signed": Fault(
         503,
         "The database rejected the sign-in",

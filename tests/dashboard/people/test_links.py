@@ -17,9 +17,9 @@ from fencewatch.dashboard.people.signed_calls import signed_call
 from fencewatch.workitems.accounts.links import hash_of
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
-from fencewatch.workitems.db.tenancy import add_membership, remove_membership
+from fencewatch.workitems.db.tenancy import add_membership, add_to_team, remove_membership
 from tests.factories.account_page import NEW_PASSWORD, browser, change_password, is_signed_in
-from tests.factories.administrators import LATER, NORTH, SOUTH, add_administrator, administer, roles_of
+from tests.factories.administrators import LATER, NORTH, SOUTH, add_administrator, administer, let_end, roles_of
 from tests.factories.items import add_job_type
 from tests.factories.links import (
     form_of,
@@ -157,7 +157,8 @@ def test_links_of_other_tenants_are_neither_listed_nor_revoked(ada: Any) -> None
     client = signed_in(ada)
     assert "canary" not in client.get(INVITATIONS).text
     foreign, absent = (client.post(REVOKE, {"link": number, "reason": "why"}) for number in (1, 2))
-    assert (foreign.status_code, text(foreign)) == (409, text(absent))
+    shown = {(one.status_code, text(one).partition("Database time")[0]) for one in (foreign, absent)}
+    assert [(status, "no longer open" in words) for status, words in shown] == [(409, True)]
     assert works(link)
 
 
@@ -198,8 +199,27 @@ def test_nobody_accepts_their_own_invitation_or_a_team_that_reaches_further(ada:
         assert works(link)
     assert roles_of(superuser, ada) == {("administrator", NORTH)}
     assert entries(superuser, "invitation_use")[-1] == ("invitation_use", "own_invitation", "ada", None)
-    refused = use(invite(ada, team="billing"), client=signed_in(add_person("sam", SOUTH)))
-    assert "without a team" in text(refused)
+    add_to_team(user_id=puppet.pk, team="billing")
+    sam, link = add_person("sam", SOUTH), invite(ada, team="billing")
+    assert "without a team" in text(use(link, client=signed_in(sam)))
+    superuser.execute("UPDATE membership SET from_group = 'ops' WHERE user_id = %s", [sam.pk])
+    let_end(superuser, sam)  # the next single sign-on renews it
+    assert "without a team" in text(use(link, client=signed_in(sam)))
+
+
+def test_the_first_team_member_needs_an_administrator_of_all_tenants(ada: Any, superuser: Any) -> None:
+    add_job_type(producer_team="billing")
+    ben, said = add_person("ben", NORTH), "only producer teams decide about payloads, in all tenants"
+    for path, fields in (
+        (INVITATIONS, invitation(team="billing")),
+        (f"/people/{ben.pk}/change/", {"change": "give", "team": "billing", "reason": "joins billing"}),
+    ):
+        refused = just_signed_in(ada).post(path, fields)
+        assert (refused.status_code, said in text(refused)) == (403, True)
+    assert superuser.execute("SELECT FROM teams_decide").fetchall() == []
+    assert administer(add_administrator("alma", None), "give", ben, teams=["billing"]) == "applied"
+    assert administer(ada, "give", add_person("cleo", NORTH), teams=["billing"]) == "applied"
+    assert works(invite(ada, team="billing"))
 
 
 def test_no_role_of_the_dashboard_can_make_read_or_use_a_link_by_itself(ada: Any, superuser: Any) -> None:

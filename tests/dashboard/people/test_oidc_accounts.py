@@ -16,6 +16,7 @@ from fencewatch.workitems.db.tenancy import add_membership
 from tests.factories import second_factor
 from tests.factories.account_page import add_token, browser, is_signed_in, secret_on
 from tests.factories.items import add_job_type
+from tests.factories.links import invited
 from tests.factories.oidc import Mock, command
 from tests.factories.people import PASSWORD, add_person
 from tests.fixtures.cluster import TENANTS
@@ -293,3 +294,22 @@ def test_a_second_factor_is_skipped_neither_by_single_sign_on_nor_by_linking(
     assert is_signed_in(client)
     add_person("ada", SOUTH)
     assert idp.link(browser(), "ines").status_code == 409
+
+
+def test_a_session_that_must_set_up_a_second_factor_can_confirm_at_the_provider(idp: Mock) -> None:
+    client = second_factor.proved(None, minutes_ago=11, method="link", client=idp.browser("ines"))
+    with override_settings(SECOND_FACTOR_ROLES=["operator"]):
+        confirm = client.get(client.get(second_factor.SET_UP)["Location"])["Location"]
+        idp.id_token = {"auth_time": 2**40}
+        assert idp.sign_in(client, "ines", confirm)["Location"] == second_factor.SET_UP
+        assert is_signed_in(client)
+
+
+def test_an_administrator_cannot_move_their_identity_to_an_account_that_they_invited(idp: Mock) -> None:
+    command("group", "add", "admins", "administrator", "--tenant", NORTH)
+    idp.put("alma", "admins")
+    idp.browser("alma")
+    invited(get_user_model().objects.get(username="alma"), "ada")
+    refused = idp.link(browser(), "alma")
+    assert (refused.status_code, identities.is_linked(id_of("ada"))) == (403, False)
+    assert "Nobody gives themselves a role" in refused.text
