@@ -11,6 +11,7 @@ from typing import Any, Literal, NamedTuple
 
 from fencewatch.dashboard.people.access import Person, Tenant, tenant_of
 from fencewatch.dashboard.people.signed_calls import signed_call
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.db.tenancy import MEMBER_ROLES
@@ -61,6 +62,13 @@ class Account:
     teams: tuple[Right, ...]
     is_whole: bool  # the administrator has every tenant in which it has a role; set only by `account_of`
     is_self: bool
+
+    @property
+    def signs_in_with(self) -> str:
+        """The account's ways in, for display."""
+        if options.PEOPLE_TABLE and "project account" not in self.ways_in:
+            return "Nothing: not an account of your project"
+        return ", ".join(self.ways_in).capitalize()
 
     @property
     def by_role(self) -> list[tuple[str, list[Right]]]:

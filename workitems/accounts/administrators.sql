@@ -45,12 +45,16 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
 AS $$ SELECT EXISTS (SELECT FROM fencewatch.teams_decide) OR fencewatch.administers(person, NULL) $$;
 
 -- Return whether this user is an administrator here, and nobody else would remain. A successor counts only without an
--- end date, or with the one that the identity provider renews at each sign-in.
+-- end date, or with the one that the identity provider renews at each sign-in. On a page, it must also come from
+-- the acting user's table of accounts: after a switch to or from a project's accounts, the others cannot sign in.
 CREATE OR REPLACE FUNCTION fencewatch.is_last_administrator(of_user bigint, of_tenant bytea) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(bool_or(a.is_this) AND NOT bool_or(a.stays AND NOT a.is_this), false)
       FROM (SELECT m.user_id = of_user AND m.tenant_digest IS NOT DISTINCT FROM of_tenant,
-                   m.ends_at IS NULL OR m.from_group IS NOT NULL
+                   (m.ends_at IS NULL OR m.from_group IS NOT NULL)
+                   AND NOT EXISTS (SELECT FROM fencewatch.auth_user acting
+                                    WHERE acting.id = (SELECT fencewatch.context_user())
+                                      AND acting.host_table IS DISTINCT FROM u.host_table)
               FROM fencewatch.membership m
               JOIN fencewatch.auth_user u ON u.id = m.user_id AND u.is_active
              WHERE m.role = 'administrator' AND fencewatch.in_force(m.ends_at)

@@ -33,7 +33,8 @@ REFUSALS = {
     "own_account": (403, "You cannot close your own account. Ask another administrator."),
     "own_rights": (
         403,
-        "Nobody gives themselves more rights, and this account counts as yours. Ask another administrator.",
+        "Nobody gives themselves more rights, and this account counts as yours: it invited or reset you, or only one"
+        " of you is linked to single sign-on. Ask another administrator, or link the account that is not.",
     ),
     "no_such_user": (422, "You administer no account with exactly this name. Invite the person instead."),
     "no_such_team": (422, "No job type names this producer team."),
@@ -82,7 +83,8 @@ def people(request: PersonRequest) -> HttpResponse:
     context = {
         "form": form,
         "tenants": tenants[:TENANTS_LISTED],
-        "table": PeopleTable(found[:PAGE_SIZE]),
+        # A host project signs its users in itself, so a mounted dashboard does not know when.
+        "table": PeopleTable(found[:PAGE_SIZE], exclude=() if options.is_own_project() else ("last_login",)),
         "matches": matches,
         "may_add": options.PEOPLE_TABLE and request.person.menu.administers_all,
         "onward": found[PAGE_SIZE - 1].username if len(found) > PAGE_SIZE else "",

@@ -150,3 +150,24 @@ def test_static_files_are_cached_only_under_their_own_version(site: Mounted) -> 
     assert "immutable" in client.get(f"/static/{version}/css/tokens.css").headers["Cache-Control"]
     assert client.get(f"/static/{'0' * 12}/css/tokens.css").headers["Cache-Control"] == "no-store"
     assert client.get(f"/static/{version}/%2e%2e/version.py").status_code == 404
+
+
+def test_an_account_from_before_the_mount_is_no_successor_of_the_last_administrator(site: Mounted) -> None:
+    former = add_person("first-user", None, role="administrator")
+    last = add_person("last-administrator", None, role="administrator")
+    others = "DELETE FROM fencewatch.membership WHERE role = 'administrator' AND user_id NOT IN (%s, %s)"
+    sql(site, others, former.pk, last.pk)
+    removal = {"change": "take", "right": "administrator:all", "reason": "tidying"}
+    with site.client(last) as client:
+        assert client.post(f"/people/{last.pk}/change/", data=removal).status_code == 409
+        assert "not an account of your project" in client.get(f"/people/{former.pk}/").text
+        assert client.post(f"/people/{former.pk}/change/", data=removal).status_code in (302, 303)
+
+
+def test_the_people_pages_claim_no_last_sign_in(site: Mounted) -> None:
+    user = add_person("signs-in-elsewhere", NORTH, role="administrator")
+    with site.client(user) as client:
+        for path in ("/people/", f"/people/{user.pk}/"):
+            shown = client.get(path).text
+            assert "Project account" in shown
+            assert "Last sign-in" not in shown
