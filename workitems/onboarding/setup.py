@@ -48,6 +48,7 @@ from fencewatch.workitems.onboarding.upgrades import variables as former
 from fencewatch.workitems.retention.rules import name_owner
 
 PROJECT, CONTEXT_KEY, JOBS_ROLE = "FENCEWATCH_PROJECT", "FENCEWATCH_CONTEXT_KEY", "FENCEWATCH_SAME_DATABASE_ROLE"
+DEFAULT_TENANT = "main"
 NO_DATABASE = (
     "there is no manage.py in this folder. Go to the folder of your project; or name a database without one by"
     " --admin-url postgresql://postgres:...@host/database."
@@ -394,7 +395,8 @@ class Setup(SetupSteps):
 
     def _first_tenant(self) -> None:
         if not fetch_value("SELECT count(*) FROM fencewatch.tenant", using="owner"):
-            add_tenant(tenant_id=self.tenant)
+            # A chosen id stays off the pages. The default one is no secret, and reads better than a digest.
+            add_tenant(tenant_id=self.tenant, label="Main" if self.tenant == DEFAULT_TENANT else "")
             self.say(f"Added the tenant {self.tenant}. While it is the only one, no job has to name it.")
 
     def _add_host_user(self, name: str) -> None:

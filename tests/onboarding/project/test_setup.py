@@ -76,6 +76,8 @@ def test_a_second_set_up_keeps_passwords_keys_and_people(shop: Shop, server: Ser
     assert (shop.folder / "fencewatch.env").stat().st_mode & 0o777 == 0o600
     assert "Sign in as" in first
     assert "Sign in as" not in second
+    with server.connect("shop") as connection:
+        assert connection.execute("SELECT tenant_id, label FROM fencewatch.tenant").fetchall() == [("main", "Main")]
 
 
 @pytest.mark.long

@@ -7,7 +7,7 @@ from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management.arguments import new_name
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.project import environment_file
-from fencewatch.workitems.onboarding.setup import Setup
+from fencewatch.workitems.onboarding.setup import DEFAULT_TENANT, Setup
 from fencewatch.workitems.readiness.doctor.backups import backups
 
 
@@ -26,7 +26,9 @@ class Command(PlainCommand):
             help="an administrator's URL, such as postgresql://postgres:...@host/shop (default: the project's role)",
         )
         parser.add_argument("--print", action="store_true", help="print the SQL for a DBA, and change no database")
-        parser.add_argument("--tenant", type=new_name, default="main", help="the first tenant (default: %(default)s)")
+        parser.add_argument(
+            "--tenant", type=new_name, default=DEFAULT_TENANT, help="the first tenant (default: %(default)s)"
+        )
         parser.add_argument("--person", help="a user who gets all roles (default: you, if there is no user yet)")
         parser.add_argument(
             "--people", choices=("own", "project"), help="which accounts users sign in with (default: own)"
