@@ -42,7 +42,7 @@ class Bearer(AuthBase):
         raise Problem(
             401,
             "invalid_token",
-            "The token is not valid here. It may have expired or been revoked. Make a new one.",
+            "The token is not valid here. It has expired, was revoked or is of another kind. Make a new one.",
             headers={"WWW-Authenticate": f'{_CHALLENGE}, error="invalid_token"'},
         )
 
