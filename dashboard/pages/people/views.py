@@ -33,8 +33,10 @@ REFUSALS = {
     "own_account": (403, "You cannot close your own account. Ask another administrator."),
     "own_rights": (
         403,
-        "Nobody gives themselves more rights, and this account counts as yours: it invited or reset you, or only one"
-        " of you is linked to single sign-on. Ask another administrator, or link the account that is not.",
+        (
+            "Nobody gives themselves more rights, and this account counts as yours: it invited or reset you, or only"
+            " one of you is linked to single sign-on. Ask another administrator, or link the other account."
+        ),
     ),
     "no_such_user": (422, "You administer no account with exactly this name. Invite the person instead."),
     "no_such_team": (422, "No job type names this producer team."),
