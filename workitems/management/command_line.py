@@ -33,6 +33,9 @@ HELP = f"""Fencewatch {__version__} runs background work that must not happen tw
   fencewatch tenant, member, team, permission (or right)
                        manage tenants, users' roles, teams and permissions
   fencewatch user      let a user in when no other way works
+  fencewatch group     give roles by the groups of single sign-on
+  fencewatch webhook_token
+                       let a program settle items over the HTTP API
   fencewatch shard     add and list shards (or: database)
   fencewatch notifications
                        list and test notification channels (or: notices)
