@@ -15,6 +15,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.cluster.sharding import joining, metadata_sync
 from fencewatch.workitems.cluster.sharding.tasks import carry
 from fencewatch.workitems.db import shards, tenancy
+from fencewatch.workitems.jobs import webhook_tokens
 from fencewatch.workitems.jobs.job_type_table import release_hold
 from fencewatch.workitems.retention import erasures, tasks
 from tests.cluster.comparing import TABLES, call, hold_in, holds, in_each, unequal_tables
@@ -39,6 +40,11 @@ def test_all_that_main_decides_reaches_a_database_that_was_away_by_the_keeper_al
         main.execute("INSERT INTO drill VALUES (gen_random_uuid(), 'kill', 'test.job', 'test', true, '', '', now())")
         call("owner", "confirm_by_command", json.dumps([{"job_type": JOB_TYPE, "kind": "owner", "says": "Ada"}]), 3)
         call_command("retention", "set", "payload", "--days=30", "--reason=less")
+        webhook_tokens.add(tenant_ids=["tenant-far"], job_types=[JOB_TYPE], label="gateway", days=1)
+        call("owner", "separate_account", ada.pk)
+        call("owner", "map_group", "on-call", "tenant-far", "viewer", None)
+        main.execute("INSERT INTO oidc_identity VALUES (%s, 'https://id.example', 'ada', '{}', 'infinity')", [ada.pk])
+        main.execute("INSERT INTO second_factor VALUES (%s, '', '{}')", [ada.pk])
         assert metadata_sync.sync() == {"west": "away"}
     assert unequal_tables(three) == list(TABLES)
     with shards.on_shard("west"):

@@ -67,16 +67,17 @@ MOVED = (
 )
 # Each shard derives these from its items.
 DERIVED = ("item_key", "waiting_count")
-IN_EVERY_DATABASE = ("tenant", "erased_tenant", "membership", "worker_scope", "group_mapping")
+IN_EVERY_DATABASE = (
+    *("tenant", "erased_tenant", "membership", "worker_scope", "group_mapping", "personal_token", "webhook_token"),
+)
 # Records of what happened on one shard, often to several tenants at once. unfinished.sql applies erasures to them.
 STAYING = (
     *("audit_entry", "audit_text", "batch", "batch_item", "erasure", "erasure_item", "action_token", "taken_cause"),
     *("report", "report_part", "report_item", "minute_total", "tenant_move", "set_aside", "owed_erasure"),
-    *("rollup", "rollup_delta", "cause_rollup", "marker", "worker_release"),
+    *("rollup", "rollup_delta", "cause_rollup", "marker", "worker_release", "one_time_link"),
 )
 OF_NO_TENANT = (
-    "oidc_identity",
-    *("account_tie", "one_time_link"),
+    *("account_tie", "oidc_identity", "second_factor"),
     *("adoption", "archive_round", "audit_leaf", "audit_publication", "audit_seal", "audit_unsealed", "auth_group"),
     *("auth_group_permissions", "auth_permission", "auth_user", "auth_user_groups", "auth_user_user_permissions"),
     *("check_round", "context_key", "control_check", "counted", "decided", "django_content_type", "django_migrations"),
@@ -91,9 +92,9 @@ OF_NO_TENANT = (
         "notice",
         "notice_channel",
     ),
-    *("parcel_key", "personal_token", "probe", "replaced_task", "report_columns", "retention_count", "retention_round"),
+    *("parcel_key", "probe", "replaced_task", "report_columns", "retention_count", "retention_round"),
     *("retention_rule", "shadow_application", "shadow_finding", "shadow_period", "shadow_task", "shared_hold"),
     *("sign_in_failure", "sign_in_limit", "statement", "team_member", "teams_decide", "this_database", "turn"),
-    *("epoch", "job_name", "rolled_up", "second_factor", "server_run", "task_run", "webhook_token"),
+    *("epoch", "job_name", "rolled_up", "server_run", "task_run"),
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "twin_search", "verb_right", "worker_presence"),
 )
