@@ -46,7 +46,7 @@ def test_a_removal_of_each_kind_is_a_break() -> None:
             "route",
             "script",
         ),
-        *("sql", "task", "variable"),
+        *("api", "sql", "task", "variable"),
     }
     for line in kinds.values():
         alike = [other for other in RELEASED if other.partition(" is ")[0] == line.partition(" is ")[0]]
