@@ -25,7 +25,10 @@ SCHEMAS = {
     8: "a991e694",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
-HARMLESS = {"constraint plain_external_runs_once on job_type": "it allows more, and only for job types from a file"}
+HARMLESS = {
+    "constraint plain_external_runs_once on job_type": "it allows more, and only for job types from a file",
+    "constraint membership_role_known on membership": "it allows one more role, whose rows a dashboard cannot read",
+}
 
 
 def code_of(commit: str) -> Path:

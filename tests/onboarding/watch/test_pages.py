@@ -11,6 +11,7 @@ from django.test import Client
 from django.urls import URLPattern
 
 from fencewatch.dashboard import urls
+from fencewatch.dashboard.watch import urls as watch_urls
 from fencewatch.dashboard.watch.views import READ_ONLY_ROUTES
 from fencewatch.workitems.onboarding.watch.mirror import Mirror
 from fencewatch.workitems.onboarding.watch.polling import Poller
@@ -88,7 +89,9 @@ def test_no_form_changes_the_mirror_and_only_reveal_works(team: Team, watching: 
     item, everything = watching.item("unknown-1"), "SELECT w::text FROM work_item w"
     before = watching.database.superuser.execute(everything).fetchall()
     routes = [one for one in urls.urlpatterns if isinstance(one, URLPattern) and one.name not in READ_ONLY_ROUTES]
-    paths = [f"/{one.pattern}" for one in routes if "<" not in str(one.pattern)]
+    paths = [f"/{one.pattern}" for one in routes if "<" not in str(one.pattern) and one in watch_urls.urlpatterns]
+    for path in ("/people/", "/account/tokens/", "/link/", "/api/v1/holds"):
+        assert (path, watching.client.post(path).status_code) == (path, 404)
     for path in (*paths, f"{item}verdict/", f"{item}redrive/", f"{item}request/reveal/"):
         response = watching.client.post(path)
         assert (path, response.status_code, "Nothing was done" in response.text) == (path, 403, True)
