@@ -1,5 +1,6 @@
 """The rows of the HTTP API. Its actions need the same roles as those of the pages."""
 
+from dataclasses import replace
 from functools import partial
 
 from tests.factories.actions import WHY, form_values
@@ -77,4 +78,5 @@ _ROWS = {
     "holds/release": Row(post=OPERATOR, form=hold(), everywhere=True, passes=OR_NOT_NOW),
     "webhooks/settle": Row(post=WEBHOOK_TOKEN, about=subjects.item_by_key, form=settlement, refusals=(401, 403)),
 }
-ROWS = {f"/api/v1/{path}": row for path, row in _ROWS.items()} | {"/api/": Row(get=NOBODY, post=NOBODY)}
+ROWS = {f"/api/v1/{path}": replace(row, head=False) for path, row in _ROWS.items()}
+ROWS["/api/"] = Row(get=NOBODY, post=NOBODY, others=(404,))

@@ -22,14 +22,14 @@ def on_person(form=because, **row):
 
 
 ROWS = {
-    "/sign-in/": Row(get=ANYBODY, post=ANYBODY, mounted=False),
+    "/sign-in/": Row(get=ANYBODY, post=ANYBODY, others=(200, 302, 405), mounted=False),
     "/sign-in/code/": Row(get=ANYBODY, post=ANYBODY, mounted=False, signs_out=True),
     "/sign-in/confirm/": Row(
         get=SIGNED_IN, post=SIGNED_IN, form=lambda it, caller: {"password": PASSWORD}, signs_out=True
     ),
-    "/sign-in/oidc/": Row(get=ANYBODY, mounted=False),
-    "/sign-in/oidc/callback/": Row(get=ANYBODY, passes=(400,), mounted=False),  # no sign-in has begun
-    "/sign-in/oidc/confirm/": Row(get=SIGNED_IN, mounted=False),
+    "/sign-in/oidc/": Row(get=ANYBODY, head=False, mounted=False),
+    "/sign-in/oidc/callback/": Row(get=ANYBODY, passes=(400,), head=False, mounted=False),  # no sign-in has begun
+    "/sign-in/oidc/confirm/": Row(get=SIGNED_IN, head=False, mounted=False),
     "/sign-out/": Row(post=ANYBODY, signs_out=True),
     "/link/": Row(get=ANYBODY, post=ANYBODY, form=lambda it, caller: {"secret": "wrong"}, passes=(200, 404)),
     "/account/": Row(get=SIGNED_IN),

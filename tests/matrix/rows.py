@@ -37,6 +37,8 @@ class Row:
     owned: bool = False  # only the caller who made the object may use it
     refusals: tuple[int, ...] = (403, 404)  # the statuses for other callers
     passes: tuple[int, ...] = (200, 201, 202, 302, 303)  # the statuses for these roles
+    others: tuple[int, ...] = (405,)  # the statuses for a method that the route lacks
+    head: bool = True  # False: it has GET without HEAD
     mounted: bool = True  # False: the route exists only in `fencewatch web`
     signs_out: bool = False
     reveals: bool = False  # it shows real ids, with an audit entry

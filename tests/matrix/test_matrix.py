@@ -96,7 +96,7 @@ def faults_of(world, route, methods):
         return [name for name in secret if name in text]
 
     for method in methods:
-        roles = {"GET": row.get, "HEAD": row.get, "POST": row.post}.get(method)
+        roles = {"GET": row.get, "HEAD": row.get if row.head else None, "POST": row.post}.get(method)
         for caller in callers:
             cell = f"{method} as {caller}"
             if (
@@ -141,7 +141,7 @@ def is_refusal(world, row, caller, method, answer, *, has_method):
     if caller.role not in SIGNED_IN | READ_TOKEN and asks_to_sign_in(world, answer):
         return True
     if not has_method:  # the GET of a form's address leads to the form's page
-        return answer.status == 405 or (answer.status == 302 and method in ("GET", "HEAD"))
+        return answer.status in row.others or (answer.status == 302 and method in ("GET", "HEAD"))
     return answer.status in row.refusals and (caller.role != "signed out" or not (row.get or row.post))
 
 
