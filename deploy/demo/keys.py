@@ -29,7 +29,7 @@ def load(*, folder: Path) -> Keys:
     path = folder / "keys.json"
     if path.exists():
         stored = json.loads(path.read_text())
-        # An earlier version of the demo had fewer users and roles.
+        # Add the users and roles that the stored file lacks.
         if added := {one.username: new_password() for one in PEOPLE if one.username not in stored["people"]}:
             stored["people"] |= added
             write_private(path, json.dumps(stored))

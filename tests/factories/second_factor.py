@@ -19,7 +19,7 @@ NOW = datetime(2026, 3, 1, 12, 0, 10, tzinfo=UTC)
 
 @dataclass(frozen=True, kw_only=True)
 class App:
-    """What a user keeps after the set-up, and the browser in which they did it."""
+    """A user's TOTP key and recovery codes, and the client that set them up."""
 
     key: str
     recovery_codes: list[str]
@@ -73,5 +73,5 @@ def after_password(name: str, client: Client | None = None, **more: str) -> Clie
 
 
 def is_signed_in(client: Client) -> bool:
-    """Whether the client gets a page that needs a sign-in."""
+    """Return True if the client gets a page that needs a sign-in."""
     return client.get("/runbooks/").status_code == 200 and "_auth_user_id" in client.session

@@ -1,4 +1,4 @@
-"""What holds for every endpoint of the HTTP API: tokens, limits, errors and the OpenAPI document."""
+"""Rules common to all endpoints of the HTTP API: tokens, limits, errors and the OpenAPI document."""
 
 import json
 import re

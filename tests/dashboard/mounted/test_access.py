@@ -1,4 +1,4 @@
-"""Who gets into a mounted dashboard: the host project says who somebody is, and memberships what they may do."""
+"""Access to a mounted dashboard: the host project authenticates, and memberships authorise."""
 
 import json
 from collections.abc import Iterator
