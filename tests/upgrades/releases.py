@@ -23,6 +23,7 @@ SCHEMAS = {
     6: "917e3462",
     7: "66cddd67",
     8: "a991e694",
+    9: "8a148e1d",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {
