@@ -4,6 +4,7 @@ import argparse
 import os
 import platform
 import sys
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import product
 from pathlib import Path
@@ -11,7 +12,7 @@ from pathlib import Path
 import psycopg
 
 from fencewatch.demo import servers
-from tests.benchmarks.cells import ENGINES, PROCESSES, ROOT, ROWS
+from tests.benchmarks.cells import ENGINES, PROCESSES, ROOT, ROWS, Row
 from tests.benchmarks.runs import Queue, Void
 from tests.benchmarks.table import Table
 
@@ -23,6 +24,7 @@ SHOWN = ("fsync", "synchronous_commit", *SETTINGS)
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make bench", epilog="Ctrl-C ends it early, with what was measured so far.")
     parser.add_argument("--only", nargs="+", default=[""], help="rows whose title contains one of these words")
+    parser.add_argument("--columns", nargs="+", default=[""], help="columns whose title starts with one of these")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--share", type=float, default=1, help="the share of the jobs of each run, for a quick look")
     parser.add_argument("--finished", type=int, default=1_000_000, help="how many finished jobs there are at the start")
@@ -30,7 +32,7 @@ def main() -> int:
     server = servers.start_postgres(folder=FOLDER / "postgres", settings=SETTINGS)
     try:
         print(machine(server), flush=True)
-        table = Table(rows=[row for row in ROWS if any(word.lower() in row.title.lower() for word in options.only)])
+        table = Table(rows=[row for row in ROWS if _is_chosen(row, options.only)])
         with suppress(KeyboardInterrupt):
             _measure(table, server, options)
     finally:
@@ -40,11 +42,15 @@ def main() -> int:
     return 1 if table.voids else 0
 
 
+def _is_chosen(row: Row, words: Sequence[str]) -> bool:
+    return any(word.lower() in row.title.lower() for word in words)
+
+
 def _measure(table: Table, server: servers.Postgres, options: argparse.Namespace) -> None:
     """All queues take turns for each column, so that other load on the machine slows all of them."""
     queues: dict[str, Queue] = {}
     for number, column, row in product(range(1, options.rounds + 1), PROCESSES, table.rows):
-        if column not in row.cells:
+        if column not in row.cells or not column.startswith(tuple(options.columns)):
             continue
         if row.engine not in queues:
             queues[row.engine] = _queue(row.engine, server)

@@ -9,13 +9,14 @@ import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
 import psycopg
 
-from fencewatch.demo.descendants import descendants
+from tests.benchmarks import usage
 from tests.benchmarks.cells import ROOT, Cell, Engine
 
 type Worker = subprocess.Popen[bytes]
@@ -32,12 +33,23 @@ class Void(Exception):
 
 @dataclass(frozen=True, kw_only=True)
 class Measured:
-    """Jobs per second; commits per job; and the highest memory of all worker processes (PSS) in MB."""
+    """Jobs per second; commits and microseconds of CPU per job; the highest memory of all worker processes (PSS) in MB."""
 
     enqueued: float
     done: float
     commits: float
     memory: float
+    worker_cpu: float
+    server_cpu: float
+
+
+@dataclass(frozen=True, kw_only=True)
+class Reading:
+    """A time, and the seconds of CPU that the workers and PostgreSQL had used by then."""
+
+    at: float
+    workers: float
+    server: float
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -65,12 +77,16 @@ class Queue:
                 superuser.execute("CHECKPOINT")
             commits = self._commits()
             with self._workers(cell, processes=processes) as workers:
-                started = time.monotonic()
+                started = replace(self._read(workers), at=time.monotonic())
                 ended, memory = self._finish(cell, workers)
-                took = ended - started
             commits = self._commits() - commits
         return Measured(
-            enqueued=cell.jobs / seconds, done=cell.jobs / took, commits=commits / cell.jobs, memory=memory / 1e6
+            enqueued=cell.jobs / seconds,
+            done=cell.jobs / (ended.at - started.at),
+            commits=commits / cell.jobs,
+            memory=memory / 1e6,
+            worker_cpu=(ended.workers - started.workers) / cell.jobs * 1e6,
+            server_cpu=(ended.server - started.server) / cell.jobs * 1e6,
         )
 
     def trickle(self, cell: Cell) -> list[float]:
@@ -95,9 +111,10 @@ class Queue:
             self._finish(cell, workers)
             waits += _ask(workers, "waits")[0]["waits"]
 
-    def _finish(self, cell: Cell, workers: Sequence[Worker]) -> tuple[float, int]:
+    def _finish(self, cell: Cell, workers: Sequence[Worker]) -> tuple[Reading, int]:
         """Wait until no job is left. Returns when that was, and the highest memory in bytes."""
         with self._connect() as superuser:
+            pids = [worker.pid for worker in workers]
             deadline, memory = time.monotonic() + LONGEST_SECONDS, 0
             for look in itertools.count():
                 now = time.monotonic()  # before the question, since its answer takes long where finished jobs are kept
@@ -108,11 +125,23 @@ class Queue:
                 if time.monotonic() > deadline:
                     raise Void(f"after {LONGEST_SECONDS} s only {ran:,} of {cell.jobs:,} jobs had run; see {self.log}")
                 if look % MEMORY_EVERY == 0:
-                    memory = max(memory, _memory(workers))
+                    memory = max(memory, usage.memory_bytes(pids))
                 time.sleep(LOOK_SECONDS)
             if ran != cell.jobs:
                 raise Void(f"{ran:,} jobs ran instead of {cell.jobs:,}")
-            return now, max(memory, _memory(workers))
+            return replace(self._read(workers), at=now), max(memory, usage.memory_bytes(pids))
+
+    def _read(self, workers: Sequence[Worker]) -> Reading:
+        return Reading(
+            at=time.monotonic(),
+            workers=usage.cpu_seconds(worker.pid for worker in workers),
+            server=usage.cpu_seconds([self._postmaster]),
+        )
+
+    @cached_property
+    def _postmaster(self) -> int:
+        with self._connect() as superuser:
+            return usage.parent(superuser.info.backend_pid)
 
     @contextmanager
     def counted(self, cell: Cell) -> Iterator[None]:
@@ -208,13 +237,3 @@ def _told(worker: Worker) -> dict[str, Any]:
     if not line:
         raise Void("a worker ended by itself")
     return dict(json.loads(line))
-
-
-def _memory(workers: Sequence[Worker]) -> int:
-    """The memory of the workers and their descendants in bytes. A shared page is divided among those that share it."""
-    total = 0
-    for pid in [pid for worker in workers for pid in (worker.pid, *descendants(worker.pid))]:
-        for line in Path(f"/proc/{pid}/smaps_rollup").read_text().splitlines():
-            if line.startswith("Pss:"):
-                total += int(line.split()[1]) * 1024
-    return total

@@ -11,6 +11,12 @@ from tests.benchmarks.runs import Measured, Queue
 
 DRAINS = (ONE, FOUR, CALLS)
 HEAD = ("jobs/s", *DRAINS, "bulk enqueue", "memory, MB", "commits per job", f"{IDLE}, ms")
+CPU_HEAD = ("CPU per job, µs: workers + PostgreSQL", *DRAINS)
+
+
+def markdown(head: Sequence[str], lines: Sequence[Sequence[str]]) -> str:
+    rule = ("---", *["---:"] * (len(head) - 1))
+    return "\n".join(f"| {' | '.join(line)} |" for line in (head, rule, *lines))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,8 +40,14 @@ class Table:
         runs[-1] = queue.drain(replace(cell, jobs=max(int(cell.jobs * share), 1)), processes=PROCESSES[column])
 
     def __str__(self) -> str:
-        lines = [HEAD, ("---", *["---:"] * (len(HEAD) - 1)), *[self._line(row) for row in self.rows]]
-        return "\n".join(f"| {' | '.join(line)} |" for line in lines)
+        speeds = markdown(HEAD, [self._line(row) for row in self.rows])
+        costs = markdown(CPU_HEAD, [(row.title, *[self._cpu(row, column) for column in DRAINS]) for row in self.rows])
+        return f"{speeds}\n\n{costs}"
+
+    def _cpu(self, row: Row, column: str) -> str:
+        if not any(self._all(row, column, "done")):
+            return ""
+        return f"{self._median(row, column, 'worker_cpu'):,.0f} + {self._median(row, column, 'server_cpu'):,.0f}"
 
     def _line(self, row: Row) -> tuple[str, ...]:
         measured = [column for column in DRAINS if column in row.cells]

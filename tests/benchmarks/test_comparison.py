@@ -17,14 +17,14 @@ THEIRS = Row(title="other", engine="other", cells={ONE: CELL})
 
 
 def measured(speed: float) -> Measured:
-    return Measured(enqueued=10 * speed, done=speed, commits=2, memory=30)
+    return Measured(enqueued=10 * speed, done=speed, commits=2, memory=30, worker_cpu=1_200, server_cpu=45)
 
 
 def line_of(row: Row, *, ours: list[Measured | None], theirs: list[Measured | None]) -> list[str]:
     table = Table(rows=[OURS, THEIRS], versions={"other": "1.2"})
     table.runs["ours", ONE] += ours
     table.runs["other", ONE] += theirs
-    (line,) = [line for line in str(table).splitlines() if line.startswith(f"| {row.title}")]
+    line, _ = [line for line in str(table).splitlines() if line.startswith(f"| {row.title}")]
     return [text.strip() for text in line.split("|")[1:-1]]
 
 
