@@ -43,7 +43,7 @@ SCHEMAS = st.recursive(
 
 @given(VALUES, SCHEMAS)
 def test_what_the_quick_look_accepts_follows_the_schema(value: Any, schema: dict[str, Any]) -> None:
-    if validator._surely_follows(value, schema):
+    if validator.surely_follows(value, schema):
         full = validator.VALIDATOR(schema, format_checker=FormatChecker())
         assert list(full.iter_errors(value)) == []
 
@@ -51,6 +51,6 @@ def test_what_the_quick_look_accepts_follows_the_schema(value: Any, schema: dict
 def test_a_schema_with_a_pattern_or_a_format_gets_no_quick_look() -> None:
     """The libraries read them differently."""
     for rule in ({"pattern": "^a$"}, {"format": "date"}, {"properties": {"a": {"items": {"pattern": "a"}}}}):
-        assert not validator._surely_follows("a", rule)
-        assert not validator._surely_follows({}, {"properties": {"b": rule}})
-    assert validator._surely_follows("a", {"type": "string"})
+        assert not validator.surely_follows("a", rule)
+        assert not validator.surely_follows({}, {"properties": {"b": rule}})
+    assert validator.surely_follows("a", {"type": "string"})

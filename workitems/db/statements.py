@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -44,6 +44,24 @@ def fetch_value(sql: str, parameters: Parameters = None, *, using: str) -> Any:
     """Execute a query and return the first column of its first row, or None if it has no rows."""
     rows = fetch_all(sql, parameters, using=using)
     return rows[0][0] if rows else None
+
+
+def array_text(values: Sequence[str | float | None]) -> str:
+    """Return the text form of a PostgreSQL array, for a parameter such as `%s::text[]`.
+
+    psycopg encodes a list element by element in Python, which takes ten times as long.
+    """
+    if values and type(values[0]) is int and None not in values:
+        return f"{{{','.join(map(str, values))}}}"
+    with suppress(TypeError):  # not all are strings
+        text = '","'.join(values)  # type: ignore[arg-type]
+        if "\\" not in text and text.count('"') == 2 * len(values) - 2:
+            return f'{{"{text}"}}'
+    return f"{{{','.join(map(_element_text, values))}}}"
+
+
+def _element_text(value: str | float | None) -> str:
+    return "NULL" if value is None else '"' + str(value).replace("\\", "\\\\").replace('"', '\\"') + '"'
 
 
 @contextmanager

@@ -36,7 +36,7 @@ class AsyncWork(BaseWork):
         self.claim = work.claim
         self._work = work
         self._ask = ask
-        self._beating = asyncio.Lock()
+        self._beating: asyncio.Lock | None = None
 
     def __repr__(self) -> str:
         return f"<AsyncWork {self.claim!r}>"
@@ -70,6 +70,7 @@ class AsyncWork(BaseWork):
 
     async def heartbeat(self, progress: int) -> bool:
         """Report progress and extend the lease. See `Work.heartbeat`."""
+        self._beating = self._beating or asyncio.Lock()
         async with self._beating:  # the database would accept only one of two concurrent heartbeats
             write = self._work.next_heartbeat(progress)
             if write is None:
@@ -141,8 +142,9 @@ class Effect:
         self._work = work
 
     async def __aenter__(self) -> Self:
-        await self._work.begin()
-        self._span = traces.effect(self._work.sync)
+        work = self._work._work
+        await self._work._own(work.next_stamp())
+        self._span = traces.effect(work)
         self._span.__enter__()
         return self
 

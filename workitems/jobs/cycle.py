@@ -21,7 +21,7 @@ from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.errors import BadHandler
 from fencewatch.workitems.jobs import children, fresh_thread, job_connections
 from fencewatch.workitems.jobs.job_thread import JobThread
-from fencewatch.workitems.jobs.producer import tenant_is
+from fencewatch.workitems.jobs.producer import job_tenant, tenant_is
 from fencewatch.workitems.jobs.raised import ordinary
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.states import Target
@@ -105,10 +105,11 @@ async def run_async[T](function: Callable[[Work], Awaitable[T]], work: Work) -> 
 
     Raises: CancelledError if the lease has expired; otherwise only Exception, so that the event loop survives.
     """
-    rolled_back: list[str] = []
-    with tenant_is(work.tenant_id), JobThread() as thread:
-        apply_script_name()
+    rolled_back: Sequence[str] = ()
+    with JobThread() as thread:
+        outer_tenant = job_tenant.set(work.claim.tenant_id)
         try:
+            apply_script_name()
             returned = await function(work)
         except Exception:
             raise
@@ -117,8 +118,11 @@ async def run_async[T](function: Callable[[Work], Awaitable[T]], work: Work) -> 
                 raise
             raise ordinary(error) from error
         finally:
-            if thread.is_idle:  # a thread that is still busy closes its connections when it ends
-                rolled_back = await sync_to_async(_finish_thread)()
+            try:
+                if thread.is_idle:  # a thread that is still busy closes its connections when it ends
+                    rolled_back = await sync_to_async(_finish_thread)()
+            finally:
+                job_tenant.reset(outer_tenant)
     if rolled_back:
         raise BadHandler(_LEFT_OPEN.format(rolled_back[0]))
     return returned

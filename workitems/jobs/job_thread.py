@@ -6,7 +6,7 @@ from contextvars import Context
 from functools import partial
 from queue import SimpleQueue
 from threading import Thread
-from typing import Any, Self
+from typing import Any, Self, cast
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 
@@ -15,27 +15,36 @@ from fencewatch.workitems.jobs.raised import ordinary
 
 type Inbox = SimpleQueue[tuple[Future[Any], Callable[[], Any]] | None]
 
+_current = SyncToAsync.thread_sensitive_context
 
-class JobThread(Executor):
+
+class JobThread(ThreadSensitiveContext):
     """A context manager that gives the `sync_to_async` calls of one job their own thread, as ASGI does for a request.
 
     The thread starts at the first call. After the block, it finishes its calls, closes its connections and ends.
     Unlike asgiref's own thread it is a daemon and is never waited for, so a call that hangs does not hold up the worker.
+
+    asgiref looks up the executor of each context in a table of weak references. All instances are equal, so one entry
+    serves all jobs, and a job that makes no such call pays for none.
     """
 
     _inbox: Inbox | None = None
     _last: Future[Any] | None = None
     _is_over = False
 
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, JobThread)
+
+    def __hash__(self) -> int:
+        return hash(JobThread)
+
     def __enter__(self) -> Self:
-        context = ThreadSensitiveContext()
-        SyncToAsync.context_to_thread_executor[context] = self
-        self._token: Any = SyncToAsync.thread_sensitive_context.set(context)
+        self._token: Any = _current.set(self)
         return self
 
     def __exit__(self, *_: object) -> None:
-        SyncToAsync.thread_sensitive_context.reset(self._token)
-        self._token = None  # it refers to the job's context, which would keep this object's entry in asgiref alive
+        _current.reset(self._token)
+        self._token = None  # it refers to the job's context, which may outlive the job
         self._end()
 
     @property
@@ -60,6 +69,18 @@ class JobThread(Executor):
         inbox, self._inbox, self._last, self._is_over = self._inbox, None, None, True
         if inbox is not None:
             inbox.put(None)
+
+
+class _ToJobThread(Executor):
+    """The executor that asgiref finds for every JobThread. It passes each call on to that of the calling job."""
+
+    def submit[T](self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        """Queue a call for the thread of the current job."""
+        return cast("JobThread", _current.get()).submit(function, *args, **kwargs)
+
+
+_ANY_JOB = JobThread()
+SyncToAsync.context_to_thread_executor[_ANY_JOB] = _ToJobThread()
 
 
 class SharedThreads(ThreadPoolExecutor):

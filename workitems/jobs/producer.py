@@ -39,7 +39,7 @@ _ERRORS: dict[str, type[FencewatchError]] = {
     "42883": NotSetUp,  # there is no such function
     "42501": NotSetUp,  # this role may not use them
 }
-_of_running_job: ContextVar[str | None] = ContextVar("fencewatch_tenant", default=None)
+job_tenant: ContextVar[str | None] = ContextVar("fencewatch_tenant", default=None)
 
 
 _request: ContextVar[Any] = ContextVar("fencewatch_request", default=None)
@@ -83,7 +83,7 @@ def submit(calls: Sequence[Call], *, tenant: str | None, using: str | None = Non
 
 def present_tenant(named: str | None) -> str | None:
     """Return the tenant to enqueue for: `named`, or else the running job's, or else the one from the option TENANT."""
-    return named or _of_running_job.get() or _of_caller()
+    return named or job_tenant.get() or _of_caller()
 
 
 def database_of(tenant: str) -> str:
@@ -166,7 +166,7 @@ def _upload(call: Call, store: PayloadStore, tenant: str) -> str:
 
 def tenant_is(tenant_id: str) -> AbstractContextManager[None]:
     """Make this tenant the default for jobs enqueued within the block."""
-    return _Temporarily(_of_running_job, tenant_id)
+    return _Temporarily(job_tenant, tenant_id)
 
 
 def request_is(request: Any) -> AbstractContextManager[None]:

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Protocol
 
 from django.db import connections
@@ -80,7 +80,6 @@ class Work(BaseWork):
         self._mark = self._first_mark = 0
         self.send = send or partial(protocol.write, using=using)
         self._payload: Mapping[str, Any] | NotUnderstood | None = None
-        self.noted = References(claim)
         self.call = ApiCall()
         self.observer: Observer | None = None
 
@@ -90,6 +89,11 @@ class Work(BaseWork):
     def _call_api(self, way: str, /, *arguments: Any, **options: Any) -> Any:
         self.call.is_asked = True
         return getattr(self.api, way)(self, *arguments, **options)
+
+    @cached_property
+    def noted(self) -> References:
+        """Return the reader and writer of the provider's ids for this item's effects."""
+        return References(self.claim)
 
     @property
     def key(self) -> str:
@@ -115,6 +119,8 @@ class Work(BaseWork):
 
         Raises: PayloadRefused, which makes the worker quarantine the item. Do not catch it.
         """
+        if type(self._payload) is dict:
+            return self._payload
         if self._payload is None:
             body = self.claim.payload
             if body is None:
@@ -172,22 +178,23 @@ class Work(BaseWork):
         # Set before the write: if its response is lost, the stamp may exist, and the outcome is in doubt.
         self.has_begun = True
         self.call.stamps += 1
-        reach = self.job.reach
         if self.call.is_returned:  # this stamp covers the code after the API call
-            self.call.is_unseen = bool(reach.clients)
+            self.call.is_unseen = bool(self.job.reach.clients)
         elif self.call.is_unseen:  # from here on the job uses our key, unless the analysis says otherwise
+            reach = self.job.reach
             self.call.is_unseen = reach.has_client_before_call if self.call.is_made else not reach.names_key
         return Write(Verb.BEGIN, self.claim, is_unseen=self.call.is_unseen)
 
     def check_begin(self) -> None:
         """Raise the error that `begin` would raise if this claim may not start an effect now. Write nothing."""
-        if self.job.target == Target.A:
+        target = self.job.target
+        if target == Target.A:
             raise BadHandler(
                 "a type A handler has no outside effect to begin; write in this transaction, or change the target."
             )
-        if self.job.target == Target.E:
+        if target == Target.E:
             raise BadHandler("a type E handler has no effect to stamp; if a repeat matters, change the target.")
-        if self.job.target == Target.D and self.has_begun:
+        if self.has_begun and target == Target.D:
             raise BadHandler("a type D handler makes one call per claim; a second one is an operator's decision.")
         if self.act_before is not None and time.monotonic() >= self.act_before:
             raise BadHandler("the key's window has passed since the lookup; the next claim reconciles again.")
@@ -285,10 +292,10 @@ class Work(BaseWork):
         return self._deadline - time.monotonic()
 
     def _still_mine(self) -> None:
-        if self.is_lost or self.seconds_left() <= 0:
+        if self.is_lost or self._deadline <= time.monotonic():
             self.is_lost = True
             raise OwnershipLost
-        if self.job.target != Target.A and not self.job.is_async and connections[self.using].in_atomic_block:
+        if not self.job.is_async and self.job.target != Target.A and connections[self.using].in_atomic_block:
             raise BadHandler(
                 "an outside effect inside a database transaction: its stamp would not be durable; end it first."
             )

@@ -18,6 +18,8 @@ from fencewatch.workitems.worker.engine import Engine
 from fencewatch.workitems.worker.presence import Presence
 from fencewatch.workitems.worker.runner import end_rescuers, start_rescuer, worker_name
 
+OBJECTS_PER_SLOT = 50  # that the garbage collector tracks, for a running job and the items claimed ahead
+
 
 def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[str], None]) -> None:
     """Run items until SIGTERM or SIGINT, and then wait for running handlers. A second signal exits at once."""
@@ -52,9 +54,10 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
             election.stop()  # at once, because the last handlers may run for a long time
         return bool(stopped)
 
-    gc.collect()
+    gc.collect(1)  # a full collection would find little more, and delay the first claim by a tenth of a second
     gc.freeze()  # later collections skip everything loaded so far
-    gc.set_threshold(50_000)  # items are allocated by the thousand, and rarely form cycles
+    # Items rarely form cycles, so the objects of those that come and go must not start a collection.
+    gc.set_threshold(50_000 + OBJECTS_PER_SLOT * concurrency)
     engine.run(seconds=float("inf"), stop=stop, until_idle=False)
     scheduler.stop()
     end_rescuers()

@@ -2,15 +2,16 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import StrEnum
 from functools import cache
+from types import MappingProxyType
 from typing import Any
 
 from django.db import connections, transaction
 
 from fencewatch.workitems.db.restore import marks
-from fencewatch.workitems.db.statements import fetch_all, watch_replication
+from fencewatch.workitems.db.statements import array_text, fetch_all, watch_replication
 from fencewatch.workitems.protocol.lease import FOREIGN, PROTOCOL, Claim
 from fencewatch.workitems.states import State
 
@@ -37,6 +38,7 @@ ENDS_IN = {
     Verb.PARK: State.UNKNOWN,
     Verb.QUARANTINE: State.QUARANTINED,
 }
+_NO_DETAIL: Mapping[str, Any] = MappingProxyType({})
 
 
 @dataclass(slots=True)
@@ -46,7 +48,7 @@ class Write:
     verb: Verb
     claim: Claim
     outcome_code: str | None = None
-    detail: Mapping[str, Any] = field(default_factory=dict)  # quarantine: where the payload is wrong
+    detail: Mapping[str, Any] = _NO_DETAIL  # quarantine: where the payload is wrong
     progress: int = 0  # heartbeat
     waiting: bool = False  # release: the handler never started
     away: str | None = None  # release: the dependency that was unavailable
@@ -60,14 +62,10 @@ def send(writes: Sequence[Write], *, using: str, waits: bool = True) -> list[Sta
 
     With `waits=False`, None may also mean that another transaction has locked the item.
     """
-    groups: dict[str, list[int]] = {}
-    # All batch statements lock their rows in the order of their keys.
-    keys = [(write.claim.tenant_id, write.claim.operation_id) for write in writes]
-    for place in sorted(range(len(writes)), key=keys.__getitem__):
-        groups.setdefault("finish" if writes[place].verb in ENDS_IN else writes[place].verb, []).append(place)
     states: list[State | None] = [None] * len(writes)
     if not writes:
         return states
+    groups = _by_statement(writes)
     is_committed = not connections[using].in_atomic_block
     if is_committed:
         marks.check_in(using=using, when_due=False)
@@ -80,6 +78,15 @@ def send(writes: Sequence[Write], *, using: str, waits: bool = True) -> list[Sta
     return states
 
 
+def _by_statement(writes: Sequence[Write]) -> dict[str, list[int]]:
+    """Return the indexes of the `writes` for each statement. They are sorted by key, the order in which rows lock."""
+    # Two stable sorts of strings are faster than one of pairs.
+    places = sorted(range(len(writes)), key=[write.claim.operation_id for write in writes].__getitem__)
+    places.sort(key=[write.claim.tenant_id for write in writes].__getitem__)
+    names = ["finish" if write.verb in ENDS_IN else write.verb for write in writes]
+    return {name: [place for place in places if names[place] == name] for name in dict.fromkeys(names)}
+
+
 def _run(
     name: str, places: Sequence[int], writes: Sequence[Write], states: list[State | None], *, using: str, waits: bool
 ) -> int:
@@ -88,8 +95,8 @@ def _run(
     For `begin` and heartbeats, return the WAL position, which restore detection records. Otherwise return 0.
     """
     group = [writes[place] for place in places]
-    parameters = {**keys_of([write.claim for write in group]), **_MORE[name](group)}
-    rows = fetch_all(_text(name, waits=waits), parameters, using=using)
+    columns = {**keys_of([write.claim for write in group]), **_MORE[name](group)}
+    rows = fetch_all(_text(name, waits=waits), {key: array_text(one) for key, one in columns.items()}, using=using)
     for row in rows:
         states[places[row[0] - 1]] = _STATES[row[1]]
     return int(rows[-1][2]) if rows and name in (Verb.BEGIN, Verb.HEARTBEAT) else 0
@@ -97,7 +104,7 @@ def _run(
 
 @cache
 def _text(name: str, *, waits: bool) -> str:
-    text = PROTOCOL[name]
+    text = PROTOCOL[name].replace(")b::", ")s::")  # the arrays are sent as text
     if not waits:
         return text
     by_key = "w.tenant_id = mine.tenant_id AND w.operation_id = mine.operation_id"
@@ -139,7 +146,7 @@ _MORE: dict[str, Callable[[Sequence[Write]], dict[str, list[Any]]]] = {
     "finish": lambda group: {
         "states": [ENDS_IN[write.verb] for write in group],
         "codes": [write.outcome_code for write in group],
-        "faults": [fault_of(write.detail) for write in group],
+        "faults": [fault_of(write.detail) if write.detail else "" for write in group],
     },
     "release": lambda group: {
         "waiting": [write.waiting for write in group],

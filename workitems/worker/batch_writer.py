@@ -25,6 +25,8 @@ type Inbox = SimpleQueue[tuple[Write, Reply] | Future[None] | None]  # a future 
 
 MAX_BATCH = 1_000  # writes in one commit
 _HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.EXTEND, Verb.REFER})
+# A quarantine adds a history entry in the same transaction, and the other two cannot skip locked rows.
+_SINGLE = frozenset({Verb.QUARANTINE, Verb.WITHDRAW, Verb.DEFER})
 
 
 class BatchWriter:
@@ -73,11 +75,10 @@ class BatchWriter:
 
     def ask(self, write: Write, reply: Reply) -> None:
         """Queue a write to an item and return. Another thread calls `reply` with the item's new state or an error."""
-        # A quarantine adds a history entry in the same transaction, and the other two cannot skip locked rows.
-        if write.verb in (Verb.QUARANTINE, Verb.WITHDRAW, Verb.DEFER):
-            self._single.add([(write, reply)])
-        elif write.verb in _HANDLERS_WAIT:
+        if write.verb in _HANDLERS_WAIT:
             self._urgent.put((write, reply))
+        elif write.verb in _SINGLE:
+            self._single.add([(write, reply)])
         else:
             self._endings.put((write, reply))
 

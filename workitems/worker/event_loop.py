@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextvars import Context, copy_context
 from functools import partial
 from typing import Any
@@ -90,13 +90,40 @@ class Loop:
                 self._tasks[work] = task
 
     async def _run(self, work: Work) -> None:
+        """Process one claimed item with an async handler, and report how the claim ended.
+
+        Every coroutine and object between here and the handler costs each job time and memory, so there are few.
+        """
         ended: ClaimOutcome | None = ClaimOutcome.LEFT
         work.slot = next(SLOTS)
+        claim = work.claim
         try:
             with traces.attempt(work):
-                ended = await self._carry_out(work)
+                try:
+                    if claim.must_reconcile or claim.cleared:
+                        reconciled = await self._in_thread(reconcile_first, work)
+                        if reconciled is not None:
+                            ended = reconciled
+                            return
+                    if claim.payload is None:
+                        await self._in_thread(getattr, work, "payload")
+                    _ = work.payload
+                    with Run((work,)):
+                        last = outcome(work, await cycle.run_async(self._start, work))
+                except asyncio.CancelledError:
+                    ended = await self._in_thread(settle, StoodStill(), work)
+                except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
+                    ended = await self._in_thread(settle, error, work)
+                else:
+                    if work.is_lost or last.verb != Verb.COMPLETE:
+                        ended = await self._in_thread(write, work, last)
+                    else:
+                        traces.outcome(work, last.outcome_code)
+                        work.slot = RETURNED  # the slot is free for another handler
+                        self._writer.ask(last, partial(self._written, work, last))
+                        ended = None  # the batch writer reports it
         except BaseException as error:
-            log.error("%s of %s ended its task", show(work.claim.op_digest), work.job.name, exc_info=error)
+            log.error("%s of %s ended its task", show(claim.op_digest), work.job.name, exc_info=error)
         finally:
             self._tasks.pop(work, None)
             self._free += 1
@@ -105,42 +132,22 @@ class Loop:
             if ended is not None:
                 self._ended(work, ended)
 
-    async def _carry_out(self, work: Work) -> ClaimOutcome | None:
-        """Process one claimed item with an async handler, and return how the claim ended.
+    def _start(self, work: Work) -> Awaitable[object]:
+        job = work.job
+        if need_of(job).is_expected or job.target == Target.D or not job.reach.is_only_work:
+            return self._start_in_thread(work)
+        work.start()
+        return self._call(work)
 
-        Return None if the outcome was handed to the batch writer, which calls `_written` after writing it.
-        """
-        claim = work.claim
-        try:
-            if claim.must_reconcile or claim.cleared:
-                ended = await self._in_thread(reconcile_first, work)
-                if ended is not None:
-                    return ended
-            if claim.payload is None:
-                await self._in_thread(getattr, work, "payload")
-            _ = work.payload
-            with Run((work,)):
-                last = outcome(work, await cycle.run_async(self._start, work))
-        except asyncio.CancelledError:
-            return await self._in_thread(settle, StoodStill(), work)
-        except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
-            return await self._in_thread(settle, error, work)
-        if work.is_lost or last.verb != Verb.COMPLETE:
-            return await self._in_thread(write, work, last)
-        traces.outcome(work, last.outcome_code)
-        work.slot = RETURNED  # the slot is free for another handler
-        self._writer.ask(last, partial(self._written, work, last))
-        return None
-
-    async def _start(self, work: Work) -> object:
+    async def _start_in_thread(self, work: Work) -> object:
         if need_of(work.job).is_expected:
             await sync_to_async(_admit_and_start)(work)  # in the thread that will run the job's queries
-        elif work.job.target == Target.D or not work.job.reach.is_only_work:  # `start` writes to the database
-            await self._in_thread(work.start)
         else:
-            work.start()
-        handler: Any = work.job.handler
-        return await handler(AsyncWork(work, self._ask))
+            await self._in_thread(work.start)  # it writes to the database
+        return await self._call(work)
+
+    def _call(self, work: Work) -> Awaitable[object]:
+        return work.job.handler(AsyncWork(work, self._ask))  # type: ignore[arg-type, return-value]
 
     def _written(self, work: Work, last: Write, answer: State | Exception) -> None:
         if not isinstance(answer, Exception):

@@ -18,7 +18,13 @@ import rfc8785
 from jsonschema.exceptions import ValidationError, best_match
 
 from fencewatch.workitems.errors import BadItem
-from fencewatch.workitems.jobs.payloads.validator import EXPECTED_CHARS, broken_rules, expected_by, shown_version
+from fencewatch.workitems.jobs.payloads.validator import (
+    EXPECTED_CHARS,
+    broken_rules,
+    expected_by,
+    shown_version,
+    surely_follows,
+)
 from fencewatch.workitems.states import QuarantineReason
 
 type JsonSchema = Mapping[str, Any]
@@ -89,6 +95,8 @@ def check(
     if version is None:
         detail = {"path": "/version", "rule": "known", "known": sorted(schemas), **_found_version(value)}
         return NotUnderstood(QuarantineReason.UNKNOWN_VERSION, detail)
+    if surely_follows(value, schemas[version]):
+        return value
     fault = _schema_fault(value, schemas[version])
     if fault is not None:
         return NotUnderstood(QuarantineReason.SCHEMA_INVALID, {**fault, "version": version})
@@ -124,16 +132,24 @@ def parse(body: bytes) -> Any:
     except UnicodeDecodeError as error:
         raise Unparseable("utf8", error.start) from None
     try:
-        value = _STRICT.decode(text)
+        value = _decode(text)
     except Unparseable:
         raise
     except json.JSONDecodeError as error:
         raise Unparseable("json", len(text[: error.pos].encode())) from None
     except (ValueError, RecursionError):  # also raised for a number with thousands of digits
         raise Unparseable("json") from None
-    if _SURROGATE.search(body):
+    if "\\" in text and _SURROGATE.search(body):
         _refuse_half_pairs(value)
     return value
+
+
+def _decode(text: str) -> Any:
+    if text[:1] == "{" and text[-1] == "}":  # there is no white space to skip, which takes a third of the time
+        value, end = _STRICT.raw_decode(text)
+        if end == len(text):
+            return value
+    return _STRICT.decode(text)
 
 
 def canonical(value: Any) -> bytes:

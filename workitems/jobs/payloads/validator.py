@@ -66,7 +66,7 @@ _quick: dict[int, tuple[Mapping[str, Any], Callable[[Any], bool]]] = {}
 
 def broken_rules(value: Any, schema: Mapping[str, Any]) -> list[ValidationError]:
     """Return a value's schema violations, at most 1,000."""
-    if _surely_follows(value, schema):
+    if surely_follows(value, schema):
         return []
     validator = VALIDATOR(dict(schema), registry=referencing.Registry(), format_checker=FORMATS)
     try:
@@ -87,7 +87,7 @@ def shown_version(value: Mapping[str, Any]) -> int | None:
     return version if type(version) is int and 0 <= version <= _LARGEST_SHOWN_VERSION else None
 
 
-def _surely_follows(value: Any, schema: Mapping[str, Any]) -> bool:
+def surely_follows(value: Any, schema: Mapping[str, Any]) -> bool:
     """Return True if a fast check (jsonschema_rs) shows that `value` fits `schema`. After False, validate it fully."""
     known = _quick.get(id(schema))
     if known is None:

@@ -1,0 +1,30 @@
+"""The text form of arrays, in which workers send their batches."""
+
+from typing import Any
+
+import pytest
+
+from fencewatch.workitems.db.statements import array_text, fetch_value
+
+pytestmark = pytest.mark.usefixtures("database")
+
+
+@pytest.mark.parametrize(
+    ("kind", "values"),
+    [
+        ("text", []),
+        ("text", [""]),
+        ("text", ["north", "", " south ", "NULL", "{a,b}", "'", "%s", "\n", "é😀"]),
+        ("text", ['a","b']),
+        ("text", ['a","b', "c"]),
+        ("text", ['"', '"']),
+        ("text", ["a\\", "b"]),
+        ("text", ['\\"', None, "null"]),
+        ("bigint", [1, -2, 2**63 - 1]),
+        ("bigint", [1, None]),
+        ("float8", [0.1, 1e-7, 3.0]),
+        ("boolean", [True, False]),
+    ],
+)
+def test_postgresql_reads_the_same_values(kind: str, values: list[Any]) -> None:
+    assert fetch_value(f"SELECT %s::{kind}[]", [array_text(values)], using="worker") == values
