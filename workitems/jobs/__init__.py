@@ -8,6 +8,7 @@ from fencewatch.workitems.jobs.async_work import AsyncWork
 from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.definition import JobType, KeyRecord
 from fencewatch.workitems.jobs.function_job import Job, job
+from fencewatch.workitems.jobs.limits import Limit
 from fencewatch.workitems.jobs.providers.api import Api
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell, did_not_happen, happened
 from fencewatch.workitems.jobs.registry import job_type
@@ -25,6 +26,7 @@ __all__ = [
     "Job",
     "JobType",
     "KeyRecord",
+    "Limit",
     "Outcome",
     "OwnershipLost",
     "Settled",

@@ -11,6 +11,7 @@ from typing import Any
 
 from fencewatch.workitems.jobs.analysis.call_graph import Reach, reach_of
 from fencewatch.workitems.jobs.arguments import defaults_of
+from fencewatch.workitems.jobs.limits import Limits
 from fencewatch.workitems.jobs.payloads import JsonSchema
 from fencewatch.workitems.states import SideEffect, Target
 
@@ -48,6 +49,7 @@ class JobType:
     `approve_first_run`: no item runs until a user has approved it.
     `hold_twins`: an item needs approval if one with the same payload was enqueued within this time; None: never.
     `recent_sign_in`: users may act on its items only this soon after they signed in; None: at any time.
+    `limits`: how many items may run at once or start in a period, across all workers; None: any number.
     `together`: the handler receives a list of items, which share one transaction.
     `batch`: how many items the old function `run_batch` claims at once.
     `publish_outcomes`: the outbox reports each item's outcome to other systems.
@@ -83,6 +85,7 @@ class JobType:
     approve_first_run: bool
     hold_twins: timedelta | None = None
     recent_sign_in: timedelta | None = None
+    limits: Limits | None = None
     publish_outcomes: bool
     runbook: str = ""
     no_reconciler_because: str
@@ -186,4 +189,5 @@ class JobType:
             "schemas": {str(version): schema for version, schema in self.schema.items()},
             # Only if it is used, so that other job types keep the fingerprint that earlier releases compute.
             **({"recent_sign_in_seconds": int(self.recent_sign_in.total_seconds())} if self.recent_sign_in else {}),
+            **({"limits": self.limits.column(self.defaults)} if self.limits else {}),
         }

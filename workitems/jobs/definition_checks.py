@@ -68,6 +68,10 @@ def _faults_of_options(job: JobType) -> Iterator[tuple[str, str]]:
             yield field, "must be True or False."
     if job.approve_first_run and job.foreign_claims:
         yield "approve_first_run", "cannot be enforced for foreign workers; leave foreign_claims out."
+    if job.limits is not None:
+        yield from (("limits", sentence) for sentence in job.limits.faults(job.schema))
+        if job.foreign_claims:
+            yield "limits", "cannot be enforced for foreign workers; leave foreign_claims out."
     if job.hold_twins is not None:
         yield from _faults_of_hold_twins(job)
     recent: object = job.recent_sign_in

@@ -14,6 +14,7 @@ from fencewatch.compat import warn
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.jobs.definition import JobType, KeyRecord
 from fencewatch.workitems.jobs.definition_checks import check
+from fencewatch.workitems.jobs.limits import Limit, Limits
 from fencewatch.workitems.jobs.payloads import JsonSchema
 from fencewatch.workitems.jobs.reconcile import Reconciler
 from fencewatch.workitems.jobs.targets.celery_task import in_place_of
@@ -62,6 +63,7 @@ def job_type(
     approve_first_run: bool = False,
     hold_twins: timedelta | None = None,
     recent_sign_in: timedelta | None = None,
+    limits: Sequence[Limit] = (),
     publish_outcomes: bool = False,
     runbook: str = "",
     instead_of: object = None,
@@ -83,6 +85,7 @@ def job_type(
     `hold_twins`: hold an item for approval as a suspected duplicate if one with the same payload was enqueued within
     this time, as when a client retries with a new operation id.
     `recent_sign_in`: users may act on its items only this soon after they signed in, and never with a token.
+    `limits`: how many items may run at once or start in a period, across all workers; see docs/guides/limits.md.
     `together`: for target A. The handler takes a list of `Work`, and writes for all in one transaction. If it fails, it
     is called again for each item, with a list of one.
     `runbook`: the URL of the job type's runbook, which the dashboard and notifications link to.
@@ -126,6 +129,7 @@ def job_type(
             approve_first_run=approve_first_run,
             hold_twins=hold_twins,
             recent_sign_in=recent_sign_in,
+            limits=Limits.given(limits, of=name),
             publish_outcomes=publish_outcomes,
             runbook=runbook,
             no_reconciler_because=no_reconciler_because
@@ -138,6 +142,11 @@ def job_type(
             reconcile=reconcile,
         )
         check(definition)
+        if instead_of is not None and definition.limits is not None:
+            raise BadJobType(
+                f"{name}: limits cannot be enforced for the Celery task. Add them after the cut-over, when you remove"
+                " instead_of."
+            )
         if instead_of is not None:
             definition = replace(definition, former=replace(definition, **in_place_of(definition, instead_of)))
         if name in _registered and not _is_left_over(_registered[name]):

@@ -92,6 +92,7 @@ class JobType(ReadOnlyModel):
     approve_first_run = models.BooleanField()
     hold_twins_seconds = models.IntegerField(null=True)
     recent_sign_in_seconds = models.IntegerField(null=True)
+    limits = models.JSONField(null=True)
     publish_outcomes = models.BooleanField()
     runbook = models.TextField()
     held_until = models.DateTimeField(null=True)

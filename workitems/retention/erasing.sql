@@ -372,6 +372,7 @@ BEGIN
     DELETE FROM fencewatch.report_part p USING reports r WHERE p.report_id = r.report_id;
     DELETE FROM fencewatch.payload_seen s WHERE s.tenant_digest = e.tenant_digest;
     DELETE FROM fencewatch.twin t WHERE t.tenant_digest = e.tenant_digest;
+    DELETE FROM fencewatch.limit_start s WHERE s.tenant_digest = e.tenant_digest;
     DELETE FROM fencewatch.waiting_count c WHERE c.tenant_digest = e.tenant_digest;
     DELETE FROM fencewatch.minute_total t WHERE t.tenant_digest = e.tenant_digest;
     PERFORM fencewatch.erase_rollups(e.tenant_digest);

@@ -17,6 +17,7 @@ from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.arguments import VERSION
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.function_job import job
+from fencewatch.workitems.jobs.limits import Limits
 from fencewatch.workitems.task_backend import frameworks, options, payload, running
 
 LEASE = 3_600  # of an at-most-once task, which was not written to send heartbeats, and is never taken over
@@ -98,6 +99,8 @@ def _register(task: Any, given: dict[str, Any]) -> TaskJob:
     name, formers = given.pop("name", None) or _name(task.module_path), given.pop("former_names", ())
     if isinstance(formers, str):
         raise BadJobType(f"{task.module_path}: former_names must be a list of names.")
+    if "limits" in given:
+        given["limits"] = Limits.given(given["limits"], of=name, arguments=payload.located_arguments(task))
     defaults = {
         "owner": task.module_path.partition(".")[0],
         "schema": {VERSION: payload.schema_of(task)},

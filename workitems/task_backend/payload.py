@@ -6,6 +6,7 @@ The payload is plain JSON and not the canonical form of jobs, which turns 1.0 in
 import inspect
 import json
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import fields
 from datetime import datetime
 from typing import Any
@@ -13,6 +14,7 @@ from typing import Any
 from fencewatch.workitems.errors import BadItem
 from fencewatch.workitems.jobs import payloads
 from fencewatch.workitems.jobs.arguments import VERSION
+from fencewatch.workitems.jobs.limits import Argument
 
 # records.sql tells tasks from other jobs by this first key, and by this title of their schema.
 USING, TITLE = "@task", "task"
@@ -23,6 +25,7 @@ _BROKEN_RULES = {
     "finite_numbers": "hold NaN or infinity",
 }
 _Kind = inspect.Parameter
+_VARIADIC = (_Kind.VAR_POSITIONAL, _Kind.VAR_KEYWORD)
 
 
 def signature_of(task: Any, *, follow_wrapped: bool = False) -> inspect.Signature:
@@ -58,6 +61,23 @@ def schema_of(task: Any) -> dict[str, Any]:
         },
         "required": [USING, "args", "kwargs", "version"],
     }
+
+
+def located_arguments(task: Any) -> dict[str, Argument]:
+    """Return the location of each named argument in a task's payloads, for limits by an argument."""
+    parameters = signature_of(task).parameters
+    if all(parameter.kind in _VARIADIC for parameter in parameters.values()):  # a decorator passes them on
+        parameters = signature_of(task, follow_wrapped=True).parameters
+    located = {}
+    for place, (name, parameter) in enumerate(parameters.items()):
+        if parameter.kind in _VARIADIC:
+            continue
+        default = "null"
+        with suppress(TypeError, ValueError):  # it has none, or one that no caller can pass
+            default = json.dumps(parameter.default, allow_nan=False)
+        by_place = [] if parameter.kind is _Kind.KEYWORD_ONLY else [["args", str(place)]]
+        located[name] = Argument(paths=[*by_place, ["kwargs", name]], default=default)
+    return located
 
 
 def body_of(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], *, has_key: bool) -> bytes:

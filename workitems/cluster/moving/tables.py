@@ -74,7 +74,7 @@ IN_EVERY_DATABASE = (
 STAYING = (
     *("audit_entry", "audit_text", "batch", "batch_item", "erasure", "erasure_item", "action_token", "taken_cause"),
     *("report", "report_part", "report_item", "minute_total", "tenant_move", "set_aside", "owed_erasure"),
-    *("rollup", "rollup_delta", "cause_rollup", "marker", "worker_release", "one_time_link"),
+    *("rollup", "rollup_delta", "cause_rollup", "marker", "worker_release", "one_time_link", "limit_start"),
 )
 OF_NO_TENANT = (
     *("account_tie", "oidc_identity", "second_factor"),
@@ -95,6 +95,6 @@ OF_NO_TENANT = (
     *("parcel_key", "probe", "replaced_task", "report_columns", "retention_count", "retention_round"),
     *("retention_rule", "shadow_application", "shadow_finding", "shadow_period", "shadow_task", "shared_hold"),
     *("sign_in_failure", "sign_in_limit", "statement", "team_member", "teams_decide", "this_database", "turn"),
-    *("epoch", "job_name", "rolled_up", "server_run", "task_run"),
+    *("epoch", "job_name", "limit_state", "rolled_up", "server_run", "task_run"),
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "twin_search", "verb_right", "worker_presence"),
 )

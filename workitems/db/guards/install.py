@@ -41,6 +41,7 @@ FILES = (
     "operations/duplicates/duplicates.sql",
     "protocol/enqueue.sql",
     "protocol/presence.sql",
+    "protocol/limits.sql",
     "maintenance/leader_election.sql",
     "maintenance/task_runs.sql",
     "cluster/sharding/lookup.sql",

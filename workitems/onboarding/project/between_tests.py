@@ -20,7 +20,9 @@ from fencewatch.workitems.onboarding.project import table_grants
 from fencewatch.workitems.onboarding.project.upgrade import MADE_FOR_TESTS, as_owner, can_install, install
 
 # Tenants, their keys and their tokens stay, as job types do: a test suite may create them once.
-_OF_JOBS = sorted({*(table.name for table in MOVED), *DERIVED, "early_webhook"} - {"tenant_key", "producer_token"})
+_OF_JOBS = sorted(
+    {*(table.name for table in MOVED), *DERIVED, "early_webhook", "limit_start"} - {"tenant_key", "producer_token"}
+)
 _WRITTEN = """
     SELECT c.relname::text, ARRAY(SELECT t.tgname::text FROM pg_trigger t WHERE t.tgrelid = c.oid AND t.tgtype & 32 > 0)
       FROM pg_class c

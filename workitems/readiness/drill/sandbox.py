@@ -103,6 +103,7 @@ def sandbox(job: JobType) -> Iterator[Sandbox]:
         approve_first_run=False,
         hold_twins=None,
         recent_sign_in=None,
+        limits=None,
         publish_outcomes=False,
         former=None,  # drill the job itself, even while a Celery task still runs in its place
     )
