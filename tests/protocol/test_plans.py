@@ -10,7 +10,7 @@ import pytest
 from django.db import connections, transaction
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.protocol.lease import PROTOCOL
+from fencewatch.workitems.protocol.lease import OLDEST, PROTOCOL
 from fencewatch.workitems.protocol.writes import keys_of
 from tests.factories.items import add_job_type, enqueue, guard_off
 from tests.fixtures.cluster import TENANTS, Cluster, Database, point_aliases_at
@@ -124,6 +124,7 @@ CLAIM = {
     "fingerprint": None,
     "with_payload": True,
     "since": None,
+    **OLDEST,
 }
 
 

@@ -45,7 +45,7 @@ def entries_read(superuser: Any) -> int:
     connections["worker"].cursor().execute("SELECT pg_stat_force_next_flush()")
     ((read,),) = superuser.execute(
         "SELECT sum(idx_tup_read) FROM pg_stat_user_indexes"
-        " WHERE indexrelname IN ('work_item_queued', 'work_item_in_flight')"
+        " WHERE indexrelname IN ('work_item_queued', 'work_item_in_flight', 'work_item_partition')"
     )
     return int(read)
 

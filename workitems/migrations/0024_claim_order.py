@@ -13,10 +13,9 @@ class Migration(migrations.Migration):
     operations: ClassVar = [
         # Not `priority`, because many tables that are adopted have such a column.
         AddColumn("work_item", "claim_priority", "smallint NOT NULL DEFAULT 0"),
-        # Only a query that repeats the last condition can use this index, so it changes no other plan.
+        # With `state = 'queued'`, the planner could confuse this index with the other two of queued items.
         AddIndex(
             "work_item_partition",
-            "work_item (job_type, tenant_digest, claim_priority, available_at)"
-            " WHERE state = 'queued' AND max_attempts >= 0",
+            "work_item (job_type, tenant_digest, claim_priority, available_at) WHERE nullif(state, 'queued') IS NULL",
         ),
     ]

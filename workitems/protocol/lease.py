@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import datetime
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -17,6 +18,8 @@ from fencewatch.workitems.states import LEGACY, Target
 
 PROTOCOL = statements(Path(__file__).with_name("protocol.sql"))
 FOREIGN = "?"  # work_item.effect_system after a worker or job that may have used its own idempotency key
+COUNTED = 5_000  # `due` counts the items of each partition only if fewer than this many are due
+OLDEST = {"by_partition": False, "digests": [], "priorities": [], "heads": [], "shares": []}
 
 
 class Claim(NamedTuple):
@@ -31,6 +34,7 @@ class Claim(NamedTuple):
     `deadline`: the lease's end on this host's monotonic clock, never later than its real end.
     `idempotency_key`: None if the item uses the first release's key, which `identifiers.identity_key` computes.
     `pending_seconds`: the time since the provider first reported the operation as pending, or None.
+    `priority`: from -100 to 100; higher runs first.
     """
 
     tenant_id: str
@@ -57,6 +61,7 @@ class Claim(NamedTuple):
     deadline: float = 0.0
     idempotency_key: str | None = None
     pending_seconds: float | None = None
+    priority: int = 0
 
     def __repr__(self) -> str:
         return f"<Claim {self.op_digest.hex()[:16]} fence {self.fence}>"  # no identifiers, since logs may hold this
@@ -82,6 +87,17 @@ class Swept:
     digests: Mapping[str, Sequence[bytes]] = field(default_factory=dict, compare=False, repr=False)
 
 
+@dataclass(eq=False, slots=True)
+class Partition:
+    """The due items of one job type, tenant and priority."""
+
+    tenant_id: str = field(repr=False)
+    tenant_digest: bytes
+    priority: int
+    head: datetime  # none of them was due earlier
+    items: int  # COUNTED may mean more
+
+
 @dataclass(frozen=True, kw_only=True, slots=True)
 class Due:
     """The available work of one job type: when its first queued item is due, and whether a lease has expired."""
@@ -90,6 +106,8 @@ class Due:
     overdue: bool
     since: datetime  # the query found nothing that is due earlier
     seconds: float  # how long the query had run by then
+    at: datetime | None = None  # the database's time; `partitions` covers the items that were due by then
+    partitions: Sequence[Partition] = ()
 
 
 def claim(
@@ -101,6 +119,7 @@ def claim(
     fingerprint: str | None = None,
     with_payload: bool = False,
     since: datetime | None = None,
+    shares: Mapping[Partition, int] | None = None,
     takes_over: bool = True,
     using: str = "worker",
 ) -> list[Claim]:
@@ -108,9 +127,10 @@ def claim(
 
     `alone` promises that this process runs nothing else until the claim ends; it defaults to `limit == 1`. Only then
     are expired leases taken over (first, unless `takes_over` is false), because such an item may crash its worker.
-    `since` skips items that were due earlier, which keeps the query fast. `fingerprint` is the hash of the job type's
-    definition; if the database has another, nothing is claimed. A claim that may not have reached the synchronous
-    standby is not returned, and its lease expires.
+    `shares` says how many items to take from which partitions. Without it the oldest items are taken, whatever their
+    tenant and priority; `since` then skips those that were due earlier, which keeps the query fast. `fingerprint` is the
+    hash of the job type's definition; if the database has another, nothing is claimed. A claim that may not have reached
+    the synchronous standby is not returned, and its lease expires.
 
     Raises: RuntimeError inside a transaction, because a claim must commit before a worker acts on it. BadJobType for
     `legacy`, whose rows belong to foreign workers.
@@ -130,6 +150,14 @@ def claim(
         "with_payload": with_payload,
         "since": since,
     }
+    if shares is not None:
+        wanted |= {
+            "by_partition": True,
+            "digests": [partition.tenant_digest for partition in shares],
+            "priorities": [partition.priority for partition in shares],
+            "heads": [partition.head for partition in shares],
+            "shares": list(shares.values()),
+        }
     marks.check_in(using=using)
     taken = take({**wanted, "overdue": True, "limit": limit}, using=using) if alone and takes_over else []
     if len(taken) < limit:
@@ -139,22 +167,28 @@ def claim(
 
 def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
     """Claim items without the safety checks of `claim`. Other callers must roll their transaction back afterwards."""
-    before = time.monotonic()
+    before, parameters = time.monotonic(), {**OLDEST, **parameters}
     with watch_replication(using) as watch, _one_trip(using):
         if parameters["limit"] > 1:
             connections[using].cursor().execute("SELECT fencewatch.await_turn(%s)", [parameters["job_type"]])
         cursor = connections[using].cursor()
-        cursor.execute(PROTOCOL["claim"], parameters)
+        cursor.execute(_claim_text(parameters["overdue"], parameters["by_partition"]), parameters)
     rows = cursor.fetchall()
     if watch.unreplicated or not rows:
         return []
-    rows.sort(key=lambda row: row[-4])  # by available_at: the statement returns them in no order
+    rows.sort(key=lambda row: (-row[-2], row[-5]))  # by priority and available_at: the statement returns no order
     target = Target(rows[0][3])
     deadline = before + rows[0][10]
-    claims = [Claim._make((*row[:3], target, *row[4:-3], deadline, *row[-3:-1])) for row in rows]
+    claims = [Claim._make((*row[:3], target, *row[4:-4], deadline, *row[-4:-1])) for row in rows]
     if not connections[using].in_atomic_block:
         marks.note(rows[-1][-1], using=using, item=claims[-1].op_digest, fence=claims[-1].fence)
     return claims
+
+
+@cache
+def _claim_text(overdue: bool, by_partition: bool) -> str:
+    """Return the claim statement with its choices as constants, so that the plan has only the branch that is used."""
+    return PROTOCOL["claim"].replace("%(overdue)s", str(overdue)).replace("%(by_partition)s", str(by_partition))
 
 
 @contextmanager
@@ -172,10 +206,17 @@ def due(job_types: Mapping[str, datetime | None], *, seconds_ago: float = 0, usi
     """
     marks.check_in(using=using)
     wanted = {"job_types": list(job_types), "since": list(job_types.values()), "seconds_ago": seconds_ago}
-    return {
-        name: Due(due_in=due_in, overdue=overdue, since=since, seconds=seconds)
-        for name, due_in, overdue, since, seconds in fetch_all(PROTOCOL["due"], wanted, using=using)
-    }
+    found: dict[str, Due] = {}
+    partitions: dict[str, list[Partition]] = {name: [] for name in job_types}
+    for name, due_in, overdue, since, seconds, at, *key, items in fetch_all(
+        PROTOCOL["due"], {**wanted, "most": COUNTED}, using=using
+    ):
+        found[name] = Due(
+            due_in=due_in, overdue=overdue, since=since, seconds=seconds, at=at, partitions=partitions[name]
+        )
+        if key[0] is not None:
+            partitions[name].append(Partition(key[0], key[1], key[2], head=key[3], items=items or COUNTED))
+    return found
 
 
 def sweep(*, limit: int = 1_000, using: str = "keeper") -> Swept:

@@ -15,8 +15,9 @@
 -- that result shows that a claim is lost.
 
 -- name: claim
--- Claim items of one job type: due ones (one at a time at target D), or `overdue` ones, whose lease has expired, for a
--- worker that runs nothing else. Zero rows: there are none, or other workers were quicker.
+-- Claim items of one job type: `overdue` ones, whose lease has expired, for a worker that runs nothing else; or due ones
+-- (one at a time at target D). Those are a number of the oldest from each given partition, or else the oldest of all.
+-- Zero rows: there are none, or other workers were quicker.
 --
 -- An overdue item needs an attempt left, unless it shared its process with others: any of them may have crashed it, so
 -- that claim does not count.
@@ -53,6 +54,29 @@ UPDATE fencewatch.work_item w
                             ORDER BY q.claimed_at
                             LIMIT %(limit)s::bigint
                               FOR UPDATE SKIP LOCKED)
+                     WHEN %(by_partition)s THEN
+                     ARRAY(SELECT mine.at
+                             FROM unnest(%(digests)b::bytea[], %(priorities)b::smallint[], %(heads)b::timestamptz[],
+                                         %(shares)b::int[]) AS p (tenant_digest, priority, head, share)
+                            CROSS JOIN LATERAL (
+                                  SELECT q.ctid FROM fencewatch.work_item q
+                                   WHERE nullif(q.state, 'queued') IS NULL   -- as in the index work_item_partition
+                                     AND q.job_type = %(job_type)s
+                                     AND q.tenant_digest = p.tenant_digest
+                                     AND q.claim_priority = p.priority
+                                     AND q.available_at >= p.head
+                                     AND q.available_at <= (SELECT clock_timestamp())
+                                     AND (q.fence > 0
+                                          OR NOT coalesce((SELECT d.approve_first_run FROM fencewatch.job_type d
+                                                            WHERE d.name = %(job_type)s),
+                                                          false))
+                                   ORDER BY q.available_at
+                                   LIMIT p.share
+                                     FOR UPDATE SKIP LOCKED) mine (at)
+                            WHERE p.tenant_digest <> ALL ((SELECT fencewatch.resting_tenants())::bytea[])
+                            LIMIT (SELECT CASE d.target WHEN 'D' THEN 1 ELSE %(limit)s::bigint END
+                                     FROM fencewatch.job_type d
+                                    WHERE d.name = %(job_type)s))
                      ELSE
                      ARRAY(SELECT q.ctid FROM fencewatch.work_item q
                             WHERE q.state = 'queued'
@@ -90,16 +114,20 @@ RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_ow
                       WHERE p.tenant_id = w.tenant_id AND p.payload_ref = w.payload_ref
                         AND octet_length(p.body) <= 8192) END AS payload,
           w.available_at, w.idempotency_key::text,
-          date_part('epoch', w.claimed_at - w.pending_since) AS pending_seconds,
+          date_part('epoch', w.claimed_at - w.pending_since) AS pending_seconds, w.claim_priority,
           (pg_current_wal_insert_lsn() - '0/0')::bigint AS lsn;   -- for the high-water mark
 
 -- name: due
 -- Return, by job type, the seconds until its first queued item is due, and whether a lease expired some seconds ago.
 -- Leases are checked only without `since` (worker/claim_cursor.py). Job types on hold are omitted.
-SELECT t.name, extract(epoch FROM q.available_at - clock_timestamp())::float8 AS due_in,
+--
+-- There is a row for each partition that has items due, with their number. If `most` items or more are due, they are not
+-- read. Instead the query skips through the index from one partition to the next, and their numbers are null.
+SELECT t.name, date_part('epoch', q.available_at - clock_timestamp()) AS due_in,
        o.found IS NOT NULL AS overdue,
        least(q.available_at, asked.at) AS since,
-       date_part('epoch', clock_timestamp() - asked.at) AS seconds
+       date_part('epoch', clock_timestamp() - asked.at) AS seconds, asked.at,
+       p.tenant_id, p.tenant_digest, p.priority, p.head, p.items
   FROM (SELECT clock_timestamp() AS at, %(job_types)s::text[] AS names) asked   -- so the clock is read first
  CROSS JOIN LATERAL unnest(asked.names, %(since)s::timestamptz[]) AS t (name, since)
   LEFT JOIN LATERAL (SELECT i.available_at FROM fencewatch.work_item i
@@ -119,6 +147,27 @@ SELECT t.name, extract(epoch FROM q.available_at - clock_timestamp())::float8 AS
                       LIMIT 1
                         -- a transaction of type A may outlive its lease
                         FOR KEY SHARE SKIP LOCKED) o ON true
+  LEFT JOIN LATERAL (
+       WITH RECURSIVE oldest AS MATERIALIZED (
+           SELECT i.tenant_id, i.tenant_digest, i.claim_priority, i.available_at FROM fencewatch.work_item i
+            WHERE i.state = 'queued' AND i.job_type = t.name AND i.available_at BETWEEN q.available_at AND asked.at
+            ORDER BY i.available_at
+            LIMIT %(most)s::bigint),
+       heads (tenant_id, tenant_digest, priority, head) AS (
+           SELECT NULL::text, ''::bytea, 0::smallint, NULL::timestamptz FROM oldest HAVING count(*) = %(most)s::bigint
+           UNION ALL
+           SELECT next.* FROM heads h
+            CROSS JOIN LATERAL (SELECT i.tenant_id::text, i.tenant_digest, i.claim_priority, i.available_at
+                                  FROM fencewatch.work_item i
+                                 WHERE nullif(i.state, 'queued') IS NULL AND i.job_type = t.name
+                                   AND (i.tenant_digest, i.claim_priority) > (h.tenant_digest, h.priority)
+                                 ORDER BY i.tenant_digest, i.claim_priority, i.available_at
+                                 LIMIT 1) next)
+       SELECT h.*, NULL AS items FROM heads h WHERE h.head <= asked.at
+       UNION ALL
+       SELECT f.tenant_id, f.tenant_digest, f.claim_priority, min(f.available_at), count(*) FROM oldest f
+        WHERE NOT EXISTS (SELECT FROM heads)
+        GROUP BY 1, 2, 3) p ON p.tenant_digest <> ALL ((SELECT fencewatch.resting_tenants())::bytea[])
  WHERE t.name <> ALL ((SELECT fencewatch.held_types())::text[]);
 
 -- name: begin

@@ -1,21 +1,25 @@
 """The claim cursor, which remembers a worker's position in the queue so that polling stays fast.
 
 While any session holds an old snapshot, PostgreSQL cannot remove the index entries of finished items. A search from
-the start of the queue must skip all those entries. So a worker starts its search at the due time of its last claim.
-Such a search misses late commits, released items and expired leases. The worker therefore starts further back now and
-then. The longer that wider search takes, the less often it runs.
+the start of the queue must skip all those entries. So a worker remembers where each partition's next item is, and polls
+only for items that became due since its last poll. Such a search misses late commits, released items and expired
+leases. The worker therefore starts further back now and then. The longer that wider search takes, the less often it
+runs.
 """
 
 import time
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.worker.backlog import Backlog, Shares
 
 SHARE = 0.02  # of the time, for each kind of search
 LONGEST_REST_SECONDS = 60.0
 QUICK_SECONDS = 0.005
+OVERLAP = timedelta(seconds=0.1)  # of two polls; an enqueue by itself commits within this time
 RECENT = timedelta(seconds=2)  # most producers commit within this time
 
 
@@ -38,14 +42,15 @@ class Throttle:
 
 @dataclass(slots=True)
 class ClaimCursor:
-    """A worker's position in the queue. `since` maps each job type to the due time from which to search for items."""
+    """A worker's position in the queue: by job type, the due items that it knows, and the time to poll from."""
 
     since: dict[str, datetime | None] = field(default_factory=dict)
+    backlogs: defaultdict[str, Backlog] = field(default_factory=lambda: defaultdict(Backlog))
     whole: Throttle = field(default_factory=Throttle)
     recent: Throttle = field(default_factory=Throttle)
 
     def poll(self, names: Iterable[str], *, is_idle: bool, seconds_ago: float, using: str) -> dict[str, protocol.Due]:
-        """Return a `Due` for each job type in `names`, which says when its next item is due.
+        """Return a `Due` for each job type in `names`, and add the due items to its backlog.
 
         The search starts at this worker's position in the queue. It starts further back now and then, and always with
         `is_idle`. `seconds_ago` is passed to `protocol.due`.
@@ -59,5 +64,13 @@ class ClaimCursor:
         found = protocol.due(since, seconds_ago=seconds_ago, using=using)
         if pace is not None:
             pace.took(max((due.seconds for due in found.values()), default=0.0))
-        self.since |= {name: due.since for name, due in found.items()}
+        for name, due in found.items():
+            self.since[name] = due.at and due.at - OVERLAP
+            self.backlogs[name].add(due.partitions)
         return found
+
+    def claimed(self, name: str, shares: Shares, claims: Sequence[protocol.Claim]) -> None:
+        """Advance the position past the `claims` that were made with these `shares` of a job type's backlog."""
+        emptied, since = self.backlogs[name].claimed(shares, claims), self.since.get(name)
+        if emptied is not None and since is not None:
+            self.since[name] = min(since, emptied)

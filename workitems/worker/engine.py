@@ -27,6 +27,7 @@ from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import Target
 from fencewatch.workitems.worker.attempt import ClaimOutcome, carry_out_in_worker, carry_out_together
+from fencewatch.workitems.worker.backlog import LOWER_EVERY, Shares
 from fencewatch.workitems.worker.batch_writer import BatchWriter
 from fencewatch.workitems.worker.budget import BudgetedThreads, budget
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor
@@ -91,6 +92,8 @@ class Engine:
         self._connected = BudgetedThreads(slots=min(concurrency, budget.size), run=self._run)
         self._running = Semaphore(concurrency)  # for both pools together
         self._loop: Loop | None = None
+        self._credit = 0  # items of newcomers that may still pass the others; each other claim earns one
+        self._contested = 0  # claims for which job types of different priorities have competed
 
     def run(self, *, seconds: float, stop: Callable[[], bool], until_idle: bool) -> Counter[ClaimOutcome]:
         """Work until `seconds` have passed, `stop` returns true or, with `until_idle`, nothing is due.
@@ -144,32 +147,55 @@ class Engine:
         self._wakeup.notify()
 
     def _claim(self) -> bool:
-        """Claim items of the next job type in round-robin order, and return whether there were any."""
-        for lane in sorted(self._waiting(), key=lambda lane: lane.last_claim):
-            limit = lane.limit(self._free(lane))
-            if limit < 1:
-                continue
-            self._writer.connect()
-            lane.last_claim = next(_claim_numbers)
-            claims = protocol.claim(
-                job_type=lane.job.name,
-                worker=self.worker,
-                limit=limit,
-                alone=self.slots == 1,
-                fingerprint=lane.job.fingerprint,
-                with_payload=type(self._store) is PostgresPayloads,
-                since=self._cursor.since[lane.job.name],
-                takes_over=lane.is_overdue,
-                using=self._using,
-            )
-            lane.is_due = len(claims) == limit
-            lane.is_overdue &= any(claim.attempts > 1 for claim in claims)  # takeovers come first
-            if claims:
-                self._cursor.since[lane.job.name] = claims[-1].available_at
-                self._start(lane, claims)
+        """Claim items of the next job type, and return whether there were any."""
+        for lane in self._in_order():
+            backlog = self._cursor.backlogs[lane.job.name]
+            limit = min(lane.limit_for_newcomers(self._free(lane)), self._credit) if backlog.newcomers else 0
+            is_full = lane.held > 0 and lane.missing(self._free(lane)) > 0
+            if limit > 0 and is_full and (claimed := self._take(lane, backlog.shares(limit, of_newcomers=True), limit)):
+                self._credit -= claimed
                 return True
-            job_type_table.forget()  # another definition may be in force now
+            limit = lane.limit(self._free(lane)) if lane.is_due else 0
+            if limit > 0 and (claimed := self._take(lane, backlog.shares(limit), limit)):
+                self._credit = min(self._credit + claimed, self.slots)
+                return True
         return False
+
+    def _in_order(self) -> list[Lane]:
+        """Return the job types that have due items: the highest priority first, and otherwise in round-robin order."""
+        lanes = sorted(self._waiting(), key=lambda lane: lane.last_claim)
+        priorities = {lane: self._cursor.backlogs[lane.job.name].priority if len(lanes) > 1 else 0 for lane in lanes}
+        highest = max(priorities.values(), default=0)
+        for lane in lanes:
+            lane.is_outranked = priorities[lane] < highest
+        if self._contested % LOWER_EVERY == LOWER_EVERY - 1:
+            return sorted(lanes, key=lambda lane: not lane.is_outranked)
+        return sorted(lanes, key=priorities.__getitem__, reverse=True)
+
+    def _take(self, lane: Lane, shares: Shares, limit: int) -> int:
+        """Claim and start up to `limit` items of a job type, and return how many there were."""
+        self._writer.connect()
+        lane.last_claim = next(_claim_numbers)
+        claims = protocol.claim(
+            job_type=lane.job.name,
+            worker=self.worker,
+            limit=limit,
+            alone=self.slots == 1,
+            fingerprint=lane.job.fingerprint,
+            with_payload=type(self._store) is PostgresPayloads,
+            shares=shares,
+            takes_over=lane.is_overdue,
+            using=self._using,
+        )
+        self._contested += bool(claims) and any(one.is_outranked for one in self._waiting())
+        self._cursor.claimed(lane.job.name, shares, claims)
+        lane.is_overdue &= any(claim.attempts > 1 for claim in claims)  # takeovers come first
+        lane.is_due = bool(self._cursor.backlogs[lane.job.name]) or (lane.is_overdue and self.slots == 1)
+        if claims:
+            self._start(lane, claims)
+        else:
+            job_type_table.forget()  # another definition may be in force now
+        return len(claims)
 
     def _free(self, lane: Lane) -> int:
         """Return how many more handlers the job type of `lane` may start. It never gets the last slot or connection."""
@@ -242,14 +268,13 @@ class Engine:
             seconds_ago=0 if self.slots == 1 else OVERDUE_SECONDS,
             using=self._using,
         )
-        found = {name: due for name, due in found.items() if due.due_in is not None or due.overdue}
+        backlogs = self._cursor.backlogs
+        found = {name: due for name, due in found.items() if due.due_in is not None or due.overdue or backlogs[name]}
         ours = job_type_table.matching({name: self.job_types[name] for name in found}, using=self._using)
         for name, job in ours.items():
-            due = found[name]
             self.lanes[name].job = job
-            self.lanes[name].is_overdue |= due.overdue
-            is_due = due.due_in is not None and due.due_in <= 0
-            self.lanes[name].is_due |= is_due or (due.overdue and self.slots == 1)
+            self.lanes[name].is_overdue |= found[name].overdue
+            self.lanes[name].is_due |= bool(backlogs[name]) or (found[name].overdue and self.slots == 1)
         if self.slots > 1 and any(found[name].overdue for name in ours):
             self._overdue()
         return bool(self._waiting())

@@ -22,6 +22,7 @@ class Lane:
     claims_ahead: bool  # prefetch items; off if only one handler runs at once
     is_due: bool = False
     is_overdue: bool = False  # leases have expired
+    is_outranked: bool = False  # another job type has items of a higher priority
     last_claim: int = 0  # sequence number; the lane with the lowest claims next
     held: int = 0  # claims that have not ended
     ended: Counter[ClaimOutcome] = field(default_factory=Counter)
@@ -32,9 +33,14 @@ class Lane:
 
     def limit(self, free: int) -> int:
         """Return how many items to claim now. `free` is the idle handler slots minus the items waiting for a slot."""
-        if self.missing(free) > 0:
-            return 0
-        return 1 if self._misses or self.job.target == Target.D else min(free + self._ahead(), MAX_BATCH)
+        return 0 if self.missing(free) > 0 else self._at_once(free + self._ahead())
+
+    def limit_for_newcomers(self, free: int) -> int:
+        """Return how many items to claim now that will start before the prefetched ones."""
+        return 0 if self._misses else self._at_once(max(free, self._ahead()))
+
+    def _at_once(self, items: int) -> int:
+        return min(items, 1 if self._misses or self.job.target == Target.D else MAX_BATCH)
 
     def missing(self, free: int) -> int:
         """Return how many of the worker's items must finish before it claims more items of this job type.
@@ -43,12 +49,11 @@ class Lane:
         """
         if self._misses:
             return max(self.held, 1 - free)
-        if self.job.target == Target.D:
-            return 1 - free
         return max(1, self._ahead() // 2) - self._ahead() - free
 
     def _ahead(self) -> int:
-        return int(self.rate() * AHEAD_SECONDS) if self.claims_ahead else 0
+        claims_ahead = self.claims_ahead and not self.is_outranked and self.job.target != Target.D
+        return int(self.rate() * AHEAD_SECONDS) if claims_ahead else 0
 
     def rate(self) -> float:
         """Return how many items of this job type the worker has recently finished per second."""

@@ -1,0 +1,115 @@
+"""The order in which a worker claims one job type's due items: tenants in round-robin, and by priority within each."""
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+from itertools import count
+from operator import attrgetter
+
+from fencewatch.workitems.protocol.lease import COUNTED, Claim, Partition
+
+LOWER_EVERY = 10  # while several priorities wait, one in this many places goes to a lower one
+_MANY = 2**31 - 1
+
+type Shares = dict[Partition, int]
+
+
+class Backlog:
+    """The partitions of one job type in which a worker has seen due items."""
+
+    def __init__(self) -> None:
+        self.newcomers: set[Partition] = set()  # not claimed from yet, and behind no other items of their tenant
+        self._tenants: dict[str, dict[int, Partition]] = {}  # by tenant and priority
+        self._served: dict[str, int] = {}  # for each tenant, the sequence number of its last share
+        self._lead: dict[str, int] = {}  # for each tenant, the places by which its highest priority is ahead
+        self._numbers = count(1)
+
+    def __bool__(self) -> bool:
+        return bool(self._tenants)
+
+    @property
+    def priority(self) -> int:
+        """Return the highest priority that waits."""
+        return max(map(max, self._tenants.values()), default=0)
+
+    def exceeds(self, items: int) -> bool:
+        """Return whether more than this many items wait."""
+        return any((items := items - one.items) < 0 for of in self._tenants.values() for one in of.values())
+
+    def add(self, partitions: Iterable[Partition]) -> None:
+        """Remember the partitions that a poll has found."""
+        for found in sorted(partitions, key=lambda found: (-found.priority, found.head)):
+            of_tenant = self._tenants.setdefault(found.tenant_id, {})
+            if found.items >= COUNTED:
+                found.items = _MANY
+            if (known := of_tenant.get(found.priority)) is None:
+                if all(priority < found.priority for priority in of_tenant):
+                    self.newcomers.add(found)
+                of_tenant[found.priority] = found
+            elif found.head <= known.head:  # the poll has seen all of its items
+                known.head, known.items = found.head, found.items
+            else:
+                known.items = min(known.items + found.items, _MANY)
+
+    def shares(self, places: int, *, of_newcomers: bool = False) -> Shares:
+        """Divide `places` equally among the tenants. If there are too few, those that have waited longest get one."""
+        tenants = self._tenants
+        if of_newcomers:
+            tenants = {one.tenant_id: {one.priority: one} for one in sorted(self.newcomers, key=attrgetter("priority"))}
+        chosen = sorted(tenants, key=lambda tenant: self._served.get(tenant, 0))[:places]
+        sizes = {tenant: sum(one.items for one in tenants[tenant].values()) for tenant in chosen}
+        shares: Shares = {}
+        # The smallest first, so that the others get the places that they do not need.
+        for done, tenant in enumerate(sorted(chosen, key=sizes.__getitem__)):
+            share = min(sizes[tenant], -(-places // (len(chosen) - done)))
+            places -= share
+            shares |= self._by_priority(tenant, list(tenants[tenant].values()), share)
+            self._served[tenant] = next(self._numbers)
+        return shares
+
+    def _by_priority(self, tenant: str, partitions: list[Partition], places: int) -> Shares:
+        """Give the places to the highest priorities, but every tenth to the lower one that has waited longest."""
+        if len(partitions) == 1:
+            return {partitions[0]: places}
+        partitions.sort(key=attrgetter("priority"), reverse=True)
+        owed = min(places, (self._lead.get(tenant, 0) + places) // LOWER_EVERY)
+        oldest = min(partitions[1:], key=attrgetter("head"))
+        shares = {oldest: min(owed, oldest.items)}
+        places -= shares[oldest]
+        for partition in partitions:
+            share = min(places, partition.items - shares.get(partition, 0))
+            shares[partition] = shares.get(partition, 0) + share
+            places -= share
+        return {partition: share for partition, share in shares.items() if share}
+
+    def claimed(self, shares: Shares, claims: Sequence[Claim]) -> datetime | None:
+        """Advance the partitions past the `claims` that were made with `shares`, and forget those that are empty.
+
+        One may only seem so, as when its items are locked. Return the earliest time at which such items were due.
+        """
+        taken: dict[tuple[str, int], list[Claim]] = {(one.tenant_id, one.priority): [] for one in shares}
+        for claim in claims:
+            taken.get((claim.tenant_id, claim.priority), []).append(claim)
+        for partition in sorted(shares, key=attrgetter("priority"), reverse=True):
+            self._count(partition, len(taken[partition.tenant_id, partition.priority]))
+        emptied = []
+        for (partition, share), mine in zip(shares.items(), taken.values(), strict=True):
+            self.newcomers.discard(partition)
+            if mine:
+                partition.head = max(partition.head, mine[-1].available_at or partition.head)
+            partition.items -= len(mine)
+            if len(mine) < share or partition.items <= 0:
+                emptied.append(partition.head)
+                self._forget(partition)
+        return min(emptied, default=None)
+
+    def _count(self, partition: Partition, places: int) -> None:
+        tenant, priorities = partition.tenant_id, self._tenants[partition.tenant_id]
+        if len(priorities) > 1:
+            gain = places if partition.priority == max(priorities) else -places * (LOWER_EVERY - 1)
+            self._lead[tenant] = max(self._lead.get(tenant, 0) + gain, 0)
+
+    def _forget(self, partition: Partition) -> None:
+        of_tenant = self._tenants[partition.tenant_id]
+        del of_tenant[partition.priority]
+        if not of_tenant:
+            del self._tenants[partition.tenant_id]
