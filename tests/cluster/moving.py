@@ -74,7 +74,7 @@ def contents(superuser: Any, tenant_id: str = NORTH) -> dict[str, list[str]]:
 def unknown(tenant: str, operation: str) -> protocol.Claim:
     """An item that may have acted, with an error and a reference."""
     store(tenant_id=tenant, payload_ref=operation, body=b"\\\t\n\x00")
-    enqueue(tenant, operation, payload_ref=operation)
+    enqueue(tenant, operation, payload_ref=operation, priority=5)
     claim = claim_one()
     protocol.begin(claim)
     protocol.note_error(claim, kind="ValueError", text='a "text"\n{with, signs}')

@@ -142,6 +142,9 @@ async def view(pk: UUID, now: datetime) -> Job:
     refund.enqueue(key="a", invoice=pk)
     refund.enqueue(key="a", tenant="north", at=now, invoice=pk, notify=True)
     await mail.aenqueue(key="a", to="zoe")
+    refund.using(priority=1).enqueue(key="a", invoice=pk)
+    refund.using(priority=1).enqueue(key="a", invoice=7)  # type: ignore[arg-type]
+    refund.using(priority="high")  # type: ignore[arg-type]
     refund.enqueue(key="a", invoice=7)  # type: ignore[arg-type]
     refund.enqueue(key="a")  # type: ignore[call-arg]
     refund.enqueue(key="a", invoice=pk, notfy=True)  # type: ignore[call-arg]

@@ -248,3 +248,12 @@ def test_a_replacement_that_follows_the_schema_is_queued(pia: Any, tenants: tupl
     fit = b'{"version": 1, "account": "x", "amount": 3}'
     assert act(pia, "replace", claim.op_digest, seen(tenants[0]), body=fit, operation_id="anew").outcome == "applied"
     assert row(tenants[0], "anew")["state"] == "queued"
+
+
+def test_a_replacement_inherits_the_priority(pia: Any, tenants: tuple[str, str]) -> None:
+    add_job_type(priority=7)
+    enqueue(tenants[0], priority=-4)
+    claim = claim_one()
+    protocol.quarantine(claim, reason=QuarantineReason.UNPARSEABLE)
+    act(pia, "replace", claim.op_digest, seen(tenants[0]), body=BODY, operation_id="op-1-mended")
+    assert row(tenants[0], "op-1-mended")["claim_priority"] == -4

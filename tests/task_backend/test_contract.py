@@ -139,6 +139,15 @@ def test_a_broken_receiver_does_not_change_the_outcome() -> None:
     assert add.get_result(result.id).return_value == 2
 
 
+def test_the_item_and_the_result_have_the_priority_of_the_first_call(north: str, superuser: Any) -> None:
+    assert default_task_backend.supports_priority
+    first = refund.using(priority=9).enqueue(north, 7)
+    again = refund.using(priority=1).enqueue(north, 7)
+    assert [result.task.priority for result in (first, again, refund.get_result(first.id))] == [9, 9, 9]
+    add.using(priority=-5.0).enqueue(1)
+    assert superuser.execute("SELECT claim_priority FROM work_item ORDER BY 1").fetchall() == [(-5,), (9,)]
+
+
 def test_a_key_makes_a_repeat_the_same_result(tenants: tuple[str, str], heard: list[Any]) -> None:
     north, south = tenants
     first = refund.enqueue(north, 7, {"a": 1, "b": 2})

@@ -78,6 +78,7 @@ def test_a_task_calls_its_api_through_its_context(paying: Any, bank: Provider, t
         ({"max_attempts": 3}, "must be 1"),
         ({"former_names": "old.name"}, "list of names"),
         ({"schema": {}}, "not for tasks"),
+        ({"priority": 5}, "as in @task(priority=10)"),
         ("harmless", "must look like"),
     ],
 )
@@ -89,10 +90,10 @@ def test_check_names_an_invalid_option(options: Any, says: str) -> None:
     assert says in message
 
 
-def test_check_warns_of_a_pattern_without_a_task_and_of_a_priority() -> None:
+def test_check_warns_of_a_pattern_without_a_task_and_accepts_a_priority() -> None:
     with configured({"library.tasks.*": {"harmless": True}}):
         task(priority=5)(configured)
-        assert [message.split()[0] for message in said()] == ["fencewatch.W030", "fencewatch.W031"]
+        assert [message.split()[0] for message in said()] == ["fencewatch.W030"]
 
 
 def test_the_decorator_refuses_the_wrong_order() -> None:

@@ -12,7 +12,7 @@ from django.db.utils import ConnectionHandler
 from django.test import override_settings
 
 from fencewatch import Api, InputRefused, Terminal, job
-from fencewatch.testing import ScriptedProvider, run_jobs
+from fencewatch.testing import ScriptedProvider, assert_enqueued, run_jobs
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.jobs.job_type_table import sync
@@ -149,3 +149,19 @@ def webhook(result, **names):
 )
 def test_webhooks(compare, bank, steps):
     compare(pays, steps, api=Api(bank.url))
+
+
+def test_the_stand_in_queue_keeps_priorities_and_runs_the_highest_first(database):
+    @job(owner="shop", name="mail", harmless=True, priority=7)
+    def mail(work):
+        pass
+
+    with in_a_project_test():
+        mail.using(priority=-1).enqueue(key="low")
+        mail.enqueue(key="usual")
+        mail.using(priority=9).enqueue(key="high")
+        assert mail.using(priority=100).enqueue(key="low").outcome == "replay"
+        assert assert_enqueued(mail, priority=-1).key == "low"
+        assert [(one.key, one.priority) for one in run_jobs()] == [("high", 9), ("usual", 7), ("low", -1)]
+        protocol.enqueue(tenant_id="t", operation_id="named", payload_hash=bytes(32), payload_ref="r", job_type="mail")
+        assert assert_enqueued(mail, key="named").priority == 7

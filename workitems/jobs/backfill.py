@@ -33,6 +33,7 @@ class NewWork:
     job_type: str
     body: bytes
     available_at: datetime | None = None
+    priority: int | None = None  # None: that of the job type
 
 
 @dataclass(kw_only=True, slots=True)
@@ -149,4 +150,5 @@ def _item(new: NewWork, *, payload_ref: str | None = None) -> NewItem:
         payload_ref=payload_ref or content_reference(operation_id=new.operation_id, payload_hash=digest),
         job_type=new.job_type,
         available_at=new.available_at,
+        priority=new.priority,
     )

@@ -42,6 +42,7 @@ class JobType:
     `progress`: the longest normal time without progress; after it, the dashboard shows "alive, no progress".
     `max_attempts`: the limit for automatic attempts. `attempts_ceiling`: the limit with operators' extra attempts.
     `backoff`: the delay before the first retry; it doubles each time.
+    `priority`: from -100 to 100, for items whose producer names none; higher runs first.
     `answer_valid`: how long a reconcile verdict stays valid.
     `settle`: how long after the last `begin` an operator must wait to record a verdict, as a call may be in flight.
     `reasons`: the reasons that the dashboard's forms suggest.
@@ -75,6 +76,7 @@ class JobType:
     attempts_ceiling: int
     auto_redrives: int
     backoff: int
+    priority: int = 0
     answer_valid: int
     settle: int
     foreign_claims: bool
@@ -190,4 +192,5 @@ class JobType:
             # Only if it is used, so that other job types keep the fingerprint that earlier releases compute.
             **({"recent_sign_in_seconds": int(self.recent_sign_in.total_seconds())} if self.recent_sign_in else {}),
             **({"limits": self.limits.column(self.defaults)} if self.limits else {}),
+            **({"priority": self.priority} if self.priority else {}),
         }

@@ -8,6 +8,7 @@ from datetime import UTC, date, datetime, timedelta
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.payloads.schemas import schema_faults
+from fencewatch.workitems.protocol.enqueue import PRIORITY_RULE, is_priority
 from fencewatch.workitems.states import LEGACY, NAMELESS, SideEffect, Target
 from fencewatch.workitems.verbs import TAKES_TWO
 
@@ -127,6 +128,8 @@ def _faults_of_limits(job: JobType) -> Iterator[tuple[str, str]]:
     for field, (low, high) in limits.items():
         if not _is_whole(getattr(job, field), low=low, high=high):
             yield field, f"must be a whole number from {low:,} to {high:,}."
+    if not is_priority(job.priority):
+        yield "priority", f"{PRIORITY_RULE}."
     if job.attempts_ceiling < job.max_attempts:
         yield (
             "attempts_ceiling",

@@ -4,9 +4,10 @@ Workers discover jobs in each app's `jobs.py`. `fencewatch.job_type` is the lowe
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from copy import copy
 from datetime import datetime
 from functools import update_wrapper
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Protocol
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Protocol, Self
 
 from asgiref.sync import sync_to_async
 from django.apps import apps
@@ -22,6 +23,7 @@ from fencewatch.workitems.jobs.registry import job_type
 from fencewatch.workitems.jobs.repeats import with_defaults
 from fencewatch.workitems.jobs.webhooks import Settled
 from fencewatch.workitems.protocol import Answer, Enqueued
+from fencewatch.workitems.protocol.enqueue import check_priority
 from fencewatch.workitems.states import SideEffect, Target
 
 if TYPE_CHECKING:
@@ -39,12 +41,26 @@ class Job(Generic[Arguments]):  # noqa: UP046 - Python 3.12 has no syntax for th
         update_wrapper(self, function)
         self.definition = definition
         self._function = function
+        self._priority: int | None = None
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         return self._function(*args, **kwargs)
 
     def __repr__(self) -> str:
         return f"<Job {self.definition.name}>"
+
+    def using(self, *, priority: int | None = None) -> Self:
+        """Return a copy of this job that enqueues with another priority, from -100 to 100. Higher runs first.
+
+        None stands for the job's own. The priority is no part of the key: a repeat with another one is a replay, and
+        the item keeps the first.
+
+        Raises: BadItem for an invalid priority.
+        """
+        check_priority(priority)
+        changed = copy(self)
+        changed._priority = priority
+        return changed
 
     if TYPE_CHECKING:  # a ParamSpec cannot follow keyword-only parameters, so these signatures allow positions too
 
@@ -99,6 +115,7 @@ class Job(Generic[Arguments]):  # noqa: UP046 - Python 3.12 has no syntax for th
             job_type=self.definition.name,
             body=self.body(arguments),
             at=at,
+            priority=self.definition.priority if self._priority is None else self._priority,
             former_names=self.definition.former_names,
             defaults=self.definition.defaults,
         )
@@ -150,6 +167,7 @@ def job(
     api: Api | None = None,
     harmless: bool = False,
     lease: int = 60,
+    priority: int = 0,
     **more: Any,
 ) -> _Decorator:
     """Turn a function into a job. Its first parameter receives the `Work`, the others the arguments of `enqueue`.
@@ -163,7 +181,8 @@ def job(
 
     `owner` is the team that handles failures. `name` defaults to `app.function`. When you rename or move the function,
     list its `former_names`, oldest first, so that its items and keys stay its own. `lease` is the number of seconds
-    without a heartbeat after which another worker takes over. `more` takes options of `job_type`, such as `max_attempts`.
+    without a heartbeat after which another worker takes over. `priority` is from -100 to 100, and higher runs first;
+    `Job.using` changes it for one call. `more` takes options of `job_type`, such as `max_attempts`.
 
     Raises: BadJobType, whose message says what to change.
     """
@@ -189,6 +208,7 @@ def job(
             target=target,
             owner=owner,
             lease=lease,
+            priority=priority,
             **{
                 "schema": {VERSION: schema_of(function, named)},
                 "side_effect": SideEffect.IDEMPOTENT if target in (Target.A, Target.E) else SideEffect.IRREVERSIBLE,

@@ -23,14 +23,14 @@ from fencewatch.workitems.jobs.payloads.storage import OTHER_BYTES
 from fencewatch.workitems.jobs.repeats import spellings
 from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, digest_of, payload_store
 from fencewatch.workitems.protocol import Answer, Enqueued
-from fencewatch.workitems.protocol.enqueue import binary_cursor, check_time
+from fencewatch.workitems.protocol.enqueue import binary_cursor, check_priority, check_time
 from fencewatch.workitems.states import State
 from fencewatch.workitems.telemetry import traces
 
 _SUBMIT = (
-    "SELECT outcome, state, outcome_code, op_digest, defaults::text FROM fencewatch.submit_calls("
+    "SELECT outcome, state, outcome_code, op_digest, defaults::text FROM fencewatch.submit_jobs("
     "%b::text, %b::text[], %b::bytea[], %b::text[], %b::timestamptz[], %b::bytea[], %b::text,"
-    " %b::text[], %b::text, %b::text, %b::bytea[])"
+    " %b::text[], %b::text, %b::text, %b::bytea[], %b::int[])"
 )
 _ERRORS: dict[str, type[FencewatchError]] = {
     "FW001": UnknownTenant,
@@ -56,6 +56,7 @@ class Call:
     job_type: str
     body: bytes
     at: datetime | None = None
+    priority: int | None = None  # None: that of the job type's row
     former_names: tuple[str, ...] = ()
     defaults: Mapping[str, str] = field(default_factory=dict)  # the canonical JSON of each argument's default
 
@@ -73,6 +74,7 @@ def submit(calls: Sequence[Call], *, tenant: str | None, using: str | None = Non
         for name in call.former_names:
             check_operation_id(name + call.operation_id.removeprefix(call.job_type))
         check_time(call.at, name="at")
+        check_priority(call.priority)
     tenant = present_tenant(tenant)
     if queue := stand_in.current():
         return list(queue.submit(calls, tenant))
@@ -127,6 +129,7 @@ def _submit(calls: Sequence[Call], tenant: str | None, alias: str) -> list[Enque
                 _json({call.job_type: call.former_names for call in some if call.former_names}),
                 _json({call.job_type: dict(call.defaults) for call in some if call.defaults}),
                 same_hashes,
+                [call.priority for call in some],
             ]
             return ask(_SUBMIT, parameters, using=alias)
 

@@ -101,7 +101,7 @@ EXCEPTION WHEN data_exception OR feature_not_supported THEN
 END $$;
 
 -- Enqueue jobs, and store each payload under its reference. A null body is in another store. The results are those of
--- enqueue_many (protocol/enqueue.sql). `trace` is the caller's traceparent.
+-- enqueue_items (protocol/enqueue.sql). `trace` is the caller's traceparent.
 --
 -- `former_names` and `new_defaults` are JSON objects with an entry for each job type that has any. A call is a replay
 -- if it differs from the stored one only in the job's name, or in omitting an argument that the other passes with its
@@ -109,9 +109,10 @@ END $$;
 --
 -- That comparison needs both payloads. Without them, the result is a conflict that is not yet recorded, and has the
 -- `defaults`. The caller then repeats the call with `same_hashes`, those of its other spellings (repeats.py).
-CREATE OR REPLACE FUNCTION fencewatch.submit_calls(
+CREATE OR REPLACE FUNCTION fencewatch.submit_jobs(
     of_tenant text, new_operations text[], new_hashes bytea[], new_types text[], not_before timestamptz[],
-    bodies bytea[], trace text, new_refs text[], former_names text, new_defaults text, same_hashes bytea[])
+    bodies bytea[], trace text, new_refs text[], former_names text, new_defaults text, same_hashes bytea[],
+    priorities int[])
 RETURNS TABLE (place bigint, outcome text, state text, outcome_code text, op_digest bytea, defaults jsonb)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
@@ -148,19 +149,15 @@ BEGIN
     ignored := set_config('fencewatch.conflicts', '1000000', true);
     FOR place, outcome, state, outcome_code, op_digest IN
         SELECT e.place, e.outcome, e.state, e.outcome_code, e.op_digest
-          FROM fencewatch.enqueue_many(array_fill(tenant, size), operations, new_hashes, refs, types, not_before,
-                                       traces => CASE WHEN trace IS NOT NULL THEN array_fill(trace, size) END) e
+          FROM fencewatch.enqueue_items(array_fill(tenant, size), operations, new_hashes, refs, types, not_before,
+                                        priorities, bodies,
+                                        CASE WHEN trace IS NOT NULL THEN array_fill(trace, size) END) e
     LOOP
         IF place = 1 THEN
             ignored := set_config('fencewatch.conflicts', noted, true);
         END IF;
         defaults := NULL;
-        IF outcome = 'enqueued' AND bodies[place] IS NOT NULL THEN
-            INSERT INTO fencewatch.payload (tenant_id, payload_ref, body)
-            VALUES (tenant, refs[place], bodies[place])
-            -- Retention leaves a payload that is locked, also if it was there before.
-            ON CONFLICT (tenant_id, payload_ref) DO UPDATE SET stored_at = excluded.stored_at;
-        ELSIF outcome = 'conflict' THEN
+        IF outcome = 'conflict' THEN
             names := fencewatch.names_of(new_types[place],
                                          ARRAY(SELECT jsonb_array_elements_text(former -> new_types[place])));
             SELECT * INTO known FROM fencewatch.known_operation(tenant, operations[place]);
@@ -187,6 +184,16 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Enqueue jobs with the priorities of their job types. Releases of schemas 7 to 9 call this.
+CREATE OR REPLACE FUNCTION fencewatch.submit_calls(
+    of_tenant text, new_operations text[], new_hashes bytea[], new_types text[], not_before timestamptz[],
+    bodies bytea[], trace text, new_refs text[], former_names text, new_defaults text, same_hashes bytea[])
+RETURNS TABLE (place bigint, outcome text, state text, outcome_code text, op_digest bytea, defaults jsonb)
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM fencewatch.submit_jobs(of_tenant, new_operations, new_hashes, new_types, not_before, bodies, trace,
+                                         new_refs, former_names, new_defaults, same_hashes, NULL)
+$$;
+
 -- Enqueue jobs, and store each payload under its operation id. Releases up to schema 6 call this, with all defaults
 -- filled in.
 CREATE OR REPLACE FUNCTION fencewatch.submit(
@@ -202,7 +209,7 @@ $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.takes_work(text), fencewatch.holds_payload(text, text, bytea)
     TO fencewatch_worker;
-GRANT EXECUTE ON FUNCTION fencewatch.tenant_of(text), fencewatch.submit_calls,
+GRANT EXECUTE ON FUNCTION fencewatch.tenant_of(text), fencewatch.submit_jobs, fencewatch.submit_calls,
     fencewatch.submit(text, text[], bytea[], text[], timestamptz[], bytea[], text)
     TO fencewatch_producer, fencewatch_worker;
 -- For same-database handlers that call the low-level API under the project's role.

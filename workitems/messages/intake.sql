@@ -6,20 +6,12 @@ CREATE OR REPLACE FUNCTION fencewatch.take_in(
     new_tenants text[], new_operations text[], new_hashes bytea[], new_refs text[], new_types text[],
     not_before timestamptz[], bodies bytea[], reasons text[], faults text[], traces text[])
 RETURNS TABLE (place bigint, outcome text, state text, outcome_code text, fault text, op_digest bytea)
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    WITH answered AS MATERIALIZED (
-        SELECT * FROM fencewatch.enqueue_many(new_tenants, new_operations, new_hashes, new_refs, new_types, not_before,
-                                              reasons, faults, false, traces)),
-    stored AS (   -- only for new items: a conflict leaves no payload behind
-        INSERT INTO fencewatch.payload (tenant_id, payload_ref, body)
-        SELECT n.tenant_id, n.payload_ref, n.body
-          FROM unnest(new_tenants, new_refs, bodies) WITH ORDINALITY AS n (tenant_id, payload_ref, body, place)
-          JOIN answered a ON a.place = n.place AND a.outcome = 'enqueued'
-         WHERE n.body IS NOT NULL
-        -- Retention leaves a payload that is locked, also if it was there before.
-        ON CONFLICT (tenant_id, payload_ref) DO UPDATE SET stored_at = excluded.stored_at)
-    SELECT * FROM answered a ORDER BY a.place
-$$;
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
+    SELECT * FROM fencewatch.enqueue_items(new_tenants, new_operations, new_hashes, new_refs, new_types, not_before,
+                                           NULL, bodies, traces, reasons, faults, false);
+END $$;
 
 -- Increment and return a message's redelivery count. Also delete counts that have not changed for a week.
 CREATE OR REPLACE FUNCTION fencewatch.count_delivery(of_source text, of_hash bytea) RETURNS int
@@ -51,7 +43,7 @@ GRANT EXECUTE ON FUNCTION
     fencewatch.count_delivery(text, bytea), fencewatch.forget_deliveries(text, bytea[]),
     fencewatch.reject_intake(text, text, text, text, bytea, bytea, bigint)
     TO fencewatch_intake;
--- Backfills store payloads with their items, too.
+-- Releases up to schema 9 call it for backfills.
 GRANT EXECUTE ON FUNCTION
     fencewatch.take_in(text[], text[], bytea[], text[], text[], timestamptz[], bytea[], text[], text[], text[])
     TO fencewatch_worker;

@@ -160,7 +160,7 @@ CREATE POLICY actions_decide ON work_item FOR UPDATE TO fencewatch_actions
     WITH CHECK (state IN ('queued', 'unknown', 'succeeded', 'failed_terminal'));
 GRANT SELECT (tenant_id, operation_id, op_digest, tenant_digest, job_type, state, fence, attempts, max_attempts,
               unspent_attempts, effect_fence, stamping_fence, waiting_in_worker, available_at, outcome_code, item_id,
-              payload_hash, start_when_approved, fault, traceparent)
+              payload_hash, start_when_approved, fault, traceparent, claim_priority)
     ON work_item TO fencewatch_actions;
 GRANT UPDATE (state, fence, outcome_code, max_attempts, available_at, cleared_for_attempt, unspent_attempts,
               start_when_approved, fault, closed)

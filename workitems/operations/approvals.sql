@@ -202,9 +202,9 @@ BEGIN
         PERFORM fencewatch.keep_payload(press.item, new_ref, press.body);
     END IF;
     INSERT INTO fencewatch.work_item AS n (tenant_id, operation_id, payload_hash, payload_ref, job_type, max_attempts,
-                                           traceparent)
+                                           traceparent, claim_priority)
     SELECT w.tenant_id, coalesce(nullif(operation, ''), new_ref), new_hash, new_ref, w.job_type, t.max_attempts,
-           w.traceparent
+           w.traceparent, w.claim_priority
       FROM fencewatch.work_item w
       JOIN fencewatch.job_type t ON t.name = w.job_type
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(press.item))
@@ -251,7 +251,7 @@ CREATE POLICY web_own ON team_member FOR SELECT TO fencewatch_web
 GRANT SELECT (schemas) ON job_type TO fencewatch_web;
 GRANT INSERT ON replacement TO fencewatch_actions;
 GRANT SELECT, INSERT, DELETE ON team_member TO fencewatch_actions;
-GRANT INSERT (tenant_id, operation_id, payload_hash, payload_ref, job_type, max_attempts, traceparent)
+GRANT INSERT (tenant_id, operation_id, payload_hash, payload_ref, job_type, max_attempts, traceparent, claim_priority)
     ON work_item TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION
     fencewatch.replacement_fault, fencewatch.look_alike_exists, fencewatch.keep_payload, fencewatch.unspent

@@ -18,18 +18,14 @@ from fencewatch.workitems.identifiers import check_operation_id, check_reference
 from fencewatch.workitems.states import State
 from fencewatch.workitems.telemetry import traces
 
+PRIORITY_RULE = "must be a whole number from -100 to 100, as in priority=10; higher runs first"
 _HASH_BYTES = 32
 _UNKNOWN_TENANT = "FW001"
-_MANY = (
-    "SELECT outcome, state, outcome_code, op_digest FROM fencewatch.enqueue_many("
-    "%b::text[], %b::text[], %b::bytea[], %b::text[], %b::text[], %b::timestamptz[], traces => %b::text[])"
-    " ORDER BY place"
+_ARRAYS = (
+    "%b::text[], %b::text[], %b::bytea[], %b::text[], %b::text[], %b::timestamptz[], %b::int[], traces => %b::text[]"
 )
-_WITH_BODIES = (
-    "SELECT outcome FROM fencewatch.take_in("
-    "%b::text[], %b::text[], %b::bytea[], %b::text[], %b::text[], %b::timestamptz[], traces => %b::text[],"
-    " bodies => %b::bytea[], reasons => NULL, faults => NULL) ORDER BY place"
-)
+_MANY = f"SELECT outcome, state, outcome_code, op_digest FROM fencewatch.enqueue_items({_ARRAYS}) ORDER BY place"  # noqa: S608
+_WITH_BODIES = f"SELECT outcome FROM fencewatch.enqueue_items({_ARRAYS}, bodies => %b::bytea[]) ORDER BY place"  # noqa: S608
 
 
 class Answer(StrEnum):
@@ -50,6 +46,7 @@ class NewItem:
     payload_ref: str
     job_type: str
     available_at: datetime | None = None
+    priority: int | None = None  # None: that of the job type
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -70,12 +67,14 @@ def enqueue(
     payload_ref: str,
     job_type: str,
     available_at: datetime | None = None,
+    priority: int | None = None,
     using: str = "worker",
 ) -> Enqueued:
     """Enqueue one operation, inside the caller's transaction if there is one.
 
     Derive the operation id from the business intent, never from a clock or a retry counter. An item of an unknown job
-    type is accepted and shown as unregistered, and no worker claims it.
+    type is accepted and shown as unregistered, and no worker claims it. `priority` is from -100 to 100, and defaults to
+    that of the job type.
 
     Raises: BadIdentifier and BadItem before anything is sent; UnknownTenant; LivesElsewhere.
     See docs/start/concepts.md, "Work item".
@@ -87,6 +86,7 @@ def enqueue(
         payload_ref=payload_ref,
         job_type=job_type,
         available_at=available_at,
+        priority=priority,
     )
     return enqueue_many([item], using=using)[0]
 
@@ -127,6 +127,7 @@ def _enqueue(statement: str, items: Sequence[NewItem], *more: Sequence[object], 
                 [item.payload_ref for item in items],
                 job_types,
                 [item.available_at for item in items],
+                [item.priority for item in items],
                 trace and [trace] * len(items),
                 *more,
             ]
@@ -156,6 +157,7 @@ def _check(item: NewItem, *, place: int, total: int) -> None:
     if not _is_name(item.job_type):
         raise BadItem(f"job_type must be a name of 1 to 100 characters{where}.")
     check_time(item.available_at, where=where)
+    check_priority(item.priority, where=where)
 
 
 def check_time(available_at: datetime | None, *, name: str = "available_at", where: str = "") -> None:
@@ -164,6 +166,17 @@ def check_time(available_at: datetime | None, *, name: str = "available_at", whe
         raise BadItem(f"{name} must carry its time zone{where}.")
     if available_at is not None and not 2000 < available_at.year < 8999:
         raise BadItem(f"{name} must lie between the years 2001 and 8998{where}.")
+
+
+def check_priority(priority: int | None, *, where: str = "") -> None:
+    """Raise BadItem unless this is a priority, or None."""
+    if priority is not None and not is_priority(priority):
+        raise BadItem(f"priority {PRIORITY_RULE}{where}.")
+
+
+def is_priority(value: object) -> bool:
+    """Return whether a value is a whole number from -100 to 100."""
+    return isinstance(value, int) and not isinstance(value, bool) and -100 <= value <= 100
 
 
 def _is_sha256(value: object) -> bool:

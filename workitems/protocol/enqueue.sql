@@ -14,7 +14,8 @@ RETURN octet_length(operation) <= 2500 AND char_length(operation) BETWEEN 1 AND 
 CREATE OR REPLACE FUNCTION fencewatch.new_item(
     of_tenant text, of_operation text, of_type text, of_state text, not_before timestamptz, clock timestamptz)
 RETURNS TABLE (op_digest bytea, tenant_digest bytea, digest_key_version int, max_attempts int, effect_system text,
-               available_at timestamptz, start_when_approved timestamptz, idempotency_key uuid, is_retired boolean)
+               available_at timestamptz, start_when_approved timestamptz, idempotency_key uuid, is_retired boolean,
+               priority smallint)
 LANGUAGE sql STABLE
 BEGIN ATOMIC
     SELECT fencewatch.item_digest(k.inner_pad, k.outer_pad, of_tenant, of_operation), t.tenant_digest, k.version,
@@ -28,7 +29,8 @@ BEGIN ATOMIC
            AND EXISTS (SELECT FROM fencewatch.tenant_key o
                          JOIN fencewatch.tombstone b
                            ON b.op_digest = fencewatch.item_digest(o.inner_pad, o.outer_pad, of_tenant, of_operation)
-                        WHERE o.tenant_id = of_tenant)
+                        WHERE o.tenant_id = of_tenant),
+           coalesce(j.priority, 0::smallint)
       FROM fencewatch.tenant t
       LEFT JOIN LATERAL (SELECT * FROM fencewatch.tenant_key n
                           WHERE n.tenant_id = of_tenant
@@ -55,6 +57,19 @@ RETURN CASE WHEN given LIKE '00-________________________________-_______________
                  AND strpos(given, '-00000000000000000000000000000000-') = 0   -- no trace
                  AND strpos(given, '-0000000000000000-') = 0   -- no span
             THEN given END;
+
+CREATE OR REPLACE FUNCTION fencewatch.refuse_priority() RETURNS smallint
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RAISE EXCEPTION 'a priority is a whole number from -100 to 100, such as 10; higher runs first'
+        USING ERRCODE = 'FW002';
+END $$;
+
+-- Return a priority or null as it is, and raise an error if it is out of range. A constraint would also be checked at
+-- every claim and completion.
+CREATE OR REPLACE FUNCTION fencewatch.valid_priority(given int) RETURNS smallint
+LANGUAGE sql STABLE
+RETURN CASE WHEN given NOT BETWEEN -100 AND 100 THEN fencewatch.refuse_priority() ELSE given::smallint END;
 
 -- Refuse an enqueue with an old snapshot. It could miss both a removed item and its tombstone, which is written an hour
 -- before the removal, and the operation would run again.
@@ -111,30 +126,35 @@ $$;
 -- An operation that occurs twice is enqueued once; later occurrences are a replay or a conflict. An item of an
 -- unregistered job type stays queued until the job type is registered.
 --
+-- A null priority stands for that of the job type; a replay keeps the first one. Each body is stored as the payload of
+-- its item, if that is new. A null body is in another store. An optional array may be null as a whole.
+--
 -- Three arguments serve the message intake (messages/intake.sql). An item with a reason is quarantined, with its fault.
 -- `tells_all` is false if the sender may be limited to one job type: after a conflict with another job type, it does
 -- not learn that item's state. `traces` holds each operation's traceparent; a replay keeps the first one.
 --
 -- SECURITY DEFINER, because no login role may read the keys.
-CREATE OR REPLACE FUNCTION fencewatch.enqueue_many(
+CREATE OR REPLACE FUNCTION fencewatch.enqueue_items(
     new_tenants text[], new_operations text[], new_hashes bytea[], new_refs text[], new_types text[],
-    not_before timestamptz[], reasons text[] DEFAULT NULL, faults text[] DEFAULT NULL, tells_all boolean DEFAULT true,
-    traces text[] DEFAULT NULL)
+    not_before timestamptz[] DEFAULT NULL, priorities int[] DEFAULT NULL, bodies bytea[] DEFAULT NULL,
+    traces text[] DEFAULT NULL, reasons text[] DEFAULT NULL, faults text[] DEFAULT NULL, tells_all boolean DEFAULT true)
 RETURNS TABLE (place bigint, outcome text, state text, outcome_code text, fault text, op_digest bytea)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     clock timestamptz := fencewatch.time_of_enqueue();
     digests bytea[];
     made bytea[];
+    is_usual boolean;
 BEGIN
     IF session_user <> 'fencewatch_worker' THEN
         PERFORM fencewatch.require_sight(new_tenants);
     END IF;
     WITH offered AS MATERIALIZED (
         SELECT n.*, s.state, i.*
-          FROM unnest(new_tenants, new_operations, new_hashes, new_refs, new_types, not_before, reasons, faults, traces)
+          FROM unnest(new_tenants, new_operations, new_hashes, new_refs, new_types, not_before, reasons, faults, traces,
+                      priorities)
                WITH ORDINALITY AS n (tenant_id, operation_id, payload_hash, payload_ref, job_type, not_before, reason,
-                                     fault, trace, place)
+                                     fault, trace, own_priority, place)
          CROSS JOIN LATERAL (SELECT CASE WHEN n.reason IS NULL THEN 'queued' ELSE 'quarantined' END AS state) s
           LEFT JOIN LATERAL fencewatch.new_item(n.tenant_id, n.operation_id, n.job_type, s.state, n.not_before, clock) i
             ON fencewatch.fits(n.operation_id, n.payload_hash, n.payload_ref)),
@@ -142,7 +162,7 @@ BEGIN
         INSERT INTO fencewatch.work_item AS w (
                tenant_id, operation_id, payload_hash, payload_ref, job_type, state, outcome_code, fault, max_attempts,
                effect_system, available_at, start_when_approved, enqueued_at, updated_at, enqueue_timeline, op_digest,
-               tenant_digest, digest_key_version, traceparent, idempotency_key)
+               tenant_digest, digest_key_version, traceparent, idempotency_key, claim_priority)
         SELECT o.tenant_id, o.operation_id, o.payload_hash, o.payload_ref,
                CASE o.job_type WHEN 'legacy' THEN fencewatch.type_of_row(o.operation_id, o.payload_ref)
                                ELSE o.job_type END,
@@ -150,7 +170,8 @@ BEGIN
                CASE o.state WHEN 'quarantined' THEN left(coalesce(o.fault, ''), 200) ELSE '' END,
                o.max_attempts, o.effect_system, o.available_at, o.start_when_approved, clock, clock,
                (SELECT fencewatch.enqueue_timeline()), o.op_digest, o.tenant_digest, o.digest_key_version,
-               fencewatch.valid_trace(o.trace), o.idempotency_key
+               fencewatch.valid_trace(o.trace), o.idempotency_key,
+               fencewatch.valid_priority(coalesce(o.own_priority, o.priority))
           FROM offered o
          WHERE o.is_retired IS NOT TRUE   -- null: guard_insert refuses the row
          -- Key order, so that two callers with common keys do not deadlock. Of equal keys, the first place is enqueued.
@@ -162,7 +183,24 @@ BEGIN
       FROM offered o;
     PERFORM fencewatch.require_recent(clock);   -- it may have waited for another producer
     -- Usually all items are new and queued. Then the answers need no look at the table.
-    IF cardinality(made) = cardinality(digests) AND coalesce(array_remove(reasons, NULL), '{}') = '{}' THEN
+    is_usual := cardinality(made) = cardinality(digests) AND coalesce(array_remove(reasons, NULL), '{}') = '{}';
+    IF is_usual IS NOT TRUE THEN
+        PERFORM fencewatch.leave_payloads(new_tenants, new_refs);
+        -- A replay or a conflict leaves no payload behind.
+        bodies := ARRAY(SELECT CASE WHEN u.op_digest IN (SELECT unnest(made))
+                                         AND u.place = min(u.place) OVER (PARTITION BY u.op_digest) THEN u.body END
+                          FROM unnest(digests, bodies) WITH ORDINALITY AS u (op_digest, body, place)
+                         ORDER BY u.place);
+    END IF;
+    IF bodies IS NOT NULL THEN
+        INSERT INTO fencewatch.payload (tenant_id, payload_ref, body)
+        SELECT n.tenant_id, n.payload_ref, n.body
+          FROM unnest(new_tenants, new_refs, bodies) AS n (tenant_id, payload_ref, body)
+         WHERE n.body IS NOT NULL
+        -- Retention leaves a payload that is locked, also if it was there before.
+        ON CONFLICT (tenant_id, payload_ref) DO UPDATE SET stored_at = excluded.stored_at;
+    END IF;
+    IF is_usual THEN
         place := 0; outcome := 'enqueued'; state := 'queued'; fault := '';
         FOREACH op_digest IN ARRAY digests LOOP
             place := place + 1;
@@ -170,7 +208,6 @@ BEGIN
         END LOOP;
         RETURN;
     END IF;
-    PERFORM fencewatch.leave_payloads(new_tenants, new_refs);
     -- This is a statement of its own, so that it sees rows that others committed a moment ago. Hash and job type of an
     -- item never change, so they can be compared after they were read.
     RETURN QUERY
@@ -196,6 +233,19 @@ BEGIN
      ORDER BY u.place;
 END $$;
 
+-- Enqueue many operations whose payloads are stored, with the priorities of their job types.
+CREATE OR REPLACE FUNCTION fencewatch.enqueue_many(
+    new_tenants text[], new_operations text[], new_hashes bytea[], new_refs text[], new_types text[],
+    not_before timestamptz[], reasons text[] DEFAULT NULL, faults text[] DEFAULT NULL, tells_all boolean DEFAULT true,
+    traces text[] DEFAULT NULL)
+RETURNS TABLE (place bigint, outcome text, state text, outcome_code text, fault text, op_digest bytea)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN QUERY
+    SELECT * FROM fencewatch.enqueue_items(new_tenants, new_operations, new_hashes, new_refs, new_types, not_before,
+                                           NULL, NULL, traces, reasons, faults, tells_all);
+END $$;
+
 -- Guard a producer's plain INSERT, which may set only the producer's own columns.
 CREATE OR REPLACE FUNCTION fencewatch.guard_insert() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -215,7 +265,7 @@ BEGIN
     END IF;
     SELECT * INTO filled
       FROM fencewatch.new_item(NEW.tenant_id, NEW.operation_id, NEW.job_type, NEW.state, NEW.available_at, clock);
-    -- Without max_attempts, this is a row that fencewatch.enqueue_many has found no tenant for.
+    -- Without max_attempts, this is a row that fencewatch.enqueue_items has found no tenant for.
     IF NOT FOUND AND NEW.max_attempts IS NOT NULL AND fencewatch.is_adopted_type(NEW.job_type) THEN
         PERFORM fencewatch.admit_tenant(NEW.tenant_id);
         SELECT * INTO filled
@@ -242,6 +292,7 @@ BEGIN
     NEW.available_at := filled.available_at;
     NEW.start_when_approved := filled.start_when_approved;
     NEW.idempotency_key := filled.idempotency_key;
+    NEW.claim_priority := fencewatch.valid_priority(NEW.claim_priority);
     NEW.pending_since := NULL;
     NEW.fence := 0;
     NEW.closed := false;
@@ -269,3 +320,19 @@ BEGIN
       FROM fencewatch.enqueue_many(ARRAY[new_tenant], ARRAY[new_operation], ARRAY[new_hash], ARRAY[new_ref],
                                    ARRAY[new_type], ARRAY[not_before], traces => ARRAY[trace]) e;
 END $$;
+
+-- Enqueue one operation with a priority of its own. `enqueue` cannot get another argument, because callers and their
+-- privileges name its signature.
+CREATE OR REPLACE FUNCTION fencewatch.enqueue_with_priority(
+    new_tenant text, new_operation text, new_hash bytea, new_ref text, new_type text, priority int,
+    not_before timestamptz DEFAULT NULL, trace text DEFAULT NULL,
+    OUT outcome text, OUT state text, OUT outcome_code text, OUT op_digest bytea)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    SELECT e.outcome, e.state, e.outcome_code, e.op_digest INTO outcome, state, outcome_code, op_digest
+      FROM fencewatch.enqueue_items(ARRAY[new_tenant], ARRAY[new_operation], ARRAY[new_hash], ARRAY[new_ref],
+                                    ARRAY[new_type], ARRAY[not_before], ARRAY[priority], traces => ARRAY[trace]) e;
+END $$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.enqueue_items, fencewatch.enqueue_with_priority
+    TO fencewatch_producer, fencewatch_worker;

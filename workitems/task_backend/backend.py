@@ -19,7 +19,6 @@ from fencewatch.workitems.task_backend import catalogue, discovery, frameworks, 
 from fencewatch.workitems.task_backend.running import with_alias
 
 _OF_PATTERNS = "A pattern matches a task's module and function, as in billing.tasks.send_receipt."
-_NO_PRIORITY = "Its priority is ignored: tasks run in the order in which they are due."
 # Celery imports the `tasks` module of every app, also in a project that has neither framework.
 _Base: Any = frameworks.installed()[0].module("backends.base").BaseTaskBackend if frameworks.installed() else object
 
@@ -34,7 +33,7 @@ class Backend(_Base):  # type: ignore[misc]
     supports_defer = True
     supports_async_task = True
     supports_get_result = True
-    supports_priority = False  # a priority is accepted, so that a library that sets one can be imported
+    supports_priority = True
 
     @cached_property
     def _framework(self) -> frameworks.Framework:
@@ -74,6 +73,7 @@ class Backend(_Base):  # type: ignore[misc]
             job_type=definition.name,
             body=body,
             at=timezone.make_aware(at, timezone.get_default_timezone()) if at and timezone.is_naive(at) else at,
+            priority=int(task.priority),  # Django accepts 5.0
             former_names=definition.former_names,
         )
         (answer,) = submit([call], tenant=tenant)
@@ -113,7 +113,7 @@ class Backend(_Base):  # type: ignore[misc]
         return results.result_of(task, result_id, record, stored)
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
-        """Report invalid job options, patterns that match no task, and priorities, once for all aliases."""
+        """Report invalid job options and patterns that match no task, once for all aliases."""
         if self.alias != next(iter(options.aliases()), None):
             return []
         try:
@@ -122,13 +122,9 @@ class Backend(_Base):  # type: ignore[misc]
         except BadJobType as error:
             return [checks.Error(str(error), id="fencewatch.E003")]
         unused = [one for one in patterns if not any(fnmatchcase(task.module_path, one) for task in tasks)]
-        ranked = [task.module_path for task in tasks if task.priority and task.backend in options.aliases()]
         return [
-            *(
-                checks.Warning(f"{one} in TASKS matches no task.", hint=_OF_PATTERNS, id="fencewatch.W030")
-                for one in unused
-            ),
-            *(checks.Warning(_NO_PRIORITY, obj=path, id="fencewatch.W031") for path in ranked),
+            checks.Warning(f"{one} in TASKS matches no task.", hint=_OF_PATTERNS, id="fencewatch.W030")
+            for one in unused
         ]
 
 

@@ -121,6 +121,8 @@ def _check(task: Any, given: dict[str, Any], **rules: Any) -> None:
     path = task.module_path
     for option in sorted(given.keys() & {"schema", "instead_of"}):
         raise BadJobType(f"{path}: {option} is not for tasks; write the function as a @job.")
+    if "priority" in given:
+        raise BadJobType(f"{path}: priority is an option of the task itself, as in @task(priority=10).")
     if given["api"] is not None and not task.takes_context:
         raise BadJobType(f"{path}: a task with api calls `context.work.post`, so it needs @task(takes_context=True).")
     parameters = payload.signature_of(task, follow_wrapped=True).parameters

@@ -7,11 +7,12 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                (SELECT jsonb_agg(to_jsonb(a) - 'item_id' - 'fence' ORDER BY a.fence)
                   FROM fencewatch.task_attempt a
                  WHERE a.item_id = i.item_id), '[]'))
-      FROM (SELECT w.item_id, w.job_type, w.state, w.outcome_code, w.enqueued_at, w.updated_at
+      FROM (SELECT w.item_id, w.job_type, w.state, w.outcome_code, w.enqueued_at, w.updated_at,
+                   w.claim_priority AS priority
               FROM fencewatch.work_item w
              WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation
              UNION ALL
-            SELECT w.item_id, w.job_type, w.state, w.outcome_code, w.enqueued_at, w.updated_at
+            SELECT w.item_id, w.job_type, w.state, w.outcome_code, w.enqueued_at, w.updated_at, w.claim_priority
               FROM fencewatch.archived_item w
              WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation) i
 $$;

@@ -13,6 +13,7 @@ from django.utils import timezone
 from fencewatch.workitems.errors import Terminal
 from fencewatch.workitems.states import State
 from fencewatch.workitems.task_backend import frameworks
+from fencewatch.workitems.task_backend.payload import task_as_enqueued
 from fencewatch.workitems.task_backend.records import Record
 
 # Django has no status for doubt. FAILED would invite a second effect, so an unknown task stays unfinished.
@@ -49,7 +50,7 @@ def result_of(task: Any, result_id: str, record: Record, payload: Mapping[str, A
     if state == State.FAILED_TERMINAL and not (attempts and attempts[-1]["error_class"]):
         errors.append(("fencewatch.Terminal", f"fencewatch.Terminal: {Terminal(str(code))}\n"))
     result = framework.base.TaskResult(
-        task=task,
+        task=task_as_enqueued(task, {"priority": record.get("priority")}),  # a replay keeps the first one
         id=result_id,
         status=framework.base.TaskResultStatus(STATUSES[state]),
         enqueued_at=_time(record["enqueued_at"]),

@@ -24,7 +24,7 @@ from fencewatch.workitems.testing.queue import queue
 
 __unittest = __tracebackhide__ = True  # unittest and pytest end the traceback of a failure at the test's own line
 
-_OF_ENQUEUE = ("key", "tenant", "at")
+_OF_ENQUEUE = ("key", "tenant", "at", "priority")
 _MOST_SHOWN = 20
 
 
@@ -40,10 +40,12 @@ class EnqueuedJob:
     state: State
     outcome_code: str | None
     attempts: int
+    priority: int = 0
     error: BaseException | None = field(default=None, compare=False)
 
     def __repr__(self) -> str:
-        given = {"key": self.key, "tenant": self.tenant, **({"at": self.at} if self.at else {}), **self.arguments}
+        optional = {name: value for name, value in (("at", self.at), ("priority", self.priority)) if value}
+        given = {"key": self.key, "tenant": self.tenant, **optional, **self.arguments}
         return f"<{_spelled(self.name, given)}: {' '.join(filter(None, (self.state, self.outcome_code)))}>"
 
 
@@ -51,7 +53,7 @@ def enqueued_jobs(job: Any = None, /, **expected: Any) -> list[EnqueuedJob]:
     """Return the jobs that this test has enqueued, oldest first, whether or not they have run.
 
     `job` is a job, its name or a task. `expected` takes what `enqueue` takes: `key`, `tenant`, `at` and the job's
-    arguments. Whatever is left out matches any value.
+    arguments; and `priority`, unless the job has an argument of that name. Whatever is left out matches any value.
 
     Raises: TypeError for an argument that the job does not have, since nothing could match it.
     """
@@ -147,6 +149,7 @@ def snapshot(item: Item, error: BaseException | None = None) -> EnqueuedJob:
         state=State(item.state),
         outcome_code=item.outcome_code,
         attempts=item.attempts,
+        priority=item.priority,
         error=error,
     )
 

@@ -54,6 +54,7 @@ class Item:
     payload_ref: str
     payload: str | None = None  # None: it is in the payload store
     at: str | None = None  # the `at` of the enqueue, in ISO 8601
+    priority: int = 0
     enqueued_at: float = field(default_factory=clock)
     available_at: float = 0  # for a claimed item, the end of its lease
     state: str = State.QUEUED

@@ -10,6 +10,7 @@ from django.test.utils import TestContextDecorator
 from fencewatch.workitems.errors import TenantNeeded, UnknownTenant
 from fencewatch.workitems.identifiers import check_tenant_id
 from fencewatch.workitems.jobs.producer import Call
+from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.jobs.repeats import spellings
 from fencewatch.workitems.onboarding.project.upgrade import TEST_TENANT
 from fencewatch.workitems.protocol import Answer, Enqueued, NewItem
@@ -48,7 +49,7 @@ class Queue:
             Item.with_body(call.body, tenant_id=tenant, operation_id=call.operation_id, job_type=call.job_type)
             for call in calls
         ]
-        return [self._add(item, call.at, call.defaults) for item, call in zip(items, calls, strict=True)]
+        return [self._add(item, call.at, call.priority, call.defaults) for item, call in zip(items, calls, strict=True)]
 
     def enqueue_many(self, new: Sequence[NewItem]) -> list[tuple[Any, ...]]:
         """Enqueue operations whose payloads are in the store, and return the rows of the SQL function of this name."""
@@ -62,9 +63,15 @@ class Queue:
             )
             for one in new
         ]
-        return [astuple(self._add(item, one.available_at, {})) for item, one in zip(items, new, strict=True)]
+        return [
+            astuple(self._add(item, one.available_at, one.priority, {})) for item, one in zip(items, new, strict=True)
+        ]
 
-    def _add(self, new: Item, at: datetime | None, defaults: Mapping[str, str]) -> Enqueued:
+    def _add(self, new: Item, at: datetime | None, priority: int | None, defaults: Mapping[str, str]) -> Enqueued:
+        if priority is None:
+            job = job_types().get(new.job_type)
+            priority = job.priority if job else 0
+        new.priority = priority
         if at is not None:
             new.at, new.available_at = at.isoformat(), at.timestamp()
         item, outcome = new, Answer.ENQUEUED

@@ -47,7 +47,7 @@ ON_SQLITE = (
 def run_jobs(
     job: Any = None, /, *, scheduled: bool | datetime = False, raises: bool = True, limit: int = 100
 ) -> list[EnqueuedJob]:
-    """Run the enqueued jobs that are due, oldest first, then the jobs that they enqueue. Return those that ran.
+    """Run the enqueued jobs that are due, by priority and then age, and then those they enqueue. Return those that ran.
 
     `job`: run only this job, and leave the others waiting.
     `scheduled`: also run the jobs that are waiting now for their `at`, a retry or a poll: all of them, or those due by
@@ -74,7 +74,7 @@ def run_jobs(
                 f"Jobs still enqueue each other after {limit} links. If this chain ends, pass a higher limit. Next:"
                 + listed([snapshot(item) for item in due])
             )
-        for seen in due:
+        for seen in sorted(due, key=lambda item: -item.priority):
             item = queue.find(seen.tenant_id, seen.operation_id)  # an earlier job may have settled it
             if item is not None and item.is_waiting:
                 error = _run(item, raises=raises)

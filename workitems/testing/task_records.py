@@ -23,6 +23,7 @@ def record(item: Item) -> dict[str, Any]:
         "job_type": item.job_type,
         "state": item.state,
         "outcome_code": item.outcome_code,
+        "priority": item.priority,
         "attempts": attempts,
         "enqueued_at": _text(item.enqueued_at),
         "updated_at": attempts[-1]["ended_at"] if attempts else _text(item.enqueued_at),

@@ -48,8 +48,8 @@ $$;
 -- transition and fill in columns that a statement may omit. They run with the writer's privileges, so current_user is
 -- the writer. Inside an action's function, that is the function's owner.
 
--- Reject changes to an item's identity or payload. Only key rotation (operations/rotation.sql) may write a new digest,
--- and nothing else with it. Only a foreign row may get another job type (foreign.sql).
+-- Reject changes to an item's identity, payload or priority. Only key rotation (operations/rotation.sql) may write a
+-- new digest, and nothing else with it. Only a foreign row may get another job type (foreign.sql).
 CREATE OR REPLACE FUNCTION fencewatch.guard_identity() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -62,6 +62,9 @@ BEGIN
        OR NEW.payload_hash <> OLD.payload_hash OR NEW.payload_ref <> OLD.payload_ref
        OR NEW.job_type <> OLD.job_type OR NEW.enqueued_at <> OLD.enqueued_at THEN
         RAISE EXCEPTION 'identity, payload and first-seen time of an item never change' USING ERRCODE = 'FW002';
+    END IF;
+    IF NEW.claim_priority <> OLD.claim_priority THEN
+        RAISE EXCEPTION 'the priority of an item is set when it is enqueued, and never changes' USING ERRCODE = 'FW002';
     END IF;
     IF NEW.op_digest IS DISTINCT FROM OLD.op_digest
        AND (current_user <> 'fencewatch_owner'

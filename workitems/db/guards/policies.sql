@@ -157,7 +157,7 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON sign_in_limit, sign_in_failure TO fencew
 
 GRANT SELECT ON work_item, job_type TO fencewatch_worker;
 GRANT INSERT (tenant_id, operation_id, payload_hash, payload_ref, state, max_attempts, outcome_code, job_type,
-              available_at, fault, traceparent)
+              available_at, fault, traceparent, claim_priority)
     ON work_item TO fencewatch_worker;
 GRANT UPDATE (state, fence, lease_owner, lease_expires_at, attempts, max_attempts, unspent_attempts, outcome_code,
               updated_at, available_at, stamping_fence, effect_fence, effect_at, effect_system, progress,

@@ -2,7 +2,7 @@
 
 -- Each update matches exactly one of the guard's conditions below. A null state or fence matches none, and the table's
 -- constraints reject it. `OF` lets the server skip a condition when the statement does not set that column.
--- fencewatch.enqueue_many skips guard_insert: it runs as the owner, and fills in the digest and other columns itself.
+-- fencewatch.enqueue_items skips guard_insert: it runs as the owner, and fills in the digest and other columns itself.
 CREATE TRIGGER guard_insert BEFORE INSERT ON work_item FOR EACH ROW
     WHEN (NEW.op_digest IS NULL OR current_user <> 'fencewatch_owner')
     EXECUTE FUNCTION fencewatch.guard_insert();
@@ -20,7 +20,7 @@ CREATE TRIGGER guard_verb BEFORE UPDATE OF fence ON work_item FOR EACH ROW
     EXECUTE FUNCTION fencewatch.guard_verb();
 -- For the columns that identify an item:
 CREATE TRIGGER guard_identity BEFORE UPDATE
-    OF tenant_id, operation_id, payload_hash, payload_ref, job_type, enqueued_at, op_digest ON work_item
+    OF tenant_id, operation_id, payload_hash, payload_ref, job_type, enqueued_at, op_digest, claim_priority ON work_item
     FOR EACH ROW EXECUTE FUNCTION fencewatch.guard_identity();
 CREATE TRIGGER require_tombstone BEFORE DELETE ON work_item
     FOR EACH ROW EXECUTE FUNCTION fencewatch.require_tombstone();
