@@ -4,15 +4,19 @@ import argparse
 import os
 import platform
 import sys
-from collections.abc import Sequence
-from contextlib import suppress
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from itertools import product
 from pathlib import Path
+from typing import Protocol
 
 import psycopg
 
 from fencewatch.demo import servers
-from tests.benchmarks.cells import ENGINES, PROCESSES, ROOT, ROWS, Row
+from tests.benchmarks import project
+from tests.benchmarks.cells import ENGINES, ROOT, ROWS, Engine, Row
 from tests.benchmarks.runs import Queue, Void
 from tests.benchmarks.table import Table
 
@@ -21,53 +25,97 @@ SETTINGS = {"shared_buffers": "1GB", "max_wal_size": "8GB"}
 SHOWN = ("fsync", "synchronous_commit", *SETTINGS)
 
 
+class Part(Protocol):
+    """One table of results."""
+
+    rows: Sequence[Row]
+    columns: Sequence[str]
+    engines: Mapping[str, Engine]
+    versions: dict[str, str]
+
+    def add(self, row: Row, column: str, queue: Queue, *, share: float) -> None:
+        """Measure one cell. Raises: Void."""
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make bench", epilog="Ctrl-C ends it early, with what was measured so far.")
     parser.add_argument("--only", nargs="+", default=[""], help="rows whose title contains one of these words")
-    parser.add_argument("--columns", nargs="+", default=[""], help="columns whose title starts with one of these")
+    parser.add_argument("--columns", nargs="+", default=[""], help="workloads: 1, 4, 50, idle, project or tenants")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--share", type=float, default=1, help="the share of the jobs of each run, for a quick look")
     parser.add_argument("--finished", type=int, default=1_000_000, help="how many finished jobs there are at the start")
     options = parser.parse_args()
+    table = Table(rows=_chosen(ROWS, options))
+    shop = project.Project(rows=_chosen(project.ROWS, options))
+    voids: list[str] = []
+    with suppress(KeyboardInterrupt):
+        for part, rows in ((table, options.finished), (shop, 0)):
+            if part.rows:
+                with _server() as server:
+                    print(f"{machine(server)}\n", flush=True)
+                    try:
+                        voids += _measure(part, server, options, rows=rows)
+                    finally:
+                        print(f"{part}\n", flush=True)
+    print(*voids, sep="\n")
+    return 1 if voids else 0
+
+
+def _chosen(rows: Sequence[Row], options: argparse.Namespace) -> list[Row]:
+    return [
+        row
+        for row in rows
+        if any(word.lower() in row.title.lower() for word in options.only)
+        and any(column.startswith(tuple(options.columns)) for column in row.cells)
+    ]
+
+
+@contextmanager
+def _server() -> Iterator[servers.Postgres]:
+    """Start a new server, so that no part pays for the vacuums and checkpoints of another."""
     server = servers.start_postgres(folder=FOLDER / "postgres", settings=SETTINGS)
     try:
-        print(machine(server), flush=True)
-        table = Table(rows=[row for row in ROWS if _is_chosen(row, options.only)])
-        with suppress(KeyboardInterrupt):
-            _measure(table, server, options)
+        yield server
     finally:
         server.stop()
         servers.erase_postgres(folder=FOLDER / "postgres")
-    print(f"\n{table}\n", *table.voids, sep="\n")
-    return 1 if table.voids else 0
 
 
-def _is_chosen(row: Row, words: Sequence[str]) -> bool:
-    return any(word.lower() in row.title.lower() for word in words)
+def _measure(part: Part, server: servers.Postgres, options: argparse.Namespace, *, rows: int) -> Iterator[str]:
+    """Measure all cells, with so many `rows` in each queue at the start. Yield a line for each void run.
 
-
-def _measure(table: Table, server: servers.Postgres, options: argparse.Namespace) -> None:
-    """All queues take turns for each column, so that other load on the machine slows all of them."""
+    All queues take turns for each column, so that other load on the machine slows all of them.
+    """
     queues: dict[str, Queue] = {}
-    for number, column, row in product(range(1, options.rounds + 1), PROCESSES, table.rows):
+    began = time.monotonic()
+
+    def prepare(names: Sequence[str]) -> None:
+        with ThreadPoolExecutor(os.cpu_count()) as threads:
+            fills = []
+            for name in names:  # one by one, because they may change the same roles
+                queues[name] = _queue(name, server, engines=part.engines)
+                part.versions[name] = queues[name].install()
+                fills.append(threads.submit(queues[name].fill, rows=rows))
+            for fill in fills:
+                fill.result()
+
+    for number, column, row in product(range(1, options.rounds + 1), part.columns, part.rows):
         if column not in row.cells or not column.startswith(tuple(options.columns)):
             continue
-        if row.engine not in queues:
-            queues[row.engine] = _queue(row.engine, server)
-            table.versions[row.engine] = queues[row.engine].prepare(finished=options.finished)
         try:
-            table.add(row, column, queues[row.engine], share=options.share)
+            prepare([name for name in dict.fromkeys(each.engine for each in part.rows) if name not in queues])
+            part.add(row, column, queues[row.engine], share=options.share)
         except Void as why:
-            table.voids.append(f"void: round {number}, {column}, {row.title}: {why}")
-            del queues[row.engine]  # jobs that are left would disturb the next run
-        print(f"round {number}, {column}, {row.title}", file=sys.stderr)
+            yield f"void: round {number}, {column}, {row.title}: {why}"
+            queues.pop(row.engine, None)  # jobs that are left would disturb the next run
+        print(f"{time.monotonic() - began:4.0f} s: round {number}, {column}, {row.title}", file=sys.stderr)
 
 
-def _queue(name: str, server: servers.Postgres) -> Queue:
+def _queue(name: str, server: servers.Postgres, *, engines: Mapping[str, Engine] = ENGINES) -> Queue:
     with psycopg.connect(server.url(), autocommit=True) as superuser:
         superuser.execute(f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)'.encode())
         superuser.execute(f'CREATE DATABASE "{name}" TEMPLATE template0'.encode())
-    return Queue(engine=ENGINES[name], url=server.url(database=name), log=FOLDER / f"{name}.log")
+    return Queue(engine=engines[name], url=server.url(database=name), log=FOLDER / f"{name}.log")
 
 
 def machine(server: servers.Postgres) -> str:

@@ -1,7 +1,7 @@
 """What `make bench` compares: the queues, and the rows and columns of its table."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -29,10 +29,19 @@ class Engine:
 
 @dataclass(frozen=True, kw_only=True)
 class Cell:
-    """One measurement: which task, and how many jobs. A run should last some seconds."""
+    """One measurement: which task, and how many jobs. A run should last some seconds.
+
+    `requests`: how many of the jobs a view enqueues, one in each request.
+    `variables`: environment variables for the queue's program.
+    """
 
     task: str
     jobs: int
+    requests: int = 0
+    variables: Mapping[str, str] = field(default_factory=dict)
+
+    def scaled(self, share: float) -> "Cell":
+        return replace(self, jobs=max(int(self.jobs * share), 1), requests=int(self.requests * share))
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,7 +6,7 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
@@ -41,6 +41,7 @@ class Measured:
     memory: float
     worker_cpu: float
     server_cpu: float
+    responses: Sequence[float] = ()  # the seconds that each request took
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,28 +61,30 @@ class Queue:
     url: str
     log: Path
 
-    def prepare(self, *, finished: int) -> str:
-        """Make the tables, and finished jobs in them. Returns the engine's version."""
-        version = self._answer("prepare")["version"]
+    def install(self) -> str:
+        """Make the tables. Returns the engine's version."""
+        return str(self._answer("prepare")["version"])
+
+    def fill(self, *, rows: int) -> None:
+        """Add the rows that the queue has at the start."""
         with self._connect() as superuser:
-            self.engine.fill(superuser, finished)
+            if rows:
+                self.engine.fill(superuser, rows)
             superuser.execute("VACUUM ANALYZE")
-        return str(version)
 
     def drain(self, cell: Cell, *, processes: int) -> Measured:
         """Enqueue jobs, then let workers do them. Raises: Void."""
         with self.counted(cell):
-            seconds = self._answer("enqueue", cell.task, str(cell.jobs))["seconds"]
-            with self._connect() as superuser:
-                superuser.execute("VACUUM ANALYZE")
-                superuser.execute("CHECKPOINT")
-            commits = self._commits()
-            with self._workers(cell, processes=processes) as workers:
+            responses = self._ask_for("request", cell, cell.requests)["seconds"] if cell.requests else []
+            seconds = self._ask_for("enqueue", cell, cell.jobs - cell.requests)["seconds"]
+            with self._workers(cell, processes=processes, meanwhile=self._tidy) as workers:
+                commits = self._commits()
                 started = replace(self._read(workers), at=time.monotonic())
                 ended, memory = self._finish(cell, workers)
             commits = self._commits() - commits
         return Measured(
-            enqueued=cell.jobs / seconds,
+            enqueued=(cell.jobs - cell.requests) / seconds,
+            responses=responses,
             done=cell.jobs / (ended.at - started.at),
             commits=commits / cell.jobs,
             memory=memory / 1e6,
@@ -94,7 +97,7 @@ class Queue:
         with self.counted(cell), self._workers(cell, processes=1) as workers:
             _ask(workers)
             time.sleep(IDLE_SECONDS)
-            self._answer("trickle", cell.task, str(cell.jobs))
+            self._ask_for("trickle", cell, cell.jobs)
             self._finish(cell, workers)
             return list(_ask(workers, "waits")[0]["waits"])
 
@@ -154,20 +157,31 @@ class Queue:
                 raise Void(f"{count:,} {what} instead of {wanted:,}")
 
     @contextmanager
-    def _workers(self, cell: Cell, *, processes: int) -> Iterator[list[Worker]]:
+    def _workers(
+        self, cell: Cell, *, processes: int, meanwhile: Callable[[], None] = lambda: None
+    ) -> Iterator[list[Worker]]:
         """Worker processes that have loaded their packages. They start when they are asked for the first time."""
         with ExitStack() as stack:
-            workers = [stack.enter_context(self._worker(cell.task)) for _ in range(processes)]
+            workers = [stack.enter_context(self._worker(cell.task, **cell.variables)) for _ in range(processes)]
+            meanwhile()
             for worker in workers:
                 _told(worker)
             yield workers
 
-    def _answer(self, *step: str) -> dict[str, Any]:
+    def _tidy(self) -> None:
+        with self._connect() as superuser:
+            superuser.execute("VACUUM ANALYZE")
+            superuser.execute("CHECKPOINT")
+
+    def _ask_for(self, step: str, cell: Cell, jobs: int) -> dict[str, Any]:
+        return self._answer(step, cell.task, str(jobs), **cell.variables)
+
+    def _answer(self, *step: str, **variables: str) -> dict[str, Any]:
         with self.log.open("a") as errors:
             ended = subprocess.run(
                 [*self.engine.program, *step],
                 cwd=ROOT,
-                env=self._environment(),
+                env=self._environment() | variables,
                 stdout=subprocess.PIPE,
                 stderr=errors,
                 check=False,
@@ -177,13 +191,13 @@ class Queue:
         return dict(json.loads(ended.stdout))
 
     @contextmanager
-    def _worker(self, task: str) -> Iterator[Worker]:
+    def _worker(self, task: str, **variables: str) -> Iterator[Worker]:
         with (
             self.log.open("a") as errors,
             subprocess.Popen(
                 [*self.engine.program, "work", task],
                 cwd=ROOT,
-                env=self._environment(),
+                env=self._environment() | variables,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=errors,
@@ -196,7 +210,13 @@ class Queue:
                 os.killpg(worker.pid, signal.SIGKILL)  # chancy's worker has processes of its own
 
     def _environment(self) -> dict[str, str]:
-        return {**os.environ, "BENCH_DATABASE_URL": self.url}
+        return {
+            "PYTHONPYCACHEPREFIX": str(ROOT / ".venv" / "bytecode"),  # as make does, so that programs start quickly
+            **os.environ,
+            "PYTHONDONTWRITEBYTECODE": "",
+            "BENCH_DATABASE_URL": self.url,
+            "BENCH_FOLDER": str(self.log.parent),
+        }
 
     def _connect(self) -> psycopg.Connection[Any]:
         return psycopg.connect(self.url, autocommit=True, options="-c search_path=fencewatch,public")

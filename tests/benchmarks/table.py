@@ -3,10 +3,10 @@
 import statistics
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Any
 
-from tests.benchmarks.cells import CALLS, FOUR, IDLE, ONE, PROCESSES, Row
+from tests.benchmarks.cells import CALLS, ENGINES, FOUR, IDLE, ONE, PROCESSES, Row
 from tests.benchmarks.runs import Measured, Queue
 
 DRAINS = (ONE, FOUR, CALLS)
@@ -27,7 +27,9 @@ class Table:
     versions: dict[str, str] = field(default_factory=dict)
     runs: dict[tuple[str, str], list[Measured | None]] = field(default_factory=lambda: defaultdict(list))  # None: void
     waits: dict[str, list[float]] = field(default_factory=lambda: defaultdict(list))  # seconds
-    voids: list[str] = field(default_factory=list)
+
+    columns = tuple(PROCESSES)
+    engines = ENGINES
 
     def add(self, row: Row, column: str, queue: Queue, *, share: float) -> None:
         """Measure one cell. Raises: Void."""
@@ -37,7 +39,7 @@ class Table:
             return
         runs = self.runs[row.title, column]
         runs.append(None)
-        runs[-1] = queue.drain(replace(cell, jobs=max(int(cell.jobs * share), 1)), processes=PROCESSES[column])
+        runs[-1] = queue.drain(cell.scaled(share), processes=PROCESSES[column])
 
     def __str__(self) -> str:
         speeds = markdown(HEAD, [self._line(row) for row in self.rows])

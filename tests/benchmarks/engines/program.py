@@ -3,6 +3,7 @@ What the programs of all measured queues share: their command line, their payloa
 
     prepare              makes the tables; prints the queue's version
     enqueue TASK JOBS    enqueues jobs in batches; prints the seconds that it took
+    request TASK JOBS    enqueues each job in a request, if the program has a view; prints the seconds of each
     trickle TASK JOBS    enqueues jobs one by one, with pauses
     feed TASK JOBS RATE  enqueues so many jobs in each second
     work TASK            is a worker process; answers each line of its input with the number of jobs that it has run
@@ -13,6 +14,7 @@ imported here.
 """
 
 import asyncio
+import gc
 import inspect
 import json
 import os
@@ -21,6 +23,7 @@ import secrets
 import sys
 import threading
 import time
+import timeit
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
@@ -64,6 +67,7 @@ def main(
     prepare: Callable[[], Any],
     enqueue: Callable[[str, Batches], Any],
     work: Callable[[str], Any],
+    request: Callable[[], None] | None = None,
 ) -> None:
     """Do the step that the command line names. A step may be an ordinary or an asynchronous function."""
     match sys.argv[1:]:
@@ -74,6 +78,8 @@ def main(
             began: list[float] = []
             _finish(enqueue(task, _batches(int(jobs), began)))
             _answer(seconds=time.perf_counter() - began[0])
+        case ["request", _, jobs] if request:
+            _answer(seconds=timeit.repeat(request, setup=gc.enable, repeat=int(jobs), number=1))
         case ["trickle", task, jobs]:
             _finish(enqueue(task, _singles(int(jobs))))
             _answer()
