@@ -43,10 +43,10 @@ def _row(queue: str, setting: str, *, jobs: int, task: str = "default", requests
 
 
 ROWS = [
-    _row("Fencewatch", "default settings (concurrency 50)", jobs=3_000, requests=150),
+    _row("Fencewatch", "default settings (concurrency 50)", jobs=1_000, requests=150),
     _row("procrastinate", "default settings (concurrency 1)", jobs=300, requests=150),
     _row("django-tasks-db", "default settings (one job at a time)", jobs=200, requests=150),
-    _row("Fencewatch", "concurrency 1", task="1", jobs=600),
+    _row("Fencewatch", "concurrency 1", task="1", jobs=300),
     _row("procrastinate", "concurrency 50", task="50", jobs=500),
     _row("Fencewatch", "`CONN_MAX_AGE` 60", jobs=3_000, requests=500),
     _row("procrastinate", "`CONN_MAX_AGE` 60, concurrency 50", task="50", jobs=1_200, requests=500),
