@@ -14,6 +14,7 @@ from fencewatch.workitems.protocol import writes
 from fencewatch.workitems.readiness import database_rules as rules
 from fencewatch.workitems.readiness.acknowledgement import acknowledged_late
 from fencewatch.workitems.readiness.result import Result
+from tests.factories import many_items
 from tests.factories.items import JOB_TYPE, add_job_type, enqueue
 
 CHECKS: dict[str, Callable[[str], Result]] = {
@@ -113,3 +114,16 @@ def test_a_process_that_was_paused_proves_nothing(monkeypatch: pytest.MonkeyPatc
 
     monkeypatch.setattr(rules, "fetch_row", paused)
     assert found("tenant_in_key").passed is None
+
+
+def test_a_probe_reads_no_items_of_other_tenants(superuser: Any) -> None:
+    many_items.fill(superuser, rows=5_000)
+    scans = "SELECT pg_stat_get_xact_tuples_returned('fencewatch.work_item'::regclass)"
+    with rules.rolled_back("worker"):
+        probe = rules.Probe("worker")
+        probe.enqueue(probe.north)
+        probe.claim()
+        before = fetch_row(scans, using="worker")
+        probe.let_lease_run_out()
+        assert len(probe.items()) == 1
+        assert fetch_row(scans, using="worker") == before

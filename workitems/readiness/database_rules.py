@@ -11,6 +11,7 @@ from functools import partial
 from typing import Any
 
 from django.db import DatabaseError, InterfaceError, transaction
+from psycopg import sql
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.guards import drift
@@ -50,6 +51,8 @@ class Probe:
     def __init__(self, using: str) -> None:
         self._using = using
         (self.north, self.south), self.job_type = fetch_row("SELECT * FROM fencewatch.begin_probe()", using=using)
+        # Not a parameter: with few tenants, a worker's generic plan would read the whole table.
+        self._of_north = f"tenant_id = {sql.quote(self.north)}"
 
     def enqueue(self, tenant: str, *, payload: bytes = b"one", operation: str = OPERATION) -> Answer:
         digest = hashlib.sha256(payload).digest()
@@ -67,16 +70,16 @@ class Probe:
 
     def items(self) -> list[Any]:
         """Return the work items of the test tenant `north`, each as JSON with all its columns."""
-        query = "SELECT to_jsonb(w) FROM fencewatch.work_item w WHERE w.tenant_id = %s"
-        return fetch_all(query, [self.north], using=self._using)
+        query = f"SELECT to_jsonb(w) FROM fencewatch.work_item w WHERE {self._of_north}"  # noqa: S608 - quoted
+        return fetch_all(query, using=self._using)
 
     def let_lease_run_out(self) -> None:
         self.change("lease_expires_at = clock_timestamp() - interval '1 second'")
 
     def change(self, what: str) -> None:
         """As a worker, run `UPDATE work_item SET <what>` on the items of the test tenant `north`."""
-        statement = f"UPDATE fencewatch.work_item SET {what} WHERE tenant_id = %s"  # noqa: S608 - texts of this module
-        execute(statement, [self.north], using=self._using)
+        statement = f"UPDATE fencewatch.work_item SET {what} WHERE {self._of_north}"  # noqa: S608 - this module's texts
+        execute(statement, using=self._using)
 
     def is_refused(self, act: Callable[[], object]) -> bool:
         """Call `act`, and return whether the database rejected it or no test item changed. Writes are rolled back."""
