@@ -340,6 +340,34 @@ def test_the_clerk_answers_each_of_many_writes(tenants: tuple[str, str], superus
     assert set(answers.values()) == {"claimed"}
 
 
+def test_many_writes_that_found_their_items_locked_are_retried_together(
+    tenants: tuple[str, str], superuser: Any
+) -> None:
+    job = define_and_sync(Target.C)
+    fill(tenants[0], job, 40)
+    claims = protocol.claim(job_type=job.name, worker="w", limit=40)
+    lost = claims[20] = claims[20]._replace(fence=1)
+    writer, answers, is_asked = BatchWriter(using="worker"), {}, threading.Event()
+
+    def hold_up(_: object) -> None:
+        is_asked.wait(30)
+
+    with superuser.transaction():
+        superuser.execute("SELECT FROM work_item WHERE operation_id <> %s FOR UPDATE", [claims[0].operation_id])
+        # The first reply holds the writer up, so that the other writes form one batch.
+        writer.ask(Write(Verb.BEGIN, claims[0]), hold_up)
+        for claim in claims[1:]:
+            writer.ask(Write(Verb.BEGIN, claim), partial(answers.__setitem__, claim.operation_id))
+        is_asked.set()
+        waits = "SELECT FROM pg_locks l WHERE NOT l.granted AND pg_backend_pid() = ANY (pg_blocking_pids(l.pid))"
+        wait_until(lambda: superuser.execute(waits).fetchone() is not None, what="a write waits for its row")
+    writer.close()
+    assert isinstance(answers.pop(lost.operation_id), OwnershipLost)
+    assert list(answers.values()) == ["claimed"] * 38
+    (commits,) = superuser.execute("SELECT count(DISTINCT xid) FROM work_event WHERE verb = 'begin'").fetchone()
+    assert commits < 20
+
+
 def test_an_outcome_is_written_although_the_row_changed_while_it_waited(
     tenants: tuple[str, str], superuser: Any
 ) -> None:

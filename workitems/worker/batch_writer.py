@@ -21,9 +21,11 @@ from fencewatch.workitems.states import State
 from fencewatch.workitems.worker.budget import BudgetedThreads
 
 type Reply = Callable[[State | Exception], None]
+type Batch = list[tuple[Write, Reply]]
 type Inbox = SimpleQueue[tuple[Write, Reply] | Future[None] | None]  # a future asks the thread to connect
 
 MAX_BATCH = 1_000  # writes in one commit
+SINGLE_THREADS = 8
 _HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.EXTEND, Verb.REFER})
 # A quarantine adds a history entry in the same transaction, and the other two cannot skip locked rows.
 _SINGLE = frozenset({Verb.QUARANTINE, Verb.WITHDRAW, Verb.DEFER})
@@ -37,7 +39,7 @@ class BatchWriter:
         self._urgent: Inbox = SimpleQueue()
         self._endings: Inbox = SimpleQueue()
         # These writes go one by one, because each may wait for a row lock.
-        self._single = BudgetedThreads[tuple[Write, Reply]](slots=8, run=partial(self._write_singly, using))
+        self._single = BudgetedThreads[Batch](slots=SINGLE_THREADS, run=partial(_write_waiting, using))
         self._threads = [
             Thread(target=self._write_many, args=(box, using), daemon=True) for box in (self._urgent, self._endings)
         ]
@@ -78,7 +80,7 @@ class BatchWriter:
         if write.verb in _HANDLERS_WAIT:
             self._urgent.put((write, reply))
         elif write.verb in _SINGLE:
-            self._single.add([(write, reply)])
+            self._single.add([[(write, reply)]])
         else:
             self._endings.put((write, reply))
 
@@ -110,26 +112,42 @@ class BatchWriter:
         else:
             connected.set_result(None)
 
-    def _write_batch(self, batch: list[tuple[Write, Reply]], using: str) -> None:
-        try:
-            close_if_ended(connections[using])  # a failed `begin` would put its item in doubt
-            states = protocol.send([write for write, _ in batch], using=using, waits=False)
-        except Exception as error:  # noqa: BLE001 - it is passed to the callers
-            cut_off = is_cut_off(error)
-            if cut_off:
-                connections[using].close()
-            for write, reply in batch:
-                # The database may have refused only one of them.
-                reply(error) if cut_off else self._single.add([(write, reply)])
-            return
-        for (write, reply), state in zip(batch, states, strict=True):
-            if state is None:  # the claim is lost, or another transaction has locked the item
-                self._single.add([(write, reply)])
-            else:
-                reply(state)
+    def _write_batch(self, batch: Batch, using: str) -> None:
+        left, was_refused = _try_batch(batch, using)
+        if left:
+            self._single.add([[one] for one in left] if was_refused or len(left) <= SINGLE_THREADS else [left])
 
-    def _write_singly(self, using: str, asked: tuple[Write, Reply]) -> None:
-        write, reply = asked
+
+def _try_batch(batch: Batch, using: str) -> tuple[Batch, bool]:
+    """Send the writes without waiting for locks. Return those without a reply, and whether the statement failed."""
+    try:
+        close_if_ended(connections[using])  # a failed `begin` would put its item in doubt
+        states = protocol.send([write for write, _ in batch], using=using, waits=False)
+    except Exception as error:  # noqa: BLE001 - it is passed to the callers
+        if not is_cut_off(error):
+            return batch, True  # the database may have refused only one of them
+        connections[using].close()
+        for _, reply in batch:
+            reply(error)
+        return [], True
+    left = []
+    for asked, state in zip(batch, states, strict=True):
+        if state is None:  # the claim is lost, or another transaction has locked the item
+            left.append(asked)
+        else:
+            asked[1](state)
+    return left, False
+
+
+def _write_waiting(using: str, batch: Batch) -> None:
+    """Send writes that may have to wait for a row lock.
+
+    Many locked items usually have one cause: another worker's claim that overlapped with theirs. So one write waits
+    for its lock, and the others are then tried together again.
+    """
+    was_refused = False
+    while batch:
+        (write, reply), *batch = batch
         try:
             close_if_ended(connections[using])
             reply(protocol.write(write, using=using))
@@ -137,3 +155,6 @@ class BatchWriter:
             if isinstance(error, DatabaseError | InterfaceError):
                 connections[using].close()
             reply(error)
+        else:
+            if batch and not was_refused:
+                batch, was_refused = _try_batch(batch, using)
