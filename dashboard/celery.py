@@ -139,6 +139,15 @@ def start_presence(instance: Any, **_: Any) -> None:
     ).start()
 
 
+@signals.celeryd_after_setup.connect
+def start_timer(**_: Any) -> None:
+    """Start the thread that enqueues this worker's periodic jobs, if it has any. Beat lacks their code."""
+    from fencewatch.workitems.jobs import registry
+    from fencewatch.workitems.worker.periodic_jobs import Timer
+
+    Timer(registry.job_types().values()).start(in_forking_process=True)
+
+
 @signals.worker_process_init.connect
 def start_process(**_: Any) -> None:
     """Start the trace export and the watchdog, which interrupts overdue handlers, in a process of Celery's pool."""

@@ -42,7 +42,7 @@ NOT_OF_TENANTS = {
     *("team_member", "teams_decide", "this_database", "turn", "task_run", "verb_right", "worker_presence"),
     *("rolled_up", "worker_release", "limit_state"),
     *("account_tie", "one_time_link"),  # an invitation lists digests, and is void after an erasure
-    *("decided", "parcel_key", "shared_hold"),
+    *("decided", "parcel_key", "shared_hold", "periodic_job"),
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "epoch", "server_run", "job_name"),
     *("twin_search", "shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
     *("check_round", "control_check", "drill", "probe", "statement"),

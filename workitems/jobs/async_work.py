@@ -5,6 +5,7 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from datetime import datetime
 from threading import Lock, Thread
 from types import TracebackType
 from typing import Any, Self
@@ -54,6 +55,11 @@ class AsyncWork(BaseWork):
     def key(self) -> str:
         """Return the `key` that this job was enqueued with. Keys are per job type, so a follow-up job may reuse it."""
         return self._work.key
+
+    @property
+    def scheduled_at(self) -> datetime | None:
+        """Return the scheduled time of a periodic job's item, in the job's time zone. None: its key is no such time."""
+        return self._work.scheduled_at
 
     @property
     def payload(self) -> Mapping[str, Any]:

@@ -13,6 +13,7 @@ from fencewatch.workitems.jobs.analysis.call_graph import Reach, reach_of
 from fencewatch.workitems.jobs.arguments import defaults_of
 from fencewatch.workitems.jobs.limits import Limits
 from fencewatch.workitems.jobs.payloads import JsonSchema
+from fencewatch.workitems.jobs.schedule import Schedule
 from fencewatch.workitems.states import SideEffect, Target
 
 PENDING_FOR = timedelta(days=3)
@@ -53,6 +54,7 @@ class JobType:
     `limits`: how many items may run at once or start in a period, across all workers; None: any number.
     `together`: the handler receives a list of items, which share one transaction.
     `batch`: how many items the old function `run_batch` claims at once.
+    `schedule`: when workers enqueue it, if it is a periodic job.
     `publish_outcomes`: the outbox reports each item's outcome to other systems.
     `runbook`: the URL of the job type's runbook, or empty.
     `only_through_work`: the author asserts that the handler calls its API only through `work`.
@@ -90,6 +92,7 @@ class JobType:
     limits: Limits | None = None
     publish_outcomes: bool
     runbook: str = ""
+    schedule: Schedule | None = field(default=None, repr=False)
     no_reconciler_because: str
     schema: Mapping[int, JsonSchema]
     key: KeyRecord | None
@@ -148,6 +151,7 @@ class JobType:
     def fingerprint(self) -> str:
         """Return the SHA-256 of the definition as canonical JSON. The handler's code is not included."""
         definition = {**self.row, **(self.api.usage if self.api else {})}
+        definition |= self.schedule.usage if self.schedule else {}
         canonical = json.dumps(
             definition, sort_keys=True, separators=(",", ":"), ensure_ascii=True, default=date.isoformat
         )
@@ -190,6 +194,7 @@ class JobType:
             "key_expires_on": self.key.expires_on if self.key else None,
             "schemas": {str(version): schema for version, schema in self.schema.items()},
             # Only if it is used, so that other job types keep the fingerprint that earlier releases compute.
+            **({"schedule": self.schedule.row} if self.schedule else {}),
             **({"recent_sign_in_seconds": int(self.recent_sign_in.total_seconds())} if self.recent_sign_in else {}),
             **({"limits": self.limits.column(self.defaults)} if self.limits else {}),
             **({"priority": self.priority} if self.priority else {}),

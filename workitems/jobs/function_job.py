@@ -21,6 +21,7 @@ from fencewatch.workitems.jobs.producer import Call, submit
 from fencewatch.workitems.jobs.providers.api import Api
 from fencewatch.workitems.jobs.registry import job_type
 from fencewatch.workitems.jobs.repeats import with_defaults
+from fencewatch.workitems.jobs.schedule_options import with_payload
 from fencewatch.workitems.jobs.webhooks import Settled
 from fencewatch.workitems.protocol import Answer, Enqueued
 from fencewatch.workitems.protocol.enqueue import check_priority
@@ -183,6 +184,7 @@ def job(
     list its `former_names`, oldest first, so that its items and keys stay its own. `lease` is the number of seconds
     without a heartbeat after which another worker takes over. `priority` is from -100 to 100, and higher runs first;
     `Job.using` changes it for one call. `more` takes options of `job_type`, such as `max_attempts`.
+    With `cron="0 6 * * *"`, workers enqueue the job at those times; see docs/guides/periodic-jobs.md.
 
     Raises: BadJobType, whose message says what to change.
     """
@@ -216,7 +218,7 @@ def job(
                 "attempts_ceiling": 100,
                 "auto_redrives": 0 if once or target in (Target.A, Target.E) else 3,
                 **({} if api is None else _of_api(api)),
-                **more,
+                **with_payload(named, more, lambda given: body_of(function, given, name=named)),
             },
         )(handler_of(function, target))
         return Job(function, definition)

@@ -8,7 +8,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 from datetime import timedelta
 from importlib import import_module
-from typing import Any
+from typing import Any, Literal
+from zoneinfo import ZoneInfo
 
 from fencewatch.compat import warn
 from fencewatch.workitems.errors import BadJobType
@@ -17,6 +18,7 @@ from fencewatch.workitems.jobs.definition_checks import check
 from fencewatch.workitems.jobs.limits import Limit, Limits
 from fencewatch.workitems.jobs.payloads import JsonSchema
 from fencewatch.workitems.jobs.reconcile import Reconciler
+from fencewatch.workitems.jobs.schedule_options import schedule_of
 from fencewatch.workitems.jobs.targets.celery_task import in_place_of
 from fencewatch.workitems.jobs.work import Handler
 from fencewatch.workitems.states import SideEffect, Target
@@ -67,6 +69,10 @@ def job_type(
     limits: Sequence[Limit] = (),
     publish_outcomes: bool = False,
     runbook: str = "",
+    cron: str | None = None,
+    timezone: str | ZoneInfo | None = None,
+    cron_arguments: Mapping[str, Any] | bytes | None = None,
+    cron_tenants: Sequence[str] | Literal["all"] | None = None,
     instead_of: object = None,
     batch: int | None = None,
 ) -> Callable[[Handler], JobType]:
@@ -90,6 +96,9 @@ def job_type(
     `together`: for target A. The handler takes a list of `Work`, and writes for all in one transaction. If it fails, it
     is called again for each item, with a list of one.
     `runbook`: the URL of the job type's runbook, which the dashboard and notifications link to.
+    `cron`: a cron expression, at whose times workers enqueue the job; see docs/guides/periodic-jobs.md. `timezone`
+    defaults to the setting TIME_ZONE. `cron_arguments` are the payload's fields, or its bytes. `cron_tenants` is a list
+    of tenant ids or "all", and defaults to the only tenant.
     `api`: the `Api` that `work.post` calls.
     `only_through_work`: assert that the handler calls its API only through `work`, where static analysis cannot show
     it. An error before the call is then retried, instead of making the item unknown.
@@ -144,6 +153,8 @@ def job_type(
             reconcile=reconcile,
         )
         check(definition)
+        schedule = schedule_of(definition, cron=cron, timezone=timezone, arguments=cron_arguments, tenants=cron_tenants)
+        definition = replace(definition, schedule=schedule) if schedule else definition
         if instead_of is not None and definition.limits is not None:
             raise BadJobType(
                 f"{name}: limits cannot be enforced for the Celery task. Add them after the cut-over, when you remove"

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from datetime import datetime
 from functools import cached_property, partial
 from typing import Any, Protocol
 
@@ -22,6 +23,7 @@ from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.payloads import NotUnderstood
 from fencewatch.workitems.jobs.references import References
 from fencewatch.workitems.jobs.repeats import with_defaults
+from fencewatch.workitems.jobs.schedule import time_of
 from fencewatch.workitems.jobs.stores import PayloadStore
 from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.states import State, Target
@@ -105,6 +107,11 @@ class Work(BaseWork):
         references = (self.claim.payload_ref, self.claim.payload_ref.rpartition("#")[0])
         is_ours = name in names or any(f"{one}/{key}" in references for one in names)
         return key if slash and is_ours else self.claim.operation_id
+
+    @property
+    def scheduled_at(self) -> datetime | None:
+        """Return the scheduled time of a periodic job's item, in the job's time zone. None: its key is no such time."""
+        return time_of(self.key, self.job.schedule)
 
     @property
     def api(self) -> Any:

@@ -15,6 +15,7 @@ from fencewatch.workitems.maintenance.periodic_tasks import PeriodicTask, tasks_
 from fencewatch.workitems.maintenance.scheduler import Scheduler
 from fencewatch.workitems.worker.budget import ALWAYS, OWN
 from fencewatch.workitems.worker.engine import Engine
+from fencewatch.workitems.worker.periodic_jobs import Timer
 from fencewatch.workitems.worker.presence import Presence
 from fencewatch.workitems.worker.runner import end_rescuers, start_rescuer, worker_name
 
@@ -29,6 +30,7 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
     known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))
     name, election = worker_name(), LeaderElection(f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}")
     scheduler = Scheduler(_tasks(), is_leader=election.is_leader)
+    timer = Timer(jobs)
     presence = Presence(name, jobs, slots=concurrency)
     engine = Engine(jobs, concurrency=concurrency, worker=name, overdue=start_rescuer, presence=presence)
 
@@ -42,16 +44,18 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
         signal.signal(number, end)
     election.start()
     scheduler.start()
+    timer.start()
     places = min(concurrency, options.WORKER_CONNECTIONS)
     say(
         f"This worker is {name}. It runs {len(jobs)} job types, {concurrency} items at once. {places} of them may use"
-        f" the database. It opens up to {connections_of_worker(places)} connections, and {connections_of_leader()} more"
-        " as the leader."
+        f" the database. It opens up to {connections_of_worker(places) + timer.is_needed} connections, and"
+        f" {connections_of_leader()} more as the leader."
     )
 
     def stop() -> bool:
         if stopped:
             election.stop()  # at once, because the last handlers may run for a long time
+            timer.stop()
         return bool(stopped)
 
     gc.collect(1)  # a full collection would find little more, and delay the first claim by a tenth of a second

@@ -3,8 +3,9 @@
 import hashlib
 import re
 import sys
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from string import Formatter
 from threading import RLock
 from typing import Any
@@ -13,7 +14,7 @@ from django.core.signals import setting_changed
 from django.dispatch import receiver
 
 from fencewatch.workitems.errors import BadJobType
-from fencewatch.workitems.jobs import registry
+from fencewatch.workitems.jobs import registry, schedule_options
 from fencewatch.workitems.jobs.arguments import VERSION
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.function_job import job
@@ -101,6 +102,7 @@ def _register(task: Any, given: dict[str, Any]) -> TaskJob:
         raise BadJobType(f"{task.module_path}: former_names must be a list of names.")
     if "limits" in given:
         given["limits"] = Limits.given(given["limits"], of=name, arguments=payload.located_arguments(task))
+    given = schedule_options.with_payload(name, given, partial(_scheduled_call, task))
     defaults = {
         "owner": task.module_path.partition(".")[0],
         "schema": {VERSION: payload.schema_of(task)},
@@ -114,7 +116,15 @@ def _register(task: Any, given: dict[str, Any]) -> TaskJob:
         definition = job(**defaults | given | names)(running.function_of(task, fails_on)).definition
         vars(definition.handler).update(function=task.func, queue=queue)  # for `JobType.reach` and `in_queues`
         by_queue[queue] = definition
+        # A periodic task is enqueued in its own queue only.
+        given = {option: value for option, value in given.items() if option not in schedule_options.OPTIONS}
     return TaskJob(task=task, by_queue=by_queue, key=key, tenant=tenant)
+
+
+def _scheduled_call(task: Any, arguments: Mapping[str, Any]) -> bytes:
+    framework = frameworks.of_task(task)
+    assert framework is not None
+    return payload.body_of(task, (), framework.base.normalize_json(arguments), has_key=True)
 
 
 def _check(task: Any, given: dict[str, Any], **rules: Any) -> None:
@@ -125,6 +135,8 @@ def _check(task: Any, given: dict[str, Any], **rules: Any) -> None:
         raise BadJobType(f"{path}: priority is an option of the task itself, as in @task(priority=10).")
     if given["api"] is not None and not task.takes_context:
         raise BadJobType(f"{path}: a task with api calls `context.work.post`, so it needs @task(takes_context=True).")
+    if given.get("cron") is not None and rules["tenant"] is not None and given.get("cron_tenants") is None:
+        raise BadJobType(f'{path}: tenant does not apply to scheduled runs; add cron_tenants="all", or a list of ids.')
     parameters = payload.signature_of(task, follow_wrapped=True).parameters
     takes_any = any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters.values())
     for option, rule in rules.items():

@@ -115,6 +115,7 @@ FILES = (
     "alerting/metrics/markers.sql",
     "alerting/metrics/rollups.sql",
     "operations/deploys.sql",
+    "worker/periodic_jobs.sql",
     "cluster/moving/move.sql",
     "cluster/moving/unfinished.sql",
     "db/guards/triggers.sql",

@@ -67,12 +67,13 @@ END $$;
 -- Find suspected duplicates among the items enqueued since then, and return their number. Concurrent searches agree.
 --
 -- This adds no write to an enqueue. It filters on `updated_at`, the only index of ended items, which is never earlier
--- than the enqueue. Harmless job types and replacements are ignored.
+-- than the enqueue. Harmless job types, replacements and the scheduled times of periodic jobs are ignored.
 CREATE OR REPLACE FUNCTION fencewatch.find_twins(since timestamptz) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET work_mem = '64MB'
 AS $$
 DECLARE
     harmless text[] := ARRAY(SELECT t.name FROM fencewatch.job_type t WHERE t.target = 'E');
+    periodic text[] := ARRAY(SELECT t.name FROM fencewatch.job_type t WHERE t.schedule IS NOT NULL);
     found_twins bigint;
 BEGIN
     WITH again AS MATERIALIZED (
@@ -90,6 +91,7 @@ BEGIN
           LEFT JOIN fencewatch.job_name n ON n.name = w.job_type
          WHERE w.updated_at > since AND w.enqueued_at > since AND w.job_type <> ALL (harmless)
            AND w.payload_ref NOT LIKE 'replacement/%'
+           AND NOT (w.job_type = ANY (periodic) AND w.operation_id LIKE '%/____-__-__T__:__:__Z')
         WINDOW same AS (PARTITION BY w.tenant_digest, coalesce(n.prefix, w.job_type), w.payload_hash
                         ORDER BY w.enqueued_at, w.item_id))
     INSERT INTO fencewatch.twin (op_digest, first_digest, tenant_digest, job_type, at)

@@ -105,6 +105,7 @@ def sandbox(job: JobType) -> Iterator[Sandbox]:
         recent_sign_in=None,
         limits=None,
         publish_outcomes=False,
+        schedule=None,
         former=None,  # drill the job itself, even while a Celery task still runs in its place
     )
     first, second = fetch_value("SELECT fencewatch.tenants_of_drills(%s)", [[copy.name]], using="owner")

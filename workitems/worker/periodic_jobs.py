@@ -1,0 +1,172 @@
+"""The enqueueing of periodic jobs, which every worker does for the job types that it runs. See periodic_jobs.sql."""
+
+import logging
+import os
+import random
+import time
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import datetime, timedelta
+from itertools import batched
+from threading import Event, Lock, Thread
+
+from django.db import connections
+
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.errors import LivesElsewhere, UnknownTenant
+from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.producer import Call, ask, submit
+from fencewatch.workitems.jobs.schedule import key_of
+from fencewatch.workitems.states import Target
+
+log = logging.getLogger(__name__)
+
+POLL_SECONDS = 10.0  # at most, so that the end of a hold and a tenant's arrival are noticed
+RETRY_SECONDS = 1.0
+LOG_SECONDS = 60.0
+FORK_WAITS_SECONDS = 20.0
+TENANTS_AT_ONCE = 50
+_POLL = "SELECT * FROM fencewatch.poll_schedule(%b::text, %b::text[], %b::text[])"
+_UNSCHEDULED = "SELECT fencewatch.unscheduled_tenants(%b::text, %b::text[], %b::text[], %b::timestamptz, %b::text, %b)"
+_NOTE = "SELECT fencewatch.note_scheduled(%b::text, %b::timestamptz)"
+_PROBLEMS = {
+    "tenant_needed": '%s is not enqueued, because there is not exactly one tenant. Add cron_tenants="all", or a list.',
+    "unknown_tenant": "%s names a tenant in cron_tenants that does not exist. It runs for the others.",
+}
+
+
+class PeriodicJob:
+    """A job type with a schedule, and how far this process has enqueued it."""
+
+    def __init__(self, job: JobType, *, using: str = "worker") -> None:
+        assert job.schedule is not None
+        self.job, self._schedule, self._using = job, job.schedule, using
+        self._fingerprints = [definition.fingerprint for definition in job.definitions]
+        self._named = list(job.schedule.tenants) if isinstance(job.schedule.tenants, tuple) else None
+        self._done_until: datetime | None = None
+        self._problem: str | None = None
+
+    def enqueue_due(self) -> float:
+        """Enqueue the times that are due by the database's clock. Return the seconds until this should be called again."""
+        (state,) = ask(_POLL, [self.job.name, self._fingerprints, self._named], using=self._using)
+        polled_at = time.monotonic()
+        now, since, timeline_since, last_at, problem = state
+        if problem not in (None, self._problem):
+            log.error(_PROBLEMS[problem], self.job.name)
+        self._problem = problem
+        if since is not None and problem != "tenant_needed":
+            if self._done_until is not None:
+                since = max(since, self._done_until - timedelta(seconds=1))
+            # A failover or a restore may have lost an item that has acted. At targets A and E, a repeat is safe.
+            lost_until = None if self.job.target in (Target.A, Target.E) else timeline_since
+            self._enqueue_times(self._schedule.due(since=since, now=now), lost_until=lost_until, last_at=last_at)
+        following = self._schedule.next_after(now)
+        seconds = POLL_SECONDS if following is None else min(POLL_SECONDS, (following - now).total_seconds())
+        return seconds - (time.monotonic() - polled_at)
+
+    def _enqueue_times(self, times: list[datetime], *, lost_until: datetime | None, last_at: datetime | None) -> None:
+        for at in times:
+            is_new = self._done_until is None or at > self._done_until
+            if lost_until is not None and at <= lost_until:
+                if is_new and (last_at is None or at > last_at):
+                    log.warning(
+                        "%s is not enqueued for %s, because a failover or a restore may have lost that run. If it did"
+                        " not run, enqueue the job with this time as its key.",
+                        *(self.job.name, key_of(at)),
+                    )
+            elif is_new:
+                if not self._enqueue(at, only_moved=False):
+                    return
+                ask(_NOTE, [self.job.name, at], using=self._using)
+            elif at == times[-1] and shards.is_sharded():  # a tenant may have been between two shards at that time
+                self._enqueue(at, only_moved=True)
+            if is_new:
+                self._done_until = at
+
+    def _enqueue(self, at: datetime, *, only_moved: bool) -> bool:
+        """Enqueue a time for the tenants that lack it. Return False if this worker may no longer do that."""
+        key = key_of(at)
+
+        def unscheduled(among: list[str] | None) -> list[str] | None:
+            parameters = [self.job.name, self._fingerprints, among, at, key, only_moved]
+            return ask(_UNSCHEDULED, parameters, using=self._using)[0][0]  # type: ignore[no-any-return]
+
+        tenants = unscheduled(self._named)
+        if tenants is None:
+            return False
+        call = Call(
+            operation_id=f"{self.job.name}/{key}",
+            job_type=self.job.name,
+            body=self._schedule.body,
+            former_names=self.job.former_names,
+            defaults=self.job.defaults,
+        )
+        random.shuffle(tenants)  # with the second look below, workers share many tenants among them
+        for number, some in enumerate(batched(tenants, TENANTS_AT_ONCE)):
+            left = unscheduled(list(some)) if number else list(some)
+            if left is None:
+                return False
+            for tenant in left:
+                with suppress(LivesElsewhere, UnknownTenant):  # it has just been moved, or erased
+                    submit([call], tenant=tenant, using=self._using)
+        return True
+
+
+class Timer(Thread):
+    """A thread that enqueues periodic jobs at their times. It is connected to the database only while it does that."""
+
+    def __init__(self, jobs: Iterable[JobType], *, using: str = "worker") -> None:
+        super().__init__(name="periodic jobs", daemon=True)
+        periodic = [(job, job.schedule) for job in jobs if job.schedule is not None and not job.is_former_name]
+        periodic.sort(key=lambda pair: pair[1].tenants == "all")  # these may take long
+        self._due_at = {PeriodicJob(job, using=using): 0.0 for job, _ in periodic}
+        self._using = using
+        self._logged_at: dict[PeriodicJob, float] = {}
+        self._stopped = Event()
+        self._busy = Lock()
+        self._is_paused = False
+
+    @property
+    def is_needed(self) -> bool:
+        """Return whether any of the job types is periodic."""
+        return bool(self._due_at)
+
+    def start(self, *, in_forking_process: bool = False) -> None:
+        """Start the thread if it is needed. With `in_forking_process`, a fork waits until the thread has no connection."""
+        if not self.is_needed:
+            return
+        if in_forking_process:
+            os.register_at_fork(before=self._pause, after_in_parent=self._resume)
+        super().start()
+
+    def stop(self) -> None:
+        """Enqueue no more scheduled times."""
+        self._stopped.set()
+
+    def run(self) -> None:
+        """Enqueue each periodic job whenever it is due, until `stop` is called."""
+        while not self._stopped.wait(min(self._due_at.values()) - time.monotonic()):
+            with self._busy:
+                for periodic, due_at in self._due_at.items():
+                    if due_at <= time.monotonic():
+                        self._due_at[periodic] = self._try(periodic) + time.monotonic()
+                connections.close_all()
+
+    def _try(self, periodic: PeriodicJob) -> float:
+        try:
+            marks.check_in(using=self._using, advance=False)  # a restored database suspends itself
+            return periodic.enqueue_due()
+        except Exception as error:
+            if time.monotonic() - self._logged_at.get(periodic, -LOG_SECONDS) >= LOG_SECONDS:
+                self._logged_at[periodic] = time.monotonic()
+                log.error("%s could not be enqueued; this worker tries again", periodic.job.name, exc_info=error)
+            connections.close_all()
+            return RETRY_SECONDS
+
+    def _pause(self) -> None:
+        self._is_paused = self._busy.acquire(timeout=FORK_WAITS_SECONDS)
+
+    def _resume(self) -> None:
+        if self._is_paused:
+            self._busy.release()
