@@ -176,6 +176,7 @@ MAY_CALL: dict[str, set[str]] = {
             "report_release",
             "channel_of",
             "await_turn",
+            "serves_several_tenants",
             "submit",
             "tenant_of",
             "database_of",

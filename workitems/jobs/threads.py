@@ -22,9 +22,9 @@ class Threads[T]:
         self._inbox: SimpleQueue[T | None] = SimpleQueue()
         self._threads: list[Thread] = []
 
-    def add(self, things: Iterable[T]) -> None:
-        """Queue each of `things`, to be passed to this pool's `run` function as soon as a thread is free."""
-        for thing in things:
+    def add(self, things: Iterable[T], *, first: bool = False) -> None:
+        """Queue each of `things` for this pool's `run` function; with `first`, ahead of those that wait."""
+        for thing in [*things, *self.drain()] if first else things:
             self._inbox.put(thing)
         while len(self._threads) < self._slots and self._inbox.qsize() > 0:
             thread = Thread(target=self._serve, daemon=True)

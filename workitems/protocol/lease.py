@@ -160,6 +160,8 @@ def claim(
         }
     marks.check_in(using=using)
     taken = take({**wanted, "overdue": True, "limit": limit}, using=using) if alone and takes_over else []
+    if shares is not None:
+        limit = min(limit, len(taken) + sum(shares.values()))
     if len(taken) < limit:
         taken += take({**wanted, "overdue": False, "limit": limit - len(taken)}, using=using)
     return taken

@@ -21,8 +21,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Record a worker's report, sent every few seconds: its job types with their fingerprints, its concurrency, the items
--- it holds and its throughput per second. `now_sleeps`: it is idle and listens on its channel. Return whether it is the
--- longest-running worker. Only older workers without leader election (maintenance/leader_election.sql) use that, to
+-- it holds and its throughput per second. `now_sleeps`: it has room and listens on its channel. Return whether it is
+-- the longest-running worker. Only older workers without leader election (maintenance/leader_election.sql) use that, to
 -- decide who runs the periodic tasks.
 CREATE OR REPLACE FUNCTION fencewatch.report_work(
     of_worker text, with_types jsonb, has_slots int, holds int, ends_a_second float8, now_sleeps boolean)
@@ -54,8 +54,17 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE worker = of_worker AND db_role = session_user
 $$;
 
--- Wake idle workers that can run the new items: one per item, and one more in case one has died. NOTIFY serialises
--- commits, so none is sent while no worker is idle.
+-- Return whether the calling worker serves more than one tenant.
+CREATE OR REPLACE FUNCTION fencewatch.serves_several_tenants() RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM fencewatch.tenant t
+                    WHERE t.erased_since IS NULL AND t.lives_in IS NULL
+                      AND coalesce(t.tenant_id = ANY ((SELECT fencewatch.worker_tenants())::text[]), true)
+                   OFFSET 1)
+$$;
+
+-- Wake listening workers that can run the new items, idle ones first: one per item, and one more in case one has died.
+-- NOTIFY serialises commits, so workers stop listening while enqueues are frequent.
 CREATE OR REPLACE FUNCTION fencewatch.wake_workers() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -66,7 +75,7 @@ BEGIN
                   WHERE p.sleeps
                     AND p.seen_at > clock_timestamp() - interval '1 minute'
                     AND p.job_types ?| ARRAY(SELECT DISTINCT n.job_type FROM enqueued n)
-                  ORDER BY random()
+                  ORDER BY p.held > 0, random()
                   LIMIT (SELECT count(*) + 1 FROM enqueued)) s;
     END IF;
     RETURN NULL;
@@ -95,5 +104,5 @@ LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN 'fencewatch_' || left(encode(sha256(convert_to(worker, 'UTF8')), 'hex'), 40);
 
 GRANT EXECUTE ON FUNCTION fencewatch.report_work(text, jsonb, int, int, float8, boolean), fencewatch.report_end(text),
-    fencewatch.channel_of(text), fencewatch.await_turn(text) TO fencewatch_worker;
+    fencewatch.channel_of(text), fencewatch.await_turn(text), fencewatch.serves_several_tenants() TO fencewatch_worker;
 GRANT EXECUTE ON FUNCTION fencewatch.report_end(text) TO fencewatch_keeper;   -- for the main process under Celery

@@ -42,8 +42,9 @@ from fencewatch.workitems.worker.wakeup import Wakeup
 log = logging.getLogger(__name__)
 
 POLL_SECONDS = (0.005, 2.0)  # the shortest and longest pause between polls for due items
-BUSY_POLL_SECONDS = 1.0  # a busy worker still polls this often
-IDLE_SECONDS = 0.04  # after this long without work, a worker listens for notifications
+BUSY_POLL_SECONDS = 0.1  # a busy worker still polls this often
+IDLE_SECONDS = 0.04  # after this long without work, a worker polls less and less often
+RESERVE_FROM = 10  # of this many slots or connections, a backlog leaves one to other tenants
 WATCH_SECONDS = 0.5
 OVERDUE_SECONDS = 2.0
 TOGETHER = 200  # items in one transaction
@@ -115,14 +116,16 @@ class Engine:
             while not stop() and time.monotonic() < ends_at and not self._is_stuck():
                 try:
                     self._watch()
+                    if self._presence is not None and self._presence.was_notified():
+                        self._poll_due_at = 0.0
                     if time.monotonic() >= self._poll_due_at:
-                        self._poll(until_idle=until_idle)  # one job type's backlog must not hide the others
+                        self._poll(until_idle=until_idle)  # one backlog must not hide other work
                     if self._claim() or (self._poll(until_idle=until_idle) and self._claim()):
-                        self._pause, self._idle = POLL_SECONDS[0], 0.0
+                        self._pause, self._idle = max(POLL_SECONDS[0], IDLE_SECONDS * self._listens), 0.0
                     elif until_idle and not self._claims.held and not self._waiting():
                         break
-                    elif self._idle >= IDLE_SECONDS and not self._waiting() and self._start_listening():
-                        continue  # poll once more, in case work arrived just before
+                    elif not self._listens and self._should_listen():
+                        self._report()
                     else:
                         self._wait(min(self._pause, ends_at - time.monotonic()))
                         self._idle += self._pause
@@ -150,9 +153,8 @@ class Engine:
         """Claim items of the next job type, and return whether there were any."""
         for lane in self._in_order():
             backlog = self._cursor.backlogs[lane.job.name]
-            limit = min(lane.limit_for_newcomers(self._free(lane)), self._credit) if backlog.newcomers else 0
-            is_full = lane.held > 0 and lane.missing(self._free(lane)) > 0
-            if limit > 0 and is_full and (claimed := self._take(lane, backlog.shares(limit, of_newcomers=True), limit)):
+            limit = min(self._room_for_newcomers(lane), self._credit) if backlog.newcomers and lane.held else 0
+            if limit > 0 and (claimed := self._take(lane, backlog.shares(limit, of_newcomers=True), limit, first=True)):
                 self._credit -= claimed
                 return True
             limit = lane.limit(self._free(lane)) if lane.is_due else 0
@@ -172,8 +174,8 @@ class Engine:
             return sorted(lanes, key=lambda lane: not lane.is_outranked)
         return sorted(lanes, key=priorities.__getitem__, reverse=True)
 
-    def _take(self, lane: Lane, shares: Shares, limit: int) -> int:
-        """Claim and start up to `limit` items of a job type, and return how many there were."""
+    def _take(self, lane: Lane, shares: Shares, limit: int, *, first: bool = False) -> int:
+        """Claim up to `limit` items of a job type and return their number. With `first`, they pass the prefetched."""
         self._writer.connect()
         lane.last_claim = next(_claim_numbers)
         claims = protocol.claim(
@@ -192,18 +194,28 @@ class Engine:
         lane.is_overdue &= any(claim.attempts > 1 for claim in claims)  # takeovers come first
         lane.is_due = bool(self._cursor.backlogs[lane.job.name]) or (lane.is_overdue and self.slots == 1)
         if claims:
-            self._start(lane, claims)
+            self._start(lane, claims, first=first)
         else:
             job_type_table.forget()  # another definition may be in force now
         return len(claims)
 
-    def _free(self, lane: Lane) -> int:
+    def _room_for_newcomers(self, lane: Lane) -> int:
+        return lane.limit_for_newcomers(self._free(lane, keeps_reserve=False))
+
+    def _free(self, lane: Lane, *, keeps_reserve: bool = True) -> int:
         """Return how many more handlers the job type of `lane` may start. It never gets the last slot or connection."""
-        free = self._share(lane, self.slots, held=len(self._claims.held), stuck=self._claims.stuck_slots)
+        reserve = keeps_reserve and self._needs_reserve(lane)
+        free = self._share(lane, self.slots, held=len(self._claims.held), stuck=self._claims.stuck_slots) - reserve
         if not need_of(lane.job).is_expected:
             return free
         held = sum(one.held for one in self.lanes.values() if one.held and need_of(one.job).is_expected)
-        return min(free, self._share(lane, budget.available, held=held, stuck=self._claims.stuck_places))
+        reserve &= budget.available >= RESERVE_FROM
+        return min(free, self._share(lane, budget.available, held=held, stuck=self._claims.stuck_places) - reserve)
+
+    def _needs_reserve(self, lane: Lane) -> bool:
+        """Return whether the backlog of `lane` must leave a slot free, so that another tenant's job starts at once."""
+        is_shared = self._presence is not None and self._presence.serves_several and self.slots >= RESERVE_FROM
+        return is_shared and lane.held > 0 and self._cursor.backlogs[lane.job.name].exceeds(self.slots)
 
     def _share(self, lane: Lane, size: int, *, held: int, stuck: int) -> int:
         """Return how many more of `size` slots or connections `lane` may take, when `held` claims want one."""
@@ -213,7 +225,7 @@ class Engine:
         free = size - lane.held - others - stuck
         return min(free, size - 1 - lane.held) if len(self.lanes) > 1 and size > 1 else free
 
-    def _start(self, lane: Lane, claims: list[Claim]) -> None:
+    def _start(self, lane: Lane, claims: list[Claim], *, first: bool) -> None:
         works = [
             Work(claim, lane.job, store=self._store, using=self._using, send=self._writer.send) for claim in claims
         ]
@@ -222,12 +234,12 @@ class Engine:
             if self._loop is None:
                 self._delays.watch_loop()
                 self._loop = Loop(slots=self.slots, writer=self._writer, ended=self._claims.end)
-            self._loop.add(works)
+            self._loop.add(works, first=first, reserve=self._needs_reserve(lane))
         elif need_of(lane.job).is_expected:
             budget.expect(works)
-            self._connected.add(batched(works, TOGETHER if lane.job.together else 1))
+            self._connected.add(batched(works, TOGETHER if lane.job.together else 1), first=first)
         else:
-            self._threads.add((work,) for work in works)
+            self._threads.add(((work,) for work in works), first=first)
 
     def _run(self, works: tuple[Work, ...]) -> None:
         with nullcontext() if works[0].job.target == Target.A else self._running:
@@ -258,13 +270,13 @@ class Engine:
     def _poll(self, *, until_idle: bool) -> bool:
         """Query which job types have due items, and return whether any has."""
         now = time.monotonic()
-        if self._waiting() and now < self._poll_due_at:
+        if now < self._poll_due_at and (self._waiting() or (self._listens and not self._idle)):
             return False
         self._poll_due_at = now + BUSY_POLL_SECONDS
         # The handlers of this process may still settle items whose lease has just run out.
         found = self._cursor.poll(
             self.lanes,
-            is_idle=(until_idle and not self._claims.held) or self._idle >= IDLE_SECONDS,
+            is_idle=(until_idle and not self._claims.held) or (self._idle >= IDLE_SECONDS and not self._waiting()),
             seconds_ago=0 if self.slots == 1 else OVERDUE_SECONDS,
             using=self._using,
         )
@@ -279,19 +291,27 @@ class Engine:
             self._overdue()
         return bool(self._waiting())
 
-    def _start_listening(self) -> bool:
-        """Ask PostgreSQL to notify this worker of new items. Return True if it was not listening before."""
+    @property
+    def _listens(self) -> bool:
+        return self._presence is not None and self._presence.sleeps
+
+    def _should_listen(self) -> bool:
+        """Return whether enqueues should notify this worker: it could start a new item, and they are not too many."""
         if self._presence is None:
             return False
-        slept = self._presence.sleeps
-        self._presence.listen()
-        self._report(sleeps=True)
-        return not slept
+        if waiting := self._waiting():
+            return not self._presence.is_flooded() and any(self._room_for_newcomers(lane) > 0 for lane in waiting)
+        return not self._presence.is_flooded() or self._idle >= IDLE_SECONDS
 
-    def _report(self, *, sleeps: bool) -> None:
-        if self._presence is not None:
-            rate = sum(lane.rate() for lane in self.lanes.values())
-            self._presence.report(held=len(self._claims.held), rate=rate, sleeps=sleeps)
+    def _report(self) -> None:
+        if self._presence is None:
+            return
+        if listens := self._should_listen():
+            self._presence.listen()
+            if not self._listens:
+                self._poll_due_at = 0.0  # work may have arrived just before
+        rate = sum(lane.rate() for lane in self.lanes.values())
+        self._presence.report(held=len(self._claims.held), rate=rate, sleeps=listens)
 
     def _wait(self, seconds: float) -> None:
         held = len(self._claims.held)
@@ -300,10 +320,11 @@ class Engine:
             return  # items have ended meanwhile
         self._claims.notify_at = held - max(1, min(missing)) if missing else 0
         if len(self._claims.held) > self._claims.notify_at or not self._claims.held:
-            self._wakeup.wait(
-                min(seconds, WATCH_SECONDS) if self._claims.held else seconds,
-                connection=self._presence.listen() if self._presence is not None and self._presence.sleeps else None,
-            )
+            seconds = min(seconds, WATCH_SECONDS) if self._claims.held else seconds
+            if self._presence is not None and self._listens:
+                self._presence.wait(self._wakeup, seconds)
+            else:
+                self._wakeup.wait(seconds)
         self._claims.notify_at = -1
 
     def _watch(self) -> None:
@@ -314,7 +335,7 @@ class Engine:
         self._watched_at = now
         self._claims.watch(self._loop)
         self._claims.write_late()
-        self._report(sleeps=self._idle >= IDLE_SECONDS and self._presence is not None and self._presence.sleeps)
+        self._report()
 
     def _finish(self) -> None:
         """Shut down gracefully: requeue the claimed items that have not started, and wait for running handlers.

@@ -3,7 +3,7 @@
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Sequence
 from contextvars import Context, copy_context
 from functools import partial
 from typing import Any
@@ -40,16 +40,22 @@ class Loop:
         self._blocking = BudgetedThreads[Callable[[], None]](slots=8, run=lambda task: task())
         self._ended = ended
         self._waiting: deque[Work] = deque()
+        self._first: deque[Work] = deque()
+        self._reserve = 0
         self._tasks: dict[Work, asyncio.Task[None]] = {}
         self._answers: deque[tuple[asyncio.Future[Any], Any]] = deque()
         self._is_called = False
 
-    def add(self, works: Iterable[Work]) -> None:
-        """Queue claimed items, whose handlers start as slots become free. Call this from outside the event loop."""
-        self._loop.call_soon_threadsafe(self._add, works)
+    def add(self, works: Sequence[Work], *, first: bool = False, reserve: int = 0) -> None:
+        """Queue claimed items, whose handlers start as slots become free. Call this from outside the event loop.
 
-    def _add(self, works: Iterable[Work]) -> None:
-        self._waiting.extend(works)
+        With `first` they pass the waiting items, and may use the `reserve`: the slots that the others leave free.
+        """
+        self._loop.call_soon_threadsafe(self._add, works, first, reserve)
+
+    def _add(self, works: Sequence[Work], first: bool, reserve: int) -> None:
+        (self._first if first else self._waiting).extend(works)
+        self._reserve = reserve
         self._fill()
 
     def drain(self) -> list[Work]:
@@ -62,7 +68,8 @@ class Loop:
             return []
 
     async def _drain(self) -> list[Work]:
-        works = list(self._waiting)
+        works = [*self._first, *self._waiting]
+        self._first.clear()
         self._waiting.clear()
         return works
 
@@ -80,8 +87,8 @@ class Loop:
         self._blocking.close(waits=waits)
 
     def _fill(self) -> None:
-        while self._free > 0 and self._waiting:
-            work = self._waiting.popleft()
+        while self._free > 0 if self._first else self._waiting and self._free > self._reserve:
+            work = (self._first or self._waiting).popleft()
             if work.is_lost:  # it is back in the queue
                 continue
             self._free -= 1
@@ -127,7 +134,7 @@ class Loop:
         finally:
             self._tasks.pop(work, None)
             self._free += 1
-            if self._waiting and self._free == 1:
+            if self._free <= self._reserve + 1 and (self._waiting or self._first):
                 self._loop.call_soon(self._fill)
             if ended is not None:
                 self._ended(work, ended)

@@ -30,6 +30,7 @@ SWEEP_ROUNDS = 20
 SLOW_SWEEP_SECONDS = 0.15  # an empty sweep is this slow only under an old snapshot (claim_cursor.py)
 
 _cursor = ClaimCursor()
+_cursor_is_used = Lock()  # by another thread, if Celery has a pool of threads
 _sweeps = Throttle()
 
 # Hooks that the worker process sets: whether it is shutting down, and a counter of finished items.
@@ -97,12 +98,13 @@ def wake() -> None:
     The Celery task needs no time limit, because the engine enforces each claim's lease.
     """
     connections["worker"].close_if_unusable_or_obsolete()
+    has_cursor = _cursor_is_used.acquire(blocking=False)
     try:
         counted = work_until_idle(
             _shuffled().values(),
             seconds=options.WAKE_BUDGET_SECONDS,
             concurrency=options.WORKER_CONCURRENCY,
-            lookout=_cursor,
+            lookout=_cursor if has_cursor else None,
             stop=lambda: shutting_down(),
         )
     except Exception as error:
@@ -110,6 +112,9 @@ def wake() -> None:
         log.error("wake-up ended early", exc_info=error)
         connections["worker"].close()  # a handler may have changed this session, such as its search_path
         return
+    finally:
+        if has_cursor:
+            _cursor_is_used.release()
     if counted:
         if count_ended is not None:
             count_ended(counted.total())

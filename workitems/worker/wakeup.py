@@ -3,7 +3,6 @@
 import select
 import socket
 from contextlib import suppress
-from typing import Any
 
 
 class Wakeup:
@@ -18,23 +17,16 @@ class Wakeup:
         with suppress(OSError):  # a wakeup is already pending, or the socket is closed
             self._sender.send(b"!")
 
-    def wait(self, seconds: float, *, connection: Any = None) -> None:
-        """Block until `notify` is called, the psycopg `connection` gets a notification, or `seconds` have passed.
-
-        Raises: psycopg.OperationalError if the connection is broken.
-        """
-        if connection is not None and next(connection.notifies(timeout=0), None) is not None:
-            return  # it arrived during another statement
-        sources = [self._receiver] if connection is None else [self._receiver, connection]
+    def wait(self, seconds: float, *, or_readable: int | None = None) -> bool:
+        """Block until `notify` is called, a file descriptor has input, or `seconds` have passed. True: it has input."""
         poll = select.poll()  # `select.select` cannot handle file descriptors above 1023
-        for source in sources:
-            poll.register(source, select.POLLIN)
+        poll.register(self._receiver, select.POLLIN)
+        if or_readable is not None:
+            poll.register(or_readable, select.POLLIN)
         ready = {number for number, _ in poll.poll(max(seconds, 0) * 1_000)}
         if self._receiver.fileno() in ready:
             self._receiver.recv(4096)
-        if connection is not None and connection.fileno() in ready:
-            for _ in connection.notifies(timeout=0):
-                pass
+        return or_readable in ready
 
     def close(self) -> None:
         """Close the socket pair through which this event is signalled."""
