@@ -1,10 +1,10 @@
-"""The text form of arrays, in which workers send their batches."""
+"""The forms in which workers send their statements and arrays."""
 
 from typing import Any
 
 import pytest
 
-from fencewatch.workitems.db.statements import array_text, fetch_value
+from fencewatch.workitems.db.statements import array_text, fetch_value, shortened
 
 pytestmark = pytest.mark.usefixtures("database")
 
@@ -28,3 +28,8 @@ pytestmark = pytest.mark.usefixtures("database")
 )
 def test_postgresql_reads_the_same_values(kind: str, values: list[Any]) -> None:
     assert fetch_value(f"SELECT %s::{kind}[]", [array_text(values)], using="worker") == values
+
+
+def test_a_shortened_statement_keeps_its_first_line_and_its_strings() -> None:
+    statement = "-- Join them.\n-- That's all.\nSELECT 'a  -- b'   -- the worker's\n       || 'it''s  c'\n"
+    assert shortened(statement) == "-- Join them.\nSELECT 'a  -- b' || 'it''s  c'"

@@ -31,12 +31,8 @@ MOMENTS = {
     "withdraw": ("withdraw",),
     "outcome": ("finish", "release", "defer"),
 }
-# By the comment before each statement, since a statement that waits for locks differs from one that does not.
-_OF_STATEMENT = {
-    PROTOCOL[name].partition("\nWITH")[0].partition("\nUPDATE")[0]: moment
-    for moment, names in MOMENTS.items()
-    for name in names
-}
+# By the first line of each statement's comment, since workers send variants of the statements.
+_OF_STATEMENT = {PROTOCOL[name].partition("\n")[0]: moment for moment, names in MOMENTS.items() for name in names}
 _OF_FUNCTION = {"fencewatch.take_run": "take", "fencewatch.land_verdict": "land"}
 
 
@@ -138,7 +134,7 @@ class Process:
 
     def _statement(self, execute: Callable[..., Any], sql: str, params: Any, many: bool, context: Any) -> Any:
         self._open[threading.current_thread(), context["connection"].alias] = context["connection"].connection
-        moment = _OF_STATEMENT.get(sql.partition("\nWITH")[0].partition("\nUPDATE")[0]) or next(
+        moment = _OF_STATEMENT.get(sql.partition("\n")[0]) or next(
             (at for name, at in _OF_FUNCTION.items() if name in sql), ""
         )
         how = self.fault_at(moment)

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import Phase, settings
 
 from fencewatch.workitems.db.statements import statements
-from fencewatch.workitems.protocol import writes
+from fencewatch.workitems.protocol import lease, writes
 from tests.mutants.conditions import Condition
 from tests.mutants.definitions import FOLDER, Definition, Mutant
 from tests.mutants.ledger import Ledger
@@ -70,7 +70,8 @@ def watched(definition: Definition, mutants: Sequence[tuple[int, Mutant]]) -> st
 def put(definition: Definition, text: str) -> None:
     """Replace the text of a named statement in this process."""
     statements(FOLDER / definition.file)[definition.name] = text  # type: ignore[index]
-    writes._text.cache_clear()  # it keeps variants of the statements
+    writes._text.cache_clear()  # these keep variants of the statements
+    lease._claim_text.cache_clear()
 
 
 class _Nothing(pytest.Item):

@@ -10,8 +10,10 @@ from typing import Any
 import psycopg
 from django.db import InterfaceError, OperationalError, connections
 from psycopg.errors import Diagnostic
+from psycopg.pq import Format
 
 _NAME = re.compile(r"^-- name: (\w+)$", re.MULTILINE)
+_PADDING = re.compile(r"('[^']*')|(?:--.*|\s)+")  # the group skips strings
 _BROKEN_CONNECTION = ("08", "57P0")  # SQLSTATE prefixes; client-side errors have no SQLSTATE
 _UNREPLICATED = "01000"  # "canceling wait for synchronous replication": committed here, perhaps nowhere else
 
@@ -89,6 +91,22 @@ def statements(path: Path) -> Mapping[str, str]:
     """Return the statements of an .sql file by name. Each begins at a `-- name:` line."""
     parts = _NAME.split(path.read_text(encoding="utf-8"))
     return {name: body.strip().rstrip(";") for name, body in zip(parts[1::2], parts[2::2], strict=True)}
+
+
+def shortened(statement: str) -> str:
+    """Return a statement without its indentation, and without comments after its first line.
+
+    psycopg parses a statement of more than 4,096 bytes again at each call.
+    """
+    first, newline, rest = statement.partition("\n")
+    return first + newline + _PADDING.sub(lambda found: found[1] or " ", rest).strip()
+
+
+def ask_for_binary(cursor: Any) -> None:
+    """Let one of Django's cursors get its results in binary, which both sides convert faster than text."""
+    # Without USE_TZ, Django returns naive times, and only from text.
+    if cursor.db.timezone is not None and not isinstance(cursor.cursor, psycopg.ClientCursor):
+        cursor.cursor.format = Format.BINARY
 
 
 class ReplicationWatch:

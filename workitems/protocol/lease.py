@@ -2,17 +2,18 @@
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cache
+from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from django.db import connections
 
 from fencewatch.workitems.db.restore import marks
-from fencewatch.workitems.db.statements import fetch_all, statements, watch_replication
+from fencewatch.workitems.db.statements import ask_for_binary, fetch_all, shortened, statements, watch_replication
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.states import LEGACY, Target
 
@@ -170,19 +171,22 @@ def claim(
 def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
     """Claim items without the safety checks of `claim`. Other callers must roll their transaction back afterwards."""
     before, parameters = time.monotonic(), {**OLDEST, **parameters}
-    with watch_replication(using) as watch, _one_trip(using):
-        if parameters["limit"] > 1:
-            connections[using].cursor().execute("SELECT fencewatch.await_turn(%s)", [parameters["job_type"]])
-        cursor = connections[using].cursor()
+    connection, takes_turn = connections[using], parameters["limit"] > 1
+    with watch_replication(using) as watch, _one_trip(using) if takes_turn else nullcontext():
+        if takes_turn:
+            connection.cursor().execute("SELECT fencewatch.await_turn(%s)", [parameters["job_type"]])
+        cursor = connection.cursor()
+        ask_for_binary(cursor)
         cursor.execute(_claim_text(parameters["overdue"], parameters["by_partition"]), parameters)
     rows = cursor.fetchall()
     if watch.unreplicated or not rows:
         return []
-    rows.sort(key=lambda row: (-row[-2], row[-5]))  # by priority and available_at: the statement returns no order
+    rows.sort(key=itemgetter(-5))  # by available_at: the statement returns no order
+    rows.sort(key=itemgetter(-2), reverse=True)  # by priority
     target = Target(rows[0][3])
     deadline = before + rows[0][10]
     claims = [Claim._make((*row[:3], target, *row[4:-4], deadline, *row[-4:-1])) for row in rows]
-    if not connections[using].in_atomic_block:
+    if not connection.in_atomic_block:
         marks.note(rows[-1][-1], using=using, item=claims[-1].op_digest, fence=claims[-1].fence)
     return claims
 
@@ -190,7 +194,8 @@ def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
 @cache
 def _claim_text(overdue: bool, by_partition: bool) -> str:
     """Return the claim statement with its choices as constants, so that the plan has only the branch that is used."""
-    return PROTOCOL["claim"].replace("%(overdue)s", str(overdue)).replace("%(by_partition)s", str(by_partition))
+    text = PROTOCOL["claim"].replace("%(overdue)s", str(overdue)).replace("%(by_partition)s", str(by_partition))
+    return shortened(text)
 
 
 @contextmanager
