@@ -15,7 +15,7 @@ from typing import Protocol
 import psycopg
 
 from fencewatch.demo import servers
-from tests.benchmarks import project
+from tests.benchmarks import fairness, project, targets
 from tests.benchmarks.cells import ENGINES, ROOT, ROWS, Engine, Row
 from tests.benchmarks.runs import Queue, Void
 from tests.benchmarks.table import Table
@@ -44,12 +44,14 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--share", type=float, default=1, help="the share of the jobs of each run, for a quick look")
     parser.add_argument("--finished", type=int, default=1_000_000, help="how many finished jobs there are at the start")
+    parser.add_argument("--backlog", type=int, default=1_000_000, help="how many items are queued, for `tenants`")
     options = parser.parse_args()
     table = Table(rows=_chosen(ROWS, options))
     shop = project.Project(rows=_chosen(project.ROWS, options))
+    tenants = fairness.Fairness(rows=_chosen(fairness.ROWS, options), backlog=options.backlog)
     voids: list[str] = []
     with suppress(KeyboardInterrupt):
-        for part, rows in ((table, options.finished), (shop, 0)):
+        for part, rows in ((table, options.finished), (shop, 0), (tenants, options.backlog)):
             if part.rows:
                 with _server() as server:
                     print(f"{machine(server)}\n", flush=True)
@@ -57,8 +59,10 @@ def main() -> int:
                         voids += _measure(part, server, options, rows=rows)
                     finally:
                         print(f"{part}\n", flush=True)
-    print(*voids, sep="\n")
-    return 1 if voids else 0
+    found = targets.targets(table, shop, tenants)
+    failures = [*voids, *targets.failures(found, **{name: getattr(options, name) for name in targets.FULL_SIZE})]
+    print(targets.report(found), "", *failures, sep="\n")
+    return 1 if failures else 0
 
 
 def _chosen(rows: Sequence[Row], options: argparse.Namespace) -> list[Row]:

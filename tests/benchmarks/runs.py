@@ -6,9 +6,9 @@ import os
 import signal
 import subprocess
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -25,6 +25,7 @@ IDLE_SECONDS = 1  # after so long without jobs, workers of all queues wait for o
 LOOK_SECONDS = 0.02  # between two looks: asking all the time would slow down what is measured
 MEMORY_EVERY = 25  # looks
 LONGEST_SECONDS = 120
+LATE_SECONDS = 5  # a single job that has not started so long after the last enqueue counts as never started
 
 
 class Void(Exception):
@@ -42,6 +43,17 @@ class Measured:
     worker_cpu: float
     server_cpu: float
     responses: Sequence[float] = ()  # the seconds that each request took
+
+
+@dataclass(frozen=True, kw_only=True)
+class Beside:
+    """A run on a backlog, in the units of Measured. `waits`: the seconds of each single job that started."""
+
+    done: float
+    memory: float
+    worker_cpu: float
+    server_cpu: float
+    waits: Sequence[float]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -114,6 +126,57 @@ class Queue:
             self._finish(cell, workers)
             waits += _ask(workers, "waits")[0]["waits"]
 
+    def beside_backlog(self, cell: Cell, *, backlog: int, longest_wait: float, awaits_singles: bool) -> Beside:
+        """Enqueue jobs one by one while a worker works on a backlog, whose jobs wait longer than `longest_wait`.
+
+        The throughput is that between the first and the last enqueue. Raises: Void.
+        """
+
+        def top_up() -> None:
+            with self._connect() as superuser:
+                self.engine.fill(superuser, backlog)
+            self._tidy()
+
+        def singles() -> list[float]:
+            return [wait for wait in _ask(workers, "waits")[0]["waits"] if wait < longest_wait]
+
+        before = self._counts()
+        with self._workers(cell, processes=1, meanwhile=top_up) as workers, ThreadPoolExecutor() as threads:
+            self._await_first_job(workers)
+            first, started = _ask(workers)[0]["ran"], self._read(workers)
+            producer = threads.submit(self._ask_for, "trickle", cell, cell.jobs)
+            looks, memory = [], 0
+            while not producer.done():
+                looks.append((_ask(workers)[0]["ran"], time.monotonic()))
+                if len(looks) % MEMORY_EVERY == 0:
+                    memory = max(memory, usage.memory_bytes([workers[0].pid]))
+                time.sleep(LOOK_SECONDS)
+            jobs, ended = _ask(workers)[0]["ran"] - first, self._read(workers)
+            while awaits_singles and len(singles()) < cell.jobs and time.monotonic() < ended.at + LATE_SECONDS:
+                time.sleep(10 * LOOK_SECONDS)
+            waits = singles()
+            workers[0].terminate()  # it finishes its claims, which the next run would otherwise take over
+            ran = _told(workers[0])["ran"]
+        self._require_counts(before, jobs=ran)
+        if not jobs or ran >= backlog:
+            raise Void(f"{ran:,} jobs ran, of a backlog of {backlog:,}")
+        span = producer.result()
+        (ran_before, began), *_, (ran_after, last) = [look for look in looks if span["began"] < look[1] < span["ended"]]
+        return Beside(
+            done=(ran_after - ran_before) / (last - began),
+            memory=memory / 1e6,
+            worker_cpu=(ended.workers - started.workers) / jobs * 1e6,
+            server_cpu=(ended.server - started.server) / jobs * 1e6,
+            waits=waits,
+        )
+
+    def _await_first_job(self, workers: Sequence[Worker]) -> None:
+        deadline = time.monotonic() + LONGEST_SECONDS
+        while not _ask(workers)[0]["ran"]:
+            if time.monotonic() > deadline:
+                raise Void(f"after {LONGEST_SECONDS} s no job had run; see {self.log}")
+            time.sleep(LOOK_SECONDS)
+
     def _finish(self, cell: Cell, workers: Sequence[Worker]) -> tuple[Reading, int]:
         """Wait until no job is left. Returns when that was, and the highest memory in bytes."""
         with self._connect() as superuser:
@@ -151,8 +214,11 @@ class Queue:
         """Void the run if the database does not hold what it should afterwards."""
         before = self._counts()
         yield
+        self._require_counts(before, jobs=cell.jobs)
+
+    def _require_counts(self, before: Mapping[str, int], *, jobs: int) -> None:
         for what, count in self._counts().items():
-            wanted = before[what] + cell.jobs * self.engine.counts[what][1]
+            wanted = before[what] + jobs * self.engine.counts[what][1]
             if count != wanted:
                 raise Void(f"{count:,} {what} instead of {wanted:,}")
 
@@ -207,7 +273,8 @@ class Queue:
             try:
                 yield worker
             finally:
-                os.killpg(worker.pid, signal.SIGKILL)  # chancy's worker has processes of its own
+                with suppress(ProcessLookupError):
+                    os.killpg(worker.pid, signal.SIGKILL)  # chancy's worker has processes of its own
 
     def _environment(self) -> dict[str, str]:
         return {

@@ -19,6 +19,18 @@ def markdown(head: Sequence[str], lines: Sequence[Sequence[str]]) -> str:
     return "\n".join(f"| {' | '.join(line)} |" for line in (head, rule, *lines))
 
 
+def median_ratio(ours: Sequence[float | None], theirs: Sequence[float | None]) -> float | None:
+    """Return the median of the ratios of each round; None if a side was not measured or had a void run."""
+    if not ours or not theirs or None in (*ours, *theirs):
+        return None
+    return statistics.median(our / their for our, their in zip(ours, theirs, strict=False))
+
+
+def percentiles(waits: Sequence[float]) -> str:
+    """Return the median and the 99th percentile of these seconds, in milliseconds."""
+    return f"{statistics.median(waits) * 1000:.1f}, p99 {sorted(waits)[len(waits) * 99 // 100] * 1000:.0f}"
+
+
 @dataclass(frozen=True, kw_only=True)
 class Table:
     """What was measured so far, in each round."""
@@ -47,7 +59,7 @@ class Table:
         return f"{speeds}\n\n{costs}"
 
     def _cpu(self, row: Row, column: str) -> str:
-        if not any(self._all(row, column, "done")):
+        if not any(self.values(row.title, column, "done")):
             return ""
         return f"{self._median(row, column, 'worker_cpu'):,.0f} + {self._median(row, column, 'server_cpu'):,.0f}"
 
@@ -64,24 +76,23 @@ class Table:
 
     def _speed(self, row: Row, column: str, name: str) -> str:
         """The median. In brackets, for another queue: the speed of each compared row divided by this one."""
-        speeds = self._all(row, column, name)
+        speeds = self.values(row.title, column, name)
         if None in speeds or not speeds:
             return "void" if speeds else ""
         ratios = [
-            f"{statistics.median(our / their for our, their in zip(ours, speeds, strict=False)):.2g}"
+            f"{ratio:.2g}"
             for compared in self.rows
-            if compared.is_compared and (ours := self._all(compared, column, name)) and None not in ours
+            if compared.is_compared and (ratio := median_ratio(self.values(compared.title, column, name), speeds))
         ]
         speed = f"{statistics.median(speeds):,.0f}"
         return speed if row.engine == "fencewatch" or not ratios else f"{speed} ({', '.join(ratios)})"
 
-    def _all(self, row: Row, column: str, name: str) -> list[Any]:
-        return [run and getattr(run, name) for run in self.runs.get((row.title, column), [])]
+    def values(self, title: str, column: str, name: str) -> list[Any]:
+        """Return one field of each round's run; None for a void run."""
+        return [run and getattr(run, name) for run in self.runs.get((title, column), [])]
 
     def _median(self, row: Row, column: str, name: str) -> float:
-        return statistics.median([value for value in self._all(row, column, name) if value is not None] or [0])
+        return statistics.median([value for value in self.values(row.title, column, name) if value is not None] or [0])
 
     def _waited(self, row: Row) -> str:
-        if len(waits := self.waits[row.title]) < 2:
-            return ""
-        return f"{statistics.median(waits) * 1000:.1f}, p99 {statistics.quantiles(waits, n=100)[-1] * 1000:.0f}"
+        return percentiles(waits) if (waits := self.waits[row.title]) else ""

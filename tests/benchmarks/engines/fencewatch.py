@@ -89,7 +89,8 @@ def slow_api_in_threads(work: Work) -> str:
     return "done"
 
 
-CONCURRENCY = {"thread": 100, "a": 50}  # otherwise 2,000
+CONCURRENCY = {"thread": 100, "a": 50}
+USUAL_CONCURRENCY = 2_000
 
 
 def set_up() -> None:
@@ -108,7 +109,7 @@ def set_up() -> None:
     django.setup()
 
 
-def prepare() -> None:
+def prepare(tenants: Sequence[str] = TENANTS) -> None:
     from django.conf import settings
 
     from fencewatch.workitems.db.guards.role_script import script
@@ -120,7 +121,7 @@ def prepare() -> None:
         superuser.execute(script(passwords=dict.fromkeys(VARIABLES, ADDRESS.password)).encode())
     call_command("migrate", database="owner", verbosity=0, interactive=False)
     install_context_key(key=settings.CONTEXT_KEY)
-    for tenant_id in TENANTS:
+    for tenant_id in tenants:
         add_tenant(tenant_id=tenant_id, label=tenant_id.title())
     sync(job_types())
 
@@ -151,7 +152,9 @@ def enqueue(task: str, batches: program.Batches) -> None:
 
 
 def work(task: str) -> None:
-    call_command(load_command_class("fencewatch.workitems", "worker"), concurrency=CONCURRENCY.get(task, 2_000))
+    call_command(
+        load_command_class("fencewatch.workitems", "worker"), concurrency=CONCURRENCY.get(task, USUAL_CONCURRENCY)
+    )
 
 
 if __name__ == "__main__":

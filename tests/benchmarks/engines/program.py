@@ -4,13 +4,13 @@ What the programs of all measured queues share: their command line, their payloa
     prepare              makes the tables; prints the queue's version
     enqueue TASK JOBS    enqueues jobs in batches; prints the seconds that it took
     request TASK JOBS    enqueues each job in a request, if the program has a view; prints the seconds of each
-    trickle TASK JOBS    enqueues jobs one by one, with pauses
+    trickle TASK JOBS    enqueues jobs one by one, with pauses; prints when it began and ended
     feed TASK JOBS RATE  enqueues so many jobs in each second
     work TASK            is a worker process; answers each line of its input with the number of jobs that it has run
 
 Each answer is one line of JSON. A worker starts at the first line. To the line `waits` it answers how many seconds each
-job waited for its start. It ends at the end of its input. Each queue has packages of its own, so nothing else is
-imported here.
+job waited for its start. It ends at the end of its input. If a signal stops it, it answers once more. Each queue has
+packages of its own, so nothing else is imported here.
 """
 
 import asyncio
@@ -81,8 +81,9 @@ def main(
         case ["request", _, jobs] if request:
             _answer(seconds=timeit.repeat(request, setup=gc.enable, repeat=int(jobs), number=1))
         case ["trickle", task, jobs]:
-            _finish(enqueue(task, _singles(int(jobs))))
-            _answer()
+            began = []
+            _finish(enqueue(task, _singles(int(jobs), began)))
+            _answer(began=began[0], ended=time.monotonic())
         case ["feed", task, jobs, rate]:
             _finish(enqueue(task, _steadily(int(jobs), rate=int(rate))))
             _answer()
@@ -91,6 +92,8 @@ def main(
             sys.stdin.readline()
             threading.Thread(target=_report, daemon=True).start()
             _finish(work(task))
+            _answer(ran=len(_waits))
+            os._exit(0)
 
 
 def _finish(step: Any) -> None:
@@ -108,7 +111,8 @@ def _batches(jobs: int, began: list[float]) -> Batches:
         yield payloads[first : first + BATCH]
 
 
-def _singles(jobs: int) -> Batches:
+def _singles(jobs: int, began: list[float]) -> Batches:
+    began.append(time.monotonic())
     for _ in range(jobs):
         time.sleep(random.uniform(*PAUSE_SECONDS))
         yield [_payload()]
