@@ -47,9 +47,10 @@ soak: venv ## run workers under random faults, and account for every effect: MIN
 		$(if $(RATE),--rate=$(RATE)) $(ARGS)
 
 bench: venv .venv-peers/installed requirements/node_modules/.package-lock.json ## compare the speed with other queues, and measure the dashboard: 45 minutes; ARGS="--rounds 1 --share 0.2" is quicker
-	@$(PYTHON) -m tests.benchmarks $(ARGS)
-	@$(if $(ARGS),,$(PYTHON) -m tests.benchmarks.pages; pages=$$?; \
-		$(PYTHON) -m pytest -n 0 -m bench -s --timeout=0 -q tests/benchmarks && exit $$pages)
+	@failed=; $(PYTHON) -m tests.benchmarks $(ARGS) || failed="$$failed comparison"; \
+	$(if $(ARGS),,$(PYTHON) -m tests.benchmarks.pages || failed="$$failed dashboard"; \
+		$(PYTHON) -m pytest -n 0 -m bench -s --timeout=0 -q tests/benchmarks || failed="$$failed tests";) \
+	test -z "$$failed" || { echo "These parts failed:$$failed"; exit 1; }
 
 bench-pages: venv ## measure only the dashboard: 20 minutes, 30 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.pages $(ARGS)
