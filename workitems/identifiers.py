@@ -144,7 +144,7 @@ def task_digest(key: bytes, *, task_id: str) -> bytes:
 def show(digest: bytes, *, prefix: str = "op") -> str:
     """Shorten a digest for display, as `prefix`, `_` and 16 base32 characters. Operator actions need the full one."""
     short = base64.b32encode(digest[:10]).decode()
-    return f"{prefix}_" + "-".join(short[i : i + 4] for i in range(0, 16, 4))
+    return f"{prefix}_{short[:4]}-{short[4:8]}-{short[8:12]}-{short[12:]}"
 
 
 def show_fence(fence: int) -> str:

@@ -79,15 +79,21 @@ def as_of(at: datetime.datetime, age: str) -> SafeString:
 
 # These two skip format_html for speed: a list has hundreds of times, and a time needs no escaping.
 def _clock(when: datetime.datetime, form: str) -> SafeString:
-    return SafeString(f'<time datetime="{when.isoformat()}" title="{exact(when)}">{when.strftime(form)} UTC</time>')
+    return SafeString(f"<time {_attributes(when)}>{when.strftime(form)} UTC</time>")
 
 
 def _time(at: datetime.datetime, *, seconds: float, word: str, count: str) -> SafeString:
-    word = escape(word)
+    word = word and escape(word)
     return SafeString(
-        f'<time datetime="{_utc(at).isoformat()}" title="{exact(at)}" data-{count}="{int(max(0, seconds))}"'
+        f'<time {_attributes(_utc(at))} data-{count}="{int(max(0, seconds))}"'
         f' data-word="{word}">{f"{spell(seconds)} {word}".rstrip()}</time>'
     )
+
+
+def _attributes(utc: datetime.datetime) -> str:
+    """Return the attributes `datetime` and `title`. The title is `exact(utc)`, cut from the other to format only once."""
+    iso = utc.isoformat()
+    return f'datetime="{iso}" title="{iso[:10]} {iso[11:19]}.{utc.microsecond // 1000:03} UTC"'
 
 
 def _utc(at: datetime.datetime) -> datetime.datetime:

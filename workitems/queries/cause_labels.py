@@ -1,5 +1,6 @@
 """Readable labels for items' outcome codes and payload errors, shared by the dashboard, notifications and commands."""
 
+import functools
 import re
 
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
@@ -51,6 +52,7 @@ _KINDS = (
 )
 
 
+@functools.lru_cache(maxsize=1024)  # the rows of a list share few errors
 def went_wrong(state: str, code: str | None, fault: str = "", *, target: str = "") -> str:
     """Return a readable label for what went wrong with an item, such as `the call timed out`.
 

@@ -182,6 +182,15 @@ def refusals(verbs: Sequence[str], *, job_type: str) -> Mapping[str, str | None]
     return dict(fetch_all(asked, {"verbs": list(verbs), "job_type": job_type}, using=DASHBOARD))
 
 
+def permitted(verbs: Sequence[str]) -> set[str]:
+    """Return those of the actions in `verbs` that this user's roles permit in at least one tenant."""
+    asked = (
+        "SELECT DISTINCT r.verb FROM fencewatch.verb_right r JOIN fencewatch.membership m USING (role)"
+        " WHERE r.verb = ANY (%(verbs)s::text[]) AND m.user_id = (SELECT fencewatch.context_user())"
+    )
+    return {verb for (verb,) in fetch_all(asked, {"verbs": list(verbs)}, using=DASHBOARD)}
+
+
 def may_see_to() -> bool:
     """Return whether this user may mark rejected messages and conflicts as seen in any tenant."""
     return bool(fetch_value("SELECT fencewatch.may_somewhere('see_to')", using=DASHBOARD))

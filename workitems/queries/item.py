@@ -86,6 +86,15 @@ class Item(Row):
     began_before_history: bool  # the item predates the table's adoption, so its early history is missing
 
     @property
+    def reason(self) -> str:
+        """The text that explains the item's current state, in view of its history."""
+        if self.contradiction and self.state is State.FAILED_TERMINAL and not self.closed:
+            return f"Failed: {self.outcome_code}."  # without the advice to try again
+        if self.double and self.double.is_open and self.state is State.SUCCEEDED:
+            return f"{self.double.title}."
+        return super().reason
+
+    @property
     def has_foreign_worker(self) -> bool:
         """True if the item is claimed by a foreign worker, which does not record `begin`."""
         return self.lease_owner is not None and self.stamping_fence != self.fence
@@ -202,10 +211,8 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
         details = parts.read("answers, requests and references", lambda: _details(found, silent, at=at))
     lines = lines_of(shown[:EVENTS_READ], claims, folds=before_event is None)[:EVENTS_SHOWN]
     contradiction = next((event for event in newest if event.contradicts_with), None)
-    if contradiction and row.state is State.FAILED_TERMINAL and not row.closed:
-        row = replace(row, reason=f"Failed: {row.outcome_code}.")  # without the advice to try again
     if details and details["double"] and details["double"].is_open and row.state is State.SUCCEEDED:
-        row = replace(row, reason=f"{details['double'].title}.", next_owner=row.facts.owner)
+        row = replace(row, next_owner=row.facts.owner)
     return Item(
         **vars(row),
         **details or {},

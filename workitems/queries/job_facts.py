@@ -4,6 +4,8 @@ import datetime
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries.reading import select
 from fencewatch.workitems.states import DUPLICATE_RISK, LEGACY, TARGET_NAME, State, Target, next_owner
@@ -189,6 +191,12 @@ def registered_types(names: Iterable[str] | None = None) -> dict[str, JobType]:
     which = "true" if names is None else "i.name = ANY (%(names)s::text[])"
     found = select(JobType, f"WHERE {which} ORDER BY i.name", {"names": list(names or ())})
     return {row.name: row for row in found if not row.name.endswith(" (drill)")}
+
+
+def registered_targets() -> dict[str, str]:
+    """Return the target type of each job type by name, in name order, without the copies that drills create."""
+    sql = "SELECT name, target FROM fencewatch.job_type WHERE name NOT LIKE '% (drill)' ORDER BY name"
+    return dict(fetch_all(sql, using=DASHBOARD))
 
 
 def held_words(facts: JobFacts) -> str:

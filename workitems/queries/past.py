@@ -53,10 +53,10 @@ SELECT s.part, s.first, s.last, l.items, l.earliest FROM spans s
  WHERE s.last IS NOT NULL
  ORDER BY s.last DESC, s.part
 """  # noqa: S608
-# The latest claims rule out most recent items, which saves asking the history about them.
-_IF_AMONG_LATEST = (
-    "CASE WHEN i.enqueued_at <= %(known_after)s OR i.item_id IN (SELECT unnest(%(latest)s::bigint[])) THEN {} END"
-)
+# The latest claims decide about most recent items, which saves asking the history about them.
+_IF_AMONG_LATEST = """CASE WHEN i.item_id IN (SELECT unnest(%(latest)s::bigint[]))
+                           THEN i.enqueued_at >= %(start)s OR {0}
+                           WHEN i.enqueued_at <= %(known_after)s THEN {0} END"""
 _SUCCESSES = """
 SELECT e.item_id, min(e.at) FROM fencewatch.work_event e
  WHERE e.item_id = ANY (%(items)s::bigint[]) AND e.state_after = 'succeeded'
@@ -155,7 +155,7 @@ def _of_worker(ranges: list[IndexRange], params: dict[str, Any], scope: Scope) -
         params["done_from"] = [at - datetime.timedelta(minutes=1) for _, at in done]
     for found in ranges:
         if found.state is State.CLAIMED:
-            yield found.where(f"({holds} OR {held})")
+            yield found.where(f"({holds} OR ({_TRIED_AGAIN}) AND {held})")
         elif found.state is State.SUCCEEDED and looks_up:
             within = f"i.updated_at = part.updated_at AND i.item_id = part.item_id AND {scope.condition}"
             looked_up = replace(found, source=_LOOKUPS.format(table=found.table), within=within)

@@ -64,8 +64,16 @@ class Row:
     updated_at: datetime.datetime
     enqueued_at: datetime.datetime
     next_owner: str
-    reason: str
-    acted: str  # a clause that says whether it may have acted, and since when
+
+    @property
+    def reason(self) -> str:
+        """The text that explains the item's current state."""
+        return situations.reason(self.stored, state=self.state, facts=self.facts, lapsed=self.lapsed)
+
+    @property
+    def acted(self) -> str:
+        """A clause that says whether the item may have acted, and since when."""
+        return situations.acted(self.stored)
 
     @property
     def went_wrong(self) -> str:
@@ -219,8 +227,6 @@ def _fields(item: Any, facts: JobFacts) -> dict[str, Any]:
         "held": situations.is_held(item),
         "waits_for_pause": situations.waits_for_pause(item),
         "next_owner": _next_owner(item, state=state, facts=facts, lapsed=lapsed),
-        "reason": situations.reason(item, state=state, facts=facts, lapsed=lapsed),
-        "acted": situations.acted(item),
     }
 
 

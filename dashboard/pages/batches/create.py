@@ -22,7 +22,7 @@ from fencewatch.dashboard.sharding.request_state import shard_state_of
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations import batches
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import inbox, lists, overview
+from fencewatch.workitems.queries import inbox, lists
 from fencewatch.workitems.queries.batches import digests_left
 from fencewatch.workitems.queries.overview import CAP, BadFilter
 from fencewatch.workitems.verbs import FOR_MANY
@@ -118,5 +118,5 @@ def _earlier(text: str) -> Batch | None:
 
 
 def _list_context(request: PersonRequest, error: BadFilter) -> dict[str, Any]:
-    form = FilterBar(request.POST, person=request.person, job_types=overview.job_types())
+    form = FilterBar(request.POST, person=request.person)
     return {"form": form, "chips": chips(request.POST), "filtered": True, "refused": error}

@@ -274,8 +274,8 @@ def batch_actions(states: Sequence[State]) -> list[Verb]:
         for verb in ON_ITEMS
         if verb.for_many and (set(verb.states) & set(states) or (verb.before_first_run and State.QUEUED in states))
     ]
-    refused = inbox.refusals([verb.code for verb in fitting], job_type="")
-    allowed = [verb for verb in fitting if refused[verb.code] is None]
+    permitted = inbox.permitted([verb.code for verb in fitting])
+    allowed = [verb for verb in fitting if verb.code in permitted]
     return sorted(allowed, key=lambda verb: verb.code != "redrive")  # redrive first: it also reconciles
 
 

@@ -4,7 +4,7 @@ Files are parsed outside transactions. The results are written in one transactio
 """
 
 import threading
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
 from tempfile import TemporaryFile
 from typing import Any
@@ -32,7 +32,7 @@ from fencewatch.workitems.operations.reports.columns import guessed, lines_of, r
 from fencewatch.workitems.operations.reports.provider_file import describe, spooled
 from fencewatch.workitems.operations.reports.table import BadFile
 from fencewatch.workitems.queries import overview
-from fencewatch.workitems.queries.overview import Filters, JobFacts
+from fencewatch.workitems.queries.overview import Filters
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.states import State
 
@@ -46,13 +46,14 @@ GONE = "This file is no longer kept. Send it again."
 _parse_lock = threading.Lock()  # one file at a time per process, because a large one takes seconds of CPU
 
 
-def file_for(filters: Filters, job_types: Sequence[JobFacts]) -> str:
+def file_for(filters: Filters, targets: Mapping[str, str]) -> str:
     """Return the job type for which the work list should offer to upload a provider's report, or "".
 
     The list must be filtered to the unknown items of a single job type, and its target type must support reports.
+    `targets` has each job type's target type.
     """
     named = filters.job_types if filters.wanted == (State.UNKNOWN,) else ()
-    return next((facts.name for facts in job_types if (facts.name,) == named and facts.target in TARGETS), "")
+    return named[0] if len(named) == 1 and targets.get(named[0]) in TARGETS else ""
 
 
 def is_too_large(request: HttpRequest) -> bool:

@@ -13,8 +13,9 @@ from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.templating import Form
+from fencewatch.workitems.queries.job_facts import registered_targets
 from fencewatch.workitems.queries.lists import spell_window
-from fencewatch.workitems.queries.overview import UNREGISTERED, WINDOWS, BadFilter, Filters, JobFacts
+from fencewatch.workitems.queries.overview import UNREGISTERED, WINDOWS, BadFilter, Filters
 from fencewatch.workitems.queries.scope import EVENTS, SORTS
 from fencewatch.workitems.states import TARGET_NAME, State, Target
 from fencewatch.workitems.text.times import EXAMPLE, pasted_time
@@ -174,13 +175,13 @@ class FilterBar:
     This class builds their HTML itself, because Django's widgets would render two templates for each option.
     """
 
-    def __init__(self, query: QueryDict, *, person: Person, job_types: tuple[JobFacts, ...]) -> None:
-        self.query, self.job_types = query, job_types
+    def __init__(self, query: QueryDict, *, person: Person) -> None:
+        self.query, self.targets = query, registered_targets()
         self.many_tenants = len(person.tenants) > 1
         hours = [(str(hours), spell_window(hours)) for hours in WINDOWS]
         default = hours[-1 if any(query.get(name) for name in PAST) else 0]
         self._choices = {
-            "type": [("", "Any"), *((facts.name, facts.name) for facts in job_types)],
+            "type": [("", "Any"), *((name, name) for name in self.targets)],
             "tenant": [("", "All"), *((tenant.full, tenant.label) for tenant in person.tenants)],
             "hours": [("" if one == default and one[0] != query.get("hours") else one[0], one[1]) for one in hours],
         }

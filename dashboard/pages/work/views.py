@@ -64,7 +64,7 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
         "cause": None if found.filters.searches else cause_of(found.filters),
         "narrowed": next((one.label for one in request.person.tenants if one.digest == found.filters.tenant), ""),
         "at": found.at,
-        "file_for": file_for(found.filters, form.job_types),
+        "file_for": file_for(found.filters, form.targets),
         "table": WorkTable(
             found, many_tenants=form.many_tenants, can_pick=bool(able), query=changed(request.GET, worker="")
         ),
@@ -99,7 +99,7 @@ def _how_to_narrow(request: PersonRequest) -> dict[str, str]:
 
 
 def _filter_bar(request: PersonRequest) -> dict[str, Any]:
-    bar = FilterBar(request.GET, person=request.person, job_types=overview.job_types())
+    bar = FilterBar(request.GET, person=request.person)
     return {"form": bar, "chips": chips(request.GET), "filtered": bool(pairs_in(request.GET))}
 
 
