@@ -26,6 +26,7 @@ class ItemSummary(TypedDict):
     job_type: str
     state: str
     condition: Annotated[str | None, Field(description="A qualifier of the state, such as `stalled`.")]
+    priority: Annotated[int | None, Field(description="Higher runs first; the default is 0. Null once it is archived.")]
     fence: Fence
     attempts: int
     max_attempts: int
@@ -137,6 +138,7 @@ def row_as_json(row: overview.Row) -> ItemSummary:
         "job_type": row.job_type,
         "state": str(row.state),
         "condition": condition(row.condition) or None,
+        "priority": row.priority,
         "fence": row.fence,
         "attempts": row.attempts,
         "max_attempts": row.max_attempts,

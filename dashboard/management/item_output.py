@@ -39,6 +39,7 @@ def item_as_text(item: Item, offers: Sequence[Offer]) -> str:
         f"{item.full}  {item.short}  {item.job_type}  {item.tenant_label}",
         f"{item.state}{' (pending)' if item.is_pending else ''}, fence {show_fence(item.fence)}{attempt}",
         item.reason,
+        *([f"Priority: {item.priority}"] if item.priority else []),
         *([f"Cause: {item.cause}"] if item.cause else []),
         *([f"{item.contradiction_words} Ask the provider which is true."] if item.contradiction else []),
         *([f"{item.double.title}. Close this on the item's page."] if item.double and item.double.is_open else []),

@@ -10,6 +10,7 @@ from fencewatch.demo import end_with_parent  # noqa: F401  # connects its signal
 from fencewatch.demo.company import ANY_KEY, LEDGER_TABLE, REGION, url_of
 from fencewatch.demo.schemas import MONEY, SPLITS, TEXT, schema
 from fencewatch.workitems.errors import Terminal
+from fencewatch.workitems.jobs.limits import Limit
 from fencewatch.workitems.jobs.reconcile import Answer, did_not_happen, happened
 from fencewatch.workitems.jobs.registry import job_type
 from fencewatch.workitems.jobs.targets.conditional_store import Key, conditional_put, dynamodb, raise_fence
@@ -144,10 +145,11 @@ def notify(work: Work) -> str:
     attempts_ceiling=3,
     backoff=2,
     hold_twins=timedelta(hours=1),
+    limits=[Limit(running=2), Limit(starts=2, per=timedelta(minutes=1), by="tenant")],
     schema=schema(number=TEXT, template=TEXT, amount=MONEY),
 )
 def voucher(work: Work) -> str:
-    """Send a voucher that a customer requested in the app. A suspected duplicate waits for an operator's decision."""
+    """Send a voucher, at most two a minute for each shop. A suspected duplicate waits for an operator's decision."""
     return send_text(work)
 
 

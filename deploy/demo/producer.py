@@ -39,6 +39,7 @@ MAX_WAITING_FOR_USERS = 150  # per state, because the demo may run unattended fo
 SERIES = {"refund": "billing.refund", "posting": "ledger.post", "payout": "payout.send", "text": "sms.notify"}
 ASSISTANT = "assistant.offer"
 APP = "voucher.send"
+CAMPAIGN = 20  # vouchers; their limit lets them through in ten minutes
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -49,6 +50,7 @@ class Order:
     operation_id: str
     job_type: str
     payload: dict[str, Any]
+    priority: int | None = None
 
     @property
     def body(self) -> bytes:
@@ -91,6 +93,7 @@ class Producer:
             self.send_offer: Interval(first=2, every=50),
             self.send_gibberish: Interval(first=6, every=120),
             self.send_with_new_id: Interval(first=12, every=600),
+            self.send_campaign: Interval(first=13, every=600),
         }
 
     def run(self) -> None:
@@ -210,6 +213,7 @@ class Producer:
                 payload_hash=hashlib.sha256(body if digest_of is None else digest_of).digest(),
                 payload_ref=order.payload_ref,
                 job_type=order.job_type,
+                priority=order.priority,
                 using=USING,
             )
             tasks.wake_on_commit(using=USING)
@@ -242,6 +246,15 @@ class Producer:
         offer = {"number": f"+4900{number:07d}", "template": "offer", "percent": self._random.randrange(5, 40)}
         payload = {"version": 1, "pace": 50, **offer}
         self.send(Order(tenant_id=tenant_id, operation_id=f"offer-{number}", job_type=ASSISTANT, payload=payload))
+
+    def send_campaign(self) -> None:
+        """Send many vouchers of one shop at once, at a low priority. Most of them wait for the job type's limit."""
+        tenant_id = self._tenant()
+        for _ in range(CAMPAIGN):
+            number = self._next_number(tenant_id, "voucher")
+            payload = {"version": 1, "pace": 50, "number": f"+4900{number:07d}", "template": "campaign", "amount": 500}
+            name = f"voucher-{number}"
+            self.send(Order(tenant_id=tenant_id, operation_id=name, job_type=APP, payload=payload, priority=-10))
 
     # -- operations with errors ---------------------------------------------------------------------------------------
     def send_unknown_version(self) -> None:

@@ -111,7 +111,7 @@ CHECK_IN = {"this_run", "check_in", "suspension"}
 MAY_CALL: dict[str, set[str]] = {
     "web": {
         *CHECK_IN,
-        *("pauses", "seconds_waited", "assignees"),
+        *("pauses", "seconds_waited", "assignees", "admitted_since", "limit_waits", "served_beside"),
         *READ_CONTEXT,
         *TIMELINES,
         *("begin_export", "end_export", "inclusion_paths", "may_somewhere", "seal_status", "restore_entries"),

@@ -93,6 +93,7 @@ class JobType(ReadOnlyModel):
     hold_twins_seconds = models.IntegerField(null=True)
     recent_sign_in_seconds = models.IntegerField(null=True)
     limits = models.JSONField(null=True)
+    priority = models.SmallIntegerField(null=True)
     publish_outcomes = models.BooleanField()
     runbook = models.TextField()
     held_until = models.DateTimeField(null=True)
@@ -198,6 +199,8 @@ class Item(ReadOnlyModel):
 
 class WorkItem(Item):
     """An item in the live work table."""
+
+    claim_priority = models.SmallIntegerField()
 
     objects = WorkItemQuerySet["WorkItem"].as_manager()
 

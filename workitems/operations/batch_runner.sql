@@ -238,13 +238,16 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
 $$;
 
 -- Record the outcomes of the items that the batch requeued, and return how many ended. A canary item that has not ended
--- within five minutes (counted again after a resume) is a failure. Later items have no limit, as they may have to wait
--- for a worker.
+-- within five minutes (counted again after a resume) is a failure. If its job type has limits, the time for which it
+-- waits for them does not count. Later items do not fail by waiting.
 CREATE OR REPLACE FUNCTION fencewatch.follow_outcomes(b fencewatch.batch) RETURNS int
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH looked AS MATERIALIZED (
         SELECT i.batch_id, i.place, coalesce(w.state, 'succeeded') AS state,
-               greatest(i.acted_at, b.resumed_at) < (SELECT clock_timestamp()) - interval '5 minutes' AS is_late
+               greatest(i.acted_at, b.resumed_at,
+                        CASE WHEN w.state IN ('queued', 'claimed') AND b.ended_well + b.ended_badly < b.first_items
+                             THEN fencewatch.admitted_after(w.place, i.acted_at) END)
+                   < (SELECT clock_timestamp()) - interval '5 minutes' AS is_late
           FROM fencewatch.batch_item i
           LEFT JOIN fencewatch.item_key k ON k.op_digest = i.op_digest
           LEFT JOIN fencewatch.items() w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id

@@ -76,7 +76,13 @@ BEGIN
                 WHEN fencewatch.is_foreign(t.name) THEN NULL   -- their workers do not report
                 WHEN t.key_expires_on <= (clock AT TIME ZONE 'UTC')::date THEN 'key_over'
                 WHEN NOT EXISTS (SELECT FROM fencewatch.present_workers()) THEN 'no_worker'
-                ELSE nullif(fencewatch.why_late(t.name, t.fingerprint), 'late') END;
+                ELSE coalesce(nullif(fencewatch.why_late(t.name, t.fingerprint), 'late'),
+                              (SELECT 'limited' FROM fencewatch.work_item w
+                                WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(i.op_digest))
+                                  AND w.state = 'queued'
+                                  AND fencewatch.admitted_since(w.job_type, w.available_at, w.tenant_digest)
+                                      > greatest(w.available_at, clock - interval '1 minute')))
+           END;
 END $$;
 
 -- Return the batches that do not move, each with its cause (stuck_batches.py has the texts). An unstarted
@@ -116,7 +122,7 @@ BEGIN
             job_type := i.job_type;
             because := coalesce(fencewatch.why_awaited(i),
                                 CASE WHEN b.ended_well + b.ended_badly < b.first_items THEN 'first_items' END);
-            CONTINUE WHEN because IS NULL;
+            CONTINUE WHEN because IS NULL OR because = 'limited' AND of_batch IS NULL;   -- only its own page says so
         END IF;
         since := coalesce(since, b.started_at);
         RETURN NEXT;

@@ -32,6 +32,7 @@ from fencewatch.workitems.queries.lost_claims import (
     start_of,
 )
 from fencewatch.workitems.queries.payload_checks import CheckRun, newest_check, waits_for_producer
+from fencewatch.workitems.queries.queue_place import QueuePlace, queue_place
 from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
 from fencewatch.workitems.queries.reconcile_runs import Run, runs_of
 from fencewatch.workitems.queries.rows import Row, rows_of
@@ -82,6 +83,7 @@ class Item(Row):
     replaces: str = ""  # digest of the operation that this one replaced, or empty
     twin_of: Row | None = None  # for a suspected duplicate, the earlier item with the same payload
     batch: Batch | None = None  # a batch that has yet to process this item
+    place: QueuePlace | None = None  # of a due item that Fencewatch's own workers run
     has_errors: bool  # a handler's or reconciler's exception is stored and can be revealed
     began_before_history: bool  # the item predates the table's adoption, so its early history is missing
 
@@ -92,7 +94,7 @@ class Item(Row):
             return f"Failed: {self.outcome_code}."  # without the advice to try again
         if self.double and self.double.is_open and self.state is State.SUCCEEDED:
             return f"{self.double.title}."
-        return super().reason
+        return f"{super().reason} {self.place.words if self.place else ''}".rstrip()
 
     @property
     def has_foreign_worker(self) -> bool:
@@ -157,7 +159,7 @@ class Item(Row):
         looked = check and (check.check_id, check.status, check.valid_until)
         requested = [(request.request_id, request.status) for request in self.requests[:3]]
         more = (self.facts.held_until, self.next_ask, self.provider_references, self.batch, self.left_out)
-        beside = (self.stored.paused_until, self.double, self.earlier_workers)
+        beside = (self.stored.paused_until, self.place, self.double, self.earlier_workers)
         what = (self.digest, self.state, newest, self.effect_at, self.outcome_code, self.replaced_by)
         step = 5 if self._ages else 60
         return stamp_of(self.at, *what, asked, looked, requested, beside, *shown, *more, bucket_seconds=step)
@@ -208,7 +210,7 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
         newest, shown = history or ((), ())
         claims = marked(claims_of(reversed(newest[:EVENTS_READ])), newest[:EVENTS_READ], found)
         silent = silent_workers(claims, newest) if row.state is State.UNKNOWN and row.facts.may_act_late else ()
-        details = parts.read("answers, requests and references", lambda: _details(found, silent, at=at))
+        details = parts.read("answers, requests and references", lambda: _details(row, silent, at=at))
     lines = lines_of(shown[:EVENTS_READ], claims, folds=before_event is None)[:EVENTS_SHOWN]
     contradiction = next((event for event in newest if event.contradicts_with), None)
     if details and details["double"] and details["double"].is_open and row.state is State.SUCCEEDED:
@@ -255,8 +257,9 @@ def _bearing(late: Event | None, row: Row, events: Sequence[Event]) -> Event | N
     return late if row.state is State.UNKNOWN or late.tried == "complete" else None
 
 
-def _details(found: Any, silent: Sequence[str], *, at: datetime.datetime) -> dict[str, Any]:
+def _details(row: Row, silent: Sequence[str], *, at: datetime.datetime) -> dict[str, Any]:
     """Load the `Item` fields that come from other tables, apart from the history."""
+    found = row.stored
     asked = (
         "SELECT fencewatch.reference_digest(own.digest), p.digests, p.fences, n.due_at, n.number, n.at_most,"
         " (SELECT t.first_digest FROM fencewatch.twin t WHERE t.op_digest = own.digest),"
@@ -288,6 +291,7 @@ def _details(found: Any, silent: Sequence[str], *, at: datetime.datetime) -> dic
         "twin_of": row_of(first_twin) if first_twin else None,
         "earlier_workers": tuple(earlier_worker(name, running=running) for name in silent),
         "double": DoubleEffect(effects=effects, at=since, closed_at=closed_at, closed_by=closer) if effects else None,
+        "place": queue_place(row, at=at) if row.is_claimable and not row.facts.is_foreign else None,
         "batch": waiting_batch(found.item_id),
     }
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import JobType
+from fencewatch.workitems.queries.limit_waits import Rule, rules_of
 from fencewatch.workitems.queries.reading import select
 from fencewatch.workitems.states import DUPLICATE_RISK, LEGACY, TARGET_NAME, State, Target, next_owner
 
@@ -71,6 +72,8 @@ class JobFacts:
     reads_payloads: bool | None = None
     renamed_to: str | None = None  # the job type that lists this one among its former names
     retired_at: datetime.datetime | None = None
+    limits: Sequence[Rule] = ()
+    priority: int | None = None  # of items whose producer names none
 
     @property
     def is_foreign(self) -> bool:
@@ -178,6 +181,7 @@ def facts_of(name: str, registered: JobType | None) -> JobFacts:
         for field in JobFacts.__dataclass_fields__
         if field not in {"registered", "target_name"}
     }
+    taken["limits"] = rules_of(registered.limits)
     taken["answer_valid_seconds"] = registered.answers_last_seconds
     if name == LEGACY or registered.attempts_ceiling == _NO_CEILING:
         taken["attempts_ceiling"] = None

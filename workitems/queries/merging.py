@@ -114,7 +114,9 @@ def _in_order[Line](found: Iterable[Iterable[Line]], *by: str) -> tuple[Line, ..
 
 
 def _tile(same: Sequence[Tile], *, is_whole: bool) -> Tile:
-    oldest = max(same, key=lambda tile: -1 if tile.oldest_seconds is None else tile.oldest_seconds)
+    oldest = max(
+        same, key=lambda tile: (tile.over_threshold, tile.oldest_seconds is not None, tile.oldest_seconds or 0)
+    )
     return replace(
         oldest,
         count=sum(tile.count for tile in same),

@@ -6,7 +6,7 @@ This module also re-exports the queries `lists.items` and `item.item`, and the c
 import datetime
 import functools
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -91,11 +91,13 @@ class Tile:
     oldest_seconds: float | None
     begun: int | None
     threshold_seconds: float | None
+    waits_for_limits: bool = False  # all its items that are older than the threshold have waited for a limit
 
     @property
     def over_threshold(self) -> bool:
         """True if the oldest item that this overview tile counts is older than the tile's `threshold_seconds`."""
-        return self.threshold_seconds is not None and (self.oldest_seconds or 0.0) > self.threshold_seconds
+        is_old = self.threshold_seconds is not None and (self.oldest_seconds or 0.0) > self.threshold_seconds
+        return is_old and not self.waits_for_limits
 
     @property
     def count_text(self) -> str:
@@ -247,10 +249,14 @@ def _queued(scope: Scope, params: dict[str, Any]) -> list[Tile]:
         ),
     )
     (row,) = fetch_all(sql, params | {"cap": CAP}, using=DASHBOARD)
-    return [
+    queued, *others = (
         _tile(key, min(count, CAP), since, None, at=params["at"], capped=count > CAP)
-        for key, (count, since) in {"queued": row[:2], "unregistered": row[2:4], "pending": row[4:]}.items()
-    ]
+        for key, (count, since) in {"queued": row[:2], "unregistered": row[2:4], "pending": row[4:6]}.items()
+    )
+    if queued.over_threshold and row[6]:
+        asked = {"at": params["at"], "tenants": None if scope.sees_all else list(scope.tenants)}
+        queued = replace(queued, waits_for_limits=not fetch_row(statements(_SQL)["is_late"], asked, using=DASHBOARD)[0])
+    return [queued, *others]
 
 
 def _sum(found: Iterable[Tally], state: str) -> int:

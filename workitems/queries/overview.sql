@@ -64,16 +64,22 @@ SELECT 'failed_terminal', (SELECT min(i.since) FROM ({oldest_failed_terminal}) i
 
 -- name: queue
 -- The capped count and oldest time of: queued items, queued items of unregistered job types, and items pending at their
--- provider (including those being polled). Always one row.
+-- provider (including those being polled). Then whether any job type has limits. Always one row.
 SELECT (SELECT count(*) FROM (SELECT FROM ({queued}) i LIMIT %(cap)s + 1) q),
        (SELECT min(i.since) FILTER (WHERE i.since <= %(at)s) FROM ({oldest_queued}) i),
        unregistered.number, unregistered.oldest,
        (SELECT count(*) FROM (SELECT FROM ({pending}) i LIMIT %(cap)s + 1) p) + asked.number,
-       least((SELECT min(i.since) FROM ({oldest_pending}) i), asked.oldest)
+       least((SELECT min(i.since) FROM ({oldest_pending}) i), asked.oldest),
+       EXISTS (SELECT FROM fencewatch.job_type j WHERE j.limits IS NOT NULL)
   FROM (SELECT count(*) AS number, min(i.since) AS oldest FROM ({asked}) i) asked,
        (SELECT count(*) AS number, min(s.since) AS oldest
           FROM ({unregistered}) s
          WHERE NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.name = s.job_type)) unregistered;
+
+-- name: is_late
+-- True if due work has waited five minutes for anything but a limit. Always one row.
+SELECT EXISTS (SELECT FROM fencewatch.due_work(%(tenants)s::bytea[], 1) d
+                WHERE d.since < %(at)s::timestamptz - interval '5 minutes');
 
 -- name: rates
 -- Takeovers, claims, quarantines and results, and the time of the keeper's last count. Always three rows: the last

@@ -17,7 +17,7 @@ from fencewatch.workitems.states import State, Target
 _UNCHANGED = (  # the columns that a Row copies from the stored item
     *("job_type", "foreign_claimed", "failed_over", "effect_fence", "effect_at", "since"),
     *("fence", "lease_owner", "lease_expires_at", "progress", "progress_at", "outcome_code"),
-    *("fault", "closed", "is_pending", "updated_at", "enqueued_at"),
+    *("fault", "closed", "is_pending", "updated_at", "enqueued_at", "priority"),
 )
 
 
@@ -44,6 +44,7 @@ class Row:
     since: datetime.datetime
     age_seconds: float
     due_in_seconds: float | None
+    priority: int | None  # None for an archived item
     fence: int
     attempts: int  # excluding claims that do not count as attempts
     max_attempts: int
@@ -138,7 +139,22 @@ class Row:
     @property
     def is_overdue(self) -> bool:
         """True if the item has been due for so long that a worker should have claimed it."""
-        return self.state is State.QUEUED and not self.is_pending and self.age_seconds >= situations.LONG_DUE
+        if self.state is not State.QUEUED or self.is_pending or self.waits_for_limit:
+            return False
+        return situations.waited_for_worker(self.stored) >= situations.LONG_DUE
+
+    @property
+    def is_claimable(self) -> bool:
+        """True if the item is queued and due, and nothing but a limit or a lack of workers keeps it from running."""
+        is_stopped = self.awaits_approval or self.held or self.waits_for_pause or self.is_pending
+        if self.state is not State.QUEUED or is_stopped or self.due_in_seconds is not None:
+            return False
+        return self.facts.registered and not self.facts.key_is_over(self.stored.clock)
+
+    @property
+    def waits_for_limit(self) -> bool:
+        """True if the item is queued, and a limit of its job type is what keeps it from running."""
+        return situations.waits_for_limit(self.stored) and self.is_claimable
 
     @property
     def begun(self) -> bool:
@@ -186,6 +202,8 @@ class Row:
             return "on hold"
         if self.waits_for_pause:
             return "paused"
+        if self.waits_for_limit:
+            return "limited"
         return "not due" if self.due_in_seconds is not None else ""
 
 

@@ -10,6 +10,7 @@ from fencewatch.workitems.states import AWAY, RATE_LIMITED, State, Target
 from fencewatch.workitems.worker.provider_steps import REPEAT_PENDING_SECONDS
 
 LONG_DUE = 300  # seconds after which an unclaimed due item is shown as overdue
+_NEXT_CLAIM = 30  # seconds in which a worker is expected to fill a place that came free
 _TWIN = "It has the same payload as an earlier operation, so it was probably sent twice. It waits for approval."
 _ENDED = {
     "rejected": "A person rejected it",
@@ -42,6 +43,24 @@ def waits_for_pause(item: Any) -> bool:
     if item.paused_until is None or item.state != State.QUEUED or item.is_pending:
         return False
     return bool(item.available_at <= item.paused_until or item.outcome_code == RATE_LIMITED)
+
+
+def waits_for_limit(item: Any) -> bool:
+    """Return whether a due item waits for a limit: one is full, or was a moment ago and a claim is about to follow."""
+    wait = item.limit_wait
+    if wait is None:
+        return False
+    return wait.full is not None or (_was_limited(item) and waited_for_worker(item) < _NEXT_CLAIM)
+
+
+def waited_for_worker(item: Any) -> float:
+    """Return the seconds for which a due item has waited since its limits last kept it back, or else since it is due."""
+    return float((item.clock - item.limit_wait.drained_at).total_seconds() if _was_limited(item) else item.age)
+
+
+def _was_limited(item: Any) -> bool:
+    drained_at = item.limit_wait and item.limit_wait.drained_at
+    return bool(drained_at and drained_at > (item.lease_expires_at if item.is_lapsed else item.available_at))
 
 
 def acted(item: Any) -> str:
@@ -99,16 +118,32 @@ def _queued_reason(item: Any, *, facts: JobFacts) -> str:
     free = " This does not count as an attempt." if item.outcome_code == RATE_LIMITED else ""
     if waits_for_pause(item):
         return f"{_paused(item)} After that, a worker claims it automatically.{free}"
+    if waits_for_limit(item):
+        return f"Waiting for a limit for {spell(item.age)}. {_limit(item)}"
     when = f"in {spell(-item.age)}" if item.age < 0 else "as soon as a worker is free"
     if item.outcome_code == RATE_LIMITED:
         return f"The provider has asked for a pause. It runs again {when}.{free}"
     if item.outcome_code in AWAY:
         return f"{AWAY[item.outcome_code]}, so it did not run. It runs again {when}. This does not count as an attempt."
     if item.age < 0:
-        return f"Due in {spell(-item.age)}."
+        return f"Due in {spell(-item.age)}.{' It backs off after its last attempt.' if item.attempts else ''}"
+    if _was_limited(item):
+        return (
+            f"Waiting for {spell(item.age)}: first for a limit, and for {spell(waited_for_worker(item))} for a worker."
+        )
     if item.age < LONG_DUE:
         return f"Waiting for a worker for {spell(item.age)}."
     return f"Waiting for {spell(item.age)}, and no worker has claimed it."
+
+
+def _limit(item: Any) -> str:
+    wait = item.limit_wait
+    if wait.full is None:
+        return "A place has just come free, and goes to the next item in line."
+    room = (
+        f" It has room again in {spell(max(1, (wait.opens_at - item.clock).total_seconds()))}." if wait.opens_at else ""
+    )
+    return f"The limit of {wait.full} is full.{room}"
 
 
 def _key_is_over(facts: JobFacts) -> str:
@@ -123,6 +158,8 @@ def _claimed_reason(item: Any, *, facts: JobFacts, lapsed: bool) -> str:
         blocked = f" {held_words(facts)} No worker takes it over before that." if is_held(item) else ""
         if not blocked and item.paused_until is not None:
             blocked = f" {_paused(item)} No worker takes it over before that."
+        if not blocked and item.limit_wait and item.limit_wait.full:
+            blocked = f" Its takeover waits for a limit. {_limit(item)}"
         if facts.key_is_over(item.clock):
             blocked = f" No worker takes it over: {_key_is_over(facts)}"
         return f"Its lease ran out {spell(-item.lease_left)} ago; {acted(item)}.{blocked}"
@@ -167,6 +204,8 @@ def _next_ask(item: Any, *, facts: JobFacts) -> str:
         return f"Nobody asks about it: {_key_is_over(facts)}"
     if is_held(item):
         return f"{held_words(facts)} After that, Fencewatch asks again."
+    if waits_for_limit(item):
+        return f"The next poll waits for a limit. {_limit(item)}"
     due_in = (max(item.available_at, item.paused_until or item.clock) - item.clock).total_seconds()
     return f"Fencewatch asks again in {spell(due_in)}." if due_in >= 1 else "The next poll is due."
 

@@ -7,14 +7,18 @@ from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all
-from fencewatch.workitems.models import JobType, WorkItem
-from fencewatch.workitems.queries.reading import columns_of, select
+from fencewatch.workitems.models import JobType
+from fencewatch.workitems.models.work import Item
+from fencewatch.workitems.queries.limit_waits import limit_waits
+from fencewatch.workitems.queries.reading import select
 from fencewatch.workitems.queries.scope import FAILED_OVER, OPEN, WITHOUT_PROGRESS
 from fencewatch.workitems.states import State
 
+_SHARED = [column.name for column in Item._meta.concrete_fields]
+_COLUMNS = ", ".join(f"i.{name}" for name in _SHARED)
 _NAMES = (
-    *(column.name for column in WorkItem._meta.concrete_fields),
-    *("archived_at", "label", "is_without_progress", "failed_over", "paused_since", "paused_until"),
+    *_SHARED,
+    *("priority", "archived_at", "label", "is_without_progress", "failed_over", "paused_since", "paused_until"),
     "is_fence_old",  # for an unknown item: a later failover or restore may have lost a newer claim
 )
 _ROWS = f"""
@@ -22,17 +26,20 @@ SELECT i.*, (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = i.t
        (i.state = 'claimed' AND {WITHOUT_PROGRESS}) IS TRUE, {FAILED_OVER}, r.since, r.until,
        i.state = 'unknown'
        AND (i.fence >> 32) - i.timeline_shift <> ALL ((SELECT fencewatch.safe_timelines())::bigint[])
-  FROM (SELECT {columns_of(WorkItem)}, NULL::timestamptz FROM fencewatch.work_item i
+  FROM (SELECT {_COLUMNS}, i.claim_priority, NULL::timestamptz FROM fencewatch.work_item i
          WHERE i.ctid = ANY ((SELECT fencewatch.places_of(%(digests)b::bytea[]))::tid[])
         UNION ALL
-        SELECT {columns_of(WorkItem)}, i.archived_at FROM fencewatch.archived_item i
+        SELECT {_COLUMNS}, NULL, i.archived_at FROM fencewatch.archived_item i
          WHERE i.op_digest = ANY (%(digests)b::bytea[])) i
   LEFT JOIN fencewatch.rate_limit r ON r.job_type = i.job_type AND r.until > %(at)s
 """  # noqa: S608
 
 
 def stored_items(digests: Sequence[bytes], *, at: datetime.datetime) -> list[SimpleNamespace]:
-    """Load the items that this user may see, each with its job type's row (or None) as `registered`."""
+    """Load the items that this user may see, each with its job type's row (or None) as `registered`.
+
+    `limit_wait` is the `LimitWait` of an item that a worker could claim but for its job type's limits, or else None.
+    """
     found = fetch_all(_ROWS, {"digests": list(digests), "at": at}, using=DASHBOARD) if digests else []
     if not found:
         return []
@@ -41,7 +48,16 @@ def stored_items(digests: Sequence[bytes], *, at: datetime.datetime) -> list[Sim
     types = {row.name: row for row in select(JobType, "WHERE i.name = ANY (%(names)s::text[])", {"names": list(names)})}
     for item in items:
         item.registered = types.get(item.job_type)
+    limited = {item.op_digest: item.registered.limits for item in items if _is_due_under_limits(item)}
+    waits = limit_waits(limited) if limited else {}
+    for item in items:
+        item.limit_wait = waits.get(item.op_digest)
     return items
+
+
+def _is_due_under_limits(item: SimpleNamespace) -> bool:
+    is_due = item.is_lapsed or (item.state == State.QUEUED and item.available_at <= item.clock)
+    return bool(is_due and item.registered and item.registered.limits)
 
 
 def _stored(values: Sequence[Any], *, at: datetime.datetime) -> SimpleNamespace:

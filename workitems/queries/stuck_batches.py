@@ -25,6 +25,7 @@ CAUSES = _FOR_PERSON | {
     "held": ("{job_type} is on hold", "Release the hold on the page “Job types”, or wait for its end."),
     "check_failed": ("A failed check has stopped {job_type}", "Fix what the page “Go or no-go” reports."),
     "rate_limited": ("The provider of {job_type} has asked for a pause", "Nothing to do. Workers go on after it."),
+    "limited": ("It waits for a limit of {job_type}", "Nothing to do. Workers go on when the limit has room."),
     "key_over": ("The key record of {job_type} has expired", "Check the provider's terms, and renew the record."),
     "no_worker": ("No worker is running", "Start a worker."),
     "no_code": ("No running worker has the code of {job_type}", "Start a worker that has its code."),

@@ -141,7 +141,8 @@ class WorkTable(Table):
         if record.state is State.CLAIMED:
             return self._claimed(record)
         if record.state is State.QUEUED:
-            return self._queued(record)
+            priority = f' <span class="quiet">priority {record.priority:d}</span>' if record.priority else ""
+            return self._queued(record) + priority
         if record.state is State.SUCCEEDED:
             return _text(record.outcome_code or "no outcome on record")
         return _text(record.went_wrong)
@@ -172,6 +173,9 @@ class WorkTable(Table):
         if record.waits_for_pause:
             ends = until(record.stored.paused_until, self.at)
             return f"the provider has asked for a pause {ends}"
+        if record.waits_for_limit:
+            full = record.stored.limit_wait.full
+            return _text(f"waiting for a limit: {full}") if full else "waiting for a limit"
         if record.outcome_code == RATE_LIMITED:
             return "runs again after the provider’s pause"
         if record.attempts:

@@ -188,7 +188,11 @@ def test_looking_for_late_work_reads_ranges_of_indexes(
     read = "\n".join(plans)
     assert "Seq Scan on work_item" not in read
     assert "Index Only Scan using work_item_backlog_of_tenant" in read
-    assert set(re.findall(r"work_item_\w+", read)) == {"work_item_queued", "work_item_backlog_of_tenant"}
+    assert set(re.findall(r"work_item_\w+", read)) == {
+        "work_item_queued",
+        "work_item_backlog_of_tenant",
+        "work_item_partition",
+    }
 
 
 # ---------------------------------------------------------------------------------------------------------------------

@@ -13,12 +13,13 @@ from fencewatch.workitems.states import State
 from tests.factories.actions import act_on, answer_waiting_run
 from tests.factories.archive import archive_items
 from tests.factories.batches import decide, preview, run, start
-from tests.factories.items import add_job_type, make_item, quarantine
+from tests.factories.items import add_job_type, claim_one, make_item, quarantine
 from tests.factories.late_outcomes import deny, frozen, happen_twice, thaw
+from tests.factories.limit_waits import drain, limit
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, signed_in
 from tests.factories.tombstones import hour_goes_by, retire
-from tests.factories.worker_reports import report
+from tests.factories.worker_reports import pass_minutes, report, wait_minutes
 
 
 @pytest.fixture
@@ -160,3 +161,33 @@ def test_a_batch_that_waits_for_a_person_says_so(ada: Any, batch: UUID, superuse
     ):
         superuser.execute(f"UPDATE batch SET {change}")
         assert causes(ada) == [cause]
+
+
+def test_a_first_item_does_not_fail_while_it_waits_for_a_limit(
+    ada: Any, tenants: tuple[str, str], superuser: Any
+) -> None:
+    add_job_type(target="A")
+    made = preview(ada, "revoke", [make_item(State.CLAIMED, tenants[0], f"op-{n}").op_digest for n in (1, 2)])
+    start(ada, made, first=1)
+    run(2, superuser=superuser)
+    limit({"by": "job_type", "most": 2}, target="A")
+    report()
+
+    def stage_after(minutes: int) -> str:
+        pass_minutes(superuser, minutes, "batch_item", "acted_at")
+        run(superuser=superuser)
+        superuser.execute("UPDATE batch SET due_at = clock_timestamp() + interval '1 hour' WHERE stage = 'running'")
+        return str(superuser.execute("SELECT stage FROM batch").fetchone()[0])
+
+    wait_minutes(superuser, 60)
+    drain(superuser)
+    superuser.execute("ALTER TABLE work_event DISABLE TRIGGER USER")
+    pass_minutes(superuser, 90, "work_event", "at")
+    assert stage_after(60) == "running"
+    assert causes(ada) == []
+    assert "It waits for a limit of test.job" in text(signed_in(ada).get(f"/batches/{made}/"))
+    claim_one()
+    drain(superuser, seconds_ago=600)
+    assert stage_after(0) == "running", "its five minutes begin with its claim"
+    pass_minutes(superuser, 6, "work_event", "at")
+    assert stage_after(0) == "stopped"

@@ -19,6 +19,10 @@ DECLARE
     clock timestamptz := clock_timestamp();
     limits float8[] := fencewatch.duration_limits();
     kept_since timestamptz := clock - interval '1 day';
+    drained jsonb := (SELECT jsonb_object_agg(j.name, s.drained_at)
+                        FROM fencewatch.job_type j
+                        JOIN fencewatch.limit_state s ON s.job_type = coalesce(j.limits ->> 'of', j.name)
+                       WHERE s.drained_at IS NOT NULL);
     found_events bigint;
 BEGIN
     INSERT INTO fencewatch.counted (only_row)
@@ -39,13 +43,19 @@ BEGIN
                ARRAY(SELECT x::text::bigint FROM pg_snapshot_xip(s) x) AS open_xids
           FROM pg_current_snapshot() s),
     fresh AS MATERIALIZED (
-        SELECT e.job_type, e.verb, limits[width_bucket(e.seconds::float8, limits) + 1] AS up_to, count(*) AS events,
+        SELECT e.job_type, e.verb, limits[width_bucket(d.seconds, limits) + 1] AS up_to, count(*) AS events,
                e.tenant_digest, CASE WHEN e.at > kept_since THEN date_bin('1 minute', e.at, 'epoch') END AS minute,
                -- Only positive ones, since a clock may have gone back.
-               coalesce(sum(e.seconds::float8) FILTER (WHERE e.seconds > 0), 0) AS seconds,
+               coalesce(sum(d.seconds) FILTER (WHERE d.seconds > 0), 0) AS seconds,
                count(*) FILTER (WHERE e.state_after IN ('succeeded', 'failed_terminal')
                                   AND e.state_before NOT IN ('succeeded', 'failed_terminal')) AS finished
           FROM fencewatch.work_event e
+         -- The wait for a limit is left out. Workers record its end about once a second (queries/limit_waits.sql).
+         CROSS JOIN LATERAL (
+               SELECT CASE WHEN e.verb = 'claim' AND e.seconds > 1 AND drained ? e.job_type
+                           THEN least(e.seconds::float8,
+                                      greatest(1, date_part('epoch', e.at - (drained ->> e.job_type)::timestamptz)))
+                           ELSE e.seconds::float8 END) d (seconds)
          -- From the first transaction that has ended since the last count. Those that are still open are looked for
          -- when they have ended.
          WHERE e.xid >= (SELECT least(former.next_xid, min(x)) FROM present p, unnest(former.open_xids) x

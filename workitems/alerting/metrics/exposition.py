@@ -53,7 +53,7 @@ METRICS = (
     Metric(name="queued_items", about="Items that are due and wait for a worker, counted up to 10,000."),
     Metric(
         name="queue_age_seconds",
-        about="How long the oldest due item has waited for a worker, without the last pause of its provider.",
+        about="How long the oldest due item has waited for a worker, not for a limit or its provider's pause.",
     ),
     Metric(
         name="pending_items",
@@ -68,7 +68,7 @@ METRICS = (
     ),
     Metric(
         name="stalled_age_seconds",
-        about="How long the oldest stalled item has been stalled.",
+        about="How long the oldest stalled item has been stalled, without its takeover's wait for a limit.",
         label="why",
         values=("lease_over", "no_progress"),
     ),
@@ -138,7 +138,7 @@ METRICS = (
         values=_VERBS,
     ),
     Metric(
-        name="waited_seconds", about="How long items waited from when they were due to their claim.", kind="histogram"
+        name="waited_seconds", about="How long due items waited for their claim, not for a limit.", kind="histogram"
     ),
     Metric(name="ran_seconds", about="The duration of claims that their own worker ended.", kind="histogram"),
 )

@@ -57,7 +57,10 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
     UNION ALL
     SELECT 'stalled_items', h.job_type, h.why, h.items FROM held h WHERE h.why IS NOT NULL
     UNION ALL
-    SELECT 'stalled_age_seconds', h.job_type, h.why, extract(epoch FROM clock - h.since)
+    SELECT 'stalled_age_seconds', h.job_type, h.why,
+           extract(epoch FROM clock - CASE h.why WHEN 'lease_over'   -- a takeover may have to wait for a limit
+                                                 THEN least(fencewatch.admitted_since(h.job_type, h.since), clock)
+                                                 ELSE h.since END)
       FROM held h
      WHERE h.why IS NOT NULL
     UNION ALL

@@ -135,6 +135,13 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       FROM fencewatch.present_workers() p
 $$;
 
+-- Return the job types that compete with this one for a running worker, itself included.
+CREATE OR REPLACE FUNCTION fencewatch.served_beside(of_type text) RETURNS SETOF text
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT DISTINCT jsonb_object_keys(p.job_types) FROM fencewatch.present_workers() p WHERE p.job_types ? of_type
+$$;
+GRANT EXECUTE ON FUNCTION fencewatch.served_beside(text) TO fencewatch_web;
+
 -- Return the job types that no worker has served for 5 minutes, although workers run, for a week or until they are
 -- retired. Job types of foreign workers are omitted, because those workers do not report.
 CREATE OR REPLACE FUNCTION fencewatch.unserved_types() RETURNS SETOF fencewatch.job_type_presence
@@ -168,13 +175,15 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT * FROM walk LIMIT 1000
 $$;
 
--- Return how many seconds an item due at `due` has waited for a worker, excluding its provider's last rate limit pause.
+-- Return how many seconds an item due at `due` has waited for a worker. The wait for a limit and its provider's last
+-- rate limit pause are excluded.
 CREATE OR REPLACE FUNCTION fencewatch.seconds_waited(of_type text, due timestamptz, clock timestamptz) RETURNS float8
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT date_part('epoch', clock - due)
-           - greatest(0, (SELECT date_part('epoch', least(r.until, clock) - greatest(r.since, due))
+    SELECT date_part('epoch', clock - a.since)
+           - greatest(0, (SELECT date_part('epoch', least(r.until, clock) - greatest(r.since, a.since))
                             FROM fencewatch.rate_limit r
                            WHERE r.job_type = of_type))
+      FROM least(fencewatch.admitted_since(of_type, due), greatest(due, clock)) a (since)
 $$;
 
 -- Return the job types that a provider's rate limit has paused, unless they are on hold. After half an hour a pause is
@@ -193,9 +202,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND j.name NOT LIKE '% (drill)'
 $$;
 
--- Return the due work by job type, for some tenants or all (null): the item count, capped at `most`, and the oldest due
--- time. Lists the twenty job types that have waited longest, plus those on hold or paused. SECURITY INVOKER, so that
--- row security applies to the dashboard.
+-- Return the due work by job type, for some tenants or all (null): the item count, capped at `most`, and since when it
+-- has waited for a worker. Lists the twenty job types that have waited longest, plus those on hold or paused. SECURITY
+-- INVOKER, so that row security applies to the dashboard.
 CREATE OR REPLACE FUNCTION fencewatch.due_work(of_tenants bytea[], most int DEFAULT 10001)
 RETURNS TABLE (kind text, waiting int, since timestamptz)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -208,10 +217,11 @@ BEGIN
     IF of_tenants IS NULL THEN
         RETURN QUERY
         WITH late AS (
-            SELECT w.kind, w.since
+            SELECT w.kind, a.since
               FROM fencewatch.queue_heads() w
-             WHERE w.since < clock - interval '5 minutes' OR w.since <= clock AND w.kind = ANY (held)
-             ORDER BY w.kind = ANY (held) DESC, w.since
+             CROSS JOIN fencewatch.admitted_since(w.kind, w.since) a (since)
+             WHERE w.since <= clock AND (a.since < clock - interval '5 minutes' OR w.kind = ANY (held))
+             ORDER BY w.kind = ANY (held) DESC, a.since
              LIMIT 20 + cardinality(held))
         SELECT l.kind,
                (SELECT count(*)::int
@@ -225,17 +235,36 @@ BEGIN
           FROM late l;
     ELSE
         RETURN QUERY
-        SELECT d.job_type, least(count(*), most)::int, min(d.available_at)
-          FROM unnest(of_tenants) t (digest)
-         CROSS JOIN LATERAL (SELECT i.job_type, i.available_at FROM fencewatch.work_item i
-                              WHERE i.tenant_digest = t.digest
-                                AND i.state = 'queued'
-                                AND i.available_at <= clock
-                              ORDER BY i.available_at, i.op_digest
-                              LIMIT 10001) d
+        WITH oldest AS MATERIALIZED (
+            SELECT t.digest, d.job_type, count(*) AS items, min(d.available_at) AS since
+              FROM unnest(of_tenants) t (digest)
+             CROSS JOIN LATERAL (SELECT i.job_type, i.available_at FROM fencewatch.work_item i
+                                  WHERE i.tenant_digest = t.digest
+                                    AND i.state = 'queued'
+                                    AND i.available_at <= clock
+                                  ORDER BY i.available_at, i.op_digest
+                                  LIMIT 10001) d
+             GROUP BY t.digest, d.job_type),
+        -- A long queue behind a limit is normal, and must not hide the tenant's other job types.
+        hidden AS (
+            SELECT t.digest, j.name, d.items, d.since
+              FROM (SELECT o.digest, array_agg(o.job_type) AS kinds FROM oldest o
+                     GROUP BY o.digest HAVING sum(o.items) = 10001) t
+              JOIN fencewatch.job_type j ON j.name <> ALL (t.kinds)
+             CROSS JOIN LATERAL (SELECT count(*) AS items, min(f.available_at) AS since
+                                   FROM (SELECT i.available_at FROM fencewatch.work_item i
+                                          WHERE nullif(i.state, 'queued') IS NULL   -- as in work_item_partition
+                                            AND i.job_type = j.name AND i.tenant_digest = t.digest
+                                            AND i.available_at <= clock
+                                          ORDER BY i.claim_priority, i.available_at
+                                          LIMIT 10001) f) d
+             WHERE d.items > 0)
+        SELECT d.job_type, least(sum(d.items), most)::int, min(a.since)
+          FROM (SELECT * FROM oldest UNION ALL SELECT * FROM hidden) d
+         CROSS JOIN fencewatch.admitted_since(d.job_type, d.since, d.digest) a (since)
          GROUP BY d.job_type
-        HAVING min(d.available_at) < clock - interval '5 minutes' OR d.job_type = ANY (held)
-         ORDER BY d.job_type = ANY (held) DESC, min(d.available_at)
+        HAVING min(a.since) < clock - interval '5 minutes' OR d.job_type = ANY (held)
+         ORDER BY d.job_type = ANY (held) DESC, min(a.since)
          LIMIT 20 + cardinality(held);
     END IF;
 END $$;

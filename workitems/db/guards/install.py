@@ -51,6 +51,7 @@ FILES = (
     "audit/exports.sql",
     "audit/reviews.sql",
     "alerting/notifications/notifier.sql",
+    "queries/limit_waits.sql",
     "alerting/notifications/health.sql",
     "operations/administration.sql",
     "accounts/administrators.sql",
