@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -72,6 +72,7 @@ class Queue:
     engine: Engine
     url: str
     log: Path
+    _last_counts: dict[str, int] = field(default_factory=dict)  # after the last run: counting again takes long
 
     def install(self) -> str:
         """Make the tables. Returns the engine's version."""
@@ -140,7 +141,7 @@ class Queue:
         def singles() -> list[float]:
             return [wait for wait in _ask(workers, "waits")[0]["waits"] if wait < longest_wait]
 
-        before = self._counts()
+        before = dict(self._last_counts) or self._counts()
         with self._workers(cell, processes=1, meanwhile=top_up) as workers, ThreadPoolExecutor() as threads:
             self._await_first_job(workers)
             first, started = _ask(workers)[0]["ran"], self._read(workers)
@@ -212,12 +213,13 @@ class Queue:
     @contextmanager
     def counted(self, cell: Cell) -> Iterator[None]:
         """Void the run if the database does not hold what it should afterwards."""
-        before = self._counts()
+        before = dict(self._last_counts) or self._counts()
         yield
         self._require_counts(before, jobs=cell.jobs)
 
     def _require_counts(self, before: Mapping[str, int], *, jobs: int) -> None:
-        for what, count in self._counts().items():
+        self._last_counts.update(self._counts())
+        for what, count in self._last_counts.items():
             wanted = before[what] + jobs * self.engine.counts[what][1]
             if count != wanted:
                 raise Void(f"{count:,} {what} instead of {wanted:,}")

@@ -5,7 +5,9 @@ from typing import Any
 import psycopg
 import pytest
 
+from fencewatch.workitems.db.tenancy import add_tenant
 from tests.benchmarks.cells import ONE, Cell, Engine, Row
+from tests.benchmarks.fairness import top_up
 from tests.benchmarks.runs import Measured, Queue, Void
 from tests.benchmarks.table import Table
 from tests.factories.items import enqueue
@@ -50,3 +52,12 @@ def test_a_run_is_void_if_the_database_holds_another_number_of_items(
         enqueue(tenants[1])
     with pytest.raises(Void, match="3 items instead of 4"), queue.counted(CELL):
         enqueue(tenants[0], "op-2")
+
+
+def test_a_backlog_is_topped_up_to_its_size_for_the_tenants_in_turn(superuser: Any) -> None:
+    for number in range(3):
+        add_tenant(tenant_id=f"tenant-{number}")
+    top_up(superuser, 4, tenants=1)
+    top_up(superuser, 10, tenants=3)
+    queued = "SELECT tenant_id, count(*) FROM work_item WHERE state = 'queued' GROUP BY 1 ORDER BY 1"
+    assert superuser.execute(queued).fetchall() == [("tenant-0", 6), ("tenant-1", 2), ("tenant-2", 2)]
