@@ -88,6 +88,7 @@ def enqueue(
     body: bytes = BODY,
     payload_hash: bytes | None = None,
     keep: bool = True,
+    priority: int | None = None,
 ) -> None:
     reference = f"payload of {operation_id}"
     if keep:
@@ -98,6 +99,7 @@ def enqueue(
         payload_hash=payload_hash or hashlib.sha256(body).digest(),
         payload_ref=reference,
         job_type=job.name,
+        priority=priority,
     )
 
 

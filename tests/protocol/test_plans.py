@@ -161,6 +161,25 @@ def test_a_claim_does_not_read_the_queue_of_another_job_type() -> None:
     assert "Rows Removed by Filter" not in plan, plan
 
 
+@pytest.mark.parametrize("priority", [0, 1])
+def test_a_claim_reads_only_its_partition(busy: list[protocol.Claim], priority: int) -> None:
+    one = protocol.due({"test.job": None})["test.job"].partitions[-1]
+    share = {"digests": [one.tenant_digest], "priorities": [priority], "heads": [one.head], "shares": [5]}
+    plan = explain("claim", {**CLAIM, "by_partition": True, **share}, "ANALYZE, TIMING OFF, COSTS OFF")
+    assert re.search(rf"using work_item_partition .*rows={0 if priority else 5}\b", plan), plan
+    assert not re.search("Rows Removed by Filter|Sort|Bitmap", plan), plan
+
+
+@pytest.mark.usefixtures("busy")
+def test_a_poll_does_not_read_a_long_backlog() -> None:
+    asked = {"job_types": ["test.job"], "since": [None], "seconds_ago": 0, "most": 20}
+    plan = explain("due", asked, "ANALYZE, TIMING OFF, COSTS OFF")
+    scans = re.findall(r"(\w+ Scan.*? on work_item) .*rows=([\d.]+) loops=(\d+)", plan)
+    assert "Index Scan using work_item_partition on work_item" in [scan for scan, _, _ in scans], plan
+    assert sum(float(rows) * int(loops) for _, rows, loops in scans) < 30, plan
+    assert "Seq Scan on work_item" not in plan, plan
+
+
 def test_worker_connections_plan_generically(database: Any) -> None:
     for alias in ("worker", "keeper"):
         with connections[alias].cursor() as cursor:

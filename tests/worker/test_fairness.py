@@ -18,17 +18,13 @@ class Queue:
     """Job types whose handlers note the order in which they start."""
 
     def __init__(self, superuser):
-        self.superuser, self.jobs, self.started, self.during = superuser, {}, [], {}
+        self.superuser, self.jobs, self.started = superuser, {}, []
 
     def add(self, tenant, name, number=1, *, priority=0, job="billing.refund", target=Target.E):
         if job not in self.jobs:
             self.jobs[job] = define_and_sync(target, self._handle, name=job)
         for place in range(number):
-            enqueue(tenant, f"{name}/{place}", job=self.jobs[job])
-        with guard_off(self.superuser):
-            self.superuser.execute(
-                "UPDATE work_item SET claim_priority = %s WHERE starts_with(operation_id, %s)", [priority, f"{name}/"]
-            )
+            enqueue(tenant, f"{name}/{place}", job=self.jobs[job], priority=priority)
 
     def _handle(self, work):
         self.started.append(work.operation_id)

@@ -19,7 +19,7 @@ class Backlog:
     def __init__(self) -> None:
         self.newcomers: set[Partition] = set()  # not claimed from yet, and behind no other items of their tenant
         self._tenants: dict[str, dict[int, Partition]] = {}  # by tenant and priority
-        self._served: dict[str, int] = {}  # for each tenant, the sequence number of its last share
+        self._served: dict[str, int] = {}  # for each tenant, when it last got a place of the remainder
         self._lead: dict[str, int] = {}  # for each tenant, the places by which its highest priority is ahead
         self._numbers = count(1)
 
@@ -51,19 +51,27 @@ class Backlog:
                 known.items = min(known.items + found.items, _MANY)
 
     def shares(self, places: int, *, of_newcomers: bool = False) -> Shares:
-        """Divide `places` equally among the tenants. If there are too few, those that have waited longest get one."""
+        """Divide `places` equally among the tenants. The remainder goes to them in round-robin order."""
         tenants = self._tenants
         if of_newcomers:
             tenants = {one.tenant_id: {one.priority: one} for one in sorted(self.newcomers, key=attrgetter("priority"))}
-        chosen = sorted(tenants, key=lambda tenant: self._served.get(tenant, 0))[:places]
-        sizes = {tenant: sum(one.items for one in tenants[tenant].values()) for tenant in chosen}
+        sizes = {tenant: sum(one.items for one in tenants[tenant].values()) for tenant in tenants}
+        places_of: dict[str, int] = {}
+        for tenant in sorted(sizes, key=sizes.__getitem__):  # the others get the places that small ones do not need
+            if sizes[tenant] > places // len(sizes):
+                break
+            places_of[tenant] = sizes.pop(tenant)
+            places -= places_of[tenant]
+        each, spare = divmod(places, len(sizes) or 1)
+        for rank, tenant in enumerate(sorted(sizes, key=lambda tenant: self._served.get(tenant, 0))):
+            if rank < spare:
+                self._served[tenant] = next(self._numbers)
+            elif not each:
+                break
+            places_of[tenant] = each + (rank < spare)
         shares: Shares = {}
-        # The smallest first, so that the others get the places that they do not need.
-        for done, tenant in enumerate(sorted(chosen, key=sizes.__getitem__)):
-            share = min(sizes[tenant], -(-places // (len(chosen) - done)))
-            places -= share
+        for tenant, share in places_of.items():
             shares |= self._by_priority(tenant, list(tenants[tenant].values()), share)
-            self._served[tenant] = next(self._numbers)
         return shares
 
     def _by_priority(self, tenant: str, partitions: list[Partition], places: int) -> Shares:

@@ -204,18 +204,19 @@ class Engine:
 
     def _free(self, lane: Lane, *, keeps_reserve: bool = True) -> int:
         """Return how many more handlers the job type of `lane` may start. It never gets the last slot or connection."""
-        reserve = keeps_reserve and self._needs_reserve(lane)
-        free = self._share(lane, self.slots, held=len(self._claims.held), stuck=self._claims.stuck_slots) - reserve
-        if not need_of(lane.job).is_expected:
-            return free
-        held = sum(one.held for one in self.lanes.values() if one.held and need_of(one.job).is_expected)
-        reserve &= budget.available >= RESERVE_FROM
-        return min(free, self._share(lane, budget.available, held=held, stuck=self._claims.stuck_places) - reserve)
+        free = self._share(lane, self.slots, held=len(self._claims.held), stuck=self._claims.stuck_slots)
+        reserve = keeps_reserve and self._is_shared
+        if need_of(lane.job).is_expected:
+            held = sum(one.held for one in self.lanes.values() if one.held and need_of(one.job).is_expected)
+            places = self._share(lane, budget.available, held=held, stuck=self._claims.stuck_places)
+            reserve &= free <= places or budget.available >= RESERVE_FROM
+            free = min(free, places)
+        return free - (reserve and free + lane.held > 1 and self._cursor.backlogs[lane.job.name].exceeds(free))
 
-    def _needs_reserve(self, lane: Lane) -> bool:
-        """Return whether the backlog of `lane` must leave a slot free, so that another tenant's job starts at once."""
-        is_shared = self._presence is not None and self._presence.serves_several and self.slots >= RESERVE_FROM
-        return is_shared and lane.held > 0 and self._cursor.backlogs[lane.job.name].exceeds(self.slots)
+    @property
+    def _is_shared(self) -> bool:
+        """Return whether a backlog must leave a slot free, so that another tenant's job starts at once."""
+        return self._presence is not None and self._presence.serves_several and self.slots >= RESERVE_FROM
 
     def _share(self, lane: Lane, size: int, *, held: int, stuck: int) -> int:
         """Return how many more of `size` slots or connections `lane` may take, when `held` claims want one."""
@@ -234,7 +235,7 @@ class Engine:
             if self._loop is None:
                 self._delays.watch_loop()
                 self._loop = Loop(slots=self.slots, writer=self._writer, ended=self._claims.end)
-            self._loop.add(works, first=first, reserve=self._needs_reserve(lane))
+            self._loop.add(works, first=first, reserve=self._is_shared and bool(self._waiting()))
         elif need_of(lane.job).is_expected:
             budget.expect(works)
             self._connected.add(batched(works, TOGETHER if lane.job.together else 1), first=first)
