@@ -305,7 +305,7 @@ def at_commit(before: bytes, piece: bytes) -> bool:
 
 
 def at_lock(before: bytes, piece: bytes) -> bool:
-    return b"FOR UPDATE" in piece and b"w.lease_owner" in piece and b"SKIP LOCKED" not in piece
+    return b"fencewatch.lock_claims(" in piece
 
 
 def through_proxy(proxy: Delay, database: Database) -> dict[str, str]:
@@ -362,7 +362,7 @@ def test_at_a_a_transaction_that_arrives_after_a_takeover_finds_no_row(scenario:
 
         proxy.deliver()
 
-    assert b"SELECT 0" in proxy.answer, proxy.answer
+    assert b"{NULL}" in proxy.answer, proxy.answer  # no row is locked
     assert scenario.effects(Target.A) == MAX_EFFECTS[Target.A](scenario.decisions) == 1
     assert row(scenario.tenant) == settled
 

@@ -16,6 +16,7 @@ from typing import Any
 from django.db import OperationalError, connections
 from psycopg.pq import TransactionStatus
 
+from fencewatch.workitems.db import libpq
 from fencewatch.workitems.errors import JobTypesDiffer
 from fencewatch.workitems.protocol.lease import PROTOCOL
 from tests.histories.crew import Hand, Killed
@@ -33,7 +34,25 @@ MOMENTS = {
 }
 # By the first line of each statement's comment, since workers send variants of the statements.
 _OF_STATEMENT = {PROTOCOL[name].partition("\n")[0]: moment for moment, names in MOMENTS.items() for name in names}
-_OF_FUNCTION = {"fencewatch.take_run": "take", "fencewatch.land_verdict": "land"}
+_OF_FUNCTION = {
+    "fencewatch.take_run": "take",
+    "fencewatch.land_verdict": "land",
+    "fencewatch.lock_claims": "lock",
+    "fencewatch.complete_claims": "outcome",
+}
+_of_thread = threading.local()
+_run = libpq.run
+
+
+def _run_watched(session: Any, sql: str, values: Any = ()) -> Any:
+    """Let the statements that bypass Django's execute wrappers stop too. Other threads are not affected."""
+    if (process := getattr(_of_thread, "process", None)) is None:
+        return _run(session, sql, values)
+    context = {"connection": connections["worker"]}
+    return process._statement(lambda *_: _run(session, sql, values), sql, values, False, context)
+
+
+libpq.run = _run_watched
 
 
 @dataclass(frozen=True)
@@ -113,6 +132,7 @@ class Process:
     def _watched(self) -> Iterator[None]:
         """Let the present thread stop before its statements."""
         self._reconnect()
+        _of_thread.process = self
         with ExitStack() as until_the_end:
             for alias in self._aliases:
                 until_the_end.enter_context(connections[alias].execute_wrapper(self._statement))

@@ -12,7 +12,6 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
 from fencewatch.workitems.errors import BadHandler
 from fencewatch.workitems.jobs.routes import shard_of
-from fencewatch.workitems.jobs.sessions import wrapped
 
 # The statements that a type A handler may send to another database: reads, and Django's connection and transaction
 # set-up. `WITH … INSERT` starts like a read but writes, so it does not match.
@@ -20,7 +19,6 @@ _READS = re.compile(
     r"[\s(]*(SELECT|WITH|SHOW|SET|SAVEPOINT|RELEASE|ROLLBACK)\b(?!.*[()]\s*(INSERT|UPDATE|DELETE|MERGE)\b)",
     re.IGNORECASE | re.DOTALL,
 )
-_PLACE = ("ENGINE", "HOST", "PORT", "NAME")
 
 
 @contextmanager
@@ -29,15 +27,20 @@ def all_mean(fenced: BaseDatabaseWrapper, *, of_worker: str) -> Iterator[None]:
 
     `fenced` holds the job's transaction. All other connections become read-only.
     """
-    with ExitStack() as until_the_end:
-        for alias in connections:
-            other = connections[alias]
-            if other is fenced:
-                continue
-            until_the_end.enter_context(wrapped(other, _only_read))
-            if alias == of_worker or _leads_to(other, fenced):
-                until_the_end.enter_context(_means(alias, fenced))
+    others = {alias: other for alias in connections if (other := connections[alias]) is not fenced}
+    leads_there = _test_for(fenced)
+    rebound = [alias for alias, other in others.items() if alias == of_worker or leads_there(other)]
+    for other in others.values():
+        other.execute_wrappers.append(_only_read)
+    try:
+        for alias in rebound:
+            connections[alias] = fenced
         yield
+    finally:
+        for alias in rebound:
+            connections[alias] = others[alias]
+        for other in others.values():
+            other.execute_wrappers.remove(_only_read)
 
 
 @contextmanager
@@ -58,21 +61,28 @@ def _means(alias: str, connection: BaseDatabaseWrapper) -> Iterator[None]:
         connections[alias] = before
 
 
-def _leads_to(other: BaseDatabaseWrapper, fenced: BaseDatabaseWrapper) -> bool:
-    """Return whether the connection `fenced` can stand in for the connection `other`."""
-    # A host project declares this through the option DATABASE, and the DSNs may differ.
-    if other.alias in (options.DATABASE, f"{options.DATABASE}@{shard_of(fenced)}"):
-        return True
-    if options.is_own_project() or (not other.settings_dict["NAME"] and not other.settings_dict["OPTIONS"]):
-        return not other.settings_dict["NAME"] or _place(other.settings_dict) == _place(fenced.settings_dict)
-    # In a host project, another alias for the same database may use another schema, or a role that sees other rows.
+def _test_for(fenced: BaseDatabaseWrapper) -> Callable[[BaseDatabaseWrapper], bool]:
+    """Return a function that tells whether the connection `fenced` can stand in for another one."""
+    of_project, is_own, place = options.DATABASE, options.is_own_project(), _place(fenced.settings_dict)
+    declared = (of_project, f"{of_project}@{shard_of(fenced)}")
     has_role = NAME_KEY not in fenced.settings_dict
-    given = connections.settings[options.DATABASE]
-    return _session(other.settings_dict, has_role) == _session(given, has_role)
+    session = None if is_own else _session(connections.settings[of_project], has_role)
+
+    def leads_there(other: BaseDatabaseWrapper) -> bool:
+        # A host project declares this through the option DATABASE, and the DSNs may differ.
+        if other.alias in declared:
+            return True
+        settings = other.settings_dict
+        if is_own or (not settings["NAME"] and not settings["OPTIONS"]):
+            return not settings["NAME"] or _place(settings) == place
+        # In a host project, another alias for the same database may use another schema, or a role that sees other rows.
+        return _session(settings, has_role) == session
+
+    return leads_there
 
 
 def _place(settings: dict[str, Any]) -> tuple[str, ...]:
-    return tuple(str(settings[part]) for part in _PLACE)
+    return str(settings["ENGINE"]), str(settings["HOST"]), str(settings["PORT"]), str(settings["NAME"])
 
 
 def _session(settings: dict[str, Any], with_role: bool) -> tuple[object, ...]:

@@ -24,6 +24,8 @@ _CHANGES_SESSION = re.compile(
     r"|advisory_lock"
     r"|set_config\s*\((?!(?:[^()]|\([^()]*\))*,\s*true\s*\))"
 )
+# A session never forgets a custom setting such as app.tenant: after a reset it is empty, and in a new session null.
+_DEFINES_SETTING = re.compile(r"""(^|;)\s*set\s+(\w+\s+)?"?\w+"?\.|set_config\s*\(\s*(?!'\w+')""")
 _IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR)
 
 
@@ -36,7 +38,19 @@ _thread = _OfThread()
 
 def changes_session(sql: object) -> bool:
     """Return whether a statement looks as if its effect on the session outlasts its transaction."""
-    return bool(_CHANGES_SESSION.search(str(sql).lower()))
+    return _finds(_CHANGES_SESSION, sql)
+
+
+def defines_setting(sql: object) -> bool:
+    """Return whether a statement looks as if it sets a custom setting, even for one transaction."""
+    return _finds(_DEFINES_SETTING, sql)
+
+
+def _finds(pattern: re.Pattern[str], sql: object) -> bool:
+    text = str(sql).lower()
+    if ";" in text or "set_config" in text or "advisory_lock" in text:
+        return bool(pattern.search(text))
+    return bool(pattern.match(text))  # searching takes far longer, and could find nothing after the start
 
 
 class _SessionWatch:
@@ -150,9 +164,9 @@ def close() -> None:
             connection.close()
 
 
-def _status(connection: BaseDatabaseWrapper) -> TransactionStatus | None:
+def _status(connection: BaseDatabaseWrapper) -> int | None:
     raw = connection.connection
-    return raw.info.transaction_status if isinstance(raw, psycopg.Connection) else None
+    return raw.pgconn.transaction_status if isinstance(raw, psycopg.Connection) else None
 
 
 def _is_quiet(connection: BaseDatabaseWrapper) -> bool:

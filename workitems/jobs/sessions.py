@@ -1,7 +1,6 @@
 """Cleaning of a database session after a same-database job, so that the next job can use it without reconnecting."""
 
 import logging
-import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -11,7 +10,8 @@ from django.db.backends.signals import connection_created
 from psycopg.pq import TransactionStatus
 from psycopg.sql import Literal
 
-from fencewatch.workitems.jobs.job_connections import changes_session, end_session
+from fencewatch.workitems.db import libpq
+from fencewatch.workitems.jobs.job_connections import changes_session, defines_setting, end_session
 
 log = logging.getLogger(__name__)
 
@@ -21,28 +21,20 @@ _RESET = (
     "RESET ALL; CLOSE ALL; SET SESSION AUTHORIZATION DEFAULT; RESET ROLE; UNLISTEN *; DISCARD TEMP; DISCARD SEQUENCES;"
     " SELECT pg_catalog.pg_advisory_unlock_all()"
 )
-# A session never forgets a custom setting such as app.tenant: after a reset it is empty, and in a new session null.
-_DEFINES_SETTING = re.compile(r"""(^|;)\s*set\s+(\w+\s+)?"?\w+"?\.|set_config\s*\(\s*(?!'\w+')""")
 
 
 class Session:
-    """The use of a Django connection by one job."""
+    """The use of a Django connection by one job. As an execute wrapper, it notes what outlasts the transaction."""
 
     def __init__(self, connection: Any) -> None:
         self._connection = connection
         self._is_changed = self._has_residue = False
 
-    @contextmanager
-    def watched(self) -> Iterator[None]:
-        """Note whether the statements in the block look as if they outlast their transaction."""
-
-        def note(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
-            self._is_changed = self._is_changed or changes_session(sql)
-            self._has_residue |= bool(_DEFINES_SETTING.search(str(sql).lower()))
-            return execute(sql, *rest)
-
-        with wrapped(self._connection, note):
-            yield
+    def __call__(self, execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
+        """Run a statement, and note whether it looks as if it outlasts its transaction."""
+        self._is_changed = self._is_changed or changes_session(sql)
+        self._has_residue = self._has_residue or defines_setting(sql)
+        return execute(sql, *rest)
 
     @contextmanager
     def in_handler(self) -> Iterator[None]:
@@ -85,15 +77,20 @@ def reset(connection: Any) -> bool:
     """Make the session of an open Django connection like a new one. If that fails, close it and return False."""
     try:
         if _is_idle(connection):
-            connection.set_autocommit(True)
-            connection.connection.execute(_reset_of(connection), prepare=False)
+            _set_autocommit(connection, True)
+            libpq.run(connection.connection, _reset_of(connection))
             connection_created.send(sender=type(connection), connection=connection)
-            connection.set_autocommit(connection.settings_dict["AUTOCOMMIT"])
+            _set_autocommit(connection, connection.settings_dict["AUTOCOMMIT"])
             return True
     except Exception as error:  # noqa: BLE001 - receivers are foreign code, and the job may have committed
         log.info("a connection is closed, because it could not be reset (%s)", type(error).__name__)
     end_session(connection)
     return False
+
+
+def _set_autocommit(connection: Any, autocommit: bool) -> None:
+    if not (autocommit and connection.autocommit and connection.connection.autocommit):
+        connection.set_autocommit(autocommit)
 
 
 def _reset_of(connection: Any) -> str:
@@ -109,4 +106,4 @@ def _reset_of(connection: Any) -> str:
 
 
 def _is_idle(connection: Any) -> bool:
-    return connection.connection is None or connection.connection.info.transaction_status == TransactionStatus.IDLE
+    return connection.connection is None or connection.connection.pgconn.transaction_status == TransactionStatus.IDLE

@@ -1,9 +1,10 @@
 """The transaction of a same-database job (target A): the row lock at its start, and the completion at its end.
 
-`WorkerLock` writes to the work table as a worker. `ProjectLock` calls the functions of project_lock.sql, on a
-connection of the host project.
+`FunctionLock` calls the functions of project_lock.sql, and `ProjectLock` does so on a connection of the host project.
+`WorkerLock` writes to the work table as a worker, and can join a transaction that is already open.
 """
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
@@ -12,23 +13,25 @@ import psycopg
 from django.db import InterfaceError, OperationalError, connections, transaction
 from psycopg.errors import SerializationFailure
 
-from fencewatch.workitems.db.statements import is_cut_off
+from fencewatch.workitems.db import libpq
+from fencewatch.workitems.db.statements import array_text, is_cut_off
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.protocol.fence import lock
 from fencewatch.workitems.protocol.lease import Claim
-from fencewatch.workitems.protocol.writes import Verb, Write, keys_of, send
+from fencewatch.workitems.protocol.writes import Verb, Write, send
 
 TRIES = 4  # a dead connection, the look-up under SERIALIZABLE and a concurrent update may each cost one
-_CLAIMS = "%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[], %(places)b::text[]"
-_LOCK = f"""
-SELECT fencewatch.lock_claims({_CLAIMS}), pg_backend_pid(), current_setting('role'),
-       current_setting('transaction_isolation'), set_config('statement_timeout', %(statement)s, true),
-       set_config('idle_in_transaction_session_timeout', %(silence)s, true)
+_LOCK = """
+SELECT fencewatch.lock_claims($1, $2, $3, $4, $5), pg_backend_pid(), current_setting('role'),
+       current_setting('transaction_isolation'), set_config('statement_timeout', $6, true),
+       set_config('idle_in_transaction_session_timeout', $7, true)
 """
-_COMPLETE = f"SELECT fencewatch.complete_claims({_CLAIMS}, %(code)s)"
-_PUT = f"SELECT fencewatch.put_payload({_CLAIMS}, %(tenant_id)b::text, %(payload_ref)b::text, %(body)b::bytea)"
-_GET = f"SELECT fencewatch.get_payload({_CLAIMS}, %(tenant_id)b::text, %(payload_ref)b::text, %(limit)s::int)"
-_SET_ROLE = "SELECT pg_catalog.current_setting('role'), pg_catalog.set_config('role', %(role)s, true)"
+_COMPLETE = "SELECT fencewatch.complete_claims($1, $2, $3, $4, $5, $6)"
+_SET_ROLE = "SELECT pg_catalog.current_setting('role'), pg_catalog.set_config('role', $1, true)"
+_CLAIMS = "%s::text[], %s::text[], %s::bigint[], %s::text[], %s::text[]"
+_PUT = f"SELECT fencewatch.put_payload({_CLAIMS}, %b::text, %b::text, %b::bytea)"
+_GET = f"SELECT fencewatch.get_payload({_CLAIMS}, %b::text, %b::text, %s::int)"
+_PLACE = re.compile(r"(\(\d+,\d+\))|NULL")  # an element of an array of ctids
 
 _open: dict[object, "ProjectLock"] = {}  # by Django's connection
 
@@ -59,12 +62,13 @@ class WorkerLock:
             raise OwnershipLost
 
 
-class ProjectLock(WorkerLock):
-    """The lock of claimed items by a connection of the host project, whatever its role and isolation level."""
+class FunctionLock(WorkerLock):
+    """The lock of claimed items in a new transaction, whatever the connection's role and isolation level."""
 
     def __init__(self, claims: Sequence[Claim], *, silence: float, using: str) -> None:
         super().__init__(claims, silence=silence, using=using)
         self.is_direct = False  # whether the lock has shown that no pooler is in between
+        self._connection: Any = connections[using]
         self._role = ""
         self._places: dict[Claim, str | None] = {}  # each item's ctid, or None if its claim is lost
 
@@ -74,15 +78,10 @@ class ProjectLock(WorkerLock):
         with self._begin():
             if not any(self._places.values()):
                 raise OwnershipLost
-            connection = connections[self.using]
-            _open[connection] = self
-            try:
-                yield [self._places[claim] is not None for claim in self.claims]
-            finally:
-                del _open[connection]
+            yield [self._places[claim] is not None for claim in self.claims]
 
     def _begin(self) -> ExitStack:
-        connection, tries = connections[self.using], 0
+        connection, tries = self._connection, 0
         while True:
             tries += 1
             if not connection.get_autocommit():  # with AUTOCOMMIT off, `atomic` would never commit
@@ -103,42 +102,67 @@ class ProjectLock(WorkerLock):
     def _lock(self) -> bool:
         """Lock the items. Return False if a new transaction must lock them again, by the ctids that this one found."""
         order = sorted(self.claims, key=lambda claim: (claim.tenant_id, claim.operation_id))
-        limits = {"statement": f"{order[0].lease_seconds}s", "silence": f"{round(self.silence)}s"}
-        had_places = bool(self._places)
-        places, pid, self._role, isolation, *_ = self._ask(_LOCK, **self._keys(order), **limits)
-        self._places = dict(zip(order, places, strict=True))
-        self.is_direct = pid == connections[self.using].connection.info.backend_pid  # a pooler makes up its own
+        limits = f"{order[0].lease_seconds}s", f"{round(self.silence)}s"
+        had_places, session = bool(self._places), self._connection.connection
+        with self._connection.wrap_database_errors:
+            libpq.begin(session)
+        places, pid, self._role, isolation, *_ = self._ask(_LOCK, *self._keys(order), *limits)
+        self._places = {claim: place or None for claim, place in zip(order, _PLACE.findall(places), strict=True)}
+        self.is_direct = int(pid) == session.pgconn.backend_pid  # a pooler makes up its own
         return had_places or isolation != "serializable"
 
     def complete(self, held: Sequence[Claim], code: str) -> None:
         """Mark the locked items as succeeded. Raise OwnershipLost unless all are."""
-        of_handler, _ = self._ask(_SET_ROLE, role=self._role)  # the handler may have taken a role with fewer privileges
-        (completed,) = self._ask(_COMPLETE, **self._keys(held), code=code)
-        if completed != len(held):
+        if int(self._ask(_COMPLETE, *self._keys(held), code)[0]) != len(held):
             raise OwnershipLost
+
+    def _keys(self, claims: Sequence[Claim]) -> list[str]:
+        rows = [(one.tenant_id, one.operation_id, one.fence, one.worker, self._places.get(one)) for one in claims]
+        return [array_text(column) for column in zip(*rows, strict=True)]
+
+    def _ask(self, statement: str, *values: str) -> Any:
+        # Django's own cursor would write the raw ids into the statement, where pg_stat_activity shows them.
+        # It would also hand them to the project's query logs.
+        self._connection.validate_no_broken_transaction()
+        with self._connection.wrap_database_errors:
+            return libpq.run(self._connection.connection, statement, values)
+
+
+class ProjectLock(FunctionLock):
+    """The lock of claimed items by a connection of the host project, through which its job also reaches payloads."""
+
+    @contextmanager
+    def transaction(self) -> Iterator[list[bool]]:
+        """Open a transaction, lock the items, and yield whether each claim holds. Raise OwnershipLost if none does."""
+        with super().transaction() as holds:
+            _open[self._connection] = self
+            try:
+                yield holds
+            finally:
+                del _open[self._connection]
+
+    def complete(self, held: Sequence[Claim], code: str) -> None:
+        """Mark the locked items as succeeded. Raise OwnershipLost unless all are."""
+        of_handler, _ = self._ask(_SET_ROLE, self._role)  # the handler may have taken a role with fewer privileges
+        super().complete(held, code)
         if of_handler != self._role:  # deferred triggers and on_commit hooks are yet to run
-            self._ask(_SET_ROLE, role=of_handler)
+            self._ask(_SET_ROLE, of_handler)
 
     def put_payload(self, parameters: Mapping[str, Any]) -> Any:
         """Store a `body` under `tenant_id` and `payload_ref`. Return whether these bytes are there, or None if none are."""
-        return self._ask(_PUT, **self._keys(self.held[:1]), **parameters)[0]
+        return self._payload(_PUT, parameters["tenant_id"], parameters["payload_ref"], parameters["body"])
 
     def get_payload(self, parameters: Mapping[str, Any]) -> Any:
         """Return the first `limit` bytes of the payload under `tenant_id` and `payload_ref`, or None."""
-        return self._ask(_GET, **self._keys(self.held[:1]), **parameters)[0]
+        return self._payload(_GET, parameters["tenant_id"], parameters["payload_ref"], parameters["limit"])
 
     @property
     def held(self) -> list[Claim]:
         """Return the claims whose items are locked."""
         return [claim for claim, place in self._places.items() if place]
 
-    def _keys(self, claims: Sequence[Claim]) -> dict[str, list[Any]]:
-        return {**keys_of(claims), "places": [self._places.get(claim) for claim in claims]}
-
-    def _ask(self, statement: str, /, **parameters: Any) -> Any:
-        # Django's own cursor would write the raw ids into the statement, where pg_stat_activity shows them.
-        # It would also hand them to the project's query logs.
-        connection = connections[self.using]
-        connection.validate_no_broken_transaction()
-        with connection.wrap_database_errors:
-            return psycopg.Cursor(connection.connection).execute(statement.encode(), parameters).fetchone()
+    def _payload(self, statement: str, *values: Any) -> Any:
+        self._connection.validate_no_broken_transaction()
+        with self._connection.wrap_database_errors:
+            cursor = psycopg.Cursor(self._connection.connection)
+            return cursor.execute(statement.encode(), [*self._keys(self.held[:1]), *values]).fetchall()[0][0]

@@ -1,6 +1,6 @@
--- The row lock and the completion of a same-database job (target A) whose transaction runs under the project's role.
--- That role has no privileges on the work table and cannot read a claim. The caller must know all of it: tenant,
--- operation, fence and lease owner. The conditions are those of `lock` and `finish` in protocol.sql.
+-- The row lock and the completion of a same-database job (target A), under the project's role or the worker's.
+-- The project's role has no privileges on the work table and cannot read a claim. The caller must know all of it:
+-- tenant, operation, fence and lease owner. The conditions are those of `lock` and `finish` in protocol.sql.
 --
 -- The functions can reach a row by its ctid. Under SERIALIZABLE, reading the primary key would take a predicate lock
 -- on an index page that neighbouring items share, and unrelated jobs would abort each other. The triggers inherit
@@ -113,3 +113,4 @@ END $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.lock_claims, fencewatch.complete_claims, fencewatch.put_payload,
     fencewatch.get_payload TO fencewatch_producer;
+GRANT EXECUTE ON FUNCTION fencewatch.lock_claims, fencewatch.complete_claims TO fencewatch_worker;

@@ -24,7 +24,7 @@ from fencewatch.workitems.jobs.routes import shard_of
 from fencewatch.workitems.jobs.sessions import Session, wrapped
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS
 from fencewatch.workitems.jobs.work import BadHandler, Work
-from fencewatch.workitems.protocol.locks import ProjectLock, WorkerLock, project_lock_on
+from fencewatch.workitems.protocol.locks import FunctionLock, ProjectLock, WorkerLock, project_lock_on
 
 __all__ = ["cursors_of_project", "fenced_transaction"]
 
@@ -65,7 +65,7 @@ def fenced_transaction(works: Sequence[Work]) -> Iterator[list[Work]]:
         with transaction.atomic(using=lock.using):
             yield [work for work in works if work.claim in lock.held]
         return
-    with _transaction(works, _lock(works, using=works[0].using)) as held:
+    with _transaction(works, _lock(WorkerLock, works, using=works[0].using)) as held:
         yield held
 
 
@@ -79,7 +79,9 @@ def run_and_complete(works: Sequence[Work], run: Callable[[list[Work]], str]) ->
     using = alias_of(works[0].using)
     if using not in connections.settings:
         _unfit(f"DATABASES has no alias {using}. Add it; see docs/scale/sharding.md.")
-    lock = _lock(works, using=using)
+    connection = connections[using]
+    as_worker = WorkerLock if connection.in_atomic_block else FunctionLock
+    lock = _lock(as_worker if using == works[0].using else ProjectLock, works, using=using)
     with ExitStack() as until_the_end:
         try:
             held = until_the_end.enter_context(_transaction(works, lock))
@@ -88,12 +90,12 @@ def run_and_complete(works: Sequence[Work], run: Callable[[list[Work]], str]) ->
                 f"the alias {using} cannot lock an item ({type(error.__cause__).__name__}). It must lead to the workers'"
                 " database, with a role that is a member of fencewatch_producer. Run `fencewatch doctor`."
             )
-        depth = len(connections[using].savepoint_ids)
+        depth = len(connection.savepoint_ids)
         with cursors_of_project(using), _explained(lock):
             code = run(held)
-        if len(connections[using].savepoint_ids) > depth:  # the worker's commit would only end that block
+        if len(connection.savepoint_ids) > depth:  # the worker's commit would only end that block
             raise BadHandler("the job returned inside an atomic block that it had not left, so it was rolled back.")
-        if connections[using].run_on_commit and len({work.tenant_id for work in works}) > 1:
+        if connection.run_on_commit and len({work.tenant_id for work in works}) > 1:
             raise HooksOfSeveralTenants  # the worker then runs the items one by one
         lock.complete([work.claim for work in held], code)
     return held, code
@@ -107,8 +109,7 @@ def alias_of(using: str) -> str:
     return options.DATABASE if shard == MAIN else f"{options.DATABASE}@{shard}"
 
 
-def _lock(works: Sequence[Work], *, using: str) -> WorkerLock:
-    kind = WorkerLock if using == works[0].using else ProjectLock
+def _lock(kind: type[WorkerLock], works: Sequence[Work], *, using: str) -> WorkerLock:
     # The server's idle timeout is longer than the worker's own. It covers workers whose machine has died.
     return kind([work.claim for work in works], silence=works[0].claim.lease_seconds + GRACE_SECONDS, using=using)
 
@@ -126,10 +127,15 @@ def _transaction(works: Sequence[Work], lock: WorkerLock) -> Iterator[list[Work]
     session, commits = Session(connection), not connection.in_atomic_block
     hooks: list[Any] = []
     try:
-        with session.watched():
+        with wrapped(connection, session):
             with lock.transaction() as holds:
                 held = [work for work, is_held in zip(works, holds, strict=True) if is_held]
-                with aliases.all_mean(connection, of_worker=works[0].using), _statements(works), session.in_handler():
+                with (
+                    aliases.all_mean(connection, of_worker=works[0].using),
+                    wrapped(connection, _progress(works)),
+                    wrapped(connection, _keep_open),
+                    session.in_handler(),
+                ):
                     yield held
                 if commits:  # Django would raise a hook's error as if the commit had failed
                     hooks, connection.run_on_commit = connection.run_on_commit, []
@@ -170,21 +176,15 @@ def _progress(works: Sequence[Work]) -> Callable[..., Any]:
     return send
 
 
-@contextmanager
-def _statements(works: Sequence[Work]) -> Iterator[None]:
-    """Count the statements in the block as progress, and refuse those that would end the transaction."""
-    connection = connections[works[0].using]
-
-    def keep_open(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
-        if not _ENDS_TRANSACTION.match(str(sql)):
-            result = execute(sql, *rest)
-            if connection.connection.info.transaction_status != TransactionStatus.IDLE:
-                return result
-        connection.needs_rollback = True  # even if the handler catches the error
-        raise BadHandler(_ONE_TRANSACTION)
-
-    with wrapped(connection, _progress(works)), wrapped(connection, keep_open):
-        yield
+def _keep_open(execute: Callable[..., Any], sql: object, parameters: Any, many: bool, context: Any) -> Any:
+    """Refuse a statement that would end the transaction. This is an execute wrapper."""
+    connection = context["connection"]
+    if not _ENDS_TRANSACTION.match(str(sql)):
+        result = execute(sql, parameters, many, context)
+        if connection.connection.pgconn.transaction_status != TransactionStatus.IDLE:
+            return result
+    connection.needs_rollback = True  # even if the handler catches the error
+    raise BadHandler(_ONE_TRANSACTION)
 
 
 @contextmanager
@@ -211,9 +211,10 @@ def cursors_of_project(using: str) -> Iterator[None]:
 
     The worker's cursors bind parameters on the server, which does not work for every query that Django generates.
     """
-    connection, given = connections[using].connection, connections.settings[options.DATABASE]
-    is_projects = connections[using].alias.partition("@")[0] == options.DATABASE
-    if options.is_own_project() or is_projects or given["OPTIONS"].get("server_side_binding"):
+    wrapper, of_project = connections[using], options.DATABASE
+    connection, given = wrapper.connection, connections.settings[of_project]
+    is_projects = wrapper.alias.partition("@")[0] == of_project
+    if is_projects or options.is_own_project() or given["OPTIONS"].get("server_side_binding"):
         yield
         return
     ours, connection.cursor_factory = connection.cursor_factory, Cursor
