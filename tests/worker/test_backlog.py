@@ -44,6 +44,13 @@ def test_every_item_is_claimed_and_no_waiting_tenant_falls_far_behind(seed):
     assert left.total() == 0
 
 
+def test_more_tenants_than_fit_one_claim_are_served_alike():
+    backlog, left = Backlog(), Counter({(f"t{number}", 0): 10**6 for number in range(200)})
+    backlog.add(partition(tenant, COUNTED) for tenant, _ in left)
+    served = Counter(one.tenant_id for _ in range(16) for one in claim(backlog, 1_000, left))
+    assert served == {tenant: 80 for tenant, _ in left}
+
+
 def test_large_claims_give_a_tenth_to_the_lower_priority():
     backlog, left = Backlog(), Counter({("t", 0): 10**6, ("t", 1): 10**6})
     backlog.add([partition("t", COUNTED), partition("t", COUNTED, priority=1)])

@@ -1,13 +1,16 @@
 """The order in which a worker claims one job type's due items: tenants in round-robin, and by priority within each."""
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from datetime import datetime
+from heapq import nsmallest
 from itertools import count
 from operator import attrgetter
 
 from fencewatch.workitems.protocol.lease import COUNTED, Claim, Partition
 
 LOWER_EVERY = 10  # while several priorities wait, one in this many places goes to a lower one
+TENANTS_AT_ONCE = 25  # in one claim, whose items then lie close together in the indexes
 _MANY = 2**31 - 1
 
 type Shares = dict[Partition, int]
@@ -19,7 +22,7 @@ class Backlog:
     def __init__(self) -> None:
         self.newcomers: set[Partition] = set()  # not claimed from yet, and behind no other items of their tenant
         self._tenants: dict[str, dict[int, Partition]] = {}  # by tenant and priority
-        self._served: dict[str, int] = {}  # for each tenant, when it last got a place of the remainder
+        self._served: Counter[str] = Counter()  # for each tenant, when it was last preferred to others
         self._lead: dict[str, int] = {}  # for each tenant, the places by which its highest priority is ahead
         self._numbers = count(1)
 
@@ -51,11 +54,12 @@ class Backlog:
                 known.items = min(known.items + found.items, _MANY)
 
     def shares(self, places: int, *, of_newcomers: bool = False) -> Shares:
-        """Divide `places` equally among the tenants. The remainder goes to them in round-robin order."""
+        """Divide `places` equally among the tenants that are next in round-robin order."""
         tenants = self._tenants
         if of_newcomers:
             tenants = {one.tenant_id: {one.priority: one} for one in sorted(self.newcomers, key=attrgetter("priority"))}
-        sizes = {tenant: sum(one.items for one in tenants[tenant].values()) for tenant in tenants}
+        chosen = nsmallest(min(places, TENANTS_AT_ONCE), tenants, key=self._served.__getitem__)
+        sizes = {tenant: sum(one.items for one in tenants[tenant].values()) for tenant in chosen}
         places_of: dict[str, int] = {}
         for tenant in sorted(sizes, key=sizes.__getitem__):  # the others get the places that small ones do not need
             if sizes[tenant] > places // len(sizes):
@@ -63,12 +67,9 @@ class Backlog:
             places_of[tenant] = sizes.pop(tenant)
             places -= places_of[tenant]
         each, spare = divmod(places, len(sizes) or 1)
-        for rank, tenant in enumerate(sorted(sizes, key=lambda tenant: self._served.get(tenant, 0))):
-            if rank < spare:
-                self._served[tenant] = next(self._numbers)
-            elif not each:
-                break
-            places_of[tenant] = each + (rank < spare)
+        places_of |= {tenant: each + (rank < spare) for rank, tenant in enumerate(sizes)}
+        for tenant in chosen if len(chosen) < len(tenants) else list(sizes)[:spare]:
+            self._served[tenant] = next(self._numbers)
         shares: Shares = {}
         for tenant, share in places_of.items():
             shares |= self._by_priority(tenant, list(tenants[tenant].values()), share)
