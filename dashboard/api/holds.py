@@ -15,8 +15,19 @@ from fencewatch.workitems.operations import actions
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries import overview
 from fencewatch.workitems.queries.overview import JobFacts
+from fencewatch.workitems.queries.periodic_jobs import ScheduleFacts, schedules
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.verbs import VERBS
+
+
+class Schedule(TypedDict):
+    """The schedule of a periodic job."""
+
+    cron: str
+    timezone: str
+    next_at: Annotated[Time | None, Field(description="Its next scheduled time. Null if it lacks its one tenant.")]
+    last_at: Annotated[Time | None, Field(description="The last scheduled time that was enqueued.")]
+    missed_at: Annotated[Time | None, Field(description="The latest time that is a minute overdue and not enqueued.")]
 
 
 class Hold(TypedDict):
@@ -27,6 +38,7 @@ class Hold(TypedDict):
     held_until: Annotated[Time | None, Field(description="The end of its hold, which may be in the past.")]
     reason: str | None
     held_by: Annotated[int | None, Field(description="The user's id. Null for a command or a failed check.")]
+    schedule: Annotated[Schedule | None, Field(description="Null unless it is a periodic job.")]
 
 
 class Holds(TypedDict):
@@ -60,13 +72,15 @@ class NewHold(Release):
 
 @endpoint("GET", "holds", name="holds", response=Holds, tag="holds")
 def list_holds(request: ApiRequest) -> Holds:
-    """List the job types with their holds.
+    """List the job types with their holds and schedules.
 
     The list is complete, and has no pages.
     """
     with as_user(request) as person:
         at = database_clock()
-        return Holds(holds=[] if person.scope.is_empty else [_as_json(one, at) for one in overview.job_types()])
+        listed = () if person.scope.is_empty else overview.job_types()
+        periodic = schedules(listed, at)
+        return Holds(holds=[_as_json(one, at, periodic.get(one.name)) for one in listed])
 
 
 @endpoint(
@@ -102,7 +116,8 @@ def _seen(body: Release) -> datetime.datetime | None:
 def _result(answer: ActionResult, job_type: str) -> HoldResult:
     applied(answer)
     facts = next((one for one in overview.job_types() if one.name == job_type), None)
-    hold = _as_json(facts or JobFacts(name=job_type, registered=False), database_clock())
+    facts, at = facts or JobFacts(name=job_type, registered=False), database_clock()
+    hold = _as_json(facts, at, schedules([facts], at).get(job_type))
     return HoldResult(outcome=answer.outcome, repeated=answer.repeated, hold=hold, missing_shards=[])
 
 
@@ -112,7 +127,7 @@ def _synced(result: HoldResult) -> HoldResult:
     return result
 
 
-def _as_json(facts: JobFacts, at: datetime.datetime) -> Hold:
+def _as_json(facts: JobFacts, at: datetime.datetime, schedule: ScheduleFacts | None) -> Hold:
     is_held = facts.held_until is not None and facts.held_until > at
     return Hold(
         job_type=facts.name,
@@ -120,4 +135,18 @@ def _as_json(facts: JobFacts, at: datetime.datetime) -> Hold:
         held_until=facts.held_until.isoformat() if facts.held_until else None,
         reason=facts.held_reason if is_held else None,
         held_by=facts.held_by if is_held else None,
+        schedule=None if schedule is None else _schedule_as_json(schedule),
+    )
+
+
+def _schedule_as_json(facts: ScheduleFacts) -> Schedule:
+    def in_utc(time: datetime.datetime | None) -> str | None:
+        return time.astimezone(datetime.UTC).isoformat() if time else None
+
+    return Schedule(
+        cron=facts.cron,
+        timezone=facts.timezone,
+        next_at=None if facts.problem == "tenant_needed" else in_utc(facts.next_at),
+        last_at=in_utc(facts.last_at),
+        missed_at=in_utc(facts.missed_at),
     )

@@ -51,6 +51,13 @@ def moment(at: datetime.datetime | None, now: datetime.datetime | None = None) -
 
 
 @register.simple_tag
+def local(at: datetime.datetime) -> SafeString:
+    """Render a date and time in its own zone, such as `Mon 01 Mar 2027 06:00 CET`. The time in UTC is a tooltip."""
+    shown = at.strftime(f"%a %d %b %Y %H:%M{':%S' if at.second else ''} %Z")
+    return format_html('<time datetime="{}" title="{}">{}</time>', _utc(at).isoformat(), exact(at), shown)
+
+
+@register.simple_tag
 def until(at: datetime.datetime | None, now: datetime.datetime) -> SafeString | str:
     """Render `until 10:36 UTC`, adding seconds if that is soon and the date unless it is today."""
     if at is None:

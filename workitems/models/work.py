@@ -96,6 +96,7 @@ class JobType(ReadOnlyModel):
     priority = models.SmallIntegerField(null=True)
     publish_outcomes = models.BooleanField()
     runbook = models.TextField()
+    schedule = models.JSONField(null=True)
     held_until = models.DateTimeField(null=True)
     held_reason = models.TextField()
     held_by = models.BigIntegerField(null=True)

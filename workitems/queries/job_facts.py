@@ -1,7 +1,7 @@
 """Job type metadata for display: each type's configuration, current hold, duplicate risk and warnings."""
 
 import datetime
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from fencewatch.workitems.conf.databases import DASHBOARD
@@ -52,6 +52,7 @@ class JobFacts:
     recent_sign_in_seconds: int | None = None
     publish_outcomes: bool = False
     runbook: str = ""
+    schedule: Mapping[str, str] | None = None  # see periodic_jobs.py
     reconciles: bool = False
     no_reconciler_because: str = ""
     foreign_claims: bool = False

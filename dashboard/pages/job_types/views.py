@@ -28,6 +28,7 @@ from fencewatch.workitems.operations import actions
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries import overview
 from fencewatch.workitems.queries.overview import JobFacts
+from fencewatch.workitems.queries.periodic_jobs import ScheduleFacts, schedules
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.readiness.board import Readiness
 from fencewatch.workitems.readiness.inventory import LastDrill, as_csv, inventory
@@ -43,6 +44,7 @@ class Entry:
     drill: LastDrill | None
     is_held: bool
     pause: tuple[datetime.datetime, datetime.datetime] | None  # start and end of a pause requested by the provider
+    schedule: ScheduleFacts | None
     form: ActionForm
 
 
@@ -99,7 +101,9 @@ def _page(request: PersonRequest, context: dict[str, Any], texts: Mapping[str, s
     at, may = overview.may_hold()
     answer = context.get("answer")
     listed, pauses = [], overview.pauses()
-    for one in inventory():
+    found = inventory()
+    periodic = schedules((one.facts for one in found), at)
+    for one in found:
         facts = one.facts
         is_held = facts.held_until is not None and facts.held_until > at
         verb = "release_hold" if is_held else "hold"
@@ -117,7 +121,15 @@ def _page(request: PersonRequest, context: dict[str, Any], texts: Mapping[str, s
             form = form.refused(answer.because, texts)
         pause = pauses.get(facts.name)
         listed.append(
-            Entry(facts=facts, readiness=one.readiness, drill=one.drill, is_held=is_held, pause=pause, form=form)
+            Entry(
+                facts=facts,
+                readiness=one.readiness,
+                drill=one.drill,
+                is_held=is_held,
+                pause=pause,
+                schedule=periodic.get(facts.name),
+                form=form,
+            )
         )
     names = names_of(entry.facts.held_by for entry in listed if entry.is_held)
     shown = {"listed": listed, "names": names, "at": at, "may_hold": any(may.values())}

@@ -29,6 +29,7 @@ def test_a_hold_is_set_and_released_once_with_the_entries_of_the_page(tenants, s
         "held_until": "",
         "reason": WHY,
         "held_by": user.pk,
+        "schedule": None,
     }
     assert [api.post("holds/release", release(first["hold"]), key="r").status_code for _ in range(2)] == [200, 200]
     assert not hold_of(api)["is_held"]
