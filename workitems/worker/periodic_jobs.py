@@ -5,7 +5,6 @@ import os
 import random
 import time
 from collections.abc import Iterable
-from contextlib import suppress
 from datetime import datetime, timedelta
 from itertools import batched
 from threading import Event, Lock, Thread
@@ -46,6 +45,7 @@ class PeriodicJob:
         self._named = list(job.schedule.tenants) if isinstance(job.schedule.tenants, tuple) else None
         self._done_until: datetime | None = None
         self._problem: str | None = None
+        self._was_refused = False  # for a tenant in a hand-over to another shard, which may yet be given up
 
     def enqueue_due(self) -> float:
         """Enqueue the times that are due by the database's clock. Return the seconds until this should be called again."""
@@ -80,7 +80,7 @@ class PeriodicJob:
                     return
                 ask(_NOTE, [self.job.name, at], using=self._using)
             elif at == times[-1] and shards.is_sharded():  # a tenant may have been between two shards at that time
-                self._enqueue(at, only_moved=True)
+                self._enqueue(at, only_moved=not self._was_refused)
             if is_new:
                 self._done_until = at
 
@@ -102,14 +102,20 @@ class PeriodicJob:
             former_names=self.job.former_names,
             defaults=self.job.defaults,
         )
+        was_refused = False
         random.shuffle(tenants)  # with the second look below, workers share many tenants among them
         for number, some in enumerate(batched(tenants, TENANTS_AT_ONCE)):
             left = unscheduled(list(some)) if number else list(some)
             if left is None:
                 return False
             for tenant in left:
-                with suppress(LivesElsewhere, UnknownTenant):  # it has just been moved, or erased
+                try:
                     submit([call], tenant=tenant, using=self._using)
+                except LivesElsewhere:
+                    was_refused = True
+                except UnknownTenant:  # its erasure has just begun
+                    pass
+        self._was_refused = was_refused
         return True
 
 
