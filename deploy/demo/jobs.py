@@ -1,4 +1,4 @@
-"""The demo's job types for target types A, B and D. Each job takes a moment, so that injected faults can interrupt it."""
+"""The demo's job types for target types A, B and D, which take a moment so that faults can hit them, and a periodic job."""
 
 import time
 from datetime import timedelta
@@ -10,6 +10,7 @@ from fencewatch.demo import end_with_parent  # noqa: F401  # connects its signal
 from fencewatch.demo.company import ANY_KEY, LEDGER_TABLE, REGION, url_of
 from fencewatch.demo.schemas import MONEY, SPLITS, TEXT, schema
 from fencewatch.workitems.errors import Terminal
+from fencewatch.workitems.jobs.function_job import job
 from fencewatch.workitems.jobs.limits import Limit
 from fencewatch.workitems.jobs.reconcile import Answer, did_not_happen, happened
 from fencewatch.workitems.jobs.registry import job_type
@@ -171,3 +172,21 @@ def voucher(work: Work) -> str:
 def offer(work: Work) -> str:
     """Send an offer that the shop's assistant wrote. An operator must approve it before it runs."""
     return send_text(work)
+
+
+@job(
+    owner="Billing",
+    name="billing.check_refunds",
+    harmless=True,
+    cron="*/5 * * * *",
+    timezone="Europe/Berlin",
+    cron_tenants="all",
+)
+def check_refunds(work: Work) -> str:
+    """Check every five minutes that no invoice of a tenant was refunded twice. Workers enqueue this job themselves."""
+    with connections[work.using].cursor() as cursor:
+        cursor.execute(
+            "SELECT count(*) - count(DISTINCT invoice_no) FROM demo.refund WHERE tenant_id = %s", [work.tenant_id]
+        )
+        (repeats,) = cursor.fetchone()
+    return "refunded_twice" if repeats else "all_refunded_once"

@@ -15,6 +15,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.db.guards import drift
 from fencewatch.workitems.db.guards import safe_roles as checks
 from fencewatch.workitems.db.tenancy import allow_worker, withdraw_worker
+from tests.factories import periodic
 from tests.factories.items import HASH, add_job_type, enqueue, row
 from tests.fixtures.cluster import ADDRESS, Cluster, Database
 
@@ -285,3 +286,11 @@ def test_a_role_settles_and_defers_only_for_its_tenants_and_pauses_nobody(
         connection.execute("SELECT pause_job_type('test.job', 60)")
     assert row(work[1]) == before
     assert superuser.execute("SELECT held_types()").fetchone() == ([],)
+
+
+def test_a_role_schedules_only_for_its_tenants(group: tuple[str, str], tenants: tuple[str, str]) -> None:
+    job = periodic.deploy(cron_tenants="all")[periodic.NAME]
+    allow_worker(role=group[0], tenant_id=tenants[0])
+    ask = "SELECT fencewatch.unscheduled_tenants(%s, %s, NULL, now(), 'key', false)"
+    with psycopg.connect(group[1], autocommit=True) as connection:
+        assert connection.execute(ask, [job.name, [job.fingerprint]]).fetchone() == ([tenants[0]],)
