@@ -127,3 +127,15 @@ def test_a_worker_stops_listening_while_enqueues_are_frequent(tenants, superuser
         enqueue(tenants[1], "quiet", job=gate.job)
         wait_until(lambda: claimed(superuser) == 23, what="a poll finds the job")
         assert reports.is_flooded()
+
+
+def test_an_idle_worker_claims_its_usual_job_type_without_a_poll(tenants, superuser, monkeypatch):
+    gate = Gate(is_async=False)
+    with working(gate, slots=SLOTS):
+        for number in range(3):
+            wait_until(lambda: listens(superuser), what="it listens")
+            if number == 2:
+                monkeypatch.setattr("fencewatch.workitems.protocol.due", lambda *_, **__: {})
+            enqueue(tenants[0], f"op-{number}", job=gate.job)
+            wait_until(lambda number=number: f"op-{number}" in gate.started, what="the job starts")
+        assert claimed(superuser) == 3

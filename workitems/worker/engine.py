@@ -5,7 +5,7 @@
 
 import logging
 import time
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from contextlib import nullcontext, suppress
 from itertools import batched, chain, count
@@ -44,6 +44,7 @@ log = logging.getLogger(__name__)
 POLL_SECONDS = (0.005, 2.0)  # the shortest and longest pause between polls for due items
 BUSY_POLL_SECONDS = 0.1  # a busy worker still polls this often
 IDLE_SECONDS = 0.04  # after this long without work, a worker polls less and less often
+GUESS_FROM = 5  # free slots
 RESERVE_FROM = 10  # of this many slots or connections, a backlog leaves one to other tenants
 WATCH_SECONDS = 0.5
 OVERDUE_SECONDS = 2.0
@@ -93,6 +94,7 @@ class Engine:
         self._connected = BudgetedThreads(slots=min(concurrency, budget.size), run=self._run)
         self._running = Semaphore(concurrency)  # for both pools together
         self._loop: Loop | None = None
+        self._last_claimed: deque[Lane] = deque(maxlen=2)
         self._credit = 0  # items of newcomers that may still pass the others; each other claim earns one
         self._contested = 0  # claims for which job types of different priorities have competed
 
@@ -118,6 +120,7 @@ class Engine:
                     self._watch()
                     if self._presence is not None and self._presence.was_notified():
                         self._poll_due_at = 0.0
+                        self._claim_on_a_guess()
                     if time.monotonic() >= self._poll_due_at:
                         self._poll(until_idle=until_idle)  # one backlog must not hide other work
                     if self._claim() or (self._poll(until_idle=until_idle) and self._claim()):
@@ -163,6 +166,17 @@ class Engine:
                 return True
         return False
 
+    def _claim_on_a_guess(self) -> None:
+        """Claim one item of the job type that had the last two claims, before a poll has said what is due.
+
+        A job then starts one round trip sooner. The order does not matter, as other slots remain for what the poll finds.
+        """
+        lane = self._last_claimed[-1] if len(set(self._last_claimed)) == 1 else None
+        if lane is None or lane.job.limits or self._waiting() or lane.paused_until > time.monotonic():
+            return
+        if self._free(lane) >= GUESS_FROM and not self._delays.is_loop_blocked and self._take(lane, None, 1):
+            self._pause = IDLE_SECONDS
+
     def _in_order(self) -> list[Lane]:
         """Return the job types that have due items: the highest priority first, and otherwise in round-robin order."""
         lanes = sorted(self._waiting(), key=lambda lane: lane.last_claim)
@@ -174,7 +188,7 @@ class Engine:
             return sorted(lanes, key=lambda lane: not lane.is_outranked)
         return sorted(lanes, key=priorities.__getitem__, reverse=True)
 
-    def _take(self, lane: Lane, shares: Shares, limit: int, *, first: bool = False) -> int:
+    def _take(self, lane: Lane, shares: Shares | None, limit: int, *, first: bool = False) -> int:
         """Claim up to `limit` items of a job type and return their number. With `first`, they pass the prefetched."""
         self._writer.connect()
         lane.last_claim = next(_claim_numbers)
@@ -185,17 +199,19 @@ class Engine:
             alone=self.slots == 1,
             fingerprint=lane.job.fingerprint,
             with_payload=type(self._store) is PostgresPayloads,
+            since=self._cursor.since.get(lane.job.name),
             shares=shares,
             takes_over=lane.is_overdue,
             using=self._using,
         )
         self._contested += bool(claims) and any(one.is_outranked for one in self._waiting())
-        self._cursor.claimed(lane.job.name, shares, claims)
+        self._cursor.claimed(lane.job.name, shares or {}, claims)
         lane.is_overdue &= any(claim.attempts > 1 for claim in claims)  # takeovers come first
         lane.is_due = bool(self._cursor.backlogs[lane.job.name]) or (lane.is_overdue and self.slots == 1)
         if claims:
             self._start(lane, claims, first=first)
-        else:
+            self._last_claimed.append(lane)
+        elif shares is not None:
             job_type_table.forget()  # another definition may be in force now
         return len(claims)
 
