@@ -82,7 +82,7 @@ MAY_WRITE: dict[str, dict[str, dict[str, Any]]] = {
         "fencewatch.work_item": {
             "insert": {
                 *("tenant_id", "operation_id", "payload_hash", "payload_ref", "state", "max_attempts", "outcome_code"),
-                *("job_type", "available_at", "fault", "traceparent"),
+                *("job_type", "available_at", "fault", "traceparent", "claim_priority"),
             },
             "update": {
                 *("state", "fence", "lease_owner", "lease_expires_at", "attempts", "max_attempts", "unspent_attempts"),

@@ -9,7 +9,8 @@ from django.db import connections
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import LivesElsewhere
 from fencewatch.workitems.jobs import producer, stores
-from fencewatch.workitems.protocol.enqueue import NewItem, enqueue_with_bodies
+from fencewatch.workitems.jobs.backfill import NewWork, backfill
+from fencewatch.workitems.protocol.enqueue import NewItem
 from tests.factories.items import HASH, JOB_TYPE, enqueue
 
 
@@ -29,7 +30,11 @@ WAYS: dict[str, Callable[[str], object]] = {
     "enqueue": lambda tenant: enqueue(tenant, "new"),
     "replay": enqueue,
     "many": lambda tenant: protocol.enqueue_many([item("tenant-south"), item(tenant)]),
-    "intake": lambda tenant: enqueue_with_bodies([item(tenant)], [b"{}"], using="intake"),
+    "intake": plain(
+        "SELECT fencewatch.take_in(ARRAY[%s], '{new}', '{hash}', '{ref}', '{test.job}', NULL, '{body}', NULL, NULL, NULL)",
+        using="intake",
+    ),
+    "backfill": lambda tenant: backfill([NewWork(tenant_id=tenant, operation_id="new", job_type=JOB_TYPE, body=b"{}")]),
     "rejected": lambda tenant: protocol.reject_intake(b"?", source="q", reason="why", tenant_id=tenant, using="intake"),
     "submit": lambda tenant: producer.submit(
         [producer.Call(operation_id="new", job_type=JOB_TYPE, body=b"{}")], tenant=tenant, using="worker"

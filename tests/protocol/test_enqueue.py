@@ -1,6 +1,7 @@
 import hashlib
 import threading
 from dataclasses import replace
+from datetime import UTC, datetime
 from typing import Any
 
 import psycopg
@@ -119,6 +120,41 @@ def test_enqueue_many_answers_in_order_and_makes_a_repeated_id_once(database: An
         "conflict",
     ]
     assert protocol.enqueue_many([]) == []
+
+
+@pytest.mark.parametrize("year", [None, 2001, 2100])
+def test_an_item_is_the_same_whether_it_comes_alone_or_among_other_kinds(
+    tenants: tuple[str, str], year: int | None
+) -> None:
+    types = [
+        add_job_type(max_attempts=2, priority=3, system="bank"),
+        add_job_type("test.held", approve_first_run=True),
+        "test.unregistered",
+    ]
+    at = datetime(year, 1, 1, tzinfo=UTC) if year else None
+    items = [
+        replace(item(tenant, f'é "{name}\\'), job_type=name, available_at=at) for tenant in tenants for name in types
+    ]
+    rows = (
+        "SELECT to_jsonb(w) - '{item_id,enqueued_at,updated_at,available_at,start_when_approved}'::text[],"
+        " updated_at = enqueued_at, nullif(available_at, enqueued_at)::text, start_when_approved IS NULL,"
+        " nullif(start_when_approved, enqueued_at)::text FROM work_item w ORDER BY tenant_id, operation_id"
+    )
+    found = []
+    for calls in ([items], [[one] for one in items]):
+        with transaction.atomic(using="worker"), connections["worker"].cursor() as cursor:
+            answers = [answer for call in calls for answer in protocol.enqueue_many(call)]
+            cursor.execute(rows)
+            found.append((answers, cursor.fetchall()))
+            transaction.set_rollback(True, using="worker")
+    assert found[0] == found[1]
+    assert len(found[0][1]) == len(items)
+
+
+def test_one_unknown_tenant_fails_a_call_with_many_items(tenants: tuple[str, str], superuser: Any) -> None:
+    with pytest.raises(UnknownTenant):
+        protocol.enqueue_many([item(tenants[0], "op-1"), item("nobody", "op-1")])
+    assert superuser.execute("SELECT FROM work_item").rowcount == 0
 
 
 def test_no_enqueue_scans_the_table_even_with_a_plan_from_when_it_was_empty(

@@ -3,6 +3,7 @@
 import inspect
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import lru_cache
 from typing import Any
 
 from fencewatch.workitems.errors import BadItem, BadJobType
@@ -11,13 +12,13 @@ from fencewatch.workitems.jobs.payloads import canonical
 
 VERSION = 1
 _OF_ENQUEUE = ("key", "tenant", "at", "version")
+_signature = lru_cache(maxsize=1_000)(inspect.signature)
 
 
 def body_of(function: Callable[..., Any], given: Mapping[str, Any], *, name: str) -> bytes:
     """Return the canonical JSON payload for the arguments `given` of the job `name`. Raise BadItem if invalid."""
-    signature = inspect.signature(function)
     try:
-        signature.bind(None, **given)
+        _signature(function).bind(None, **given)
     except TypeError as error:
         raise BadItem(f"{name} does not take these arguments: {error}.") from None
     # No defaults are filled in, because a worker of the previous release may not know the argument (see repeats.py).

@@ -16,7 +16,7 @@ from fencewatch.workitems.identifiers import check_operation_id, content_referen
 from fencewatch.workitems.jobs import routes
 from fencewatch.workitems.jobs.stores import PostgresPayloads, digest_of, payload_store
 from fencewatch.workitems.jobs.threads import Threads
-from fencewatch.workitems.protocol.enqueue import Answer, NewItem, enqueue_many, enqueue_with_bodies
+from fencewatch.workitems.protocol.enqueue import Answer, NewItem, check_item, enqueue_many, enqueue_with_bodies
 
 STEP_ITEMS = 1_000
 STEP_BYTES = 8 * 2**20  # of payloads
@@ -62,7 +62,7 @@ def backfill(work: Iterable[NewWork], *, using: str = "worker") -> Backfilled:
     for step, answers in _answered(_steps(work), using=using):
         result.enqueued += answers.count(Answer.ENQUEUED)
         result.replays += answers.count(Answer.REPLAY)
-        pairs = zip(step, answers, strict=True)
+        pairs = zip(step, answers, strict=True) if Answer.CONFLICT in answers else ()
         conflicting = [(new.tenant_id, new.operation_id) for new, answer in pairs if answer is Answer.CONFLICT]
         result.conflicts += len(conflicting)
         result.conflicting += conflicting[: MAX_NAMED - len(result.conflicting)]
@@ -127,12 +127,13 @@ def _enqueue(step: Sequence[NewWork], *, using: str) -> list[Answer]:
 def _enqueue_in(step: Sequence[NewWork], using: str) -> list[Answer]:
     store = payload_store(using)
     if isinstance(store, PostgresPayloads):
+        for place, new in enumerate(step, start=1):
+            check_item(new, place=place, total=len(step))
         # These references sort by time, so that payloads that are read together are stored together.
-        items = [
-            _item(new, payload_ref=own_reference(f"backfill/{time.time_ns():016x}", operation_id=new.operation_id))
-            for new in step
-        ]
-        return enqueue_with_bodies(items, [new.body for new in step], using=using)
+        prefix = own_reference(f"backfill/{time.time_ns():016x}", operation_id="")
+        bodies = [new.body for new in step]
+        refs = [prefix + new.operation_id for new in step]
+        return enqueue_with_bodies(step, [digest_of(body) for body in bodies], refs, bodies, using=using)
     # These references are deterministic, so that a second run stores no second copy.
     items = [_item(new) for new in step]
     for item, new in zip(items, step, strict=True):
@@ -140,14 +141,14 @@ def _enqueue_in(step: Sequence[NewWork], using: str) -> list[Answer]:
     return [answer.outcome for answer in enqueue_many(items, using=using)]
 
 
-def _item(new: NewWork, *, payload_ref: str | None = None) -> NewItem:
+def _item(new: NewWork) -> NewItem:
     check_operation_id(new.operation_id)
     digest = digest_of(new.body)
     return NewItem(
         tenant_id=new.tenant_id,
         operation_id=new.operation_id,
         payload_hash=digest,
-        payload_ref=payload_ref or content_reference(operation_id=new.operation_id, payload_hash=digest),
+        payload_ref=content_reference(operation_id=new.operation_id, payload_hash=digest),
         job_type=new.job_type,
         available_at=new.available_at,
         priority=new.priority,

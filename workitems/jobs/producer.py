@@ -16,6 +16,8 @@ from django.utils.module_loading import import_string
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import stand_in
+from fencewatch.workitems.db.arrays import ByteaArray, TextArray, binary_cursor, unless_all_none
+from fencewatch.workitems.db.statements import array_text
 from fencewatch.workitems.errors import BadItem, FencewatchError, LivesElsewhere, NotSetUp, TenantNeeded, UnknownTenant
 from fencewatch.workitems.identifiers import check_operation_id, check_tenant_id
 from fencewatch.workitems.jobs import routes
@@ -23,14 +25,14 @@ from fencewatch.workitems.jobs.payloads.storage import OTHER_BYTES
 from fencewatch.workitems.jobs.repeats import spellings
 from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, digest_of, payload_store
 from fencewatch.workitems.protocol import Answer, Enqueued
-from fencewatch.workitems.protocol.enqueue import binary_cursor, check_priority, check_time
+from fencewatch.workitems.protocol.enqueue import check_priority, check_time
 from fencewatch.workitems.states import State
 from fencewatch.workitems.telemetry import traces
 
 _SUBMIT = (
     "SELECT outcome, state, outcome_code, op_digest, defaults::text FROM fencewatch.submit_jobs("
     "%b::text, %b::text[], %b::bytea[], %b::text[], %b::timestamptz[], %b::bytea[], %b::text,"
-    " %b::text[], %b::text, %b::text, %b::bytea[], %b::int[])"
+    " %b::text[], %b::text, %b::text, %b::bytea[], %s::int[])"
 )
 _ERRORS: dict[str, type[FencewatchError]] = {
     "FW001": UnknownTenant,
@@ -119,17 +121,17 @@ def _submit(calls: Sequence[Call], tenant: str | None, alias: str) -> list[Enque
         def send(some: Sequence[Call], stored_as: list[str], same_hashes: list[bytes] | None) -> list[tuple[Any, ...]]:
             parameters = [
                 tenant,
-                [call.operation_id for call in some],
-                [digest_of(call.body) for call in some],
-                [call.job_type for call in some],
-                [call.at for call in some],
-                [call.body if has_bodies else None for call in some],
+                TextArray(call.operation_id for call in some),
+                ByteaArray(digest_of(call.body) for call in some),
+                TextArray(call.job_type for call in some),
+                unless_all_none([call.at for call in some]),
+                ByteaArray(call.body for call in some) if has_bodies else None,
                 traces.traceparent(span),
-                stored_as,
+                TextArray(stored_as),
                 _json({call.job_type: call.former_names for call in some if call.former_names}),
                 _json({call.job_type: dict(call.defaults) for call in some if call.defaults}),
                 same_hashes,
-                [call.priority for call in some],
+                array_text([call.priority for call in some]),
             ]
             return ask(_SUBMIT, parameters, using=alias)
 

@@ -116,23 +116,41 @@ CREATE OR REPLACE FUNCTION fencewatch.submit_jobs(
 RETURNS TABLE (place bigint, outcome text, state text, outcome_code text, op_digest bytea, defaults jsonb)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-    tenant text := fencewatch.tenant_of(of_tenant);
-    size int[] := ARRAY[cardinality(new_operations)];
-    operations text[] := new_operations;
-    types text[] := new_types;
-    refs text[] := new_refs;
-    former jsonb := former_names::jsonb;
-    noted text := coalesce(current_setting('fencewatch.conflicts', true), '');
+    is_renamed boolean := former_names IS NOT NULL
+        OR EXISTS (SELECT FROM fencewatch.job_name n WHERE n.name = ANY (new_types) AND n.prefix IS NOT NULL);
+    tenant text;
+    size int[];
+    operations text[];
+    types text[];
+    refs text[];
+    former jsonb;
+    noted text;
     ignored text;   -- an assignment is faster than PERFORM
     names text[];
     known record;
     is_same boolean;
 BEGIN
+    IF cardinality(new_operations) = 1 AND NOT is_renamed THEN
+        op_digest := fencewatch.enqueue_if_new(coalesce(of_tenant, fencewatch.tenant_of(NULL)), new_operations[1],
+                                               new_hashes[1], new_refs[1], new_types[1], not_before[1], priorities[1],
+                                               bodies[1], trace);
+        IF op_digest IS NOT NULL THEN
+            place := 1; outcome := 'enqueued'; state := 'queued';
+            RETURN NEXT;
+            RETURN;
+        END IF;
+    END IF;
+    tenant := fencewatch.tenant_of(of_tenant);
+    size := ARRAY[cardinality(new_operations)];
     IF size = '{0}' THEN
         RETURN;
     END IF;
-    IF former IS NOT NULL
-       OR EXISTS (SELECT FROM fencewatch.job_name n WHERE n.name = ANY (new_types) AND n.prefix IS NOT NULL) THEN
+    operations := new_operations;
+    types := new_types;
+    refs := new_refs;
+    former := former_names::jsonb;
+    noted := coalesce(current_setting('fencewatch.conflicts', true), '');
+    IF is_renamed THEN
         SELECT array_agg(r.operation ORDER BY c.number), array_agg(r.of_type ORDER BY c.number),
                -- A worker that does not list the id's prefix finds the key by the reference, so that has its name.
                array_agg(CASE WHEN r.of_type <> c.job_type AND bodies[c.number] IS NOT NULL
@@ -151,7 +169,8 @@ BEGIN
         SELECT e.place, e.outcome, e.state, e.outcome_code, e.op_digest
           FROM fencewatch.enqueue_items(array_fill(tenant, size), operations, new_hashes, refs, types, not_before,
                                         priorities, bodies,
-                                        CASE WHEN trace IS NOT NULL THEN array_fill(trace, size) END) e
+                                        CASE WHEN trace IS NOT NULL THEN array_fill(trace, size) END,
+                                        reasons => '{}') e   -- not null, so that it does not try enqueue_if_new again
     LOOP
         IF place = 1 THEN
             ignored := set_config('fencewatch.conflicts', noted, true);

@@ -1,18 +1,16 @@
 """Enqueueing, which inserts an operation's durable row with the hash of its payload."""
 
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from enum import StrEnum
-from typing import Any
+from typing import Any, Protocol
 
-import psycopg
-from django.db import connections
-from django.db.backends.utils import CursorWrapper
 from django.db.utils import DatabaseError
 
 from fencewatch.workitems.db import stand_in
+from fencewatch.workitems.db.arrays import ByteaArray, TextArray, binary_cursor, unless_all_none
+from fencewatch.workitems.db.statements import array_text
 from fencewatch.workitems.errors import BadItem, LivesElsewhere, UnknownTenant
 from fencewatch.workitems.identifiers import check_operation_id, check_reference, check_tenant_id
 from fencewatch.workitems.states import State
@@ -22,10 +20,10 @@ PRIORITY_RULE = "must be a whole number from -100 to 100, as in priority=10; hig
 _HASH_BYTES = 32
 _UNKNOWN_TENANT = "FW001"
 _ARRAYS = (
-    "%b::text[], %b::text[], %b::bytea[], %b::text[], %b::text[], %b::timestamptz[], %b::int[], traces => %b::text[]"
+    "%b::text[], %b::text[], %b::bytea[], %b::text[], %b::text[], %b::timestamptz[], %s::int[], %b::bytea[], %b::text[]"
 )
-_MANY = f"SELECT outcome, state, outcome_code, op_digest FROM fencewatch.enqueue_items({_ARRAYS}) ORDER BY place"  # noqa: S608
-_WITH_BODIES = f"SELECT outcome FROM fencewatch.enqueue_items({_ARRAYS}, bodies => %b::bytea[]) ORDER BY place"  # noqa: S608
+_MANY = f"SELECT outcome, state, outcome_code, op_digest FROM fencewatch.enqueue_items({_ARRAYS})"  # noqa: S608
+_OUTCOMES = f"SELECT outcome FROM fencewatch.enqueue_items({_ARRAYS})"  # noqa: S608
 
 
 class Answer(StrEnum):
@@ -34,6 +32,24 @@ class Answer(StrEnum):
     ENQUEUED = "enqueued"
     REPLAY = "replay"
     CONFLICT = "conflict"
+
+
+_ANSWERS = {answer.value: answer for answer in Answer}
+
+
+class Operation(Protocol):
+    """The fields of a `NewItem` that do not describe its payload."""
+
+    @property
+    def tenant_id(self) -> str: ...
+    @property
+    def operation_id(self) -> str: ...
+    @property
+    def job_type(self) -> str: ...
+    @property
+    def available_at(self) -> datetime | None: ...
+    @property
+    def priority(self) -> int | None: ...
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -98,38 +114,55 @@ def enqueue_many(items: Sequence[NewItem], *, using: str = "worker") -> list[Enq
 
     Raises: the errors of `enqueue`. One invalid item fails the whole call, and the message names its position.
     """
+    for place, item in enumerate(items, start=1):
+        check_item(item, place=place, total=len(items))
+        check_reference(item.payload_ref)
+        if not _is_sha256(item.payload_hash):
+            raise BadItem(
+                f"payload_hash must be the {_HASH_BYTES} bytes of a SHA-256 digest{_where(place, len(items))}."
+            )
+    hashes, refs = [item.payload_hash for item in items], [item.payload_ref for item in items]
     return [
         Enqueued(outcome=Answer(outcome), state=State(state), outcome_code=code, op_digest=bytes(digest))
-        for outcome, state, code, digest in _enqueue(_MANY, items, using=using)
+        for outcome, state, code, digest in _enqueue(_MANY, items, hashes, refs, using=using)
     ]
 
 
-def enqueue_with_bodies(items: Sequence[NewItem], bodies: Sequence[bytes], *, using: str) -> list[Answer]:
-    """Enqueue `items` and store the payloads (`bodies`, in the same order) of the new ones, in one SQL statement."""
-    return [Answer(outcome) for outcome, *_ in _enqueue(_WITH_BODIES, items, bodies, using=using)]
+def enqueue_with_bodies(
+    items: Sequence[Operation], hashes: Sequence[bytes], refs: Sequence[str], bodies: Sequence[bytes], *, using: str
+) -> list[Answer]:
+    """Enqueue `items`, which have passed `check_item`, and store the payloads of the new ones, in one SQL statement."""
+    return [_ANSWERS[outcome] for (outcome,) in _enqueue(_OUTCOMES, items, hashes, refs, bodies, using=using)]
 
 
-def _enqueue(statement: str, items: Sequence[NewItem], *more: Sequence[object], using: str) -> list[tuple[Any, ...]]:
-    for place, item in enumerate(items, start=1):
-        _check(item, place=place, total=len(items))
+def _enqueue(
+    statement: str,
+    items: Sequence[Operation],
+    hashes: Sequence[bytes],
+    refs: Sequence[str],
+    bodies: Sequence[bytes] | None = None,
+    *,
+    using: str,
+) -> list[tuple[Any, ...]]:
     if not items:
         return []
     if queue := stand_in.current():
         return list(queue.enqueue_many(items))
-    job_types = [item.job_type for item in items]
+    job_types = TextArray([item.job_type for item in items])
+    priorities = unless_all_none([item.priority for item in items])
     try:
         with traces.enqueue(job_types) as span, LivesElsewhere.if_told(), binary_cursor(using) as cursor:
             trace = traces.traceparent(span)
             arrays: list[Any] = [
-                [item.tenant_id for item in items],
-                [item.operation_id for item in items],
-                [item.payload_hash for item in items],
-                [item.payload_ref for item in items],
+                TextArray([item.tenant_id for item in items]),
+                TextArray([item.operation_id for item in items]),
+                ByteaArray(hashes),
+                TextArray(refs),
                 job_types,
-                [item.available_at for item in items],
-                [item.priority for item in items],
-                trace and [trace] * len(items),
-                *more,
+                unless_all_none([item.available_at for item in items]),
+                priorities and array_text(priorities),
+                bodies and ByteaArray(bodies),
+                trace and TextArray([trace] * len(items)),
             ]
             cursor.execute(statement, arrays)
             return traces.answered(span, cursor.fetchall())
@@ -139,25 +172,20 @@ def _enqueue(statement: str, items: Sequence[NewItem], *more: Sequence[object], 
         raise
 
 
-@contextmanager
-def binary_cursor(using: str) -> Iterator[CursorWrapper]:
-    """Yield a cursor that binds `%b` parameters in binary. Django's inlines them as text, which is slow."""
-    connection: Any = connections[using]
-    with connection.cursor() as plain, connection.make_cursor(psycopg.Cursor(plain.connection)) as cursor:
-        yield cursor
-
-
-def _check(item: NewItem, *, place: int, total: int) -> None:
+def check_item(item: Operation, *, place: int, total: int) -> None:
+    """Raise BadIdentifier or BadItem if an operation is invalid. `place` is its position among `total`, from 1."""
     check_tenant_id(item.tenant_id)
     check_operation_id(item.operation_id)
-    check_reference(item.payload_ref)
-    where = f" (item {place} of {total})" if total > 1 else ""
-    if not _is_sha256(item.payload_hash):
-        raise BadItem(f"payload_hash must be the {_HASH_BYTES} bytes of a SHA-256 digest{where}.")
     if not _is_name(item.job_type):
-        raise BadItem(f"job_type must be a name of 1 to 100 characters{where}.")
-    check_time(item.available_at, where=where)
-    check_priority(item.priority, where=where)
+        raise BadItem(f"job_type must be a name of 1 to 100 characters{_where(place, total)}.")
+    if item.available_at is not None:
+        check_time(item.available_at, where=_where(place, total))
+    if item.priority is not None:
+        check_priority(item.priority, where=_where(place, total))
+
+
+def _where(place: int, total: int) -> str:
+    return f" (item {place} of {total})" if total > 1 else ""
 
 
 def check_time(available_at: datetime | None, *, name: str = "available_at", where: str = "") -> None:

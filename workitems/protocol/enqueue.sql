@@ -5,46 +5,75 @@
 -- primary key, and 2,550 one of payload_leftover. Retention would stop at an item that does not fit.
 CREATE OR REPLACE FUNCTION fencewatch.fits(operation text, payload_hash bytea, payload_ref text) RETURNS boolean
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
-RETURN octet_length(operation) <= 2500 AND char_length(operation) BETWEEN 1 AND 1000
+RETURN (octet_length(operation) BETWEEN 1 AND 1000   -- counting characters takes longer
+        OR octet_length(operation) BETWEEN 1 AND 2500 AND char_length(operation) <= 1000)
        AND octet_length(payload_hash) BETWEEN 1 AND 64
-       AND char_length(payload_ref) BETWEEN 1 AND 2000 AND octet_length(payload_ref) <= 2550;
+       AND (octet_length(payload_ref) BETWEEN 1 AND 2000
+            OR octet_length(payload_ref) BETWEEN 1 AND 2550 AND char_length(payload_ref) <= 2000);
 
--- Return the computed columns of a new item, and whether retention removed the operation earlier. No row: the tenant is
--- unknown. The planner inlines this query, so that many items cost one statement.
-CREATE OR REPLACE FUNCTION fencewatch.new_item(
-    of_tenant text, of_operation text, of_type text, of_state text, not_before timestamptz, clock timestamptz)
-RETURNS TABLE (op_digest bytea, tenant_digest bytea, digest_key_version int, max_attempts int, effect_system text,
-               available_at timestamptz, start_when_approved timestamptz, idempotency_key uuid, is_retired boolean,
-               priority smallint)
+-- Return what all new items of a tenant and a job type share. No row: the tenant is unknown. The planner inlines this
+-- function and the next ones.
+CREATE OR REPLACE FUNCTION fencewatch.item_settings(of_tenant text, of_type text)
+RETURNS TABLE (tenant_digest bytea, digest_key_version int, inner_pad bytea, outer_pad bytea, namespace uuid,
+               max_attempts int, effect_system text, needs_approval boolean, priority smallint, has_tombstones boolean)
 LANGUAGE sql STABLE
 BEGIN ATOMIC
-    SELECT fencewatch.item_digest(k.inner_pad, k.outer_pad, of_tenant, of_operation), t.tenant_digest, k.version,
+    SELECT t.tenant_digest, k.version, k.inner_pad, k.outer_pad,
+           (SELECT fencewatch.namespace_of(n, of_type) FROM fencewatch.key_namespace n),
            coalesce(j.max_attempts, 1),   -- without a job type; the first claim adds the rest
            CASE WHEN j.name <> 'legacy' AND j.declared_at IS NULL THEN j.system ELSE '' END,
-           -- With this date no worker can claim the item until a person has approved it.
-           CASE WHEN j.approve_first_run AND of_state = 'queued' THEN '8999-12-31 00:00Z' ELSE due.at END,
-           CASE WHEN j.approve_first_run AND of_state = 'queued' THEN due.at END,
-           (SELECT fencewatch.uuid_key(n, of_tenant, of_operation, of_type) FROM fencewatch.key_namespace n),
-           EXISTS (SELECT FROM fencewatch.tombstone)
-           AND EXISTS (SELECT FROM fencewatch.tenant_key o
-                         JOIN fencewatch.tombstone b
-                           ON b.op_digest = fencewatch.item_digest(o.inner_pad, o.outer_pad, of_tenant, of_operation)
-                        WHERE o.tenant_id = of_tenant),
-           coalesce(j.priority, 0::smallint)
+           j.approve_first_run, coalesce(j.priority, '0'), EXISTS (SELECT FROM fencewatch.tombstone)
       FROM fencewatch.tenant t
-      LEFT JOIN LATERAL (SELECT * FROM fencewatch.tenant_key n
+      LEFT JOIN LATERAL (SELECT n.version, n.inner_pad, n.outer_pad FROM fencewatch.tenant_key n
                           WHERE n.tenant_id = of_tenant
                           ORDER BY n.version DESC
                           LIMIT 1) k ON true
       LEFT JOIN fencewatch.job_type j ON j.name = of_type
-     -- Workers take the earliest date first. With a date in the past, a producer could put its work before that of
-     -- others. A constraint of the table refuses dates that are not allowed at all.
-     CROSS JOIN LATERAL (SELECT CASE WHEN not_before < '2000-01-01 00:00Z' THEN not_before
-                                     ELSE greatest(not_before, clock) END AS at) due
      WHERE t.tenant_id = of_tenant AND t.erased_since IS NULL
        AND CASE WHEN t.lives_in IS NULL AND t.leaves_for IS NULL THEN k.version IS NOT NULL
                 -- repeated, since the planner may evaluate other tenants' rows first
                 WHEN t.tenant_id = of_tenant THEN fencewatch.require_home(t) END;
+END;
+
+-- Return a row if retention has removed an operation, or is about to.
+CREATE OR REPLACE FUNCTION fencewatch.retired(of_tenant text, of_operation text) RETURNS SETOF bytea
+LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT b.op_digest
+      FROM fencewatch.tenant_key o
+      JOIN fencewatch.tombstone b
+        ON b.op_digest = fencewatch.item_digest(o.inner_pad, o.outer_pad, of_tenant, of_operation)
+     WHERE o.tenant_id = of_tenant;
+END;
+
+-- Return when a new item is due. Workers take the earliest date first. With a date in the past, a producer could put
+-- its work before that of others. A constraint of the table refuses dates that are not allowed at all.
+CREATE OR REPLACE FUNCTION fencewatch.first_due(not_before timestamptz, clock timestamptz) RETURNS timestamptz
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN CASE WHEN not_before < '2000-01-01 00:00Z' THEN not_before ELSE greatest(not_before, clock) END;
+
+-- Return the two dates of a new item. No worker can claim one that `waits` until a person has approved it.
+CREATE OR REPLACE FUNCTION fencewatch.first_dates(due timestamptz, waits boolean)
+RETURNS TABLE (available_at timestamptz, start_when_approved timestamptz)
+LANGUAGE sql IMMUTABLE
+BEGIN ATOMIC
+    SELECT CASE WHEN waits THEN '8999-12-31 00:00Z' ELSE due END, CASE WHEN waits THEN due END;
+END;
+
+-- Return the computed columns of a new item, and whether retention removed the operation earlier. No row: the tenant is
+-- unknown.
+CREATE OR REPLACE FUNCTION fencewatch.new_item(
+    of_tenant text, of_operation text, of_type text, of_state text, not_before timestamptz, clock timestamptz)
+RETURNS TABLE (op_digest bytea, tenant_digest bytea, digest_key_version int, max_attempts int, effect_system text,
+               available_at timestamptz, start_when_approved timestamptz, idempotency_key uuid, is_retired boolean)
+LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT fencewatch.item_digest(s.inner_pad, s.outer_pad, of_tenant, of_operation), s.tenant_digest,
+           s.digest_key_version, s.max_attempts, s.effect_system, d.available_at, d.start_when_approved,
+           fencewatch.key_in(s.namespace, of_tenant, of_operation),
+           s.has_tombstones AND EXISTS (SELECT FROM fencewatch.retired(of_tenant, of_operation))
+      FROM fencewatch.item_settings(of_tenant, of_type) s,
+           fencewatch.first_dates(fencewatch.first_due(not_before, clock), s.needs_approval AND of_state = 'queued') d;
 END;
 
 -- Return a W3C `traceparent` if it is valid, otherwise null; an invalid one never blocks an enqueue. A regular
@@ -92,6 +121,11 @@ BEGIN
     RETURN clock_timestamp();
 END $$;
 
+-- Return whether the caller is a worker that may see only some tenants (db/guards/worker_scope.sql).
+CREATE OR REPLACE FUNCTION fencewatch.may_be_scoped() RETURNS boolean
+LANGUAGE sql STABLE
+RETURN session_user <> 'fencewatch_worker' AND pg_has_role(session_user, 'fencewatch_worker', 'USAGE');
+
 -- Refuse work for a tenant that the calling worker does not see.
 CREATE OR REPLACE FUNCTION fencewatch.require_sight(of_tenants text[]) RETURNS void
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -115,6 +149,59 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $
      ORDER BY u.tenant_id, u.payload_ref   -- so that two callers do not deadlock
     ON CONFLICT DO NOTHING
 $$;
+
+-- Enqueue one new operation, store its payload, and return its digest. Null: nothing was written, because this is not
+-- the usual case, and enqueue_items has the answer or the error. PostgreSQL plans and starts these statements faster
+-- than those for arrays.
+CREATE OR REPLACE FUNCTION fencewatch.enqueue_if_new(
+    new_tenant text, new_operation text, new_hash bytea, new_ref text, new_type text, not_before timestamptz,
+    priority int, new_body bytea, trace text)
+RETURNS bytea
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    clock timestamptz := fencewatch.time_of_enqueue();
+    s record;
+    digest bytea;
+BEGIN
+    IF (new_type <> 'legacy' AND fencewatch.fits(new_operation, new_hash, new_ref)) IS NOT TRUE THEN
+        RETURN NULL;
+    END IF;
+    IF fencewatch.may_be_scoped() THEN
+        IF NOT fencewatch.worker_may(new_tenant) THEN
+            RETURN NULL;
+        END IF;
+    END IF;
+    SELECT * INTO s FROM fencewatch.item_settings(new_tenant, new_type);
+    IF s.inner_pad IS NULL OR s.needs_approval THEN
+        RETURN NULL;
+    END IF;
+    -- Retention writes a tombstone an hour before it removes the item, so the insert meets what this misses.
+    IF s.has_tombstones THEN
+        IF EXISTS (SELECT FROM fencewatch.retired(new_tenant, new_operation)) THEN
+            RETURN NULL;
+        END IF;
+    END IF;
+    IF trace IS NOT NULL THEN
+        trace := fencewatch.valid_trace(trace);
+    END IF;
+    INSERT INTO fencewatch.work_item AS w (
+           tenant_id, operation_id, payload_hash, payload_ref, job_type, state, max_attempts, effect_system,
+           available_at, enqueued_at, updated_at, enqueue_timeline, op_digest, tenant_digest, digest_key_version,
+           traceparent, idempotency_key, claim_priority)
+    VALUES (new_tenant, new_operation, new_hash, new_ref, new_type, 'queued', s.max_attempts, s.effect_system,
+            fencewatch.first_due(not_before, clock), clock, clock, fencewatch.enqueue_timeline(),
+            fencewatch.item_digest(s.inner_pad, s.outer_pad, new_tenant, new_operation), s.tenant_digest,
+            s.digest_key_version, trace, fencewatch.key_in(s.namespace, new_tenant, new_operation),
+            fencewatch.valid_priority(coalesce(priority, s.priority)))
+    ON CONFLICT (tenant_id, operation_id) DO NOTHING
+    RETURNING w.op_digest INTO digest;
+    PERFORM fencewatch.require_recent(clock);   -- it may have waited for another producer
+    IF digest IS NOT NULL AND new_body IS NOT NULL THEN
+        INSERT INTO fencewatch.payload (tenant_id, payload_ref, body) VALUES (new_tenant, new_ref, new_body)
+        ON CONFLICT (tenant_id, payload_ref) DO UPDATE SET stored_at = excluded.stored_at;
+    END IF;
+    RETURN digest;
+END $$;
 
 -- Enqueue many operations. The results are in the order of the arrays:
 --
@@ -141,23 +228,41 @@ CREATE OR REPLACE FUNCTION fencewatch.enqueue_items(
 RETURNS TABLE (place bigint, outcome text, state text, outcome_code text, fault text, op_digest bytea)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
-    clock timestamptz := fencewatch.time_of_enqueue();
+    clock timestamptz;
     digests bytea[];
     made bytea[];
     is_usual boolean;
 BEGIN
-    IF session_user <> 'fencewatch_worker' THEN
+    IF cardinality(new_operations) = 1 AND reasons IS NULL THEN
+        op_digest := fencewatch.enqueue_if_new(new_tenants[1], new_operations[1], new_hashes[1], new_refs[1],
+                                               new_types[1], not_before[1], priorities[1], bodies[1], traces[1]);
+        IF op_digest IS NOT NULL THEN
+            place := 1; outcome := 'enqueued'; state := 'queued'; fault := '';
+            RETURN NEXT;
+            RETURN;
+        END IF;
+    END IF;
+    clock := fencewatch.time_of_enqueue();
+    IF fencewatch.may_be_scoped() THEN
         PERFORM fencewatch.require_sight(new_tenants);
     END IF;
-    WITH offered AS MATERIALIZED (
-        SELECT n.*, s.state, i.*
+    WITH kinds AS MATERIALIZED (
+        SELECT k.*, s.*
+          FROM (SELECT DISTINCT * FROM unnest(new_tenants, new_types) AS u (tenant_id, job_type)
+                 WHERE u.job_type IS NOT NULL) k
+         CROSS JOIN LATERAL fencewatch.item_settings(k.tenant_id, k.job_type) s),
+    offered AS MATERIALIZED (
+        SELECT n.*, CASE WHEN n.reason IS NULL THEN 'queued' ELSE 'quarantined' END AS state, k.tenant_digest,
+               k.digest_key_version, k.namespace, k.max_attempts, k.effect_system, k.needs_approval, k.priority,
+               k.has_tombstones,
+               CASE WHEN fencewatch.fits(n.operation_id, n.payload_hash, n.payload_ref)
+                    THEN fencewatch.item_digest(k.inner_pad, k.outer_pad, n.tenant_id, n.operation_id) END AS op_digest
           FROM unnest(new_tenants, new_operations, new_hashes, new_refs, new_types, not_before, reasons, faults, traces,
                       priorities)
                WITH ORDINALITY AS n (tenant_id, operation_id, payload_hash, payload_ref, job_type, not_before, reason,
                                      fault, trace, own_priority, place)
-         CROSS JOIN LATERAL (SELECT CASE WHEN n.reason IS NULL THEN 'queued' ELSE 'quarantined' END AS state) s
-          LEFT JOIN LATERAL fencewatch.new_item(n.tenant_id, n.operation_id, n.job_type, s.state, n.not_before, clock) i
-            ON fencewatch.fits(n.operation_id, n.payload_hash, n.payload_ref)),
+          -- Every kind has an item. FULL rules out a nested loop, which is slow for many tenants.
+          FULL JOIN kinds k ON k.tenant_id = n.tenant_id AND k.job_type = n.job_type),
     made_now AS (
         INSERT INTO fencewatch.work_item AS w (
                tenant_id, operation_id, payload_hash, payload_ref, job_type, state, outcome_code, fault, max_attempts,
@@ -168,13 +273,17 @@ BEGIN
                                ELSE o.job_type END,
                o.state, left(nullif(o.reason, ''), 100),
                CASE o.state WHEN 'quarantined' THEN left(coalesce(o.fault, ''), 200) ELSE '' END,
-               o.max_attempts, o.effect_system, o.available_at, o.start_when_approved, clock, clock,
+               o.max_attempts, o.effect_system, d.available_at, d.start_when_approved, clock, clock,
                (SELECT fencewatch.enqueue_timeline()), o.op_digest, o.tenant_digest, o.digest_key_version,
-               fencewatch.valid_trace(o.trace), o.idempotency_key,
-               fencewatch.valid_priority(coalesce(o.own_priority, o.priority))
-          FROM offered o
-         WHERE o.is_retired IS NOT TRUE   -- null: guard_insert refuses the row
-         -- Key order, so that two callers with common keys do not deadlock. Of equal keys, the first place is enqueued.
+               fencewatch.valid_trace(o.trace), fencewatch.key_in(o.namespace, o.tenant_id, o.operation_id),
+               fencewatch.valid_priority(coalesce(o.own_priority, o.priority, 0))
+          FROM offered o,
+               fencewatch.first_dates(fencewatch.first_due(o.not_before, clock),
+                                      o.needs_approval AND o.state = 'queued') d
+         WHERE o.op_digest IS NULL   -- guard_insert refuses the row
+            OR NOT o.has_tombstones
+            OR NOT EXISTS (SELECT FROM fencewatch.retired(o.tenant_id, o.operation_id))
+        -- Key order, so that two callers with common keys do not deadlock. Of equal keys, the first place is enqueued.
          ORDER BY o.tenant_id, o.operation_id, o.place
         ON CONFLICT (tenant_id, operation_id) DO NOTHING
         RETURNING w.op_digest)

@@ -1,17 +1,26 @@
 -- Idempotency keys. An item's key is fixed at enqueue, so no setting, restore or move can change the key of a call that
 -- may have been sent. workitems/identifiers.py computes both forms too.
 
--- Derive a new item's key from the installation's namespace, the tenant and the operation. It is formatted as a version
--- 4 UUID, because some providers accept nothing else. Null: the job type uses keys of the old form.
+-- Return the installation's namespace for a job type's keys. Null: the job type uses keys of the old form.
+CREATE OR REPLACE FUNCTION fencewatch.namespace_of(n fencewatch.key_namespace, of_type text) RETURNS uuid
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN CASE WHEN n.for_all_types OR replace(of_type, ' (drill)', '') = ANY (n.for_types) THEN n.namespace END;
+
+-- Derive a key from a namespace, the tenant and the operation. It is formatted as a version 4 UUID, because some
+-- providers accept nothing else.
+CREATE OR REPLACE FUNCTION fencewatch.key_in(namespace uuid, of_tenant text, of_operation text) RETURNS uuid
+LANGUAGE sql STABLE PARALLEL SAFE
+RETURN overlay(overlay(encode(substr(sha256('fencewatch/key/2'::bytea || uuid_send(namespace)
+                                            || fencewatch.length_prefixed(of_tenant)
+                                            || fencewatch.length_prefixed(of_operation)), 1, 16), 'hex')
+                       PLACING '4' FROM 13) PLACING '8' FROM 17)::uuid;
+
+-- Derive a new item's key. Null: the job type uses keys of the old form.
 CREATE OR REPLACE FUNCTION fencewatch.uuid_key(
     n fencewatch.key_namespace, of_tenant text, of_operation text, of_type text)
 RETURNS uuid
 LANGUAGE sql STABLE PARALLEL SAFE
-RETURN CASE WHEN n.for_all_types OR replace(of_type, ' (drill)', '') = ANY (n.for_types)
-            THEN overlay(overlay(left(encode(sha256('fencewatch/key/2'::bytea || uuid_send(n.namespace)
-                                                    || fencewatch.length_prefixed(of_tenant)
-                                                    || fencewatch.length_prefixed(of_operation)), 'hex'), 32)
-                                 PLACING '4' FROM 13) PLACING '8' FROM 17)::uuid END;
+RETURN fencewatch.key_in(fencewatch.namespace_of(n, of_type), of_tenant, of_operation);
 
 -- Derive a key of the old form: 64 hexadecimal digits, the same in every installation.
 CREATE OR REPLACE FUNCTION fencewatch.hex_key(of_tenant text, of_operation text) RETURNS text
