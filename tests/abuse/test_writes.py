@@ -175,6 +175,7 @@ MAY_CALL: dict[str, set[str]] = {
             "report_end",
             "report_release",
             "channel_of",
+            *("limit_room", "admit", "note_starts", "assign_limit_keys", "assign_limit_keys_from"),
             "await_turn",
             "serves_several_tenants",
             "submit",

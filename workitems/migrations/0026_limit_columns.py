@@ -15,9 +15,10 @@ class Migration(migrations.Migration):
         AddColumn("tenant_key", "limit_secret", "bytea"),  # handed on at each rotation
         # Not `limit_key` or `concurrency_key`, which an adopted table may have.
         AddColumn("work_item", "claim_limit_key", "bytea"),
+        # With `state = 'queued'`, the planner could answer its queries from another index, and read a whole backlog.
         AddIndex(
             "work_item_limit_key",
             "work_item (job_type, tenant_digest, claim_priority, claim_limit_key, available_at)"
-            " WHERE state = 'queued' AND claim_limit_key IS NOT NULL",
+            " WHERE claim_limit_key IS NOT NULL AND state || '' = 'queued'",
         ),
     ]

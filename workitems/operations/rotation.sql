@@ -14,8 +14,8 @@ BEGIN
         RAISE EXCEPTION 'unknown tenant' USING ERRCODE = 'FW001';
     END IF;
     SELECT max(version) + 1 INTO next_version FROM fencewatch.tenant_key WHERE tenant_id = of_tenant;
-    INSERT INTO fencewatch.tenant_key (tenant_id, version, inner_pad, outer_pad)
-    VALUES (of_tenant, next_version, new_inner, new_outer);
+    INSERT INTO fencewatch.tenant_key (tenant_id, version, inner_pad, outer_pad, limit_secret)
+    VALUES (of_tenant, next_version, new_inner, new_outer, fencewatch.limit_secret(of_tenant));
     PERFORM fencewatch.enter('rotate_key', 'applied', of_tenant => digest,
                              of_subject => jsonb_build_object('version', next_version),
                              why => fencewatch.reason_given());

@@ -10,17 +10,18 @@ from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from django.db import connections
+from django.db import DatabaseError, connections
 
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.statements import ask_for_binary, fetch_all, shortened, statements, watch_replication
 from fencewatch.workitems.errors import BadJobType
+from fencewatch.workitems.protocol import limits
 from fencewatch.workitems.states import LEGACY, Target
 
 PROTOCOL = statements(Path(__file__).with_name("protocol.sql"))
 FOREIGN = "?"  # work_item.effect_system after a worker or job that may have used its own idempotency key
 COUNTED = 5_000  # `due` counts the items of each partition only if fewer than this many are due
-OLDEST = {"by_partition": False, "digests": [], "priorities": [], "heads": [], "shares": []}
+OLDEST = {"limited": False, "by_partition": False, "digests": [], "priorities": [], "heads": [], "shares": []}
 
 
 class Claim(NamedTuple):
@@ -122,6 +123,8 @@ def claim(
     since: datetime | None = None,
     shares: Mapping[Partition, int] | None = None,
     takes_over: bool = True,
+    limited: bool | None = None,
+    store: limits.Payloads | None = None,
     using: str = "worker",
 ) -> list[Claim]:
     """Claim up to `limit` due items of a job type. Items of target D are claimed one at a time.
@@ -132,6 +135,9 @@ def claim(
     tenant and priority; `since` then skips those that were due earlier, which keeps the query fast. `fingerprint` is the
     hash of the job type's definition; if the database has another, nothing is claimed. A claim that may not have reached
     the synchronous standby is not returned, and its lease expires.
+
+    Only items that the job type's limits admit are claimed, at most 50 at once. `limited` says whether it has any, which
+    saves a query. A limit by an argument needs the payload `store`, unless payloads are in the database.
 
     Raises: RuntimeError inside a transaction, because a claim must commit before a worker acts on it. BadJobType for
     `legacy`, whose rows belong to foreign workers.
@@ -151,33 +157,83 @@ def claim(
         "with_payload": with_payload,
         "since": since,
     }
-    if shares is not None:
-        wanted |= {
-            "by_partition": True,
-            "digests": [partition.tenant_digest for partition in shares],
-            "priorities": [partition.priority for partition in shares],
-            "heads": [partition.head for partition in shares],
-            "shares": list(shares.values()),
-        }
     marks.check_in(using=using)
-    taken = take({**wanted, "overdue": True, "limit": limit}, using=using) if alone and takes_over else []
-    if shares is not None:
-        limit = min(limit, len(taken) + sum(shares.values()))
-    if len(taken) < limit:
-        taken += take({**wanted, "overdue": False, "limit": limit - len(taken)}, using=using)
+    takes_over &= alone
+    if not limited:
+        ordinary = wanted if shares is None else wanted | _by_partition(shares)
+        taken = take({**ordinary, "overdue": True, "limit": limit}, using=using) if takes_over else []
+        left = limit - len(taken) if shares is None else min(limit - len(taken), sum(shares.values()))
+        if left > 0:
+            taken += take({**ordinary, "overdue": False, "limit": left}, using=using)
+        if taken or limited is not None or not limits.is_limited(job_type, using=using):
+            return taken
+    limit = min(limit, limits.MOST_PER_CLAIM)
+    taken = _take_limited(job_type, wanted, limit, shares, takes_over=takes_over, store=store, using=using)
+    return _with_payloads(taken, using=using) if taken and with_payload else taken
+
+
+def _with_payloads(claims: list[Claim], *, using: str) -> list[Claim]:
+    references = {"tenants": [one.tenant_id for one in claims], "refs": [one.payload_ref for one in claims]}
+    try:
+        bodies = fetch_all(PROTOCOL["small_payloads"], references, using=using)
+    except DatabaseError:  # the claims have committed, and each can still read its payload
+        return claims
+    return [one._replace(payload=body) for one, (body,) in zip(claims, bodies, strict=True)]
+
+
+def _by_partition(shares: Mapping[Partition, int]) -> dict[str, Any]:
+    return {
+        "by_partition": True,
+        "digests": [partition.tenant_digest for partition in shares],
+        "priorities": [partition.priority for partition in shares],
+        "heads": [partition.head for partition in shares],
+        "shares": list(shares.values()),
+    }
+
+
+def _take_limited(
+    job_type: str,
+    wanted: Mapping[str, Any],
+    limit: int,
+    shares: Mapping[Partition, int] | None,
+    *,
+    takes_over: bool,
+    store: limits.Payloads | None,
+    using: str,
+) -> list[Claim]:
+    """Claim the items that a job type's limits admit. Without `shares`, begin with the oldest partition."""
+    wanted = {**wanted, "limited": True, "with_payload": False}  # see limits.MOST_PER_CLAIM
+    keys = limits.keys_of(job_type, using)
+    taken = []
+    if takes_over:
+        keys.assign((), store)
+        taken = take({**wanted, "overdue": True, "limit": limit}, using=using)
+    has_more = len(taken) < limit
+    if has_more and shares is None:
+        found = due({job_type: None}, using=using).get(job_type)
+        oldest_first = sorted(found.partitions if found else (), key=lambda partition: partition.head)
+        while has_more and oldest_first and not taken and limits.room(job_type, (), wanted=1, using=using).places:
+            has_more = keys.assign(oldest_first, store)
+            every = _by_partition(dict.fromkeys(oldest_first, limit))
+            taken = take({**wanted, **every, "overdue": False, "limit": limit}, using=using)
+    elif has_more and shares:
+        taken += take({**wanted, **_by_partition(shares), "overdue": False, "limit": limit - len(taken)}, using=using)
     return taken
 
 
 def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
     """Claim items without the safety checks of `claim`. Other callers must roll their transaction back afterwards."""
     before, parameters = time.monotonic(), {**OLDEST, **parameters}
-    connection, takes_turn = connections[using], parameters["limit"] > 1
+    # A limited claim takes turns by itself. A worker that froze in the middle of a pipeline would keep that lock.
+    connection, takes_turn = connections[using], parameters["limit"] > 1 and not parameters["limited"]
     with watch_replication(using) as watch, _one_trip(using) if takes_turn else nullcontext():
         if takes_turn:
             connection.cursor().execute("SELECT fencewatch.await_turn(%s)", [parameters["job_type"]])
         cursor = connection.cursor()
         ask_for_binary(cursor)
-        cursor.execute(_claim_text(parameters["overdue"], parameters["by_partition"]), parameters)
+        cursor.execute(
+            _claim_text(parameters["overdue"], parameters["by_partition"], parameters["limited"]), parameters
+        )
     rows = cursor.fetchall()
     if watch.unreplicated or not rows:
         return []
@@ -192,10 +248,11 @@ def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
 
 
 @cache
-def _claim_text(overdue: bool, by_partition: bool) -> str:
+def _claim_text(overdue: bool, by_partition: bool, limited: bool) -> str:
     """Return the claim statement with its choices as constants, so that the plan has only the branch that is used."""
     text = PROTOCOL["claim"].replace("%(overdue)s", str(overdue)).replace("%(by_partition)s", str(by_partition))
-    return shortened(text)
+    text = text.replace("%(limited)s", str(limited))
+    return shortened(PROTOCOL["claim_limited"].replace("{claim}", text) if limited else text)
 
 
 @contextmanager

@@ -17,7 +17,8 @@
 -- name: claim
 -- Claim items of one job type: `overdue` ones, whose lease has expired, for a worker that runs nothing else; or due ones
 -- (one at a time at target D). Those are a number of the oldest from each given partition, or else the oldest of all.
--- Zero rows: there are none, or other workers were quicker.
+-- Zero rows: there are none, or other workers were quicker. The items of a `limited` job type are chosen by
+-- admission.sql, and this statement then runs inside claim_limited.
 --
 -- An overdue item needs an attempt left, unless it shared its process with others: any of them may have crashed it, so
 -- that claim does not count.
@@ -44,7 +45,11 @@ UPDATE fencewatch.work_item w
        runs_alone = %(alone)s OR t.target = 'D',
        outcome_code = 'knows_pending'   -- for the guard, which removes it
   FROM fencewatch.job_type t
- WHERE w.ctid = ANY (CASE WHEN %(overdue)s THEN
+ WHERE w.ctid = ANY (CASE WHEN %(limited)s THEN
+                     (SELECT fencewatch.admit(%(job_type)s, %(overdue)s, %(digests)b::bytea[],
+                                              %(priorities)b::smallint[], %(heads)b::timestamptz[], %(shares)b::int[],
+                                              %(limit)s::int))::tid[]
+                     WHEN %(overdue)s THEN
                      ARRAY(SELECT q.ctid FROM fencewatch.work_item q
                             WHERE q.state = 'claimed'
                               AND q.attempts > 0
@@ -100,6 +105,7 @@ UPDATE fencewatch.work_item w
                      END)
    AND (w.state || '' = 'queued' OR w.state || '' = 'claimed' AND w.lease_expires_at < (SELECT clock_timestamp()))
    AND t.name = %(job_type)s
+   AND (t.limits IS NOT NULL) = %(limited)s
    AND t.name <> ALL ((SELECT fencewatch.held_types())::text[])   -- a sub-select runs once, not for each row
    AND t.fingerprint = coalesce(%(fingerprint)s, t.fingerprint)   -- this worker has the current definition
 RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_owner AS worker, w.attempts,
@@ -115,7 +121,25 @@ RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_ow
                         AND octet_length(p.body) <= 8192) END AS payload,
           w.available_at, w.idempotency_key::text,
           date_part('epoch', w.claimed_at - w.pending_since) AS pending_seconds, w.claim_priority,
-          (pg_current_wal_insert_lsn() - '0/0')::bigint AS lsn;   -- for the high-water mark
+          -- For the high-water mark.
+          (pg_current_wal_insert_lsn() - '0/0')::bigint AS lsn;
+
+-- name: claim_limited
+-- Run `claim` for a job type with limits, and record the starts, in one statement.
+WITH claimed AS (
+{claim}
+),
+noted AS MATERIALIZED (
+    SELECT fencewatch.note_starts(%(job_type)s, array_agg(c.tenant_id::text), array_agg(c.operation_id::text))
+      FROM claimed c)
+SELECT c.* FROM claimed c CROSS JOIN noted;
+
+-- name: small_payloads
+-- Return the payloads that `claim` would have returned, in the order of the references.
+SELECT (SELECT p.body FROM fencewatch.payload p
+         WHERE p.tenant_id = c.tenant_id AND p.payload_ref = c.payload_ref AND octet_length(p.body) <= 8192)
+  FROM unnest(%(tenants)s::text[], %(refs)s::text[]) WITH ORDINALITY AS c (tenant_id, payload_ref, place)
+ ORDER BY c.place;
 
 -- name: due
 -- Return, by job type, the seconds until its first queued item is due, and whether a lease expired some seconds ago.

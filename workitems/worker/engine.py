@@ -35,6 +35,7 @@ from fencewatch.workitems.worker.claims import Claims
 from fencewatch.workitems.worker.delays import Delays
 from fencewatch.workitems.worker.event_loop import Loop
 from fencewatch.workitems.worker.lane import Lane
+from fencewatch.workitems.worker.limited_backlog import LimitedBacklog
 from fencewatch.workitems.worker.needs import need_of
 from fencewatch.workitems.worker.presence import Presence
 from fencewatch.workitems.worker.wakeup import Wakeup
@@ -76,12 +77,21 @@ class Engine:
     ) -> None:
         self.worker, self.slots = worker, concurrency
         self.job_types = {job.name: job for job in job_types}
-        self.lanes = {name: Lane(job, claims_ahead=concurrency > 1) for name, job in self.job_types.items()}
+        self.lanes = {  # a limit counts each claim as a start
+            name: Lane(job, claims_ahead=concurrency > 1 and job.limits is None) for name, job in self.job_types.items()
+        }
         self._using = using
         self._overdue = overdue
         self._presence = presence
         self._store = store or payload_store(using)  # before claiming, so that a failure loses no claim
         self._cursor = cursor or ClaimCursor()
+        self._limited = {
+            name: LimitedBacklog(name, by_argument=bool(job.limits.argument_names), store=self._store, using=using)
+            for name, job in self.job_types.items()
+            if job.limits is not None
+        }
+        self._cursor.backlogs.update(self._limited)
+        self._cursor.since.update(dict.fromkeys(self._limited))
         budget.open(options.WORKER_CONNECTIONS)
         self._wakeup = Wakeup()
         self._writer = BatchWriter(using=using, connects=presence is not None)
@@ -202,6 +212,8 @@ class Engine:
             since=self._cursor.since.get(lane.job.name),
             shares=shares,
             takes_over=lane.is_overdue,
+            limited=lane.job.limits is not None,
+            store=self._store,
             using=self._using,
         )
         self._contested += bool(claims) and any(one.is_outranked for one in self._waiting())
@@ -280,6 +292,10 @@ class Engine:
 
     def _waiting(self) -> list[Lane]:
         """Return this worker's state object (`Lane`) for each job type that has due items and is not paused."""
+        for name, backlog in self._limited.items():
+            held = tuple(self._claims.held) if self.lanes[name].held else ()
+            backlog.follow(work.claim.tenant_id for work in held if work.job.name == name)
+            self.lanes[name].is_due |= bool(backlog)
         now = time.monotonic()
         due = [lane for lane in self.lanes.values() if lane.is_due and lane.paused_until <= now]
         return [lane for lane in due if not lane.job.is_async] if self._delays.is_loop_blocked else due
@@ -304,7 +320,10 @@ class Engine:
             self.lanes[name].job = job
             self.lanes[name].is_overdue |= found[name].overdue
             self.lanes[name].is_due |= bool(backlogs[name]) or (found[name].overdue and self.slots == 1)
-        if self.slots > 1 and any(found[name].overdue for name in ours):
+        overdue = (name for name in ours if found[name].overdue)
+        if self.slots > 1 and any(
+            name not in self._limited or self._limited[name].admits_takeover() for name in overdue
+        ):
             self._overdue()
         return bool(self._waiting())
 
@@ -336,6 +355,11 @@ class Engine:
         if missing and min(missing) <= 0:
             return  # items have ended meanwhile
         self._claims.notify_at = held - max(1, min(missing)) if missing else 0
+        for name, backlog in self._limited.items():
+            if not self.lanes[name].is_due and (pause := backlog.seconds_to_wait()) is not None:
+                seconds = min(seconds, pause)
+                if self.lanes[name].held:  # the end of any claim may free a place
+                    self._claims.notify_at = held - 1
         if len(self._claims.held) > self._claims.notify_at or not self._claims.held:
             seconds = min(seconds, WATCH_SECONDS) if self._claims.held else seconds
             if self._presence is not None and self._listens:
@@ -352,6 +376,8 @@ class Engine:
         self._watched_at = now
         self._claims.watch(self._loop)
         self._claims.write_late()
+        for backlog in self._limited.values():
+            backlog.renew()
         self._report()
 
     def _finish(self) -> None:

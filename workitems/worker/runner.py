@@ -79,6 +79,8 @@ def _run_one(
         worker=worker or worker_name(),
         fingerprint=job.fingerprint,
         with_payload=type(store) is PostgresPayloads,
+        limited=job.limits is not None,
+        store=store,
         using=using,
     )
     if not claims:

@@ -47,6 +47,12 @@ class Everywhere:
         assert_not_enqueued()
         jobs.seen.clear()
 
+    def test_limits_hold_no_job_back(self):
+        for key in "123":
+            jobs.limited.enqueue(key=key, account="a")
+        run_jobs()
+        assert jobs.seen == ["a"] * 3
+
     def test_replay_conflict_and_rollback(self):
         with self.assertNumQueries(0):
             assert [note.enqueue(key="1", text="a").outcome for _ in "12"] == ["enqueued", "replay"]

@@ -7,7 +7,7 @@ from billing.models import Invoice, Tenant
 from django.db import connection, connections, transaction
 from django.utils import timezone, translation
 
-from fencewatch import Api, SideEffect, Target, job, job_type
+from fencewatch import Api, Limit, SideEffect, Target, job, job_type
 from fencewatch.providers import Adyen, PayPal, Stripe
 
 NOWHERE = "http://127.0.0.1:9"
@@ -36,6 +36,11 @@ def add(work, name, then=""):
 @job(harmless=True, owner="billing")
 def note(work, text, items=None):
     seen.append((work.tenant_id, text, translation.get_language()))
+
+
+@job(harmless=True, owner="billing", limits=[Limit(running=1), Limit(starts=1, per=timedelta(days=1), by="account")])
+def limited(work, account):
+    seen.append(account)
 
 
 @job(harmless=True, owner="billing")

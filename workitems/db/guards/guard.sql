@@ -189,6 +189,8 @@ BEGIN
     IF OLD.state <> 'claimed' THEN
         IF current_setting('is_superuser') = 'on'
            OR NEW.job_type <> OLD.job_type   -- guard_identity judges this
+           OR current_user = 'fencewatch_owner' AND NEW.claim_limit_key IS DISTINCT FROM OLD.claim_limit_key
+              AND NOT fencewatch.changes_more(OLD, NEW, '{claim_limit_key}')   -- protocol/limit_keys.sql
            OR current_user = 'fencewatch_owner' AND OLD.state = 'queued'
               AND (NEW.available_at > OLD.available_at OR OLD.outcome_code = 'away:release')
               AND (NEW.start_when_approved IS NOT DISTINCT FROM OLD.start_when_approved
@@ -285,6 +287,7 @@ BEGIN
     NEW.lease_owner := NULL;
     NEW.lease_expires_at := NULL;
     NEW.waiting_in_worker := false;
+    NEW.claim_limit_key := NULL;   -- the next claim may be able to read a payload that this one could not
     IF NEW.state <> 'queued' OR NOT fencewatch.is_adopted_type(OLD.job_type) THEN
         NEW.updated_at := clock_timestamp();
     ELSIF NEW.attempts < NEW.max_attempts THEN

@@ -42,6 +42,8 @@ FILES = (
     "protocol/enqueue.sql",
     "protocol/presence.sql",
     "protocol/limits.sql",
+    "protocol/limit_keys.sql",
+    "protocol/admission.sql",
     "maintenance/leader_election.sql",
     "maintenance/task_runs.sql",
     "cluster/sharding/lookup.sql",

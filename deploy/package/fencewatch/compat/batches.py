@@ -31,11 +31,13 @@ def run_batch(
     stop: Callable[[], bool] = never,
 ) -> list[Ran]:
     """Claim up to `job.batch` items and run each to an outcome. Once `stop()` is true, release the unstarted items."""
-    size = min(job.batch, limit or job.batch)
+    size = min(job.batch, limit or job.batch) if job.limits is None else 1  # a limit counts each claim as a start
     job = job_type_table.require(job, using=using)
     store = store or payload_store(using)
     name = worker or worker_name()
-    claims = claim_batch(job_type=job.name, worker=name, limit=size, fingerprint=job.fingerprint, using=using)
+    claims = claim_batch(
+        job_type=job.name, worker=name, limit=size, fingerprint=job.fingerprint, store=store, using=using
+    )
     waiting, ran = Waiting(claims, using=using), []
     while waiting and not stop():
         claim, deadline = waiting.next()

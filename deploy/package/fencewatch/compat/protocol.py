@@ -11,6 +11,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import LivesElsewhere
 from fencewatch.workitems.jobs.sql import SQL
 from fencewatch.workitems.protocol import Claim, Verb, Write
+from fencewatch.workitems.protocol.limits import Payloads
 from fencewatch.workitems.protocol.writes import keys_of
 from fencewatch.workitems.states import QuarantineReason, State
 
@@ -38,11 +39,17 @@ RETURNING mine.place
 
 
 def claim_batch(
-    *, job_type: str, worker: str, limit: int, fingerprint: str | None = None, using: str = "worker"
+    *,
+    job_type: str,
+    worker: str,
+    limit: int,
+    fingerprint: str | None = None,
+    store: Payloads | None = None,
+    using: str = "worker",
 ) -> list[Claim]:
     """Claim up to `limit` items for one worker to run one after another. Items with an expired lease come first."""
     claims = protocol.claim(
-        job_type=job_type, worker=worker, limit=limit, alone=True, fingerprint=fingerprint, using=using
+        job_type=job_type, worker=worker, limit=limit, alone=True, fingerprint=fingerprint, store=store, using=using
     )
     held = _wait(claims, is_new=True, using=using)
     return [claim for claim in claims if claim in held]
