@@ -84,9 +84,9 @@ BEGIN
     clock := clock_timestamp();
 END $$;
 
--- Return the tenants that still lack a scheduled time, whose key is `key`: those that existed at that time, live on this
--- shard, and are in the worker's scope. `only_moved`: only tenants that have come from another shard. Null: this worker
--- may not enqueue that time.
+-- Return the tenants that still lack a scheduled time, whose key is `key`: those that existed at that time, live on
+-- this shard, and are in the worker's scope. `only_moved`: only tenants that have come from another shard. Null: this
+-- worker may not enqueue that time.
 CREATE OR REPLACE FUNCTION fencewatch.unscheduled_tenants(
     of_type text, fingerprints text[], named text[], at timestamptz, key text, only_moved boolean) RETURNS text[]
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_custom_plan
