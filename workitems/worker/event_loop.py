@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import sys
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import Context, copy_context
@@ -28,11 +29,16 @@ from fencewatch.workitems.worker.needs import need_of
 
 log = logging.getLogger(__name__)
 
+# While the loop is busy, another thread waits this long for the GIL, several times for each claim or batch of writes.
+# With Python's 5 ms, PostgreSQL would stand idle meanwhile.
+SWITCH_SECONDS = 0.001
+
 
 class Loop:
     """A scheduler for up to `slots` async handlers at once. Any thread may call `ended` with a claim's outcome."""
 
     def __init__(self, *, slots: int, writer: BatchWriter, ended: Callable[[Work, ClaimOutcome], None]) -> None:
+        sys.setswitchinterval(min(sys.getswitchinterval(), SWITCH_SECONDS))
         self._loop = event_loop()
         self._free = slots
         self._writer = writer
