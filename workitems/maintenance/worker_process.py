@@ -24,7 +24,9 @@ OBJECTS_PER_SLOT = 50  # that the garbage collector tracks, for a running job an
 
 def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[str], None]) -> None:
     """Run items until SIGTERM or SIGINT, and then wait for running handlers. A second signal exits at once."""
-    connections.close_all()  # those of the start, such as a query at import, would stay open outside the budget
+    for connection in connections.all(initialized_only=True):
+        if connection.alias != "worker":  # the engine claims on this one
+            connection.close()  # one that a query at import has opened would stay open outside the budget
     stopped: list[int] = []
     # Reconciles need the job types' code, so only workers with the same job types share an election.
     known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))

@@ -92,16 +92,20 @@ class BatchWriter:
         self._single.close(waits=True)
 
     def _write_many(self, inbox: Inbox, using: str) -> None:
-        is_open = True
-        while is_open:
-            asked = [inbox.get()]
-            asked += [inbox.get() for _ in range(min(inbox.qsize(), MAX_BATCH - 1))]  # this is the only consumer
-            is_open = None not in asked
-            if batch := [one for one in asked if isinstance(one, tuple)]:
-                self._write_batch(batch, using)
-            for connected in (one for one in asked if isinstance(one, Future)) if len(batch) < len(asked) else ():
-                self._connect(inbox, using, connected)
+        while self._write_next(inbox, using):
+            pass
         connections.close_all()
+
+    def _write_next(self, inbox: Inbox, using: str) -> bool:
+        """Wait for writes, and send all that have arrived. Return whether the inbox is still open."""
+        asked = [inbox.get()]
+        asked += [inbox.get() for _ in range(min(inbox.qsize(), MAX_BATCH - 1))]  # this is the only consumer
+        if batch := [one for one in asked if isinstance(one, tuple)]:
+            self._write_batch(batch, using)
+        others = [one for one in asked if not isinstance(one, tuple)] if len(batch) < len(asked) else []
+        for connected in filter(None, others):
+            self._connect(inbox, using, connected)
+        return None not in others
 
     def _connect(self, inbox: Inbox, using: str, connected: Future[None]) -> None:
         try:

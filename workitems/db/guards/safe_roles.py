@@ -61,11 +61,14 @@ log = logging.getLogger(__name__)
 _passed: set[tuple[str, ...]] = set()  # roles and databases that passed the check
 
 
-def role_problem(alias: str) -> str | None:
-    """Return why this Django connection is unsafe, or None: its role could bypass the rules, or it lacks a session."""
+def role_problem(alias: str, *, checks_schema: bool = False) -> str | None:
+    """Return why this Django connection is unsafe, or None: its role could bypass the rules, or it lacks a session.
+
+    With `checks_schema`, a schema that does not suit this code is a reason too.
+    """
     try:
         with unpooled_cursor(alias) as cursor:
-            return _role_problem(alias, cursor)
+            return _role_problem(alias, cursor) or (versions.why_not_run_on(cursor) if checks_schema else None)
     except OperationalError as error:
         if alias in _NEED_SESSIONS and poolers.has_refused(error):
             return poolers.advice(VARIABLES[alias])
@@ -116,7 +119,7 @@ def require_safe_roles(*aliases: str) -> None:
     """
     for alias in aliases:
         try:
-            why = role_problem(alias) or (versions.why_not_run(alias) if alias == aliases[0] else None)
+            why = role_problem(alias, checks_schema=alias == aliases[0])
         except ImproperlyConfigured as error:
             _stop(str(error))
         except OperationalError:
