@@ -66,7 +66,7 @@ def fill(superuser: Any, tenant_id: str, number: int) -> None:
 def on_bare(statement: str) -> str:
     """The same statement for the bare table. What our functions tell of a row is left out."""
     without_functions = re.sub(
-        r"fencewatch\.(may_have_acted|window_from|acted_in)\(w, [^()]*\(SELECT fencewatch\.timeline\(\)\)\)",
+        r"fencewatch\.(may_have_acted|window_from|acted_in)\(w, [^()]*fencewatch\.timeline\(\)\)",
         "NULL",
         statement.replace("fencewatch.ran_beside_others(q)", "false"),
     )

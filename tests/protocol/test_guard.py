@@ -355,3 +355,62 @@ def test_a_note_accepts_only_a_code(database: Any, tenants: tuple[str, str]) -> 
 def test_no_login_role_can_fill_the_disk_with_large_objects(alias: str) -> None:
     with pytest.raises(DatabaseError), connections[alias].cursor() as cursor:
         cursor.execute("SELECT lo_from_bytea(0, '\\x01')")
+
+
+COMPLETION = {
+    "state": "'succeeded'",
+    "outcome_code": "'done'",
+    "lease_owner": "NULL",
+    "lease_expires_at": "NULL",
+    "updated_at": "clock_timestamp()",
+}
+
+
+def complete(**changes: str) -> int:
+    settings = ", ".join(f"{column} = {value}" for column, value in (COMPLETION | changes).items())
+    return as_worker(f"UPDATE work_item SET {settings} WHERE operation_id = 'op-1'")
+
+
+@pytest.mark.parametrize(
+    ("column", "value", "stored"),
+    [
+        ("lease_owner", "lease_owner", None),
+        ("lease_expires_at", "lease_expires_at", None),
+        ("waiting_in_worker", "true", False),
+        ("fault", "'/amount'", ""),
+        ("outcome_code", "''", None),
+        ("outcome_code", "repeat('x', 101)", "x" * 100),
+    ],
+)
+def test_the_guard_corrects_one_wrong_column_of_a_completion(
+    tenants: tuple[str, str], column: str, value: str, stored: object
+) -> None:
+    add_job_type()
+    make_item(State.CLAIMED, tenants[0])
+    assert complete(**{column: value}) == 1
+    assert row(tenants[0])[column] == stored
+
+
+@pytest.mark.parametrize("moment", ["updated_at", "'2001-01-01'", "'2999-01-01'"])
+def test_a_completion_is_dated_by_the_database(tenants: tuple[str, str], superuser: Any, moment: str) -> None:
+    add_job_type()
+    make_item(State.CLAIMED, tenants[0])
+    (before,) = superuser.execute("SELECT clock_timestamp()").fetchone()
+    complete(updated_at=moment)
+    (after,) = superuser.execute("SELECT clock_timestamp()").fetchone()
+    assert before <= row(tenants[0])["updated_at"] <= after
+
+
+@pytest.mark.parametrize(
+    "change",
+    [{"max_attempts": "max_attempts + 2"}, {"unspent_attempts": "1"}, {"attempts": "0"}, {"state": "'queued'"}],
+    ids=lambda change: next(iter(change)),
+)
+def test_a_completion_that_leaves_nothing_to_fill_in_is_checked_too(
+    tenants: tuple[str, str], change: dict[str, str]
+) -> None:
+    add_job_type()
+    protocol.begin(make_item(State.CLAIMED, tenants[0]))
+    with pytest.raises(DatabaseError) as refused:
+        complete(**change)
+    assert getattr(refused.value.__cause__, "sqlstate", None) == "FW002"

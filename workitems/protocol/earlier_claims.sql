@@ -25,8 +25,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(bool_or(r.timeline = until), false) FROM reached r
 $$;
 
--- Return whether a failover since a timeline may have lost a claim. Callers read the current timeline once, in a
--- sub-select, and pass it in. The body names each parameter only once, or PostgreSQL would not inline the function.
+-- Return whether a failover since a timeline may have lost a claim. Callers pass the current timeline in. The
+-- body names each parameter only once, or PostgreSQL would not inline the function.
 CREATE OR REPLACE FUNCTION fencewatch.may_be_lost(since bigint, timeline_now bigint) RETURNS boolean
 LANGUAGE sql VOLATILE PARALLEL SAFE
 RETURN CASE WHEN since = timeline_now THEN false ELSE NOT fencewatch.nothing_lost(since, fencewatch.timeline()) END;

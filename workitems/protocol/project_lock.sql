@@ -63,7 +63,8 @@ BEGIN
         RAISE EXCEPTION 'a completion needs an outcome code' USING ERRCODE = 'FW002';
     END IF;
     UPDATE fencewatch.work_item w
-       SET state = 'succeeded', outcome_code = code, lease_owner = NULL, lease_expires_at = NULL
+       SET state = 'succeeded', outcome_code = code, lease_owner = NULL, lease_expires_at = NULL,
+           updated_at = clock_timestamp()
      WHERE w.ctid = ANY (ctids)   -- no other condition suits an index, so no statistics can change the plan
        AND w.tenant_id = tenants[array_position(ctids, w.ctid)]
        AND w.fence = fences[array_position(ctids, w.ctid)]

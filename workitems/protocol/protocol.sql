@@ -99,21 +99,21 @@ UPDATE fencewatch.work_item w
                             ORDER BY q.available_at
                             LIMIT coalesce((SELECT CASE d.target WHEN 'D' THEN 1 ELSE %(limit)s::bigint END
                                               FROM fencewatch.job_type d
-                                             WHERE d.name = %(job_type)s AND d.name <> ALL (fencewatch.held_types())),
+                                             WHERE d.name = %(job_type)s),
                                            0)
                               FOR UPDATE SKIP LOCKED)
                      END)
    AND (w.state || '' = 'queued' OR w.state || '' = 'claimed' AND w.lease_expires_at < (SELECT clock_timestamp()))
    AND t.name = %(job_type)s
    AND (t.limits IS NOT NULL) = %(limited)s
-   AND t.name <> ALL ((SELECT fencewatch.held_types())::text[])   -- a sub-select runs once, not for each row
+   AND %(job_type)s <> ALL ((SELECT fencewatch.held_types())::text[])   -- checked once, before any item is read
    AND t.fingerprint = coalesce(%(fingerprint)s, t.fingerprint)   -- this worker has the current definition
 RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_owner AS worker, w.attempts,
           w.max_attempts, w.payload_ref, w.payload_hash, t.lease_seconds,
-          fencewatch.may_have_acted(w, t, (SELECT fencewatch.timeline())) AS must_reconcile,
+          fencewatch.may_have_acted(w, t, fencewatch.timeline()) AS must_reconcile,
           w.cleared_for_attempt IS NOT DISTINCT FROM w.attempts AS cleared, w.op_digest, w.first_effect_at,
-          fencewatch.window_from(w, t.system, (SELECT fencewatch.timeline())) AS window_from, t.system,
-          fencewatch.acted_in(w, t, (SELECT fencewatch.timeline())) AS effect_system, w.traceparent,
+          fencewatch.window_from(w, t.system, fencewatch.timeline()) AS window_from, t.system,
+          fencewatch.acted_in(w, t, fencewatch.timeline()) AS effect_system, w.traceparent,
           -- Small payloads are returned too, which saves a query per item. Null: read it from the store.
           CASE WHEN %(with_payload)s
                THEN (SELECT p.body FROM fencewatch.payload p
@@ -208,8 +208,8 @@ WITH mine AS MATERIALIZED (
        AND w.fence = mine.fence
        AND w.state = 'claimed'
        AND w.lease_owner = mine.lease_owner
-       AND ((w.fence >> 32) - w.timeline_shift >= (SELECT fencewatch.timeline())
-            OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, (SELECT fencewatch.timeline())))
+       AND ((w.fence >> 32) - w.timeline_shift >= fencewatch.timeline()
+            OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline()))
        AND (SELECT fencewatch.suspension()) IS NULL
      ORDER BY mine.place
        FOR UPDATE OF w SKIP LOCKED)
@@ -235,8 +235,8 @@ SELECT mine.place, w.state, set_config('statement_timeout', %(statement)s, true)
    AND w.fence = mine.fence
    AND w.state = 'claimed'
    AND w.lease_owner = mine.lease_owner
-   AND ((w.fence >> 32) - w.timeline_shift >= (SELECT fencewatch.timeline())
-        OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, (SELECT fencewatch.timeline())))
+   AND ((w.fence >> 32) - w.timeline_shift >= fencewatch.timeline()
+        OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline()))
  ORDER BY mine.place
    FOR UPDATE OF w;
 
@@ -255,8 +255,8 @@ WITH mine AS MATERIALIZED (
        AND w.state = 'claimed'
        AND w.lease_owner = mine.lease_owner
        AND (NOT w.waiting_in_worker
-            OR (w.fence >> 32) - w.timeline_shift >= (SELECT fencewatch.timeline())
-            OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, (SELECT fencewatch.timeline())))
+            OR (w.fence >> 32) - w.timeline_shift >= fencewatch.timeline()
+            OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline()))
        AND (NOT w.waiting_in_worker OR (SELECT fencewatch.suspension()) IS NULL)
        AND w.progress < mine.progress
      ORDER BY mine.place
@@ -313,8 +313,8 @@ WITH mine AS MATERIALIZED (
        AND w.state = 'claimed'
        AND w.lease_owner = mine.lease_owner
        AND (mine.next_state <> 'failed_terminal'
-            OR (w.fence >> 32) - w.timeline_shift >= (SELECT fencewatch.timeline())
-            OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, (SELECT fencewatch.timeline())))
+            OR (w.fence >> 32) - w.timeline_shift >= fencewatch.timeline()
+            OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline()))
        AND (mine.next_state <> 'failed_terminal' OR (SELECT fencewatch.suspension()) IS NULL)
        AND (mine.next_state <> 'quarantined' OR w.effect_fence IS DISTINCT FROM w.fence)
      ORDER BY mine.place
@@ -323,6 +323,7 @@ UPDATE fencewatch.work_item w
    SET state = mine.next_state,
        outcome_code = mine.outcome_code,
        fault = mine.fault,
+       updated_at = clock_timestamp(),
        lease_owner = NULL,
        lease_expires_at = NULL
   FROM mine
@@ -346,7 +347,7 @@ WITH mine AS MATERIALIZED (
            mine.waiting, d.unspent,
            CASE WHEN d.unspent = 1 OR w.attempts < w.max_attempts OR w.attempts - w.unspent_attempts < t.max_attempts
                 THEN 'queued'
-                WHEN fencewatch.may_still_land(w, t, (SELECT fencewatch.timeline()))
+                WHEN fencewatch.may_still_land(w, t, fencewatch.timeline())
                      OR (SELECT fencewatch.suspension()) IS NOT NULL THEN 'unknown'
                 ELSE 'failed_terminal' END AS next_state
       FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],

@@ -7,14 +7,27 @@
 CREATE OR REPLACE FUNCTION fencewatch.epoch_base() RETURNS bigint
 LANGUAGE sql STABLE PARALLEL SAFE RETURN 0::bigint;
 
+-- Return the server's own timeline, or null on a standby. A primary keeps its timeline until it restarts, which ends
+-- every session. So this can be IMMUTABLE, and plans hold the number instead of computing it for each row.
+CREATE OR REPLACE FUNCTION fencewatch.server_timeline() RETURNS bigint
+LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF pg_is_in_recovery() THEN
+        RETURN NULL;
+    END IF;
+    RETURN ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint;
+END $$;
+
 -- Return the timeline number, which rises when a standby is promoted and with each epoch. A standby cannot compute it,
--- so there the dashboard passes in the primary's number.
+-- so there the dashboard passes in the primary's number. On a primary the planner reduces this to a constant. The
+-- second argument is for plans made on a standby, which may be promoted while they are in use.
 CREATE OR REPLACE FUNCTION fencewatch.timeline() RETURNS bigint
 LANGUAGE sql VOLATILE PARALLEL SAFE
-RETURN CASE WHEN pg_is_in_recovery() AND current_setting('fencewatch.timeline', true) <> ''
-            THEN current_setting('fencewatch.timeline', true)::bigint
-            ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint
-                 + (fencewatch.epoch_base() >> 32) END;
+RETURN coalesce(fencewatch.server_timeline() + (fencewatch.epoch_base() >> 32),
+                CASE WHEN pg_is_in_recovery() AND current_setting('fencewatch.timeline', true) <> ''
+                     THEN current_setting('fencewatch.timeline', true)::bigint
+                     ELSE ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::bigint
+                          + (fencewatch.epoch_base() >> 32) END);
 
 -- Return the floor for new fences. A DBA may raise it if an external store has already seen higher fencing tokens.
 CREATE OR REPLACE FUNCTION fencewatch.fence_base() RETURNS bigint
@@ -29,13 +42,17 @@ RETURN greatest(fence, (timeline << 32) + (fencewatch.epoch_base() & 4294967295)
 -- Return the job types that must not be claimed now: those on hold, with an expired key record, or rate limited by
 -- their provider. While the database is suspended, return all job types.
 CREATE OR REPLACE FUNCTION fencewatch.held_types() RETURNS text[]
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT ARRAY(SELECT name FROM fencewatch.job_type
-                  WHERE held_until > clock_timestamp() OR key_expires_on <= (clock_timestamp() AT TIME ZONE 'UTC')::date
-                     OR (SELECT fencewatch.suspension()) IS NOT NULL
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    clock timestamptz := clock_timestamp();
+    today date := (clock AT TIME ZONE 'UTC')::date;
+    is_suspended boolean := fencewatch.suspension() IS NOT NULL;
+BEGIN
+    RETURN ARRAY(SELECT name FROM fencewatch.job_type
+                  WHERE held_until > clock OR key_expires_on <= today OR is_suspended
                  UNION ALL
-                 SELECT job_type FROM fencewatch.rate_limit WHERE until > clock_timestamp())
-$$;
+                 SELECT job_type FROM fencewatch.rate_limit WHERE until > clock);
+END $$;
 
 -- Return the job types open to foreign workers, which do not stamp effects. Like held_types(), it runs once per
 -- statement.
@@ -100,21 +117,19 @@ CREATE OR REPLACE FUNCTION fencewatch.guard_claim() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     clock timestamptz := clock_timestamp();
-    timeline bigint := fencewatch.timeline();
-    -- The claim before this one did not end, and does not count: its handler never started, or it ran beside others.
-    unspent int := (OLD.state = 'claimed'
-                    AND (OLD.waiting_in_worker
-                         OR NOT OLD.runs_alone AND OLD.stamping_fence IS NOT DISTINCT FROM OLD.fence))::int;
+    unspent int := 0;
 BEGIN
-    IF OLD.state = 'claimed' THEN
-        IF OLD.lease_expires_at >= clock THEN
+    IF OLD.state <> 'queued' THEN
+        IF OLD.state <> 'claimed' THEN
+            RAISE EXCEPTION 'no arrow from % to claimed', OLD.state USING ERRCODE = 'FW002';
+        ELSIF OLD.lease_expires_at >= clock THEN
             RAISE EXCEPTION 'the lease of fence % still runs', OLD.fence USING ERRCODE = 'FW002';
-        END IF;
-        IF OLD.job_type = ANY (fencewatch.held_types()) THEN
+        ELSIF OLD.job_type = ANY (fencewatch.held_types()) THEN
             RETURN NULL;
         END IF;
-    ELSIF OLD.state <> 'queued' THEN
-        RAISE EXCEPTION 'no arrow from % to claimed', OLD.state USING ERRCODE = 'FW002';
+        -- The claim before this one does not count if its handler never started, or if it ran beside others.
+        unspent := (OLD.waiting_in_worker
+                    OR NOT OLD.runs_alone AND OLD.stamping_fence IS NOT DISTINCT FROM OLD.fence)::int;
     END IF;
     IF NEW.fence <> OLD.fence + 1
        OR NEW.attempts <> OLD.attempts + 1
@@ -134,10 +149,11 @@ BEGIN
         RAISE EXCEPTION 'its first run waits for a person to approve it' USING ERRCODE = 'FW002';
     END IF;
     -- A failover may lose a claim. A plain fence + 1 would then be given out twice; the timeline makes it new.
-    NEW.fence := fencewatch.next_fence(OLD.fence, timeline + OLD.timeline_shift, fencewatch.fence_base());
+    NEW.fence := fencewatch.next_fence(OLD.fence, fencewatch.timeline() + OLD.timeline_shift, fencewatch.fence_base());
     IF NEW.stamping_fence IS DISTINCT FROM OLD.stamping_fence THEN
         NEW.stamping_fence := NEW.fence;   -- a worker that stamps its effects
-    ELSIF fencewatch.may_be_lost(OLD.enqueue_timeline, timeline) AND NOT fencewatch.is_foreign(OLD.job_type) THEN
+    ELSIF fencewatch.may_be_lost(OLD.enqueue_timeline, fencewatch.timeline())
+          AND NOT fencewatch.is_foreign(OLD.job_type) THEN
         RETURN NULL;   -- an earlier claim may have begun, and a failover may have lost its stamp
     ELSE
         NEW.foreign_claimed := true;   -- a worker that stamps nothing
@@ -156,19 +172,22 @@ BEGIN
                                 WHERE t.name = OLD.job_type AND t.target <> 'D');
     END IF;
     IF OLD.waiting_in_worker THEN
-        NEW.cleared_for_attempt := fencewatch.still_cleared(OLD, timeline);   -- its handler never started
+        NEW.cleared_for_attempt := fencewatch.still_cleared(OLD, fencewatch.timeline());   -- its handler never started
     ELSIF OLD.cleared_for_attempt IS NOT NULL
-          AND (fencewatch.may_be_lost((OLD.fence >> 32) - OLD.timeline_shift, timeline)
+          AND (fencewatch.may_be_lost((OLD.fence >> 32) - OLD.timeline_shift, fencewatch.timeline())
                OR fencewatch.moved_since(OLD, OLD.updated_at)) THEN
         NEW.cleared_for_attempt := NULL;   -- the answer no longer counts: see fencewatch.still_cleared
     END IF;
-    IF OLD.attempts = 0 AND OLD.effect_system = '' AND NOT fencewatch.is_foreign(OLD.job_type) THEN
+    IF OLD.effect_system = '' AND OLD.max_attempts = 1 AND OLD.attempts = 0
+       AND NOT fencewatch.is_foreign(OLD.job_type) THEN
         NEW.max_attempts := greatest(1, (SELECT max_attempts FROM fencewatch.job_type WHERE name = OLD.job_type));
     END IF;
     IF NEW.outcome_code IS DISTINCT FROM 'knows_pending' AND NEW.stamping_fence = NEW.fence THEN
         NEW := fencewatch.for_old_worker(NEW);
     END IF;
-    NEW.lease_owner := left(coalesce(nullif(NEW.lease_owner, ''), '?'), 200);   -- foreign workers may have any name
+    IF (octet_length(NEW.lease_owner) BETWEEN 1 AND 200) IS NOT TRUE THEN   -- foreign workers may have any name
+        NEW.lease_owner := left(coalesce(nullif(NEW.lease_owner, ''), '?'), 200);
+    END IF;
     NEW.claimed_at := clock;
     NEW.progress := 0;
     NEW.progress_at := clock;
@@ -253,6 +272,20 @@ BEGIN
             HINT = 'Only a claimed row changes its state by UPDATE. People redrive, approve and close the others on'
                    ' the pages of Fencewatch.';
     END IF;
+    IF NEW.attempts <> OLD.attempts
+       OR NEW.effect_fence IS DISTINCT FROM OLD.effect_fence
+       OR NEW.effect_system <> OLD.effect_system
+       OR NEW.effect_at IS DISTINCT FROM OLD.effect_at
+       OR NEW.stamping_fence IS DISTINCT FROM OLD.stamping_fence THEN
+        RAISE EXCEPTION 'attempts are never reset and stamps never erased' USING ERRCODE = 'FW002';
+    END IF;
+    -- Most completions leave nothing to fill in. Returning the row unchanged saves building it again.
+    IF NEW.state = 'succeeded' AND NEW.max_attempts = OLD.max_attempts AND NEW.unspent_attempts = OLD.unspent_attempts
+       AND NEW.lease_owner IS NULL AND NEW.lease_expires_at IS NULL AND NOT NEW.waiting_in_worker AND NEW.fault = ''
+       AND octet_length(NEW.outcome_code) BETWEEN 1 AND 100
+       AND NEW.updated_at BETWEEN statement_timestamp() AND clock_timestamp() THEN
+        RETURN NEW;
+    END IF;
     IF NEW.state IN ('queued', 'quarantined') AND OLD.effect_fence = OLD.fence
        AND (current_user = 'fencewatch_owner' AND NEW.outcome_code IN ('pending', 'away:rate_limited'))
            IS NOT TRUE THEN   -- fencewatch.defer
@@ -261,13 +294,6 @@ BEGIN
     END IF;
     IF NEW.state = 'queued' AND fencewatch.started_unstamped(OLD) THEN
         RAISE EXCEPTION 'the handler of a type D has started: not released, it may have acted' USING ERRCODE = 'FW002';
-    END IF;
-    IF NEW.attempts <> OLD.attempts
-       OR NEW.effect_fence IS DISTINCT FROM OLD.effect_fence
-       OR NEW.effect_system <> OLD.effect_system
-       OR NEW.effect_at IS DISTINCT FROM OLD.effect_at
-       OR NEW.stamping_fence IS DISTINCT FROM OLD.stamping_fence THEN
-        RAISE EXCEPTION 'attempts are never reset and stamps never erased' USING ERRCODE = 'FW002';
     END IF;
     IF NEW.max_attempts - OLD.max_attempts NOT IN (0, 1) AND NOT fencewatch.is_adopted_type(OLD.job_type)
        OR NEW.unspent_attempts NOT BETWEEN OLD.unspent_attempts AND OLD.unspent_attempts

@@ -59,7 +59,7 @@ DECLARE
     action jsonb := nullif(current_setting('fencewatch.action', true), '')::jsonb;
 BEGIN
     INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
-                                       outcome_code, detail, job_type, seconds, part)
+                                       outcome_code, detail, job_type, seconds, part, db_role)
     SELECT n.item_id, n.tenant_digest,
            CASE WHEN n.state <> 'claimed' AND n.fence > o.fence THEN action ->> 'verb'
                 WHEN o.state = 'queued' THEN 'claim'
@@ -81,7 +81,7 @@ BEGIN
            CASE WHEN n.state = o.state THEN NULL
                 WHEN o.state = 'queued' THEN date_part('epoch', n.updated_at - o.available_at)
                 WHEN o.state = 'claimed' THEN date_part('epoch', n.updated_at - o.claimed_at) END,
-           (SELECT fencewatch.open_part())
+           (SELECT fencewatch.open_part()), (SELECT session_user::text)
       FROM changed n
       JOIN former o ON o.item_id = n.item_id
      WHERE n.state <> o.state OR n.fence <> o.fence
@@ -89,28 +89,29 @@ BEGIN
     IF NOT FOUND THEN
         RETURN NULL;   -- heartbeats
     END IF;
-    -- If the job type publishes its outcomes (messages/outbox.sql), the message is written in this transaction. This
-    -- cheap condition comes first, because most changes end nothing, and most job types publish nothing.
-    IF EXISTS (SELECT FROM fencewatch.job_type t
-                WHERE t.publish_outcomes
-                  AND t.name = ANY (ARRAY(SELECT n.job_type FROM changed n
-                                           WHERE n.state IN ('succeeded', 'failed_terminal')))) THEN
-        INSERT INTO fencewatch.outbox (tenant_id, operation_id, op_digest, tenant_digest, job_type, state, outcome_code,
-                                       fence)
-        SELECT n.tenant_id, n.operation_id, n.op_digest, n.tenant_digest, n.job_type, n.state, n.outcome_code, n.fence
-          FROM changed n
-          JOIN former o ON o.item_id = n.item_id
-          JOIN fencewatch.job_type t ON t.name = n.job_type AND t.publish_outcomes
-         WHERE n.state IN ('succeeded', 'failed_terminal')
-           AND (n.state <> o.state OR n.outcome_code IS DISTINCT FROM o.outcome_code);
+    IF EXISTS (SELECT FROM changed n WHERE n.state IN ('succeeded', 'failed_terminal')) THEN
+        -- If the job type publishes its outcomes (messages/outbox.sql), the message is written in this transaction.
+        -- This cheap condition comes first, because most job types publish nothing.
+        IF EXISTS (SELECT FROM fencewatch.job_type t
+                    WHERE t.publish_outcomes AND t.name = ANY (ARRAY(SELECT n.job_type FROM changed n))) THEN
+            INSERT INTO fencewatch.outbox (tenant_id, operation_id, op_digest, tenant_digest, job_type, state,
+                                           outcome_code, fence)
+            SELECT n.tenant_id, n.operation_id, n.op_digest, n.tenant_digest, n.job_type, n.state, n.outcome_code,
+                   n.fence
+              FROM changed n
+              JOIN former o ON o.item_id = n.item_id
+              JOIN fencewatch.job_type t ON t.name = n.job_type AND t.publish_outcomes
+             WHERE n.state IN ('succeeded', 'failed_terminal')
+               AND (n.state <> o.state OR n.outcome_code IS DISTINCT FROM o.outcome_code);
+        END IF;
+        -- Only a later claim or a replacement can add a second effect.
+        PERFORM fencewatch.note_double_effects(n.op_digest)
+           FROM changed n
+          WHERE n.state = 'succeeded'
+            AND (n.attempts > 1 AND (n.effect_fence IS NOT NULL OR n.foreign_claimed)
+                 OR n.cleared_for_attempt IS NOT NULL   -- the first claim may be lost
+                 OR n.payload_ref LIKE 'replacement/%');
     END IF;
-    -- Only a later claim or a replacement can add a second effect.
-    PERFORM fencewatch.note_double_effects(n.op_digest)
-       FROM changed n
-      WHERE n.state = 'succeeded'
-        AND (n.attempts > 1 AND (n.effect_fence IS NOT NULL OR n.foreign_claimed)
-             OR n.cleared_for_attempt IS NOT NULL   -- the first claim may be lost
-             OR starts_with(n.payload_ref, 'replacement/'));
     -- The guard demands this setting for each change by a person, so no such change is without its entry.
     IF action IS NOT NULL THEN
         PERFORM fencewatch.enter(action ->> 'verb', 'applied', NULL, n.tenant_digest, n.op_digest, o.state, n.state,

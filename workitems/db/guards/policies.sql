@@ -52,7 +52,7 @@ CREATE POLICY worker_write ON work_item FOR UPDATE TO fencewatch_worker
                    AND effect_fence IS NULL
                    AND (state <> 'queued'
                         OR job_type = 'legacy'
-                        OR NOT fencewatch.may_be_lost(enqueue_timeline, (SELECT fencewatch.timeline()))
+                        OR NOT fencewatch.may_be_lost(enqueue_timeline, fencewatch.timeline())
                         OR fencewatch.is_foreign(job_type))
                    AND (enqueue_timeline >= (SELECT fencewatch.restored_timeline())
                         OR lease_expires_at >= clock_timestamp()

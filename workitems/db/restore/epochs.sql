@@ -2,9 +2,9 @@
 -- epoch adds an offset to the timeline. The rest of the protocol then treats a restore like a failover.
 
 -- Return a string that identifies this database. A dump, a copy and pg_upgrade each change it; a standby has its
--- primary's.
+-- primary's. It stays the same during a session, so it can be IMMUTABLE, and plans hold the string.
 CREATE OR REPLACE FUNCTION fencewatch.database_identity() RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN concat_ws('/', (pg_control_system()).system_identifier,
                      (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()),
@@ -14,18 +14,15 @@ END $$;
 -- Return why the database is suspended, or null if it is not. Every claim calls this.
 CREATE OR REPLACE FUNCTION fencewatch.suspension() RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    e fencewatch.epoch;
 BEGIN
-    SELECT * INTO e FROM fencewatch.epoch ORDER BY number DESC LIMIT 1;
-    IF e.suspended_because IS NOT NULL THEN
-        RETURN e.suspended_because;
-    ELSIF e.identity <> fencewatch.database_identity() OR e.base <> fencewatch.epoch_base() THEN
-        RETURN 'other_database';
-    ELSIF e.kind = 'claimed' THEN
-        RETURN CASE WHEN NOT fencewatch.nothing_lost(e.from_timeline, e.first_timeline) THEN 'awaits_confirmation' END;
-    END IF;
-    RETURN NULL;
+    RETURN (SELECT CASE WHEN e.suspended_because IS NOT NULL THEN e.suspended_because
+                        WHEN e.identity <> fencewatch.database_identity() OR e.base <> fencewatch.epoch_base()
+                        THEN 'other_database'
+                        WHEN e.kind = 'claimed' AND NOT fencewatch.nothing_lost(e.from_timeline, e.first_timeline)
+                        THEN 'awaits_confirmation' END
+              FROM fencewatch.epoch e
+             ORDER BY e.number DESC
+             LIMIT 1);
 END $$;
 
 -- Suspend all work until a new epoch starts. If the database is already suspended, keep the first reason.
@@ -138,6 +135,6 @@ GRANT EXECUTE ON FUNCTION fencewatch.suspension()
     TO fencewatch_web, fencewatch_worker, fencewatch_keeper, fencewatch_keeping, fencewatch_actions,
        fencewatch_reconciler, fencewatch_reconciling, fencewatch_intake;
 GRANT EXECUTE ON FUNCTION fencewatch.epoch_base(), fencewatch.next_fence(bigint, bigint, bigint),
-    fencewatch.first_enqueued(timestamptz)
+    fencewatch.first_enqueued(timestamptz), fencewatch.server_timeline()
     TO fencewatch_web, fencewatch_worker, fencewatch_keeping, fencewatch_actions, fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.suspend(text) TO fencewatch_keeper;
