@@ -185,6 +185,8 @@ def test_worker_connections_plan_generically(database: Any) -> None:
         with connections[alias].cursor() as cursor:
             cursor.execute("SHOW plan_cache_mode")
             assert cursor.fetchone() == ("force_generic_plan",)
+            cursor.execute("SHOW jit")
+            assert cursor.fetchone() == ("off",)
 
 
 def test_heartbeats_and_begins_are_heap_only_updates(busy: list[protocol.Claim], shared: Busy) -> None:

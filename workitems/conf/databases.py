@@ -26,6 +26,7 @@ _WORKER_SESSION = {
     "plan_cache_mode": "force_generic_plan",
     "fencewatch.worker": "stamps",
     "idle_in_transaction_session_timeout": "60s",
+    "jit": "off",  # a generic plan expects to read a tenth of the queue, and would be compiled each time it runs
 }
 
 
