@@ -279,10 +279,11 @@ BEGIN
        OR NEW.stamping_fence IS DISTINCT FROM OLD.stamping_fence THEN
         RAISE EXCEPTION 'attempts are never reset and stamps never erased' USING ERRCODE = 'FW002';
     END IF;
-    -- Most completions leave nothing to fill in. Returning the row unchanged saves building it again.
+    -- Most completions already have every value that is assigned below. Returning the row unchanged saves building it
+    -- again.
     IF NEW.state = 'succeeded' AND NEW.max_attempts = OLD.max_attempts AND NEW.unspent_attempts = OLD.unspent_attempts
        AND NEW.lease_owner IS NULL AND NEW.lease_expires_at IS NULL AND NOT NEW.waiting_in_worker AND NEW.fault = ''
-       AND octet_length(NEW.outcome_code) BETWEEN 1 AND 100
+       AND NEW.claim_limit_key IS NULL AND octet_length(NEW.outcome_code) BETWEEN 1 AND 100
        AND NEW.updated_at BETWEEN statement_timestamp() AND clock_timestamp() THEN
         RETURN NEW;
     END IF;
