@@ -56,12 +56,19 @@ def _finds(pattern: re.Pattern[str], sql: object) -> bool:
 class _SessionWatch:
     """An execute wrapper that notices statements which change their connection's session."""
 
-    is_changed = False
+    is_changed = has_residue = False
 
     def __call__(self, execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
         if not self.is_changed and changes_session(sql):
             self.is_changed = True
+        if not self.has_residue and defines_setting(sql):
+            self.has_residue = True
         return execute(sql, *rest)
+
+
+def has_residue(connection: BaseDatabaseWrapper) -> bool:
+    """Return whether the last job on a project's connection has defined a custom setting, which no reset removes."""
+    return any(isinstance(one, _SessionWatch) and one.has_residue for one in connection.execute_wrappers)
 
 
 def check_before_use() -> None:
@@ -99,6 +106,11 @@ def adopt(given: Sequence[BaseDatabaseWrapper], *, instead_of: Sequence[BaseData
         if connection not in instead_of:
             connections[connection.alias] = connection
     _thread.used = list(given)
+
+
+def forget(connection: BaseDatabaseWrapper) -> None:
+    """Remove a closed connection from this thread, so that Django makes a new object for its alias."""
+    adopt([one for one in used() if one is not connection], instead_of=used())
 
 
 def in_empty_context[T](function: Callable[..., T], *arguments: Any) -> T:
@@ -222,6 +234,6 @@ def _watch(connection: BaseDatabaseWrapper) -> None:
         return
     for wrapper in connection.execute_wrappers:
         if isinstance(wrapper, _SessionWatch):
-            wrapper.is_changed = False
+            wrapper.is_changed = wrapper.has_residue = False
             return
     connection.execute_wrappers.insert(0, _SessionWatch())  # `execute_wrapper` blocks remove the last one

@@ -1,4 +1,4 @@
-"""Cleaning of a database session after a same-database job, so that the next job can use it without reconnecting."""
+"""Cleaning of a database session after a job, so that the next job can use it without reconnecting."""
 
 import logging
 import time
@@ -78,7 +78,7 @@ def reset(connection: Any) -> bool:
     try:
         if _is_idle(connection):
             _set_autocommit(connection, True)
-            libpq.run(connection.connection, _reset_of(connection))
+            clear(connection)
             connection_created.send(sender=type(connection), connection=connection)
             _set_autocommit(connection, connection.settings_dict["AUTOCOMMIT"])
             return True
@@ -93,8 +93,8 @@ def _set_autocommit(connection: Any, autocommit: bool) -> None:
         connection.set_autocommit(autocommit)
 
 
-def _reset_of(connection: Any) -> str:
-    """Return the statements that clear a session, and then set what Django sets on a new connection."""
+def clear(connection: Any) -> None:
+    """Clear the session of an idle Django connection, and set what Django sets on a new one. Raises: psycopg.Error."""
     statements = [_RESET]
     if connection.connection.prepare_threshold is None:  # otherwise the prepared statements are psycopg's
         statements.append("DEALLOCATE ALL")
@@ -102,7 +102,7 @@ def _reset_of(connection: Any) -> str:
     for name, value in (("TIME ZONE", connection.timezone_name), ("ROLE", role)):
         if value:
             statements.append(f"SET {name} {Literal(value).as_string(connection.connection)}")
-    return "; ".join(statements)
+    libpq.run(connection.connection, "; ".join(statements))
 
 
 def _is_idle(connection: Any) -> bool:

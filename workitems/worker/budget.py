@@ -12,7 +12,7 @@ import logging
 import os
 import re
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import cache, partial
@@ -30,7 +30,7 @@ from fencewatch.workitems.jobs.targets.same_database import alias_of
 from fencewatch.workitems.jobs.threads import Threads
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.states import Target
-from fencewatch.workitems.worker import reservations
+from fencewatch.workitems.worker import reservations, spare_sessions
 from fencewatch.workitems.worker.needs import need_of
 from fencewatch.workitems.worker.places import Places
 
@@ -86,6 +86,7 @@ class Run:
             if self.has_place:
                 budget.places.give_back()
         reservations.cancel(self)
+        spare_sessions.keep(is_wanted=len(budget.claims) > 1)
         if self.works[0].has_started:
             self.need.note(self.used)
 
@@ -100,6 +101,7 @@ class Budget:
         self.size = 0
         self.places, self._own = Places(0), Places(OWN)
         self.waiting: dict[Work, float] = {}  # and since when
+        self.claims: Sized = ()  # all that the worker holds
         self._pid = 0
         self._extra: dict[BaseDatabaseWrapper, Thread] = {}  # connections of the threads that jobs start
         self._warned_at: dict[str, float] = {}
@@ -139,8 +141,9 @@ class Budget:
                 for connection in wanted:
                     connection.close_if_health_check_failed()
                 new = [connection for connection in wanted if connection.connection is None]
+                may_keep = _thread.has_place and not work.job.is_async
                 while closed := [connection for connection in wanted if connection.connection is None]:
-                    closed[0].ensure_connection()
+                    spare_sessions.connect(run, closed[0]) if may_keep else closed[0].ensure_connection()
                 for connection in new if work.slot else ():
                     reservations.reserve(run, connection)
                 if run.is_over:  # an async job was cancelled while it waited
@@ -165,7 +168,10 @@ class Budget:
             if connection.errors_occurred:
                 with suppress(Error):
                     connection.close_if_unusable_or_obsolete()
-        if not _thread.has_place or is_over or self.places.is_wanted or not opened:
+        if idle >= spare_sessions.IDLE_SECONDS:
+            spare_sessions.close()
+        if not _thread.has_place or is_over or self.places.is_wanted or not (opened or spare_sessions.has_any()):
+            spare_sessions.close()
             for connection in opened:
                 if connection is not _thread.own:
                     _close(connection)
@@ -206,6 +212,7 @@ class Budget:
             return
         run = None if run is None or run.is_over else run
         is_of_project = NAME_KEY not in connection.settings_dict
+        spare_sessions.close(connection.alias)  # a place is good for one connection per alias
         if (run is not None or not _thread.is_budgeted) and reservations.use(run, connection, connect):
             pass  # the job has waited for it already
         elif run is None or (run.thread is None and not is_of_project):

@@ -96,6 +96,7 @@ class Engine:
         self._wakeup = Wakeup()
         self._writer = BatchWriter(using=using, connects=presence is not None)
         self._claims = Claims(writer=self._writer, wakeup=self._wakeup)
+        budget.claims = self._claims.held
         self._watched_at = self._poll_due_at = 0.0
         self._pause, self._idle = POLL_SECONDS[0], 0.0  # seconds: the next pause, and the sum of the last ones
         self._delays = Delays(claims=self._claims, writer=self._writer)

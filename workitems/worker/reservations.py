@@ -23,6 +23,12 @@ def reserve(job: object, connection: Any) -> None:
             _reserved[job, connection.alias], connection.connection = (connection.connection, connection), None
 
 
+def offer(job: object, alias: str, session: psycopg.Connection[Any]) -> None:
+    """Reserve a session that belongs to no Django connection for `job`."""
+    with _lock:
+        _reserved[job, alias] = session, None
+
+
 def use(job: object | None, connection: Any, connect: Callable[[], None]) -> bool:
     """Open `connection`, whose own method is `connect`, with the session reserved for `job`. Return False without one.
 

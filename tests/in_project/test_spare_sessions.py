@@ -1,0 +1,109 @@
+"""A busy worker hands a session from one `def` job to the next although CONN_MAX_AGE is 0, and nothing else with it."""
+
+import itertools
+from typing import Any
+
+import pytest
+
+from tests.fixtures.host import Host
+
+JOBS = """
+from django.db.backends.signals import connection_created
+
+
+def ask(statement):
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchone()[0] if cursor.description else None
+
+
+connection_created.connect(lambda **_: ask("SET statement_timeout = '77s'"), weak=False)
+
+
+def unseen():
+    connection.tenant = "north"
+    connection.connection.execute(
+        "SET lock_timeout = 5; SET TIME ZONE 'Asia/Tokyo'; CREATE TEMP TABLE mine (); LISTEN news;"
+        " SELECT pg_advisory_lock(7); PREPARE mine AS SELECT; DECLARE mine CURSOR WITH HOLD FOR SELECT"
+    )
+
+
+def custom_setting():
+    ask("SELECT set_config('shop.tenant', 'north', true)")
+
+
+def read_only():
+    connection.connection.read_only = True
+
+
+def fork():
+    os.waitpid(os.fork() or os._exit(0), 0)
+
+
+def other_parameters():
+    connection.settings_dict["OPTIONS"]["application_name"] = "other"
+
+
+def nothing():
+    pass
+
+
+@job(owner="billing")
+def step(work, then):
+    state = ask(
+        "SELECT concat_ws(' ', current_setting('lock_timeout'), current_setting('statement_timeout'),"
+        " current_setting('TimeZone'), current_setting('shop.tenant', true), to_regclass('pg_temp.mine'),"
+        " (SELECT 'lock' FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()),"
+        " (SELECT pg_listening_channels()), (SELECT name FROM pg_prepared_statements),"
+        " (SELECT name FROM pg_cursors WHERE name <> ''))"
+    )
+    seen = [state, getattr(connection, "tenant", None), connection.connection.read_only]
+    record(work.key, pid=ask("SELECT pg_backend_pid()"), seen=seen)
+    globals()[then]()
+
+
+@job(owner="billing", lease=600)
+def keeps_busy(work):
+    while True:
+        time.sleep(1)
+"""
+CLEAN = ["0 77s UTC", None, None]
+_keys = itertools.count()
+
+
+@pytest.fixture(scope="module")
+def shop(shared_host: Host) -> Host:
+    """A worker with one connection for jobs, and a job without a database that never ends."""
+    shared_host.write_jobs(JOBS)
+    shared_host.start_worker(FENCEWATCH_WORKER_CONNECTIONS="1")
+    shared_host.as_view("keeps_busy.enqueue(key='1')")
+    shared_host.wait(lambda: shared_host.states("keeps_busy") == {"claimed": 1}, "the worker is busy")
+    return shared_host
+
+
+def run(shop: Host, *steps: str) -> list[dict[str, Any]]:
+    keys = [f"key-{next(_keys)}" for _ in steps]
+    shop.as_view(f"""
+        with transaction.atomic():
+            for key, then in zip({keys}, {steps}):
+                step.enqueue(key=key, then=then)
+    """)
+    assert shop.final_states("step").keys() == {"succeeded"}, shop.log
+    return [shop.records(key)[0] for key in keys]
+
+
+def test_the_next_job_gets_the_session_without_its_state_and_an_idle_thread_closes_it(shop: Host) -> None:
+    ran = run(shop, *["unseen"] * 5)
+
+    assert [one["seen"] for one in ran] == [CLEAN] * 5
+    assert len({one["pid"] for one in ran}) < 5
+    pids = [one["pid"] for one in ran]
+    shop.wait(lambda: not shop.sql("SELECT 1 FROM pg_stat_activity WHERE pid = ANY (%s)", pids), "the sessions ended")
+
+
+@pytest.mark.parametrize("then", ["custom_setting", "read_only", "fork", "other_parameters"])
+def test_a_session_that_no_reset_would_make_like_a_new_one_is_closed(shop: Host, then: str) -> None:
+    first, second = run(shop, then, "nothing")
+
+    assert first["pid"] != second["pid"]
+    assert second["seen"] == CLEAN
