@@ -40,6 +40,8 @@ def handler_of(function: Callable[..., Any], target: Target) -> Callable[[Any], 
     chosen: Any = handle_async if is_async(function) else handle
     update_wrapper(chosen, function)
     chosen.function = function  # for `JobType.reach`
+    # For `Work.start`. A decorator that copies the attribute is not this handler, and may act before it.
+    chosen.begins_at_once = handle if begins else None
     chosen.__signature__ = inspect.Signature([inspect.Parameter("work", inspect.Parameter.POSITIONAL_ONLY)])
     return cast("Callable[[Any], Any]", chosen)
 

@@ -31,6 +31,8 @@ from fencewatch.workitems.telemetry import traces
 
 type Handler = Callable[[Work], str]
 
+WHOLE_LEASE = 0.99  # a lease with this share left is as good as renewed
+
 
 class PayloadRefused(FencewatchError):
     """The payload is invalid. The worker quarantines the item."""
@@ -52,6 +54,8 @@ class Observer(Protocol):
 
 class Work(BaseWork):
     """The context of a handler or reconciler for one claim. After `OwnershipLost`, stop at once and retry nothing."""
+
+    _is_stamped = False  # `start` has written the stamp of the handler's first `begin`
 
     def __init__(
         self,
@@ -161,7 +165,12 @@ class Work(BaseWork):
         self._still_mine()
         if observe := getattr(self.job.handler, "observe", None):
             self.observer = observe(self)
-        if self.job.target == Target.D:
+        if self.job.target == Target.D and self._may_start_by_stamp():
+            stamp = self.next_stamp()
+            self.has_begun = False  # if the write fails, the handler has not run
+            self._own(stamp)
+            self.has_begun = self._is_stamped = True
+        elif self.job.target == Target.D:
             self._beat(Write(Verb.HEARTBEAT, self.claim, progress=1))
             self._first_mark = 1
         elif self.job.target == Target.C and self.call.found is None:
@@ -171,13 +180,23 @@ class Work(BaseWork):
                 self._own(Write(Verb.BEGIN, self.claim, is_unseen=True))
         self.has_started = True
 
+    def _may_start_by_stamp(self) -> bool:
+        """Return whether one write can serve as start and `begin`. Unlike a heartbeat, it does not renew the lease."""
+        handler = self.job.handler
+        is_whole = self.seconds_left() >= WHOLE_LEASE * self.claim.lease_seconds
+        return is_whole and getattr(handler, "begins_at_once", None) is handler
+
     def begin(self) -> None:
         """Record in the database that an external effect may start now. Call this just before sending the request.
 
         Raises: OwnershipLost, after which you must not act. BadHandler in three cases: the target is A or E; this is a
         second call at target D; or the target is C and the provider may have forgotten the idempotency key.
         """
-        self._own(self.next_stamp())
+        if self._is_stamped:
+            self._is_stamped = False
+            self._still_mine()
+        else:
+            self._own(self.next_stamp())
 
     def next_stamp(self) -> Write:
         """Do all that `begin` does except the database write, and return that write for the caller to send."""

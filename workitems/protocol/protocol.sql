@@ -20,6 +20,8 @@
 -- Zero rows: there are none, or other workers were quicker. The items of a `limited` job type are chosen by
 -- admission.sql, and this statement then runs inside claim_limited.
 --
+-- `has_slots` promises that each item of target D starts at once. Several are then claimed together.
+--
 -- An overdue item needs an attempt left, unless it shared its process with others: any of them may have crashed it, so
 -- that claim does not count.
 --
@@ -79,7 +81,7 @@ UPDATE fencewatch.work_item w
                                    LIMIT p.share
                                      FOR UPDATE SKIP LOCKED) mine (at)
                             WHERE p.tenant_digest <> ALL ((SELECT fencewatch.resting_tenants())::bytea[])
-                            LIMIT (SELECT CASE d.target WHEN 'D' THEN 1 ELSE %(limit)s::bigint END
+                            LIMIT (SELECT CASE WHEN d.target = 'D' AND NOT %(has_slots)s THEN 1 ELSE %(limit)s::bigint END
                                      FROM fencewatch.job_type d
                                     WHERE d.name = %(job_type)s))
                      ELSE
@@ -97,7 +99,8 @@ UPDATE fencewatch.work_item w
                                                      WHERE d.name = %(job_type)s),
                                                    false))
                             ORDER BY q.available_at
-                            LIMIT coalesce((SELECT CASE d.target WHEN 'D' THEN 1 ELSE %(limit)s::bigint END
+                            LIMIT coalesce((SELECT CASE WHEN d.target = 'D' AND NOT %(has_slots)s THEN 1
+                                                        ELSE %(limit)s::bigint END
                                               FROM fencewatch.job_type d
                                              WHERE d.name = %(job_type)s),
                                            0)
