@@ -48,15 +48,15 @@ def fetch_value(sql: str, parameters: Parameters = None, *, using: str) -> Any:
     return rows[0][0] if rows else None
 
 
-def array_text(values: Sequence[str | float | None]) -> str:
-    """Return the text form of a PostgreSQL array, for a parameter such as `%s::text[]`.
+def array_text(values: Sequence[Any]) -> str:
+    """Return strings, numbers or booleans as the text of a PostgreSQL array, for a parameter such as `%s::text[]`.
 
     psycopg encodes a list element by element in Python, which takes ten times as long.
     """
-    if values and type(values[0]) is int and None not in values:
+    if values and isinstance(values[0], int) and None not in values:
         return f"{{{','.join(map(str, values))}}}"
     with suppress(TypeError):  # not all are strings
-        text = '","'.join(values)  # type: ignore[arg-type]
+        text = '","'.join(values)
         if "\\" not in text and text.count('"') == 2 * len(values) - 2:
             return f'{{"{text}"}}'
     return f"{{{','.join(map(_element_text, values))}}}"

@@ -160,7 +160,8 @@ class Loop:
         return await self._call(work)
 
     def _call(self, work: Work) -> Awaitable[object]:
-        return work.job.handler(AsyncWork(work, self._ask))  # type: ignore[arg-type, return-value]
+        handler: Callable[[AsyncWork], Awaitable[object]] = work.job.handler
+        return handler(AsyncWork(work, self._ask))
 
     def _written(self, work: Work, last: Write, answer: State | Exception) -> None:
         if not isinstance(answer, Exception):
