@@ -96,7 +96,10 @@ def test_a_role_writes_only_for_its_tenants(group: tuple[str, str], work: tuple[
         for operation in ("new", "op-1"):
             with pytest.raises(psycopg.errors.InsufficientPrivilege):
                 connection.execute(ask, [work[1], operation, HASH])
-        for plain in (INSERT, STORE):
+        bulk = (
+            "SELECT fencewatch.backfill_items(ARRAY[%s], '{bulk}', '{h}', '{r}', '{test.job}', NULL, NULL, '{b}', NULL)"
+        )
+        for plain in (INSERT, STORE, bulk):
             assert connection.execute(plain, [work[0]]).rowcount == 1
             with pytest.raises(psycopg.errors.InsufficientPrivilege):
                 connection.execute(plain, [work[1]])

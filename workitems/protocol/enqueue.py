@@ -24,6 +24,8 @@ _ARRAYS = (
 )
 _MANY = f"SELECT outcome, state, outcome_code, op_digest FROM fencewatch.enqueue_items({_ARRAYS})"  # noqa: S608
 _OUTCOMES = f"SELECT outcome FROM fencewatch.enqueue_items({_ARRAYS})"  # noqa: S608
+_BULK_OUTCOMES = f"SELECT * FROM fencewatch.backfill_items({_ARRAYS})"  # noqa: S608
+_BULK_ITEMS = 50  # from this many items on, `backfill_items` is faster
 
 
 class Answer(StrEnum):
@@ -132,7 +134,8 @@ def enqueue_with_bodies(
     items: Sequence[Operation], hashes: Sequence[bytes], refs: Sequence[str], bodies: Sequence[bytes], *, using: str
 ) -> list[Answer]:
     """Enqueue `items`, which have passed `check_item`, and store the payloads of the new ones, in one SQL statement."""
-    return [_ANSWERS[outcome] for (outcome,) in _enqueue(_OUTCOMES, items, hashes, refs, bodies, using=using)]
+    statement = _BULK_OUTCOMES if len(items) >= _BULK_ITEMS else _OUTCOMES
+    return [_ANSWERS[outcome] for (outcome,) in _enqueue(statement, items, hashes, refs, bodies, using=using)]
 
 
 def _enqueue(

@@ -35,6 +35,22 @@ BEGIN ATOMIC
                 WHEN t.tenant_id = of_tenant THEN fencewatch.require_home(t) END;
 END;
 
+-- Return the settings of each distinct pair of a known tenant and a job type. Callers use a FULL JOIN, which adds no row
+-- and rules out a nested loop. That would be slow for many tenants.
+CREATE OR REPLACE FUNCTION fencewatch.item_kinds(of_tenants text[], of_types text[])
+RETURNS TABLE (tenant_id text, job_type text, tenant_digest bytea, digest_key_version int, inner_pad bytea,
+               outer_pad bytea, namespace uuid, max_attempts int, effect_system text, needs_approval boolean,
+               priority smallint, has_tombstones boolean)
+LANGUAGE sql STABLE
+BEGIN ATOMIC
+    WITH kinds AS MATERIALIZED (
+        SELECT k.*, s.*
+          FROM (SELECT DISTINCT * FROM unnest(of_tenants, of_types) AS u (tenant_id, job_type)
+                 WHERE u.job_type IS NOT NULL) k
+         CROSS JOIN LATERAL fencewatch.item_settings(k.tenant_id, k.job_type) s)
+    SELECT * FROM kinds;
+END;
+
 -- Return a row if retention has removed an operation, or is about to.
 CREATE OR REPLACE FUNCTION fencewatch.retired(of_tenant text, of_operation text) RETURNS SETOF bytea
 LANGUAGE sql STABLE
@@ -246,12 +262,7 @@ BEGIN
     IF fencewatch.may_be_scoped() THEN
         PERFORM fencewatch.require_sight(new_tenants);
     END IF;
-    WITH kinds AS MATERIALIZED (
-        SELECT k.*, s.*
-          FROM (SELECT DISTINCT * FROM unnest(new_tenants, new_types) AS u (tenant_id, job_type)
-                 WHERE u.job_type IS NOT NULL) k
-         CROSS JOIN LATERAL fencewatch.item_settings(k.tenant_id, k.job_type) s),
-    offered AS MATERIALIZED (
+    WITH offered AS MATERIALIZED (
         SELECT n.*, CASE WHEN n.reason IS NULL THEN 'queued' ELSE 'quarantined' END AS state, k.tenant_digest,
                k.digest_key_version, k.namespace, k.max_attempts, k.effect_system, k.needs_approval, k.priority,
                k.has_tombstones,
@@ -261,8 +272,8 @@ BEGIN
                       priorities)
                WITH ORDINALITY AS n (tenant_id, operation_id, payload_hash, payload_ref, job_type, not_before, reason,
                                      fault, trace, own_priority, place)
-          -- Every kind has an item. FULL rules out a nested loop, which is slow for many tenants.
-          FULL JOIN kinds k ON k.tenant_id = n.tenant_id AND k.job_type = n.job_type),
+          FULL JOIN fencewatch.item_kinds(new_tenants, new_types) k
+            ON k.tenant_id = n.tenant_id AND k.job_type = n.job_type),
     made_now AS (
         INSERT INTO fencewatch.work_item AS w (
                tenant_id, operation_id, payload_hash, payload_ref, job_type, state, outcome_code, fault, max_attempts,
@@ -340,6 +351,63 @@ BEGIN
       LEFT JOIN LATERAL fencewatch.tombstone_of(u.tenant_id, u.operation_id) b ON w.state IS NULL   -- it was retired
      CROSS JOIN LATERAL (SELECT fencewatch.is_same_type(coalesce(w.job_type, b.job_type), u.job_type) AS type) same
      ORDER BY u.place;
+END $$;
+
+-- Enqueue many operations with their payloads, and return only the outcomes of enqueue_items, in order.
+--
+-- Usually all are new, so first try without ON CONFLICT, which searches each unique index twice. If an item is not the
+-- usual case, that attempt is rolled back. Only a transaction's first write makes it, because many subtransactions in
+-- one transaction slow down all sessions.
+CREATE OR REPLACE FUNCTION fencewatch.backfill_items(
+    new_tenants text[], new_operations text[], new_hashes bytea[], new_refs text[], new_types text[],
+    not_before timestamptz[], priorities int[], bodies bytea[], traces text[])
+RETURNS SETOF text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    clock timestamptz := fencewatch.time_of_enqueue();
+    made bigint;
+BEGIN
+    IF pg_current_xact_id_if_assigned() IS NULL AND NOT fencewatch.may_be_scoped() THEN
+        BEGIN
+            PERFORM set_config('fencewatch.all_new', 'on', true);   -- for record_enqueued
+            INSERT INTO fencewatch.work_item (
+                   tenant_id, operation_id, payload_hash, payload_ref, job_type, state, max_attempts, effect_system,
+                   available_at, enqueued_at, updated_at, enqueue_timeline, op_digest, tenant_digest,
+                   digest_key_version, traceparent, idempotency_key, claim_priority)
+            SELECT n.tenant_id, n.operation_id, n.payload_hash, n.payload_ref, n.job_type, 'queued', k.max_attempts,
+                   k.effect_system, fencewatch.first_due(n.not_before, clock), clock, clock,
+                   (SELECT fencewatch.enqueue_timeline()),
+                   fencewatch.item_digest(k.inner_pad, k.outer_pad, n.tenant_id, n.operation_id), k.tenant_digest,
+                   k.digest_key_version, fencewatch.valid_trace(n.trace),
+                   fencewatch.key_in(k.namespace, n.tenant_id, n.operation_id),
+                   fencewatch.valid_priority(coalesce(n.priority, k.priority))
+              FROM unnest(new_tenants, new_operations, new_hashes, new_refs, new_types, not_before, priorities, traces)
+                   AS n (tenant_id, operation_id, payload_hash, payload_ref, job_type, not_before, priority, trace)
+              FULL JOIN fencewatch.item_kinds(new_tenants, new_types) k
+                ON k.tenant_id = n.tenant_id AND k.job_type = n.job_type
+             -- CASE keeps the join FULL, and the conditions in this order.
+             WHERE CASE WHEN k.inner_pad IS NULL OR k.needs_approval OR k.job_type = 'legacy' THEN false
+                        WHEN fencewatch.fits(n.operation_id, n.payload_hash, n.payload_ref)
+                        THEN NOT k.has_tombstones
+                             OR NOT EXISTS (SELECT FROM fencewatch.retired(n.tenant_id, n.operation_id)) END
+             ORDER BY n.tenant_id, n.operation_id;   -- as in enqueue_items, so that two callers do not deadlock
+            GET DIAGNOSTICS made = ROW_COUNT;
+            IF made <> cardinality(new_operations) THEN
+                RAISE unique_violation;
+            END IF;
+            PERFORM fencewatch.require_recent(clock), set_config('fencewatch.all_new', '', true);
+            INSERT INTO fencewatch.payload (tenant_id, payload_ref, body)
+            SELECT * FROM unnest(new_tenants, new_refs, bodies) AS n (tenant_id, payload_ref, body)
+             WHERE n.body IS NOT NULL;
+            RETURN QUERY SELECT 'enqueued' FROM generate_series(1, made);
+            RETURN;
+        EXCEPTION WHEN unique_violation THEN
+            NULL;
+        END;
+    END IF;
+    RETURN QUERY
+    SELECT e.outcome FROM fencewatch.enqueue_items(new_tenants, new_operations, new_hashes, new_refs, new_types,
+                                                   not_before, priorities, bodies, traces) e;
 END $$;
 
 -- Enqueue many operations whose payloads are stored, with the priorities of their job types.
@@ -443,5 +511,5 @@ BEGIN
                                     ARRAY[new_type], ARRAY[not_before], ARRAY[priority], traces => ARRAY[trace]) e;
 END $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.enqueue_items, fencewatch.enqueue_with_priority
+GRANT EXECUTE ON FUNCTION fencewatch.enqueue_items, fencewatch.backfill_items, fencewatch.enqueue_with_priority
     TO fencewatch_producer, fencewatch_worker;

@@ -23,9 +23,14 @@ BEGIN
     SELECT n.item_id, n.tenant_digest, CASE n.state WHEN 'queued' THEN 'enqueue' ELSE 'quarantine' END, n.state,
            n.fence, n.attempts, n.outcome_code, n.job_type, (SELECT fencewatch.open_part())
       FROM enqueued n;
-    INSERT INTO fencewatch.item_key (op_digest, tenant_digest, tenant_id, operation_id)
-    SELECT n.op_digest, n.tenant_digest, n.tenant_id, n.operation_id FROM enqueued n
-    ON CONFLICT DO NOTHING;
+    IF current_setting('fencewatch.all_new', true) = 'on' THEN   -- backfill_items, which repeats after a conflict
+        INSERT INTO fencewatch.item_key (op_digest, tenant_digest, tenant_id, operation_id)
+        SELECT n.op_digest, n.tenant_digest, n.tenant_id, n.operation_id FROM enqueued n;
+    ELSE
+        INSERT INTO fencewatch.item_key (op_digest, tenant_digest, tenant_id, operation_id)
+        SELECT n.op_digest, n.tenant_digest, n.tenant_id, n.operation_id FROM enqueued n
+        ON CONFLICT DO NOTHING;
+    END IF;
     IF EXISTS (SELECT FROM fencewatch.adoption) THEN   -- retention/deletes.sql
         PERFORM fencewatch.refuse_deleted(array_agg(fencewatch.key_hash(n.tenant_id, n.operation_id))) FROM enqueued n
          HAVING count(*) > 0;
