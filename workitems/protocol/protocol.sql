@@ -35,6 +35,11 @@
 -- Rows are joined by ctid, not by key. They are locked, so their ctid cannot change, and no statistics can turn the
 -- join into a table scan. `w.state || ''` keeps the planner from rereading the whole index of queued items, which it
 -- does if its statistics date from an empty queue.
+WITH t AS MATERIALIZED (   -- or the table of job types would be searched again for each item
+    SELECT t.target, t.lease_seconds, t.system, t AS type FROM fencewatch.job_type t
+     WHERE t.name = %(job_type)s
+       AND (t.limits IS NOT NULL) = %(limited)s
+       AND t.fingerprint = coalesce(%(fingerprint)s, t.fingerprint))   -- this worker has the current definition
 UPDATE fencewatch.work_item w
    SET state = 'claimed',
        fence = w.fence + 1,
@@ -46,7 +51,7 @@ UPDATE fencewatch.work_item w
        waiting_in_worker = t.target = 'D',   -- until its handler starts
        runs_alone = %(alone)s OR t.target = 'D',
        outcome_code = 'knows_pending'   -- for the guard, which removes it
-  FROM fencewatch.job_type t
+  FROM t
  WHERE w.ctid = ANY (CASE WHEN %(limited)s THEN
                      (SELECT fencewatch.admit(%(job_type)s, %(overdue)s, %(digests)b::bytea[],
                                               %(priorities)b::smallint[], %(heads)b::timestamptz[], %(shares)b::int[],
@@ -107,16 +112,13 @@ UPDATE fencewatch.work_item w
                               FOR UPDATE SKIP LOCKED)
                      END)
    AND (w.state || '' = 'queued' OR w.state || '' = 'claimed' AND w.lease_expires_at < (SELECT clock_timestamp()))
-   AND t.name = %(job_type)s
-   AND (t.limits IS NOT NULL) = %(limited)s
    AND %(job_type)s <> ALL ((SELECT fencewatch.held_types())::text[])   -- checked once, before any item is read
-   AND t.fingerprint = coalesce(%(fingerprint)s, t.fingerprint)   -- this worker has the current definition
 RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_owner AS worker, w.attempts,
           w.max_attempts, w.payload_ref, w.payload_hash, t.lease_seconds,
-          fencewatch.may_have_acted(w, t, fencewatch.timeline()) AS must_reconcile,
+          fencewatch.may_have_acted(w, t.type, fencewatch.timeline()) AS must_reconcile,
           w.cleared_for_attempt IS NOT DISTINCT FROM w.attempts AS cleared, w.op_digest, w.first_effect_at,
           fencewatch.window_from(w, t.system, fencewatch.timeline()) AS window_from, t.system,
-          fencewatch.acted_in(w, t, fencewatch.timeline()) AS effect_system, w.traceparent,
+          fencewatch.acted_in(w, t.type, fencewatch.timeline()) AS effect_system, w.traceparent,
           -- Small payloads are returned too, which saves a query per item. Null: read it from the store.
           CASE WHEN %(with_payload)s
                THEN (SELECT p.body FROM fencewatch.payload p
