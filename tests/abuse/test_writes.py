@@ -106,7 +106,15 @@ MAY_WRITE: dict[str, dict[str, dict[str, Any]]] = {
     "migrator": {},  # before SET ROLE
 }
 READ_CONTEXT = {"context_parts", "context_sees_all", "context_tenants", "context_user", "person_may", "tenants_open_to"}
-TIMELINES = {"timeline", "nothing_lost", "safe_timelines", "epoch_base", "next_fence", "first_enqueued"}
+TIMELINES = {
+    "timeline",
+    "server_timeline",
+    "nothing_lost",
+    "safe_timelines",
+    "epoch_base",
+    "next_fence",
+    "first_enqueued",
+}
 CHECK_IN = {"this_run", "check_in", "suspension"}
 MAY_CALL: dict[str, set[str]] = {
     "web": {

@@ -391,7 +391,7 @@ def test_the_guard_corrects_one_wrong_column_of_a_completion(
     assert row(tenants[0])[column] == stored
 
 
-@pytest.mark.parametrize("moment", ["updated_at", "'2001-01-01'", "'2999-01-01'"])
+@pytest.mark.parametrize("moment", ["clock_timestamp() - interval '1 second'", "'2001-01-01'", "'2999-01-01'"])
 def test_a_completion_is_dated_by_the_database(tenants: tuple[str, str], superuser: Any, moment: str) -> None:
     add_job_type()
     make_item(State.CLAIMED, tenants[0])

@@ -284,7 +284,7 @@ BEGIN
     IF NEW.state = 'succeeded' AND NEW.max_attempts = OLD.max_attempts AND NEW.unspent_attempts = OLD.unspent_attempts
        AND NEW.lease_owner IS NULL AND NEW.lease_expires_at IS NULL AND NOT NEW.waiting_in_worker AND NEW.fault = ''
        AND NEW.claim_limit_key IS NULL AND octet_length(NEW.outcome_code) BETWEEN 1 AND 100
-       AND NEW.updated_at BETWEEN statement_timestamp() AND clock_timestamp() THEN
+       AND NEW.updated_at BETWEEN clock_timestamp() - interval '1 millisecond' AND clock_timestamp() THEN
         RETURN NEW;
     END IF;
     IF NEW.state IN ('queued', 'quarantined') AND OLD.effect_fence = OLD.fence
