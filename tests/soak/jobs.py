@@ -1,4 +1,4 @@
-"""One job type for each target. No handler has a guard of its own, so only Fencewatch prevents repeats."""
+"""One job type for each target, and one with limits. No handler has a guard, so only Fencewatch prevents repeats."""
 
 import json
 import os
@@ -9,7 +9,7 @@ from typing import Any
 
 from django.db import connections
 
-from fencewatch import KeyRecord, SideEffect, Target, Work, happened, job_type
+from fencewatch import KeyRecord, Limit, SideEffect, Target, Work, happened, job_type
 from fencewatch.workitems.jobs.targets.conditional_store import Key, conditional_put, dynamodb, fence_then_look
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call, look_up_by_key
 from fencewatch.workitems.jobs.targets.plain_external import single_attempt
@@ -59,15 +59,14 @@ def post(work: Work) -> str:
     return "posted"
 
 
-@job_type(
-    "shop.c",
-    target=Target.C,
-    max_attempts=10,
-    auto_redrives=3,
-    reconcile=look_up_by_key(
+PAYMENT: dict[str, Any] = ONCE | {
+    "target": Target.C,
+    "max_attempts": 10,
+    "auto_redrives": 3,
+    "reconcile": look_up_by_key(
         client=payments, url=lambda work: f"/payments/by-key/{work.identity_key}", verdict=lambda _: happened("paid")
     ),
-    key=KeyRecord(
+    "key": KeyRecord(
         window=timedelta(hours=24),
         scope="the account",
         mismatch="422",
@@ -76,12 +75,25 @@ def post(work: Work) -> str:
         verified_by="Shop",
         expires_on=date(2099, 1, 15),
     ),
-    **ONCE,
-)
+}
+LIMITS = [
+    Limit(running=6),
+    Limit(running=4, by="tenant"),
+    Limit(running=1, by="account"),
+    Limit(starts=8, per=timedelta(seconds=1), by="tenant"),
+]
+
+
+@job_type("shop.c", **PAYMENT)
 def pay(work: Work) -> str:
     idempotent_call(work, client=payments, url="/payments", json={**identity(work), "amount": 5})
     time.sleep(PAUSE_SECONDS)
     return "paid"
+
+
+@job_type("shop.limited", limits=LIMITS, **PAYMENT)
+def pay_within_limits(work: Work) -> str:
+    return str(pay(work))
 
 
 @job_type("shop.d", target=Target.D, max_attempts=1, **ONCE)

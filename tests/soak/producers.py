@@ -21,9 +21,16 @@ from tests.soak.installation import TENANTS, Site
 
 MIX = "aaaaaaaaaabccccdeeee"  # the targets of 20 operations; the ledger's server is slow, and so are people
 LATER_SECONDS = (0, 0, 3, 8)  # some are due later, so that each backup and each standby has queued items
+ACCOUNTS = 5
 SUBMIT = (
     "SELECT outcome FROM fencewatch.submit(%s, %s::text[], %s::bytea[], %s::text[], %s::timestamptz[], %s::bytea[])"
 )
+
+
+def _job_type_of(identity: Identity) -> str:
+    """A third of the payments are of a job type with limits."""
+    is_limited = target_of(identity) == "c" and int(identity[1][2:]) % 3 == 0
+    return "shop.limited" if is_limited else f"shop.{target_of(identity)}"
 
 
 class Producer:
@@ -71,9 +78,12 @@ class Producer:
         for tenant in {tenant for tenant, _ in some}:
             own = [identity for identity in dict.fromkeys(some) if identity[0] == tenant]
             operations = [operation for _, operation in own]
-            bodies = [f'{{"order":"{operation}","version":1}}'.encode() for operation in operations]
+            bodies = [
+                f'{{"account":{int(operation[2:]) % ACCOUNTS},"order":"{operation}","version":1}}'.encode()
+                for operation in operations
+            ]
             hashes = [hashlib.sha256(body).digest() for body in bodies]
-            types = [f"shop.{target_of(identity)}" for identity in own]
+            types = [_job_type_of(identity) for identity in own]
             later = (LATER_SECONDS[int(operation[2:]) % len(LATER_SECONDS)] for operation in operations)
             due = [datetime.now(UTC) + timedelta(seconds=seconds) if seconds else None for seconds in later]
             answers = connection.execute(SUBMIT, [tenant, operations, hashes, types, due, bodies]).fetchall()
