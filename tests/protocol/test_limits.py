@@ -109,6 +109,16 @@ def test_an_expired_lease_frees_its_place_and_a_takeover_needs_one(tenants, supe
     assert (again.operation_id, again.attempts) == (dead.operation_id, 2)
 
 
+def test_a_transaction_that_outlives_its_lease_keeps_its_place(tenants, superuser):
+    add(limited(Limit(running=1), target=Target.A), tenants[0], "a", 2)
+    claim()
+    let_leases_run_out(superuser)
+    with superuser.transaction():
+        superuser.execute("SELECT FROM work_item WHERE state = 'claimed' FOR UPDATE")
+        assert (claim(), claim(1)) == ([], [])
+    assert [one.attempts for one in claim(1)] == [2]
+
+
 def test_a_takeover_is_a_start(tenants, superuser):
     add(limited(Limit(starts=1, per=MINUTE)), tenants[0], "a", 2)
     claim()
@@ -266,6 +276,14 @@ def test_a_key_reveals_no_value_differs_by_tenant_and_survives_a_rotation(tenant
     complete(first)
     assert names(claim()) == {"later": 1}
     assert superuser.execute("SELECT count(claim_limit_key) FROM work_item").fetchone() == (1,)
+
+
+def test_a_tenant_whose_keys_were_destroyed_holds_up_nobody(tenants, superuser):
+    job = limited(Limit(running=1, by="account"))
+    for tenant, name in ((tenants[0], "a"), (tenants[0], "b"), (tenants[1], "c")):
+        add(job, tenant, name)
+    superuser.execute("DELETE FROM tenant_key WHERE tenant_id = %s", [tenants[0]])
+    assert names(claim()) == {"a": 1, "c": 1}
 
 
 def test_items_without_the_argument_or_a_readable_payload_end(tenants, superuser):

@@ -21,10 +21,10 @@ CREATE OR REPLACE FUNCTION fencewatch.with_taken(taken jsonb, scope text, places
 LANGUAGE sql STABLE PARALLEL SAFE
 RETURN taken || jsonb_build_object(scope, coalesce((taken ->> scope)::int, 0) + places);
 
--- Return the items of these job types that this worker could take over, oldest first. `full_kind` is the narrowest kind
+-- Return the items of a job type that this worker could take over, oldest first. `full_kind` is the narrowest kind
 -- of limit that does not admit one.
 CREATE OR REPLACE FUNCTION fencewatch.overdue_items(
-    limits jsonb, names text[], running jsonb, of_types text[], expired_by timestamptz, clock timestamptz)
+    limits jsonb, names text[], running jsonb, of_type text, expired_by timestamptz, clock timestamptz)
 RETURNS TABLE (at tid, tenant bytea, key bytea, full_kind text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -34,12 +34,13 @@ BEGIN
     FOR at, tenant, key IN
         SELECT q.ctid, q.tenant_digest, fencewatch.current_limit_key(q.claim_limit_key, prefix)
           FROM fencewatch.work_item q
-         WHERE q.state = 'claimed' AND q.attempts > 0 AND q.job_type = ANY (of_types)
+         WHERE q.state = 'claimed' AND q.attempts > 0 AND q.job_type = of_type
            AND q.lease_expires_at < expired_by
            AND (q.attempts < q.max_attempts OR fencewatch.ran_beside_others(q))
            AND coalesce(q.tenant_id = ANY (scope), true)
          ORDER BY q.claimed_at
     LOOP
+        CONTINUE WHEN fencewatch.is_in_transaction(of_type, at);
         full_kind := CASE WHEN key IS NULL AND prefix IS NOT NULL THEN 'argument' ELSE
             (SELECT r.by FROM fencewatch.limit_rules(limits, names, running, tenant, key, clock) r
               WHERE r.used >= r.most
@@ -58,8 +59,7 @@ RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     RETURN (SELECT coalesce(jsonb_object_agg(fencewatch.limit_scope(k.kind, o.tenant, o.key), 1), '{}')
-              FROM fencewatch.overdue_items(limits, names, running, ARRAY[of_type], clock - interval '10 seconds',
-                                            clock) o
+              FROM fencewatch.overdue_items(limits, names, running, of_type, clock - interval '10 seconds', clock) o
              CROSS JOIN unnest(CASE o.full_kind WHEN 'argument' THEN '{argument}'
                                                 WHEN 'tenant' THEN '{argument,tenant}'
                                                 ELSE '{argument,tenant,job_type}' END::text[]) AS k (kind));
@@ -206,9 +206,9 @@ BEGIN
         RETURN;
     END IF;
     names := fencewatch.limited_together(t.limits);
-    running := fencewatch.running_by_scope(t.limits, names);
+    running := fencewatch.running_by_scope(t.limits, names, true);
     kept := fencewatch.kept_for_takeovers(t.limits, names, running, of_type, clock);
-    takes_over := EXISTS (SELECT FROM fencewatch.overdue_items(t.limits, names, running, ARRAY[of_type], clock, clock) o
+    takes_over := EXISTS (SELECT FROM fencewatch.overdue_items(t.limits, names, running, of_type, clock, clock) o
                            WHERE o.full_kind IS NULL);
     SELECT least(wanted, l.places), l.opens_at INTO places, opens_at
       FROM fencewatch.places_left(t.limits, names, running, kept, 'job_type', NULL, NULL, clock) l;
@@ -280,10 +280,10 @@ BEGIN
     END;
     clock := clock_timestamp();
     names := fencewatch.limited_together(t.limits);
-    running := fencewatch.running_by_scope(t.limits, names);
+    running := fencewatch.running_by_scope(t.limits, names, true);
     IF overdue THEN   -- one at a time, since each runs alone
         RETURN fencewatch.first_unlocked(
-            ARRAY(SELECT o.at FROM fencewatch.overdue_items(t.limits, names, running, ARRAY[of_type], clock, clock) o
+            ARRAY(SELECT o.at FROM fencewatch.overdue_items(t.limits, names, running, of_type, clock, clock) o
                    WHERE o.full_kind IS NULL), least(wanted, 1), true);
     END IF;
     taken := fencewatch.kept_for_takeovers(t.limits, names, running, of_type, clock);

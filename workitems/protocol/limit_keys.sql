@@ -55,11 +55,12 @@ BEGIN
                                 FOR UPDATE SKIP LOCKED) w)
     UPDATE fencewatch.work_item w
        -- The secret is random and has 32 bytes, so that two derived pads serve as those of an HMAC.
-       SET claim_limit_key = prefix || (
+       SET claim_limit_key = prefix || coalesce((
                SELECT substr(fencewatch.keyed_digest(
                                  sha512(s.secret || '\x36'::bytea), sha512(s.secret || '\x5c'::bytea),
                                  convert_to(fencewatch.argument_value(limits -> 'argument', mine.body), 'UTF8')), 1, 12)
-                 FROM fencewatch.limit_secret(w.tenant_id) AS s (secret))
+                 FROM fencewatch.limit_secret(w.tenant_id) AS s (secret)),
+               decode(repeat('00', 12), 'hex'))   -- the tenant's keys were destroyed
       FROM mine
      WHERE w.ctid = mine.at;
     GET DIAGNOSTICS written = ROW_COUNT;

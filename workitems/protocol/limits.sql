@@ -30,8 +30,26 @@ RETURN CASE by WHEN 'job_type' THEN ''
                WHEN 'tenant' THEN encode(tenant, 'hex')
                ELSE encode(tenant, 'hex') || '/' || coalesce(encode(key, 'hex'), '?') END;
 
--- Count the running items of each scope: those that are claimed and have a live lease.
-CREATE OR REPLACE FUNCTION fencewatch.running_by_scope(limits jsonb, names text[]) RETURNS jsonb
+-- Return whether the transaction of a type A job holds this item. It sends no heartbeats, and may outlive its lease.
+CREATE OR REPLACE FUNCTION fencewatch.is_in_transaction(of_type text, place tid) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF NOT EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = of_type AND t.target = 'A') THEN
+        RETURN false;
+    END IF;
+    PERFORM FROM fencewatch.work_item w WHERE w.ctid = place FOR KEY SHARE SKIP LOCKED;
+    IF FOUND THEN
+        RAISE no_data_found;   -- gives the lock back, which would make a takeover skip the item
+    END IF;
+    RETURN true;
+EXCEPTION WHEN no_data_found THEN
+    RETURN false;
+END $$;
+
+-- Count the running items of each scope: those that are claimed and have a live lease. With `tries_locks`, which pages
+-- must not pass, those in a transaction count too.
+CREATE OR REPLACE FUNCTION fencewatch.running_by_scope(limits jsonb, names text[], tries_locks boolean DEFAULT false)
+RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
     prefix CONSTANT bytea := fencewatch.limit_key_prefix(limits);
@@ -46,7 +64,8 @@ BEGIN
                              WHERE r.seconds IS NULL) r
                      CROSS JOIN fencewatch.work_item w
                      WHERE w.state = 'claimed' AND w.attempts > 0 AND w.job_type = ANY (names)
-                       AND w.lease_expires_at >= clock
+                       AND CASE WHEN w.lease_expires_at >= clock THEN true
+                                WHEN tries_locks THEN fencewatch.is_in_transaction(w.job_type, w.ctid) END
                      GROUP BY 1) c);
 END $$;
 
