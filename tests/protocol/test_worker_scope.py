@@ -17,6 +17,7 @@ from fencewatch.workitems.db.guards import safe_roles as checks
 from fencewatch.workitems.db.tenancy import allow_worker, withdraw_worker
 from tests.factories import periodic
 from tests.factories.items import HASH, add_job_type, enqueue, row
+from tests.factories.limit_waits import limit
 from tests.fixtures.cluster import ADDRESS, Cluster, Database
 
 CLAIM = (
@@ -297,3 +298,24 @@ def test_a_role_schedules_only_for_its_tenants(group: tuple[str, str], tenants: 
     ask = "SELECT fencewatch.unscheduled_tenants(%s, %s, NULL, now(), 'key', false)"
     with psycopg.connect(group[1], autocommit=True) as connection:
         assert connection.execute(ask, [job.name, [job.fingerprint]]).fetchone() == ([tenants[0]],)
+
+
+def test_a_role_neither_sees_nor_takes_the_limited_items_of_others(
+    group: tuple[str, str], work: tuple[str, str], superuser: Any
+) -> None:
+    limit({"by": "argument", "most": 1})
+    allow_worker(role=group[0], tenant_id=work[0])
+    digests = [row(tenant)["tenant_digest"] for tenant in work]
+    both = "'test.job', %s::bytea[], '{0,0}'"
+    with psycopg.connect(group[1], autocommit=True) as connection:
+        assert connection.execute(f"SELECT assigned FROM assign_limit_keys({both}, now())", [digests]).fetchone() == (
+            1,
+        )
+        assert connection.execute(
+            "SELECT assign_limit_keys_from('test.job', %s, '{op-1}', '{x}')", [[work[1]]]
+        ).fetchone() == (None,)
+        assert superuser.execute(f"SELECT assigned FROM assign_limit_keys({both}, now())", [digests]).fetchone() == (1,)
+        forecast = f"SELECT items FROM limit_room({both}, '{{-infinity,-infinity}}', 5, false)"
+        assert connection.execute(forecast, [digests]).fetchone() == ([1, None],)
+        admitted = "SELECT cardinality(admit('test.job', false, %s, '{0,0}', '{-infinity,-infinity}', '{1,1}', 5))"
+        assert connection.execute(admitted, [digests]).fetchone() == (1,)
