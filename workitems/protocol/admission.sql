@@ -2,8 +2,8 @@
 --
 -- `taken` counts by scope the places that the current call has given out. `clock` is read before anything is counted.
 
--- Return how many more items the rules of one kind (`of_kind` is a rule's `by`) admit in a scope, and when a full period
--- opens again.
+-- Return how many more items the rules of one kind (`of_kind` is a rule's `by`) admit in a scope, and when a full
+-- period opens again.
 CREATE OR REPLACE FUNCTION fencewatch.places_left(
     limits jsonb, names text[], running jsonb, taken jsonb, of_kind text, tenant bytea, key bytea, clock timestamptz)
 RETURNS TABLE (places int, opens_at timestamptz)
@@ -80,8 +80,8 @@ END $$;
 -- Return up to `wanted` due items of one partition that the limits of its tenant and keys admit. The partition's items
 -- are due from `head` on.
 --
--- Under a limit by an argument this never reads a key's backlog. It tries the keys of the oldest items, then up to 1,000
--- others from a point that changes every second, and then those of the newest items.
+-- Under a limit by an argument this never reads a key's backlog. It tries the keys of the oldest items, then up to
+-- 1,000 others from a point that changes every second, and then those of the newest items.
 CREATE OR REPLACE FUNCTION fencewatch.admitted_items(
     t fencewatch.job_type, names text[], running jsonb, tenant bytea, priority smallint, head timestamptz, wanted int,
     locks boolean, clock timestamptz, INOUT taken jsonb, OUT items tid[], OUT opens_at timestamptz)
@@ -182,7 +182,7 @@ END $$;
 -- many each partition could give, null for an empty one; it is null itself if there are no places. `opens_in`: the
 -- seconds until the first full period opens. `takes_over`: an item with an expired lease is admitted.
 --
--- `is_all` says that the worker knows no other partition with admitted items, so that limit_state.drained_at can be set.
+-- `is_all` says that the worker knows no other partition with admitted items; see limit_state.drained_at.
 CREATE OR REPLACE FUNCTION fencewatch.limit_room(
     of_type text, digests bytea[], priorities smallint[], heads timestamptz[], wanted int, is_all boolean,
     OUT places int, OUT items int[], OUT opens_in float8, OUT takes_over boolean)

@@ -75,8 +75,8 @@ END $$;
 -- `swept_to` is given, the 2,000 items that are due last before it.
 --
 -- `is_crowded`: there may be more new items than the ends show. `is_found`: this sweep met some, and `has_more` that it
--- left some. `sweep_from`: the next `swept_to`, or null at the start of the queue. `elsewhere` has the tenant, operation
--- and reference of some items whose payload is not in this database.
+-- left some. `sweep_from`: the next `swept_to`, or null at the start of the queue. `elsewhere` has the tenant,
+-- operation and reference of some items whose payload is not in this database.
 CREATE OR REPLACE FUNCTION fencewatch.assign_limit_keys(
     of_type text, digests bytea[], priorities smallint[], swept_to timestamptz,
     OUT assigned int, OUT is_crowded boolean, OUT is_found boolean, OUT has_more boolean, OUT sweep_from text,
@@ -124,7 +124,8 @@ BEGIN
     SELECT coalesce(array_agg(DISTINCT e.at), '{}'), count(*) FILTER (WHERE e.is_new) >= at_each_end
       INTO places, is_crowded
       FROM ends e
-     WHERE fencewatch.current_limit_key(e.claim_limit_key, prefix) IS NULL AND coalesce(e.tenant_id = ANY (scope), true);
+     WHERE fencewatch.current_limit_key(e.claim_limit_key, prefix) IS NULL
+       AND coalesce(e.tenant_id = ANY (scope), true);
     IF swept_to IS NOT NULL THEN
         boundary := (SELECT q.available_at FROM fencewatch.work_item q
                       WHERE q.state = 'queued' AND q.job_type = of_type AND q.available_at < swept_to
