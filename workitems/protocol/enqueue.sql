@@ -35,8 +35,8 @@ BEGIN ATOMIC
                 WHEN t.tenant_id = of_tenant THEN fencewatch.require_home(t) END;
 END;
 
--- Return the settings of each distinct pair of a known tenant and a job type. Callers use a FULL JOIN, which adds no row
--- and rules out a nested loop. That would be slow for many tenants.
+-- Return the settings of each distinct pair of a known tenant and a job type. Callers use a FULL JOIN, which adds no
+-- row and rules out a nested loop. That would be slow for many tenants.
 CREATE OR REPLACE FUNCTION fencewatch.item_kinds(of_tenants text[], of_types text[])
 RETURNS TABLE (tenant_id text, job_type text, tenant_digest bytea, digest_key_version int, inner_pad bytea,
                outer_pad bytea, namespace uuid, max_attempts int, effect_system text, needs_approval boolean,
