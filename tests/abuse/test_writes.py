@@ -185,6 +185,7 @@ MAY_CALL: dict[str, set[str]] = {
             "channel_of",
             *("limit_room", "admit", "note_starts", "assign_limit_keys", "assign_limit_keys_from"),
             "await_turn",
+            *("lock_claims", "complete_claims"),
             "serves_several_tenants",
             "submit",
             "tenant_of",
