@@ -204,8 +204,8 @@ SELECT t.name, date_part('epoch', q.available_at - clock_timestamp()) AS due_in,
 -- or restore since then may have lost a later claim that acted. The worker must then not act.
 WITH mine AS MATERIALIZED (
     SELECT w.ctid AS at, w.tenant_id, w.operation_id, w.fence, mine.system, mine.place
-      FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
-                  %(systems)b::text[])
+      FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
+                  %(systems)s::text[])
            WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, system, place)
       JOIN fencewatch.work_item w
         ON w.tenant_id = mine.tenant_id
@@ -250,8 +250,8 @@ SELECT mine.place, w.state, set_config('statement_timeout', %(statement)s, true)
 -- since the last heartbeat. At target D the first heartbeat marks the handler's start, on the conditions of `begin`.
 WITH mine AS MATERIALIZED (
     SELECT w.ctid AS at, w.tenant_id, w.operation_id, w.fence, mine.lease_seconds, mine.progress, mine.place
-      FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
-                  %(leases)b::int[], %(progress)b::bigint[])
+      FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
+                  %(leases)s::int[], %(progress)s::bigint[])
            WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, lease_seconds, progress, place)
       JOIN fencewatch.work_item w
         ON w.tenant_id = mine.tenant_id
@@ -281,8 +281,8 @@ RETURNING mine.place, w.state, (pg_current_wal_insert_lsn() - '0/0')::bigint;
 -- never shortens a lease. A row is missing from the result if its claim is lost.
 WITH mine AS MATERIALIZED (
     SELECT w.ctid AS at, w.tenant_id, w.operation_id, w.fence, mine.seconds, mine.place
-      FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
-                  %(seconds)b::float8[])
+      FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
+                  %(seconds)s::float8[])
            WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, seconds, place)
       JOIN fencewatch.work_item w
         ON w.tenant_id = mine.tenant_id
@@ -307,8 +307,8 @@ RETURNING mine.place, w.state;
 WITH mine AS MATERIALIZED (
     SELECT w.ctid AS at, w.tenant_id, w.operation_id, w.fence, mine.next_state, mine.outcome_code, mine.fault,
            mine.place
-      FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
-                  %(states)b::text[], %(codes)b::text[], %(faults)b::text[])
+      FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
+                  %(states)s::text[], %(codes)s::text[], %(faults)s::text[])
            WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, next_state, outcome_code, fault,
                                     place)
       JOIN fencewatch.work_item w
@@ -355,8 +355,8 @@ WITH mine AS MATERIALIZED (
                 WHEN fencewatch.may_still_land(w, t, fencewatch.timeline())
                      OR (SELECT fencewatch.suspension()) IS NOT NULL THEN 'unknown'
                 ELSE 'failed_terminal' END AS next_state
-      FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
-                  %(waiting)b::boolean[], %(away)b::text[])
+      FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
+                  %(waiting)s::boolean[], %(away)s::text[])
            WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, waiting, away, place)
       JOIN fencewatch.work_item w
         ON w.tenant_id = mine.tenant_id
@@ -393,8 +393,8 @@ RETURNING mine.place, w.state;
 -- Record the provider's ids for these items' effects, even if their claims are lost (notes.sql). A row is missing from
 -- the result if nothing was stored.
 SELECT mine.place, noted.state
-  FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
-              %(references)b::text[])
+  FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
+              %(references)s::text[])
        WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, reference, place)
  CROSS JOIN LATERAL fencewatch.refer(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner, mine.reference)
        AS noted (state);
@@ -403,8 +403,8 @@ SELECT mine.place, noted.state
 -- Withdraw the effect stamps of claims that certainly did nothing (providers.sql).
 -- A row is missing from the result if its claim is lost.
 SELECT mine.place, done.state
-  FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
-              %(systems)b::text[])
+  FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
+              %(systems)s::text[])
        WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, system, place)
  CROSS JOIN LATERAL fencewatch.withdraw_stamp(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner,
                                               mine.system) AS done (state);
@@ -413,8 +413,8 @@ SELECT mine.place, done.state
 -- Requeue items that are pending or rate-limited at their provider (providers.sql).
 -- A row is missing from the result if its claim is lost.
 SELECT mine.place, done.state
-  FROM unnest(%(tenants)b::text[], %(operations)b::text[], %(fences)b::bigint[], %(owners)b::text[],
-              %(codes)b::text[], %(seconds)b::float8[])
+  FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
+              %(codes)s::text[], %(seconds)s::float8[])
        WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, code, seconds, place)
  CROSS JOIN LATERAL fencewatch.defer(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner, mine.code,
                                      mine.seconds) AS done (state);

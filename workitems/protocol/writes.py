@@ -104,7 +104,7 @@ def _run(
 
 @cache
 def _text(name: str, *, waits: bool) -> str:
-    text = PROTOCOL[name].replace(")b::", ")s::")  # the arrays are sent as text
+    text = PROTOCOL[name]
     if not waits:
         return text
     by_key = "w.tenant_id = mine.tenant_id AND w.operation_id = mine.operation_id"
