@@ -57,16 +57,21 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
     limited AS MATERIALIZED (   -- running items are counted once for each job type
         SELECT n.*, fencewatch.running_by_scope(n.limits, n.names) AS running,
                fencewatch.limit_key_prefix(n.limits) AS prefix
-          FROM named n)
-    SELECT i.op_digest, s.drained_at, f.by, f.most, f.seconds,
+          FROM named n),
+    scope AS MATERIALIZED (   -- and the rules are applied once for each tenant and key
+        SELECT array_agg(i.op_digest) AS digests, l.name, i.tenant_digest,
+               fencewatch.current_limit_key(i.claim_limit_key, l.prefix) AS key
+          FROM item i
+          JOIN limited l ON l.name = i.job_type
+         GROUP BY 2, 3, 4)
+    SELECT unnest(c.digests), s.drained_at, f.by, f.most, f.seconds,
            CASE WHEN f.by <> 'job_type' OR (SELECT fencewatch.context_sees_all()) THEN f.opens_at END
-      FROM item i
-      JOIN limited l ON l.name = i.job_type
+      FROM scope c
+      JOIN limited l USING (name)
       LEFT JOIN fencewatch.limit_state s ON s.job_type = l.limits ->> 'of'
       LEFT JOIN LATERAL (SELECT r.*
-                           FROM fencewatch.limit_rules(l.limits, l.names, l.running, i.tenant_digest,
-                                                       fencewatch.current_limit_key(i.claim_limit_key, l.prefix),
-                                                       (SELECT fencewatch.page_clock())) r
+                           FROM fencewatch.limit_rules(l.limits, l.names, l.running, c.tenant_digest, c.key,
+                                                       fencewatch.page_clock()) r
                           WHERE r.used >= r.most
                           ORDER BY r.opens_at DESC NULLS LAST, r.most, r.by
                           LIMIT 1) f ON true

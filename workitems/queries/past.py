@@ -36,7 +36,7 @@ _FEW_OF_TENANTS = 200  # among the claims of other tenants, they take longer to 
 _SHORTLY_BEFORE = "(SELECT %(start)s::timestamptz - interval '1 minute')"
 _SOON_AFTER = "(SELECT %(enqueued_before)s::timestamptz + interval '1 minute')"
 # For each part of the history with claims of the worker, latest first: its first and last claim. Then the items of its
-# latest claims around the period, up to `most` in all parts, and the earliest of those claims.
+# latest claims around the period, up to `most` in all parts (as text, which is faster), and the earliest of those claims.
 _CLAIMS = f"""
 WITH spans AS MATERIALIZED (
     SELECT p.part, (SELECT e.at {{claims}} ORDER BY e.at LIMIT 1) AS first,
@@ -49,7 +49,7 @@ WITH spans AS MATERIALIZED (
      LIMIT %(most)s
 )
 SELECT s.part, s.first, s.last, l.items, l.earliest FROM spans s
-  LEFT JOIN (SELECT part, array_agg(item_id) AS items, min(at) AS earliest FROM latest GROUP BY part) l USING (part)
+  LEFT JOIN (SELECT part, string_agg(item_id::text, ',') AS items, min(at) AS earliest FROM latest GROUP BY part) l USING (part)
  WHERE s.last IS NOT NULL
  ORDER BY s.last DESC, s.part
 """  # noqa: S608
@@ -57,6 +57,12 @@ SELECT s.part, s.first, s.last, l.items, l.earliest FROM spans s
 _IF_AMONG_LATEST = """CASE WHEN i.item_id IN (SELECT unnest(%(latest)s::bigint[]))
                            THEN i.enqueued_at >= %(start)s OR {0}
                            WHEN i.enqueued_at <= %(known_after)s THEN {0} END"""
+# Few of the items that ended long after the period are the worker's, so all must be read. One scan of the history for
+# all of them takes a fraction of the time of a lookup for each.
+_IF_CLAIMED = f"""CASE WHEN i.item_id IN (
+    SELECT e.item_id FROM fencewatch.work_event e
+     WHERE e.item_id = ANY (ARRAY({{items}})){{parts}} AND ({_CLAIM} AND e.worker = %(worker)s AND e.at < %(end)s) IS TRUE)
+    THEN {{held}} END"""  # noqa: S608
 _SUCCESSES = """
 SELECT e.item_id, min(e.at) FROM fencewatch.work_event e
  WHERE e.item_id = ANY (%(items)s::bigint[]) AND e.state_after = 'succeeded'
@@ -101,7 +107,7 @@ def narrow(ranges: list[IndexRange], params: dict[str, Any], scope: Scope, filte
     if filters.event:
         happened = _HAS_EVENT.format(f"{_EVENTS[filters.event]} AND e.at >= %(start)s AND e.at < %(end)s", "")
         if filters.event == "takeover":
-            happened = f"CASE WHEN {_TAKEN_OVER_LATER} THEN false ELSE {happened} END"
+            happened = f"CASE WHEN NOT ({_TRIED_AGAIN}) OR {_TAKEN_OVER_LATER} THEN false ELSE {happened} END"
         ranges = [found.where(happened) for found in ranges]
     if filters.worker is not None:
         return list(_of_worker(ranges, params, scope))
@@ -138,19 +144,20 @@ def _of_worker(ranges: list[IndexRange], params: dict[str, Any], scope: Scope) -
     parts, firsts, lasts, of_parts, earliest = zip(*spans, strict=True)
     params["changed_from"] = max(params["start"], min(firsts))
     params["enqueued_before"] = min(params["end"], max(lasts) + datetime.timedelta(microseconds=1))
+    in_parts = f" AND e.part IN ({', '.join(str(part) for part in sorted({0, *parts}))})"  # retention moves events to 0
     held = _HAS_EVENT.format(
         f"{_CLAIM} AND e.worker = %(worker)s AND e.at < %(end)s AND CASE WHEN e.at >= %(start)s THEN true"
         " ELSE fencewatch.holder_at(e.item_id, %(start)s) = %(worker)s END",
-        f" AND e.part IN ({', '.join(str(part) for part in sorted({0, *parts}))})",  # retention moves events to 0
+        in_parts,
     )
-    claimed = [item for items in of_parts for item in items or ()]
+    claimed = ",".join(filter(None, of_parts))
     # The part that was read last may have been cut short, and the next one was not read.
     cut = max((place for place, items in enumerate(of_parts) if items), default=0)
     params["known_after"] = max((earliest[cut] or _NEVER, *lasts[cut + 1 :]))
-    params["latest"] = f"{{{','.join(map(str, claimed))}}}"  # psycopg takes much longer for a list
-    looks_up = len(claimed) <= few and any(found.state is State.SUCCEEDED for found in ranges)
+    params["latest"] = f"{{{claimed}}}"
+    looks_up = claimed.count(",") < few and any(found.state is State.SUCCEEDED for found in ranges)
     if looks_up:
-        done = fetch_all(_SUCCESSES, {"items": claimed}, using=DASHBOARD) if claimed else []
+        done = fetch_all(_SUCCESSES, {"items": params["latest"]}, using=DASHBOARD) if claimed else []
         params |= {"done_items": [item for item, _ in done], "done_times": [at for _, at in done]}
         params["done_from"] = [at - datetime.timedelta(minutes=1) for _, at in done]
     for found in ranges:
@@ -163,9 +170,13 @@ def _of_worker(ranges: list[IndexRange], params: dict[str, Any], scope: Scope) -
             if params["start"] != _EVER:
                 older = found.where(f"i.enqueued_at < {_SHORTLY_BEFORE}", "i.updated_at >= %(start)s", held)
                 yield _eventful(older, scope)
+        elif found.state is State.SUCCEEDED:
+            soon, later = _in_time(found.where("i.attempts > 0"), scope, has_end=True)
+            yield soon.where(_IF_AMONG_LATEST.format(held))
+            later = later.where(f"({_TRIED_AGAIN} OR i.claimed_at < %(end)s)")
+            yield later.where(_IF_CLAIMED.format(items=later.each("i.item_id", (), ""), parts=in_parts, held=held))
         else:
-            was_held = _IF_AMONG_LATEST.format(held) if found.state is State.SUCCEEDED else held
-            yield from _in_time(found.where("i.attempts > 0", was_held), scope, has_end=True)
+            yield from _in_time(found.where("i.attempts > 0", held), scope, has_end=True)
 
 
 def _eventful(found: IndexRange, scope: Scope) -> IndexRange:

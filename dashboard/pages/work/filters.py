@@ -2,17 +2,18 @@
 
 import datetime
 from collections.abc import Collection
-from dataclasses import dataclass
 from html import escape
 from typing import Any
 from urllib.parse import urlencode
 
 from django import forms
 from django.http import QueryDict
+from django.urls import reverse
 from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.people.access import Person
-from fencewatch.dashboard.templating import Form
+from fencewatch.dashboard.templatetags.states import state_mark, state_meaning, state_word
+from fencewatch.dashboard.templating import Form, is_watching
 from fencewatch.workitems.queries.job_facts import registered_targets
 from fencewatch.workitems.queries.lists import spell_window
 from fencewatch.workitems.queries.overview import UNREGISTERED, WINDOWS, BadFilter, Filters
@@ -50,6 +51,7 @@ CHIPS = (
     *("stalled", "without_progress", "unknown", "quarantined", "failed_terminal"),
     *("claimed", "queued", "pending", "succeeded", "closed"),
 )
+_NOT_WATCHED = ("pending", "succeeded", "closed")  # `fencewatch watch` does not list these
 
 
 class TimeField(forms.CharField):
@@ -232,17 +234,8 @@ def _in_utc(text: str) -> str:
         return text
 
 
-@dataclass(frozen=True, kw_only=True)
-class Chip:
-    """A link that toggles a state or condition filter."""
-
-    key: str
-    query: str
-    chosen: bool
-
-
-def chips(data: QueryDict) -> list[Chip]:
-    """Build the links that toggle the work list's filters: one per state, and per condition such as `stalled`.
+def chips(data: QueryDict) -> SafeString:
+    """Render the links that toggle the work list's filters: one per state, and per condition such as `stalled`.
 
     Several states can be selected together, whereas a condition replaces them. Every link clears the filter by failure
     cause, because a cause applies to one state only.
@@ -250,16 +243,25 @@ def chips(data: QueryDict) -> list[Chip]:
     states = data.getlist("state")
     others = {name: values for name, values in _first_page(data).items() if name not in (*CAUSE, *CONDITIONS)}
     pairs = {name: urlencode({name: values}, doseq=True) for name, values in others.items()}
-    found = []
-    for key in CHIPS:
+    found, url = [], reverse("work")
+    for key in [key for key in CHIPS if key not in _NOT_WATCHED] if is_watching() else CHIPS:
         chosen = data.get(key) == "yes" if key in CONDITIONS else key in states
         if key in CONDITIONS:
             own = {"state": [], key: [] if chosen else ["yes"]}
         else:
             own = {"state": [state for state in states if state != key] if chosen else [*states, key]}
         merged = pairs | {name: urlencode({name: values}, doseq=True) for name, values in own.items()}
-        found.append(Chip(key=key, query="&".join(filter(None, merged.values())), chosen=chosen))
-    return found
+        query = "&".join(filter(None, merged.values()))
+        found.append(_chip(key, f"{url}?{query}" if query else url, chosen=chosen))
+    return SafeString("\n    ".join(found))
+
+
+def _chip(key: str, url: str, *, chosen: bool) -> str:
+    current, said = (' aria-current="true"', '<span class="visually-hidden">, selected</span>') if chosen else ("", "")
+    return (
+        f'<a class="chip s-{key}" href="{escape(url)}"{current} id="chip-{key}" title="{escape(state_meaning(key))}">'
+        f"{state_mark(key)}{escape(state_word(key))}{said}</a>"
+    )
 
 
 def changed(data: QueryDict, **values: str) -> str:
