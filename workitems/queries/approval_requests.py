@@ -12,7 +12,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import ActionToken, SecondPersonRequest, Tenant, WorkItem
-from fencewatch.workitems.queries.reading import database_clock, select, stamp_of
+from fencewatch.workitems.queries.reading import last_value, database_clock, select, stamp_of
 from fencewatch.workitems.queries.scope import Scope
 
 SHOWN = 200
@@ -165,6 +165,12 @@ def answers_to(found: Sequence[Request]) -> Mapping[UUID, Sequence[RequestDecisi
 def requests_to_decide() -> int:
     """Count the approval requests, batches and erasures that this user may decide now."""
     return int(fetch_value(_TO_DECIDE, using=DASHBOARD))
+
+
+def requests_to_decide_at_end() -> int | None:
+    """Return `requests_to_decide()`, or None if it times out. No query may follow in the same transaction."""
+    found: int | None = last_value(_TO_DECIDE)
+    return found
 
 
 def requests_of(item: WorkItem, *, at: datetime.datetime) -> tuple[Request, ...]:

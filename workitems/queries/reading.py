@@ -8,7 +8,7 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from django.db import OperationalError, models, router
+from django.db import OperationalError, connections, models, router, transaction
 from psycopg.errors import LockNotAvailable, QueryCanceled
 
 from fencewatch.workitems.conf.databases import DASHBOARD
@@ -92,3 +92,20 @@ def in_parts(milliseconds: int | None = None, *, generic_plans: bool = False) ->
     before = fetch_value(sql, using=DASHBOARD)
     yield Parts(limit)
     execute(f"RELEASE parts; {usual}SET LOCAL statement_timeout = '{before}'", using=DASHBOARD)
+
+
+def last_value(sql: str) -> Any:
+    """Return the value of a transaction's last query, which has no parameters, or None if it times out like a section.
+
+    This takes one round trip instead of the three of `in_parts`. After a timeout, the transaction can only roll back.
+    """
+    try:
+        with connections[DASHBOARD].cursor() as cursor:
+            cursor.execute(f"SET LOCAL statement_timeout = {PART_MILLISECONDS}; {sql}")
+            cursor.nextset()
+            return cursor.fetchone()[0]
+    except OperationalError as error:
+        if not isinstance(error.__cause__, QueryCanceled | LockNotAvailable):
+            raise
+    transaction.set_rollback(True, using=DASHBOARD)
+    return None

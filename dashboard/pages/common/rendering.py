@@ -18,6 +18,7 @@ from fencewatch.workitems.alerting.notifications.health import HealthProblem
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.onboarding.watch import status as mirror
 from fencewatch.workitems.operations.actions import ActionResult
+from fencewatch.workitems.queries.approval_requests import requests_to_decide_at_end
 
 
 def page(request: HttpRequest, name: str, context: dict[str, Any], status: int = 200) -> HttpResponse:
@@ -31,9 +32,9 @@ def is_unchanged(request: PersonRequest, stamp: str) -> bool:
 
 
 def not_modified(request: PersonRequest, stamp: str, *, at: datetime.datetime | None) -> HttpResponse:
-    """Return a 304 response with headers that let the page update its "as of" time."""
+    """Return a 304 response with headers that let the page update its "as of" time. No query may follow."""
     headers = {"Fencewatch-As-Of": at.isoformat(), "Fencewatch-Age": _age(request)} if at else {}
-    return _as_live(request, HttpResponseNotModified(headers=headers), stamp)
+    return _as_live(request, HttpResponseNotModified(headers=headers), stamp, is_last=request.method != "POST")
 
 
 def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: str) -> HttpResponse:
@@ -93,20 +94,21 @@ def watch_status(request: Any) -> mirror.Status | None:
     return found
 
 
-def _as_live(request: PersonRequest, response: HttpResponse, stamp: str) -> HttpResponse:
+def _as_live(request: PersonRequest, response: HttpResponse, stamp: str, *, is_last: bool = False) -> HttpResponse:
     response["ETag"] = _tag(request, stamp)
     response["Fencewatch-Version"] = __version__
-    to_decide = _to_decide(request)
+    to_decide = _to_decide(request, is_last=is_last)
     response["Fencewatch-To-Decide"] = "?" if to_decide is None else str(to_decide)
     return response
 
 
-def _to_decide(request: Any) -> int | None:
+def _to_decide(request: Any, *, is_last: bool = False) -> int | None:
     """Count the approval requests that the user may decide, on all reachable shards. None means an unknown count."""
     sharding = shard_state_of(request)
-    counts = (
-        list(sharding.to_decide.values()) if sharding and sharding.to_decide else [request.person.requests_to_decide]
-    )
+    if sharding and sharding.to_decide:
+        counts = list(sharding.to_decide.values())
+    else:
+        counts = [requests_to_decide_at_end() if is_last else request.person.requests_to_decide]
     is_unknown = None in counts or (sharding and sharding.missing and not any(counts))
     return None if is_unknown else sum(count or 0 for count in counts)
 

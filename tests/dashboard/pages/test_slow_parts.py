@@ -86,3 +86,13 @@ def test_an_old_snapshot_is_named_even_if_it_makes_the_work_table_too_slow(
         connections["keeper"].cursor().execute("SELECT fencewatch.note_snapshots()")
         superuser.execute("UPDATE held_snapshot SET since = since - interval '1 hour'")
         assert "monthly report" in text(beside_lock(superuser, "work_item", ada, "/"))
+
+
+def test_an_unchanged_poll_is_answered_without_the_count_of_requests(ada: Client, superuser: Any) -> None:
+    for _ in range(2):  # the ETag changes once a minute
+        poll = {"HX-Request": "true", "If-None-Match": ada.get("/work/")["ETag"]}
+        answer = beside_lock(superuser, "batch", ada, "/work/", **poll)
+        if answer.status_code == 304:
+            break
+    assert (answer.status_code, answer["Fencewatch-To-Decide"]) == (304, "?")
+    assert ada.get("/work/", headers=poll)["Fencewatch-To-Decide"] == "0"
