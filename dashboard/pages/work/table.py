@@ -141,7 +141,7 @@ class WorkTable(Table):
         if record.state is State.CLAIMED:
             return self._claimed(record)
         if record.state is State.QUEUED:
-            priority = f' <span class="quiet">priority {record.priority:d}</span>' if record.priority else ""
+            priority = f' <span class="quiet">· priority {record.priority:d}</span>' if record.priority else ""
             return self._queued(record) + priority
         if record.state is State.SUCCEEDED:
             return _text(record.outcome_code or "no outcome on record")
