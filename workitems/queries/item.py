@@ -210,7 +210,7 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
         newest, shown = history or ((), ())
         claims = marked(claims_of(reversed(newest[:EVENTS_READ])), newest[:EVENTS_READ], found)
         silent = silent_workers(claims, newest) if row.state is State.UNKNOWN and row.facts.may_act_late else ()
-        details = parts.read("answers, requests and references", lambda: _details(row, silent, at=at))
+        details = parts.read("answers, requests and references", functools.partial(_details, row, silent, at=at))
     lines = lines_of(shown[:EVENTS_READ], claims, folds=before_event is None)[:EVENTS_SHOWN]
     contradiction = next((event for event in newest if event.contradicts_with), None)
     if details and details["double"] and details["double"].is_open and row.state is State.SUCCEEDED:

@@ -254,8 +254,8 @@ def _queued(scope: Scope, params: dict[str, Any]) -> list[Tile]:
         for key, (count, since) in {"queued": row[:2], "unregistered": row[2:4], "pending": row[4:6]}.items()
     )
     if queued.over_threshold and row[6]:
-        asked = {"at": params["at"], "tenants": None if scope.sees_all else list(scope.tenants)}
-        queued = replace(queued, waits_for_limits=not fetch_row(statements(_SQL)["is_late"], asked, using=DASHBOARD)[0])
+        given = {"at": params["at"], "tenants": None if scope.sees_all else list(scope.tenants)}
+        queued = replace(queued, waits_for_limits=not fetch_row(statements(_SQL)["is_late"], given, using=DASHBOARD)[0])
     return [queued, *others]
 
 
