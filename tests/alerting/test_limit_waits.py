@@ -142,3 +142,10 @@ def test_a_takeover_that_waits_for_a_limit_is_not_late(running: Any, superuser: 
     assert metric("stalled_age_seconds", ',why="lease_over"') > 600
     drain(superuser)
     assert metric("stalled_age_seconds", ',why="lease_over"') < 600
+
+
+def test_a_claim_that_the_limit_refuses_marks_the_end_of_the_wait(running: Any) -> None:
+    limit(ONE)
+    assert not protocol.claim(job_type="test.job", worker="host/1/aaaa")
+    protocol.complete(running, outcome_code="done")
+    assert alarms() == set()
