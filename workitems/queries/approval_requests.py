@@ -12,7 +12,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import ActionToken, SecondPersonRequest, Tenant, WorkItem
-from fencewatch.workitems.queries.reading import last_value, database_clock, select, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, last_value, select, stamp_of
 from fencewatch.workitems.queries.scope import Scope
 
 SHOWN = 200
