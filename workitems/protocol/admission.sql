@@ -321,7 +321,7 @@ BEGIN
              CROSS JOIN LATERAL (SELECT * FROM fencewatch.work_item i
                                   WHERE i.tenant_id = c.tenant_id AND i.operation_id = c.operation_id
                                   LIMIT 1) w
-             WHERE w.job_type = of_type AND w.claimed_at >= statement_timestamp()
+             WHERE w.job_type = of_type AND w.state = 'claimed'
                AND (r.by <> 'argument' OR w.claim_limit_key IS NOT NULL) AND fencewatch.worker_may(w.tenant_id)
              GROUP BY 1, 2, 3) n
       LEFT JOIN LATERAL (SELECT s.at, s.total FROM fencewatch.limit_start s

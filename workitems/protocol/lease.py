@@ -19,6 +19,7 @@ from fencewatch.workitems.protocol import limits
 from fencewatch.workitems.states import LEGACY, Target
 
 PROTOCOL = statements(Path(__file__).with_name("protocol.sql"))
+_LIMITED = statements(Path(__file__).with_name("limited_claim.sql"))
 FOREIGN = "?"  # work_item.effect_system after a worker or job that may have used its own idempotency key
 COUNTED = 5_000  # `due` counts the items of each partition only if fewer than this many are due
 OLDEST = {"limited": False, "by_partition": False, "digests": [], "priorities": [], "heads": [], "shares": []}
@@ -181,7 +182,7 @@ def claim(
 def _with_payloads(claims: list[Claim], *, using: str) -> list[Claim]:
     references = {"tenants": [one.tenant_id for one in claims], "refs": [one.payload_ref for one in claims]}
     try:
-        bodies = fetch_all(PROTOCOL["small_payloads"], references, using=using)
+        bodies = fetch_all(_LIMITED["small_payloads"], references, using=using)
     except DatabaseError:  # the claims have committed, and each can still read its payload
         return claims
     return [one._replace(payload=body) for one, (body,) in zip(claims, bodies, strict=True)]
@@ -259,7 +260,7 @@ def _claim_text(overdue: bool, by_partition: bool, limited: bool) -> str:
     """Return the claim statement with its choices as constants, so that the plan has only the branch that is used."""
     text = PROTOCOL["claim"].replace("%(overdue)s", str(overdue)).replace("%(by_partition)s", str(by_partition))
     text = text.replace("%(limited)s", str(limited))
-    return shortened(PROTOCOL["claim_limited"].replace("{claim}", text) if limited else text)
+    return shortened(_LIMITED["claim_limited"].replace("{claim}", text) if limited else text)
 
 
 @contextmanager

@@ -18,7 +18,7 @@
 -- Claim items of one job type: `overdue` ones, whose lease has expired, for a worker that runs nothing else; or due ones
 -- (one at a time at target D). Those are a number of the oldest from each given partition, or else the oldest of all.
 -- Zero rows: there are none, or other workers were quicker. The items of a `limited` job type are chosen by
--- admission.sql, and this statement then runs inside claim_limited.
+-- admission.sql, and this statement then runs inside that of limited_claim.sql.
 --
 -- `has_slots` promises that each item of target D starts at once. Several are then claimed together.
 --
@@ -128,23 +128,6 @@ RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_ow
           date_part('epoch', w.claimed_at - w.pending_since) AS pending_seconds, w.claim_priority,
           -- For the high-water mark.
           (pg_current_wal_insert_lsn() - '0/0')::bigint AS lsn;
-
--- name: claim_limited
--- Run `claim` for a job type with limits, and record the starts, in one statement.
-WITH claimed AS (
-{claim}
-),
-noted AS MATERIALIZED (
-    SELECT fencewatch.note_starts(%(job_type)s, array_agg(c.tenant_id::text), array_agg(c.operation_id::text))
-      FROM claimed c)
-SELECT c.* FROM claimed c CROSS JOIN noted;
-
--- name: small_payloads
--- Return the payloads that `claim` would have returned, in the order of the references.
-SELECT (SELECT p.body FROM fencewatch.payload p
-         WHERE p.tenant_id = c.tenant_id AND p.payload_ref = c.payload_ref AND octet_length(p.body) <= 8192)
-  FROM unnest(%(tenants)s::text[], %(refs)s::text[]) WITH ORDINALITY AS c (tenant_id, payload_ref, place)
- ORDER BY c.place;
 
 -- name: due
 -- Return, by job type, the seconds until its first queued item is due, and whether a lease expired some seconds ago.
