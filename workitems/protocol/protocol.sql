@@ -86,7 +86,8 @@ UPDATE fencewatch.work_item w
                                    LIMIT p.share
                                      FOR UPDATE SKIP LOCKED) mine (at)
                             WHERE p.tenant_digest <> ALL ((SELECT fencewatch.resting_tenants())::bytea[])
-                            LIMIT (SELECT CASE WHEN d.target = 'D' AND NOT %(has_slots)s THEN 1 ELSE %(limit)s::bigint END
+                            LIMIT (SELECT CASE WHEN d.target = 'D' AND NOT %(has_slots)s THEN 1
+                                               ELSE %(limit)s::bigint END
                                      FROM fencewatch.job_type d
                                     WHERE d.name = %(job_type)s))
                      ELSE
