@@ -52,6 +52,13 @@ def test_a_claim_takes_no_more_than_its_limit(tenants):
     assert len(claim(dict.fromkeys(partitions().values(), 2), limit=3)) == 3
 
 
+def test_items_of_target_d_are_claimed_one_at_a_time(tenants):
+    add_job_type(target="D", max_attempts=1)
+    for number in range(4):
+        enqueue(tenants[number % 2], f"op-{number}")
+    assert len(claim(dict.fromkeys(partitions().values(), 2))) == 1
+
+
 @pytest.mark.parametrize(
     "change",
     [

@@ -1,4 +1,4 @@
-"""Items of target D are claimed only for free slots, and a plain `@job` starts with one write, its stamp."""
+"""A plain `@job` starts with one write, its stamp."""
 
 from functools import wraps
 from typing import Any
@@ -13,41 +13,8 @@ from fencewatch.workitems.jobs.stores import payload_store
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import State
 from fencewatch.workitems.worker.attempt import carry_out
-from fencewatch.workitems.worker.runner import ClaimOutcome, work_until_idle
-from tests.factories.items import let_leases_run_out, row
+from tests.factories.items import row
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
-
-SLOTS, ITEMS = 3, 60
-
-
-def test_one_claim_fills_the_free_slots_and_takes_no_more(tenants: tuple[str, str], superuser: Any) -> None:
-    claimed = []
-
-    def counts(work: Work) -> str:
-        work.begin()
-        claimed.append(superuser.execute("SELECT count(*) FROM work_item WHERE state = 'claimed'").fetchone()[0])
-        return "done"
-
-    job = define_and_sync(Target.D, counts)
-    for number in range(ITEMS):
-        enqueue(tenants[0], f"op-{number}", job=job)
-
-    assert work_until_idle([job], seconds=60, concurrency=SLOTS) == {ClaimOutcome.COMPLETED: ITEMS}
-    assert max(claimed) == SLOTS
-    ((claims,),) = superuser.execute("SELECT count(DISTINCT xmin::text) FROM work_event WHERE verb = 'claim'")
-    assert claims < ITEMS
-
-
-def test_a_crash_leaves_only_the_started_items_of_a_claim_in_doubt(tenants: tuple[str, str], superuser: Any) -> None:
-    job = define_and_sync(Target.D)
-    for number in range(SLOTS):
-        enqueue(tenants[0], f"op-{number}", job=job)
-    started, *_ = protocol.claim(job_type=job.name, worker="host/1/aaaa", limit=SLOTS, has_slots=True)
-    protocol.begin(started)
-    let_leases_run_out(superuser)
-
-    assert protocol.sweep() == protocol.Swept(queued=SLOTS - 1, failed_terminal=0, unknown=1)
-    assert state_and_outcome(tenants[0], started.operation_id)[0] == "unknown"
 
 
 def steps_of(tenant: str, *, is_wrapped: bool = False, is_late: bool = False, fails: Verb | None = None) -> list[str]:

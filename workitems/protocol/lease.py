@@ -23,7 +23,6 @@ _LIMITED = statements(Path(__file__).with_name("limited_claim.sql"))
 FOREIGN = "?"  # work_item.effect_system after a worker or job that may have used its own idempotency key
 COUNTED = 5_000  # `due` counts the items of each partition only if fewer than this many are due
 OLDEST = {"limited": False, "by_partition": False, "digests": [], "priorities": [], "heads": [], "shares": []}
-OLDEST |= {"has_slots": False}
 
 
 class Claim(NamedTuple):
@@ -122,7 +121,6 @@ def claim(
     alone: bool | None = None,
     fingerprint: str | None = None,
     with_payload: bool = False,
-    has_slots: bool = False,
     since: datetime | None = None,
     shares: Mapping[Partition, int] | None = None,
     takes_over: bool = True,
@@ -142,9 +140,6 @@ def claim(
     Only items that the job type's limits admit are claimed, at most 50 at once. `limited` says whether it has any, which
     saves a query. A limit by an argument needs the payload `store`, unless payloads are in the database.
 
-    `has_slots` promises that `limit` handlers can start at once. Several items of target D are then claimed together,
-    unless the job type has limits.
-
     Raises: RuntimeError inside a transaction, because a claim must commit before a worker acts on it. BadJobType for
     `legacy`, whose rows belong to foreign workers.
 
@@ -159,7 +154,6 @@ def claim(
         "job_type": job_type,
         "worker": worker,
         "alone": alone,
-        "has_slots": has_slots,
         "fingerprint": fingerprint,
         "with_payload": with_payload,
         "since": since,
@@ -232,8 +226,7 @@ def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
     """Claim items without the safety checks of `claim`. Other callers must roll their transaction back afterwards."""
     before, parameters = time.monotonic(), {**OLDEST, **parameters}
     # A limited claim takes turns by itself. A worker that froze in the middle of a pipeline would keep that lock.
-    connection, is_small = connections[using], parameters["limit"] <= 1 or parameters["has_slots"]
-    takes_turn = not is_small and not parameters["limited"]
+    connection, takes_turn = connections[using], parameters["limit"] > 1 and not parameters["limited"]
     with watch_replication(using) as watch, _one_trip(using) if takes_turn else nullcontext():
         if takes_turn:
             connection.cursor().execute("SELECT fencewatch.await_turn(%s)", [parameters["job_type"]])

@@ -15,12 +15,10 @@
 -- that result shows that a claim is lost.
 
 -- name: claim
--- Claim items of one job type: `overdue` ones, whose lease has expired, for a worker that runs nothing else; or due ones
--- (one at a time at target D). Those are a number of the oldest from each given partition, or else the oldest of all.
--- Zero rows: there are none, or other workers were quicker. The items of a `limited` job type are chosen by
--- admission.sql, and this statement then runs inside that of limited_claim.sql.
---
--- `has_slots` promises that each item of target D starts at once. Several are then claimed together.
+-- Claim items of one job type: `overdue` ones, whose lease has expired, for a worker that runs nothing else; or due
+-- ones (one at a time at target D). Those are a number of the oldest from each given partition, or else the oldest of
+-- all. The items of a `limited` job type are chosen by admission.sql, and this statement then runs inside that of
+-- limited_claim.sql. Zero rows: there are none, or other workers were quicker.
 --
 -- An overdue item needs an attempt left, unless it shared its process with others: any of them may have crashed it, so
 -- that claim does not count.
@@ -86,8 +84,7 @@ UPDATE fencewatch.work_item w
                                    LIMIT p.share
                                      FOR UPDATE SKIP LOCKED) mine (at)
                             WHERE p.tenant_digest <> ALL ((SELECT fencewatch.resting_tenants())::bytea[])
-                            LIMIT (SELECT CASE WHEN d.target = 'D' AND NOT %(has_slots)s THEN 1
-                                               ELSE %(limit)s::bigint END
+                            LIMIT (SELECT CASE d.target WHEN 'D' THEN 1 ELSE %(limit)s::bigint END
                                      FROM fencewatch.job_type d
                                     WHERE d.name = %(job_type)s))
                      ELSE
@@ -105,8 +102,7 @@ UPDATE fencewatch.work_item w
                                                      WHERE d.name = %(job_type)s),
                                                    false))
                             ORDER BY q.available_at
-                            LIMIT coalesce((SELECT CASE WHEN d.target = 'D' AND NOT %(has_slots)s THEN 1
-                                                        ELSE %(limit)s::bigint END
+                            LIMIT coalesce((SELECT CASE d.target WHEN 'D' THEN 1 ELSE %(limit)s::bigint END
                                               FROM fencewatch.job_type d
                                              WHERE d.name = %(job_type)s),
                                            0)
@@ -134,8 +130,8 @@ RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_ow
 -- Return, by job type, the seconds until its first queued item is due, and whether a lease expired some seconds ago.
 -- Leases are checked only without `since` (worker/claim_cursor.py). Job types on hold are omitted.
 --
--- There is a row for each partition that has items due, with their number. If `most` items or more are due, they are not
--- read. Instead the query skips through the index from one partition to the next, and their numbers are null.
+-- There is a row for each partition that has items due, with their number. If `most` items or more are due, they are
+-- not read. Instead the query skips through the index from one partition to the next, and their numbers are null.
 SELECT t.name, date_part('epoch', q.available_at - clock_timestamp()) AS due_in,
        o.found IS NOT NULL AS overdue,
        least(q.available_at, asked.at) AS since,

@@ -208,7 +208,6 @@ class Engine:
             worker=self.worker,
             limit=limit,
             alone=self.slots == 1,
-            has_slots=lane.job.target == Target.D,  # its lane does not prefetch
             fingerprint=lane.job.fingerprint,
             with_payload=type(self._store) is PostgresPayloads,
             since=self._cursor.since.get(lane.job.name),

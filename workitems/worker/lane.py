@@ -40,8 +40,7 @@ class Lane:
         return 0 if self._misses else self._at_once(max(free, self._ahead()))
 
     def _at_once(self, items: int) -> int:
-        is_single = self.job.target == Target.D and self.job.limits  # `admit` returns one at a time
-        return min(items, 1 if self._misses or is_single else MAX_BATCH)
+        return min(items, 1 if self._misses or self.job.target == Target.D else MAX_BATCH)
 
     def missing(self, free: int) -> int:
         """Return how many of the worker's items must finish before it claims more items of this job type.
