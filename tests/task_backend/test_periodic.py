@@ -14,7 +14,7 @@ from tests.fixtures.cluster import TENANTS
 from tests.task_backend.tasks import CALLS, work
 
 
-@task(takes_context=True)
+@task(takes_context=True, priority=7)
 @job_options(cron=YEARLY, cron_arguments={"share": 1.0}, cron_tenants=list(TENANTS)[:1])
 def close(context: Any, share: float) -> None:
     CALLS.append((f"{context.work.scheduled_at:%FT%TZ}", repr(share), context.task_result.kwargs))
@@ -40,7 +40,7 @@ def test_a_periodic_task_runs_with_its_arguments_in_its_own_queue(superuser: Any
     tick(registry.job_types(), by_queue["default"].name)
     work(close)
     assert [(new_year(superuser), "1.0", {"share": 1.0})] == CALLS
-    assert superuser.execute("SELECT state FROM work_item").fetchall() == [("succeeded",)]
+    assert superuser.execute("SELECT state, claim_priority FROM work_item").fetchall() == [("succeeded", 7)]
 
 
 @pytest.mark.parametrize(

@@ -107,6 +107,7 @@ def _register(task: Any, given: dict[str, Any]) -> TaskJob:
         "owner": task.module_path.partition(".")[0],
         "schema": {VERSION: payload.schema_of(task)},
         **({} if any(given.get(target) for target in options.TARGETS) else {"lease": LEASE}),
+        **({} if given.get("cron") is None else {"priority": int(task.priority)}),  # other runs bring their own
     }
     by_queue: dict[str, JobType] = {}
     # Keys are per job type, so a task with a key has only one.
