@@ -1,17 +1,24 @@
 """Workers serve tenants in turn, and higher priorities first, without starving anybody."""
 
 from collections import Counter
+from dataclasses import replace
+from datetime import timedelta
 from itertools import pairwise
+from threading import Barrier
 
 import pytest
 
+from fencewatch import Limit
+from fencewatch.workitems import protocol
 from fencewatch.workitems.db.tenancy import add_tenant
-from fencewatch.workitems.jobs import Target
+from fencewatch.workitems.jobs import Target, job_type_table
 from fencewatch.workitems.protocol import lease
-from fencewatch.workitems.worker import backlog
+from fencewatch.workitems.worker import backlog, engine, limited_backlog
+from fencewatch.workitems.worker.claim_cursor import ClaimCursor
 from fencewatch.workitems.worker.runner import work_until_idle
 from tests.factories.items import guard_off
 from tests.factories.jobs import define_and_sync, enqueue
+from tests.factories.limits import NAME, add, limited, pass_time
 
 
 class Queue:
@@ -105,3 +112,51 @@ def test_items_that_are_not_due_take_no_turn(queue, tenants, superuser):
     (due,) = lease.due({"billing.refund": None}).values()
     assert [(one.tenant_id, one.priority) for one in due.partitions] == [(tenants[0], 0)]
     assert work_until_idle(queue.jobs.values(), seconds=60, concurrency=4).total() == 5
+
+
+@pytest.mark.parametrize("other", [{"tenant": 1, "priority": 0}, {"tenant": 0, "priority": -5}])
+def test_turns_under_a_limit_go_on_from_one_wake_up_to_the_next(tenants, superuser, other):
+    queue, cursor = Queue(superuser), ClaimCursor()
+    job = queue.jobs[NAME] = limited(Limit(starts=1, per=timedelta(hours=1)))
+    queue.add(tenants[0], "busy", 12, job=NAME)
+    queue.add(tenants[other["tenant"]], "other", job=NAME, priority=other["priority"])
+    for _ in range(10):
+        assert work_until_idle([job], seconds=60, concurrency=4, lookout=cursor).total() == 1
+        pass_time(superuser, 3_601)
+    assert queue.claimed().index("other") == (1 if other["tenant"] else 9)
+
+
+def test_a_job_that_runs_at_most_once_uses_all_places_of_its_limit(tenants, superuser):
+    three = Barrier(3, timeout=30)
+    job = limited(Limit(running=3), target=Target.D, handler=lambda work: work.begin() or f"place_{three.wait()}")
+    add(job, tenants[0], "a", 6)
+    work_until_idle([job], seconds=60, concurrency=10)
+    assert superuser.execute("SELECT DISTINCT state FROM work_item").fetchall() == [("succeeded",)]
+
+
+def test_job_types_that_share_a_limit_take_turns(tenants, superuser, monkeypatch):
+    monkeypatch.setattr(limited_backlog, "CHECK_SECONDS", (3_600, 3_600))  # as if each job took long
+    job = limited(Limit(running=1), former_names=["billing.old"])
+    queue = Queue(superuser)
+    queue.jobs = {one.name: one for one in (job, *job.copies)}
+    for name in queue.jobs:
+        queue.add(tenants[0], name, 20, job=name)
+    queue.run(concurrency=4)
+    assert min(queue.claimed()[:20].count(name) for name in queue.jobs) >= 5
+
+
+def test_a_worker_rests_when_a_deploy_has_replaced_its_definition(queue, tenants, monkeypatch):
+    for tenant in tenants:
+        queue.add(tenant, "old", 5)
+    (old,) = queue.jobs.values()
+    claim, claims = protocol.claim, []
+
+    def deploy_and_claim(**options):
+        job_type_table.sync({old.name: replace(old, priority=1)})
+        claims.append(claim(**options))
+        return claims[-1]
+
+    monkeypatch.setattr(protocol, "claim", deploy_and_claim)
+    monkeypatch.setattr(engine, "BUSY_POLL_SECONDS", 0)  # as with so many tenants that a poll comes before the last
+    work_until_idle([old], seconds=60, stop=lambda: len(claims) > 10)
+    assert claims == [[]]

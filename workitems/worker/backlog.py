@@ -34,6 +34,10 @@ class Backlog:
         """Return the highest priority that waits."""
         return max(map(max, self._tenants.values()), default=0)
 
+    def continue_turns_of(self, earlier: "Backlog") -> None:
+        """Take over whose turn it is from the backlog that this one replaces, as at each wake-up under Celery."""
+        self._served, self._lead, self._numbers = earlier._served, earlier._lead, earlier._numbers
+
     def exceeds(self, items: int) -> bool:
         """Return whether more than this many items wait."""
         return any((items := items - one.items) < 0 for of in self._tenants.values() for one in of.values())

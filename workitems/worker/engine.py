@@ -5,7 +5,7 @@
 
 import logging
 import time
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable
 from contextlib import nullcontext, suppress
 from itertools import batched, chain, count
@@ -90,6 +90,8 @@ class Engine:
             for name, job in self.job_types.items()
             if job.limits is not None
         }
+        for name, backlog in self._limited.items():
+            backlog.continue_turns_of(self._cursor.backlogs[name])
         self._cursor.backlogs.update(self._limited)
         self._cursor.since.update(dict.fromkeys(self._limited))
         budget.open(options.WORKER_CONNECTIONS)
@@ -202,7 +204,6 @@ class Engine:
     def _take(self, lane: Lane, shares: Shares | None, limit: int, *, first: bool = False) -> int:
         """Claim up to `limit` items of a job type and return their number. With `first`, they pass the prefetched."""
         self._writer.connect()
-        lane.last_claim = next(_claim_numbers)
         claims = protocol.claim(
             job_type=lane.job.name,
             worker=self.worker,
@@ -222,6 +223,7 @@ class Engine:
         lane.is_overdue &= any(claim.attempts > 1 for claim in claims)  # takeovers come first
         lane.is_due = bool(self._cursor.backlogs[lane.job.name]) or (lane.is_overdue and self.slots == 1)
         if claims:
+            lane.last_claim = next(_claim_numbers)
             self._start(lane, claims, first=first)
             self._last_claimed.append(lane)
         elif shares is not None:
@@ -260,6 +262,8 @@ class Engine:
             Work(claim, lane.job, store=self._store, using=self._using, send=self._writer.send) for claim in claims
         ]
         self._claims.add(lane, works)
+        if lane.job.limits is not None:
+            self._follow_limits()  # before they can end
         if lane.job.is_async:
             if self._loop is None:
                 self._delays.watch_loop()
@@ -291,12 +295,23 @@ class Engine:
             for work, how in zip(works, ended, strict=True):
                 self._claims.end(work, how)
 
+    def _follow_limits(self) -> None:
+        """Tell each limited job type which places this worker holds, also for job types that share its limits."""
+        held = tuple(self._claims.held) if any(self.lanes[name].held for name in self._limited) else ()
+        tenants = defaultdict(list)
+        for work in held:
+            if work.job.limits is not None:
+                tenants[work.job.limits.of].append(work.claim.tenant_id)
+        for name, backlog in self._limited.items():
+            lane = self.lanes[name]
+            assert lane.job.limits is not None
+            backlog.follow(tenants[lane.job.limits.of])
+            lane.is_due |= bool(backlog)
+
     def _waiting(self) -> list[Lane]:
         """Return this worker's state object (`Lane`) for each job type that has due items and is not paused."""
-        for name, backlog in self._limited.items():
-            held = tuple(self._claims.held) if self.lanes[name].held else ()
-            backlog.follow(work.claim.tenant_id for work in held if work.job.name == name)
-            self.lanes[name].is_due |= bool(backlog)
+        if self._limited:
+            self._follow_limits()
         now = time.monotonic()
         due = [lane for lane in self.lanes.values() if lane.is_due and lane.paused_until <= now]
         return [lane for lane in due if not lane.job.is_async] if self._delays.is_loop_blocked else due
@@ -317,6 +332,8 @@ class Engine:
         backlogs = self._cursor.backlogs
         found = {name: due for name, due in found.items() if due.due_in is not None or due.overdue or backlogs[name]}
         ours = job_type_table.matching({name: self.job_types[name] for name in found}, using=self._using)
+        for name in found.keys() - ours.keys():  # its claims would get nothing, tenant after tenant
+            self.lanes[name].is_due = False
         for name, job in ours.items():
             self.lanes[name].job = job
             self.lanes[name].is_overdue |= found[name].overdue
@@ -359,7 +376,7 @@ class Engine:
         for name, backlog in self._limited.items():
             if not self.lanes[name].is_due and (pause := backlog.seconds_to_wait()) is not None:
                 seconds = min(seconds, pause)
-                if self.lanes[name].held:  # the end of any claim may free a place
+                if any(self.lanes[one].held for one in self._limited):  # the end of any claim may free a place
                     self._claims.notify_at = held - 1
         if len(self._claims.held) > self._claims.notify_at or not self._claims.held:
             seconds = min(seconds, WATCH_SECONDS) if self._claims.held else seconds
