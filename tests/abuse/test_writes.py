@@ -237,7 +237,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("lost_seals", "why_seal_is_missing", "enter_lost_seals"),
         *CHECK_IN,
         "suspend",
-        "pauses",
+        *("pauses", "periodic_jobs"),
         *("archive", "keep_publication", "retire", "seal", "seal_numbered", "sweep"),
         *("close_notice", "keep_channels", "notice_channels", "open_notice", "waiting_work", "forget"),
         "run_batch",

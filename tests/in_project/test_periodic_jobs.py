@@ -36,3 +36,10 @@ def test_a_worker_runs_the_job_in_the_time_zone_of_the_project(host: Host) -> No
     host.start_worker()
     host.wait(lambda: host.records("ran"), "the job ran")
     assert host.records("ran")[0] | {"at": ""} == {"at": "", "zone": "Europe/Berlin", "days": 30}
+
+
+def test_check_warns_when_a_second_tenant_stops_the_job(host: Host) -> None:
+    host.write_jobs(JOB % ('cron="0 6 * * *"', "=1"))
+    assert "W021" not in host.manage("check", "--database", "default")
+    host.fencewatch("tenant", "add", "second")
+    assert "billing.report: (fencewatch.W021) This periodic job is not" in host.manage("check", "--database", "default")

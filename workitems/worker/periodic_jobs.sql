@@ -119,4 +119,4 @@ CREATE POLICY owner_all ON periodic_job TO fencewatch_owner USING (true) WITH CH
 ALTER TABLE job_type ENABLE ALWAYS TRIGGER follow_schedule;
 GRANT EXECUTE ON FUNCTION fencewatch.poll_schedule, fencewatch.unscheduled_tenants, fencewatch.note_scheduled
     TO fencewatch_worker;
-GRANT EXECUTE ON FUNCTION fencewatch.periodic_jobs TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.periodic_jobs TO fencewatch_web, fencewatch_keeper;

@@ -142,6 +142,11 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
     UNION ALL
     SELECT 'trouble', NULL, t.kind, 1 FROM fencewatch.common_troubles() t WHERE (SELECT fencewatch.suspension()) IS NULL
     UNION ALL
+    SELECT 'job_trouble', t.name, p.problem, 1
+      FROM fencewatch.periodic_job p
+      JOIN fencewatch.job_type t ON t.name = p.job_type
+     WHERE p.problem = 'tenant_needed' AND t.renamed_to IS NULL AND (SELECT fencewatch.suspension()) IS NULL
+    UNION ALL
     SELECT 'job_trouble', t.job_type, t.kind, 1
       FROM fencewatch.work_troubles(NULL, 1) t
      WHERE (SELECT fencewatch.suspension()) IS NULL

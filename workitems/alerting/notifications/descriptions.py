@@ -85,6 +85,12 @@ ONE_JOB_TYPE = {
         meanwhile="Its queued items wait until the check passes. Claimed items go on.",
         next_step="Fix what the page “Go or no-go” reports. Then click “Check now” there.",
     ),
+    "tenant_needed": Description(
+        title="The periodic job {job_type} is not enqueued",
+        meanwhile="It names no tenants, and there is not exactly one. Other job types are not affected.",
+        next_step='Give the job the option `cron_tenants="all"`, or a list of tenant ids, and deploy it.',
+        runbook="",
+    ),
     "held": Description(
         title="{job_type} is on hold",
         meanwhile="Its queued items wait until then. Claimed items go on. Other job types are not affected.",

@@ -139,6 +139,8 @@ def health_problems(scope: Scope, *, using: str = DASHBOARD) -> tuple[HealthProb
         " UNION ALL SELECT p.kind, p.since, p.job_type,"
         " coalesce((SELECT d.waiting FROM due d WHERE d.kind = p.job_type), 0), p.held_until, '', ''"
         " FROM fencewatch.pauses() p"
+        " UNION ALL SELECT problem, NULL, job, 0, NULL, '', '' FROM fencewatch.periodic_jobs()"
+        " WHERE problem = 'tenant_needed' AND job_type = job"
         " UNION ALL SELECT 'old_snapshot', since, '', 0, NULL, '', holder FROM fencewatch.old_snapshot()"
         " UNION ALL SELECT 'no_file_keeper', since, '', 0, NULL, '', '' FROM fencewatch.without_keeper_since() since"
         " UNION ALL SELECT 'undone', since, '', 0, NULL, '', '' FROM fencewatch.undone_at() since"
@@ -159,6 +161,8 @@ def problems_to_notify(tenants: Sequence[bytes], *, using: str) -> tuple[HealthP
     sql = (
         "SELECT * FROM fencewatch.troubles_to_tell(%s::bytea[])"
         " UNION ALL SELECT kind, since, job_type, 0, held_until, '' FROM fencewatch.pauses()"
+        " UNION ALL SELECT problem, NULL, job, 0, NULL, '' FROM fencewatch.periodic_jobs()"
+        " WHERE problem = 'tenant_needed' AND job_type = job"
     )
     found = _merged(
         common_problems(using=using), _read(_WITH_FOREIGN.format(sql), [list(tenants) or None], using=using)

@@ -15,7 +15,7 @@ from django.db import connections
 
 from fencewatch.workitems.conf import environment, options
 from fencewatch.workitems.db import stand_in
-from fencewatch.workitems.errors import BadJobType, NotSetUp, TenantNeeded, UnknownTenant
+from fencewatch.workitems.errors import BadJobType, LivesElsewhere, NotSetUp, TenantNeeded, UnknownTenant
 from fencewatch.workitems.jobs import producer, registry
 from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
 from fencewatch.workitems.jobs.definition import JobType
@@ -109,6 +109,24 @@ def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) ->
         return [*unproven_look_ups(_jobs().values(), using=options.DATABASE)]
     except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
         return []
+
+
+@register(Tags.database)
+def check_schedules(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
+    """Django system check: warn of periodic jobs that name no tenants, unless there is exactly one tenant."""
+    if options.DATABASE not in (databases or ()) or stand_in.current():
+        return []
+    try:
+        jobs = [job for job in _jobs().values() if job.schedule and not job.schedule.tenants and not job.is_former_name]
+        if jobs:
+            producer.ask("SELECT fencewatch.tenant_of(NULL)", [], using=options.DATABASE)
+    except TenantNeeded:
+        message = "This periodic job is not enqueued, because it names no tenants and there is not exactly one."
+        hint = 'Add cron_tenants="all", or a list such as cron_tenants=["acme"].'
+        return [checks.Warning(message, hint=hint, obj=job.name, id="fencewatch.W021") for job in jobs]
+    except (BadJobType, ImproperlyConfigured, NotSetUp, LivesElsewhere):  # reported above, or there is one tenant
+        pass
+    return []
 
 
 @register(Tags.database)
