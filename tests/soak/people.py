@@ -19,7 +19,7 @@ from tests.soak.installation import Site
 REASON = "The record of the target says so"
 AT_ONCE = 200  # items of one batch
 DOUBLES = re.compile(r'data-double="open".*?</li>', re.DOTALL)
-ROW = re.compile(r'name="item" value="([^"]+)".*?"c-type">([^<]+)<.*?"c-tenant">([^<]+)<')
+ROW = re.compile(r'name="item" value="([^"]+)".*?"c-type">([^<]+)<.*?"c-tenant">(.+?)</td>')
 
 
 class Interrupted(Exception):
