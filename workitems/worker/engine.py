@@ -45,6 +45,7 @@ log = logging.getLogger(__name__)
 POLL_SECONDS = (0.005, 2.0)  # the shortest and longest pause between polls for due items
 BUSY_POLL_SECONDS = 0.1  # a busy worker still polls this often
 IDLE_SECONDS = 0.04  # after this long without work, a worker polls less and less often
+START_SECONDS = 0.002  # for a job to start, before a poll competes with it for the interpreter
 GUESS_FROM = 5  # free slots
 RESERVE_FROM = 10  # of this many slots or connections, a backlog leaves one to other tenants
 WATCH_SECONDS = 0.5
@@ -189,6 +190,7 @@ class Engine:
             return
         if self._free(lane) >= GUESS_FROM and not self._delays.is_loop_blocked and self._take(lane, None, 1):
             self._pause = IDLE_SECONDS
+            self._wakeup.wait(START_SECONDS)
 
     def _in_order(self) -> list[Lane]:
         """Return the job types that have due items: the highest priority first, and otherwise in round-robin order."""
