@@ -180,6 +180,17 @@ def test_a_poll_does_not_read_a_long_backlog() -> None:
     assert "Seq Scan on work_item" not in plan, plan
 
 
+@pytest.mark.usefixtures("busy")
+def test_a_sweep_reads_only_claimed_items(shared: Busy) -> None:
+    superuser = shared.database.superuser
+    read = "SELECT seq_tup_read + idx_tup_fetch FROM pg_stat_xact_user_tables WHERE relid = 'work_item'::regclass"
+    with superuser.transaction(force_rollback=True):
+        (before,) = superuser.execute(read).fetchone()
+        assert superuser.execute("SELECT * FROM sweep(1)").fetchall() == []
+        (after,) = superuser.execute(read).fetchone()
+    assert after - before <= 2 * IN_FLIGHT
+
+
 def test_worker_connections_plan_generically(database: Any) -> None:
     for alias in ("worker", "keeper"):
         with connections[alias].cursor() as cursor:

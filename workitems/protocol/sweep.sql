@@ -40,7 +40,7 @@ BEGIN
            AND w.attempts >= w.max_attempts
            AND (t.target <> 'D' AND fencewatch.ran_beside_others(w)) IS NOT TRUE   -- a worker takes it over
            AND w.lease_expires_at < (SELECT clock_timestamp())
-         ORDER BY w.tenant_id, w.operation_id
+         ORDER BY w.tenant_id || '', w.operation_id   -- or the planner may read the whole primary key for its order
          LIMIT max_rows
            FOR UPDATE OF w SKIP LOCKED)
     UPDATE fencewatch.work_item w
