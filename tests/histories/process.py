@@ -41,18 +41,18 @@ _OF_FUNCTION = {
     "fencewatch.complete_claims": "outcome",
 }
 _of_thread = threading.local()
-_run = libpq.run
+_run = libpq.run_all
 
 
-def _run_watched(session: Any, sql: str, values: Any = ()) -> Any:
+def _run_watched(session: Any, statements: Any) -> Any:
     """Let the statements that bypass Django's execute wrappers stop too. Other threads are not affected."""
     if (process := getattr(_of_thread, "process", None)) is None:
-        return _run(session, sql, values)
-    context = {"connection": connections["worker"]}
-    return process._statement(lambda *_: _run(session, sql, values), sql, values, False, context)
+        return _run(session, statements)
+    sql, context = "; ".join(sql for sql, _ in statements), {"connection": connections["worker"]}
+    return process._statement(lambda *_: _run(session, statements), sql, (), False, context)
 
 
-libpq.run = _run_watched
+libpq.run_all = _run_watched
 
 
 @dataclass(frozen=True)

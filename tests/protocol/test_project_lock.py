@@ -9,8 +9,11 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.jobs import Target
-from fencewatch.workitems.protocol import Claim
+from fencewatch.workitems.protocol import Claim, Verb, Write
+from fencewatch.workitems.protocol.locks import FunctionLock
+from fencewatch.workitems.protocol.writes import send
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
 
@@ -142,3 +145,14 @@ def test_only_a_running_job_reaches_payloads(tenants: tuple[str, str], project: 
         with pytest.raises(psycopg.errors.InsufficientPrivilege, match="only a running job"):
             ask(wrong)
     assert ask(claim.worker) is result
+
+
+def test_the_commit_does_not_follow_a_completion_that_finds_no_claim(tenants: tuple[str, str]) -> None:
+    claim = claimed(tenants[0])
+    held = FunctionLock([claim], silence=60, using="worker")
+
+    with pytest.raises(OwnershipLost), held.transaction():  # noqa: PT012 - the error must end the transaction
+        assert send([Write(Verb.COMPLETE, claim, "by_handler")], using="worker") == ["succeeded"]
+        held.complete([claim], "done")
+
+    assert row(tenants[0])["state"] == "claimed"

@@ -11,6 +11,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
 from fencewatch.workitems.errors import BadHandler
+from fencewatch.workitems.jobs import job_connections
 from fencewatch.workitems.jobs.routes import shard_of
 
 # The statements that a type A handler may send to another database: reads, and Django's connection and transaction
@@ -27,18 +28,28 @@ def all_mean(fenced: BaseDatabaseWrapper, *, of_worker: str) -> Iterator[None]:
 
     `fenced` holds the job's transaction. All other connections become read-only.
     """
-    others = {alias: other for alias in connections if (other := connections[alias]) is not fenced}
-    leads_there = _test_for(fenced)
-    rebound = [alias for alias, other in others.items() if alias == of_worker or leads_there(other)]
+    made, leads_there = job_connections.by_alias(), _test_for(fenced)
+    others, rebound = {}, []
+    for alias, settings in connections.settings.items():
+        if (other := made.get(alias)) is fenced:
+            continue
+        if alias == of_worker or leads_there(alias, settings if other is None else other.settings_dict):
+            rebound.append(alias)
+        elif other is None:
+            other = connections[alias]
+        if other is not None:
+            others[alias] = other
     for other in others.values():
         other.execute_wrappers.append(_only_read)
     try:
-        for alias in rebound:
-            connections[alias] = fenced
+        made.update(dict.fromkeys(rebound, fenced))
         yield
     finally:
         for alias in rebound:
-            connections[alias] = others[alias]
+            if alias in others:
+                made[alias] = others[alias]
+            else:
+                made.pop(alias, None)
         for other in others.values():
             other.execute_wrappers.remove(_only_read)
 
@@ -61,18 +72,17 @@ def _means(alias: str, connection: BaseDatabaseWrapper) -> Iterator[None]:
         connections[alias] = before
 
 
-def _test_for(fenced: BaseDatabaseWrapper) -> Callable[[BaseDatabaseWrapper], bool]:
-    """Return a function that tells whether the connection `fenced` can stand in for another one."""
+def _test_for(fenced: BaseDatabaseWrapper) -> Callable[[str, dict[str, Any]], bool]:
+    """Return a function that tells whether the connection `fenced` can stand in for an alias and its settings."""
     of_project, is_own, place = options.DATABASE, options.is_own_project(), _place(fenced.settings_dict)
     declared = (of_project, f"{of_project}@{shard_of(fenced)}")
     has_role = NAME_KEY not in fenced.settings_dict
     session = None if is_own else _session(connections.settings[of_project], has_role)
 
-    def leads_there(other: BaseDatabaseWrapper) -> bool:
+    def leads_there(alias: str, settings: dict[str, Any]) -> bool:
         # A host project declares this through the option DATABASE, and the DSNs may differ.
-        if other.alias in declared:
+        if alias in declared:
             return True
-        settings = other.settings_dict
         if is_own or (not settings["NAME"] and not settings["OPTIONS"]):
             return not settings["NAME"] or _place(settings) == place
         # In a host project, another alias for the same database may use another schema, or a role that sees other rows.

@@ -1,15 +1,27 @@
 """A new thread for each call of job code, so that no `threading.local` carries values from one job to the next."""
 
 import faulthandler
+import sys
 from collections.abc import Callable
 from contextvars import copy_context
-from threading import Thread, local
+from threading import Event, Thread, local
 from typing import Any
 
 from fencewatch.workitems.jobs import job_connections, open_files
 
 _inherited: list[local] = []
 _abandoned: list[Thread] = []
+
+
+class _Started(Event):
+    """A thread's sign that it has started, for which `Thread.start` does not wait.
+
+    The caller would wake up, and compete with the job for the interpreter lock, only to wait again in `join`.
+    """
+
+    def wait(self, timeout: float | None = None) -> bool:
+        self.set()
+        return True
 
 
 def inherited[L: local](values: L) -> L:
@@ -40,12 +52,14 @@ def call[T](function: Callable[[], T]) -> T:
         ended["kept"] = job_connections.worth_keeping()
 
     thread = Thread(target=run, name="job", daemon=True)
+    if sys.version_info >= (3, 13):  # in Python 3.12, `join` fails until the thread runs
+        thread._started = _Started()  # type: ignore[attr-defined]
     try:
         thread.start()
         thread.join()
     finally:
         job_connections.adopt(ended.get("kept", []), instead_of=lent)
-        if thread.ident and "kept" not in ended:
+        if (thread.ident or thread.is_alive()) and "kept" not in ended:
             _abandoned.append(thread)
             faulthandler.dump_traceback(file=2)
     open_files.after_thread()

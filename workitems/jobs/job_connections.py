@@ -3,7 +3,7 @@
 import asyncio
 import re
 import select
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, MutableMapping, Sequence
 from contextlib import suppress
 from contextvars import Context
 from functools import cache
@@ -34,6 +34,38 @@ class _OfThread(local):
 
 
 _thread = _OfThread()
+
+
+class _ByAlias(MutableMapping[str, BaseDatabaseWrapper]):
+    """The connection objects that Django has made for the calling code."""
+
+    def __getitem__(self, alias: str) -> BaseDatabaseWrapper:
+        if not hasattr(connections._connections, alias):  # type: ignore[attr-defined]
+            raise KeyError(alias)
+        return connections[alias]
+
+    def __setitem__(self, alias: str, connection: BaseDatabaseWrapper) -> None:
+        connections[alias] = connection
+
+    def __delitem__(self, alias: str) -> None:
+        del connections[alias]
+
+    def __iter__(self) -> Iterator[str]:
+        return (alias for alias in connections if alias in self)
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+
+def by_alias() -> MutableMapping[str, BaseDatabaseWrapper]:
+    """Return the connection objects that Django has made for this thread. A change to the mapping applies to Django.
+
+    Where possible this is asgiref's own dictionary, because each access to `connections` raises and catches an exception.
+    """
+    storage = getattr(connections._connections, "_storage", None)  # type: ignore[attr-defined]
+    if type(storage) is local and asyncio._get_running_loop() is None and "cvar" not in vars(storage):
+        return vars(storage)
+    return _ByAlias()
 
 
 def changes_session(sql: object) -> bool:
@@ -86,25 +118,25 @@ def used() -> list[BaseDatabaseWrapper]:
     """Return Django's connection objects of this thread, at least those that have ever connected."""
     if _thread.used is None:
         _watch_new_connections()
-        _thread.used = list(connections.all(initialized_only=True))
+        _thread.used = list(by_alias().values())
     return _thread.used
 
 
 def worth_keeping() -> list[BaseDatabaseWrapper]:
     """Return this thread's connection objects, but not the project's closed ones, on which a job may have left values."""
-    made = connections.all(initialized_only=True)
-    return [one for one in made if one.connection is not None or NAME_KEY in one.settings_dict]
+    return [one for one in by_alias().values() if one.connection is not None or NAME_KEY in one.settings_dict]
 
 
 def adopt(given: Sequence[BaseDatabaseWrapper], *, instead_of: Sequence[BaseDatabaseWrapper] = ()) -> None:
     """Make another thread's connections this thread's. The other thread must not use them meanwhile."""
+    made = by_alias()
     for connection in instead_of:
         if connection not in given:
-            del connections[connection.alias]
+            del made[connection.alias]
     for connection in given:
         connection._thread_ident = get_ident()  # type: ignore[attr-defined]
         if connection not in instead_of:
-            connections[connection.alias] = connection
+            made[connection.alias] = connection
     _thread.used = list(given)
 
 

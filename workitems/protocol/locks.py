@@ -10,8 +10,8 @@ from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import psycopg
-from django.db import InterfaceError, OperationalError, connections, transaction
-from psycopg.errors import SerializationFailure
+from django.db import DataError, InterfaceError, OperationalError, connections, transaction
+from psycopg.errors import DivisionByZero, SerializationFailure
 
 from fencewatch.workitems.db import libpq
 from fencewatch.workitems.db.statements import array_text, is_cut_off
@@ -26,7 +26,8 @@ SELECT fencewatch.lock_claims($1, $2, $3, $4, $5), pg_backend_pid(), current_set
        current_setting('transaction_isolation'), set_config('statement_timeout', $6, true),
        set_config('idle_in_transaction_session_timeout', $7, true)
 """
-_COMPLETE = "SELECT fencewatch.complete_claims($1, $2, $3, $4, $5, $6)"
+# The commit is sent along with this statement, so a lost claim must raise an error. It does by dividing by zero.
+_COMPLETE = "SELECT 1 / (fencewatch.complete_claims($1, $2, $3, $4, $5, $6) = $7)::int"
 _SET_ROLE = "SELECT pg_catalog.current_setting('role'), pg_catalog.set_config('role', $1, true)"
 _CLAIMS = "%s::text[], %s::text[], %s::bigint[], %s::text[], %s::text[]"
 _PUT = f"SELECT fencewatch.put_payload({_CLAIMS}, %b::text, %b::text, %b::bytea)"
@@ -104,28 +105,34 @@ class FunctionLock(WorkerLock):
         order = sorted(self.claims, key=lambda claim: (claim.tenant_id, claim.operation_id))
         limits = f"{order[0].lease_seconds}s", f"{round(self.silence)}s"
         had_places, session = bool(self._places), self._connection.connection
-        with self._connection.wrap_database_errors:
-            libpq.begin(session)
-        places, pid, self._role, isolation, *_ = self._ask(_LOCK, *self._keys(order), *limits)
+        _, found = self._ask((libpq.begin_statement(session), ()), (_LOCK, [*self._keys(order), *limits]))
+        places, pid, self._role, isolation, *_ = found
         self._places = {claim: place or None for claim, place in zip(order, _PLACE.findall(places), strict=True)}
         self.is_direct = int(pid) == session.pgconn.backend_pid  # a pooler makes up its own
         return had_places or isolation != "serializable"
 
     def complete(self, held: Sequence[Claim], code: str) -> None:
-        """Mark the locked items as succeeded. Raise OwnershipLost unless all are."""
-        if int(self._ask(_COMPLETE, *self._keys(held), code)[0]) != len(held):
-            raise OwnershipLost
+        """Mark the locked items as succeeded, and commit. Raise OwnershipLost, without a commit, unless all are."""
+        self._commit(held, code)
+
+    def _commit(self, held: Sequence[Claim], code: str, *before_commit: libpq.Statement) -> None:
+        try:
+            self._ask((_COMPLETE, [*self._keys(held), code, str(len(held))]), *before_commit, ("COMMIT", ()))
+        except DataError as error:
+            if isinstance(error.__cause__, DivisionByZero) and not error.__cause__.diag.context:  # not a trigger's
+                raise OwnershipLost from None
+            raise
 
     def _keys(self, claims: Sequence[Claim]) -> list[str]:
         rows = [(one.tenant_id, one.operation_id, one.fence, one.worker, self._places.get(one)) for one in claims]
         return [array_text(column) for column in zip(*rows, strict=True)]
 
-    def _ask(self, statement: str, *values: str) -> Any:
+    def _ask(self, *statements: libpq.Statement) -> Any:
         # Django's own cursor would write the raw ids into the statement, where pg_stat_activity shows them.
         # It would also hand them to the project's query logs.
         self._connection.validate_no_broken_transaction()
         with self._connection.wrap_database_errors:
-            return libpq.run(self._connection.connection, statement, values)
+            return libpq.run_all(self._connection.connection, statements)
 
 
 class ProjectLock(FunctionLock):
@@ -142,11 +149,10 @@ class ProjectLock(FunctionLock):
                 del _open[self._connection]
 
     def complete(self, held: Sequence[Claim], code: str) -> None:
-        """Mark the locked items as succeeded. Raise OwnershipLost unless all are."""
-        of_handler, _ = self._ask(_SET_ROLE, self._role)  # the handler may have taken a role with fewer privileges
-        super().complete(held, code)
-        if of_handler != self._role:  # deferred triggers and on_commit hooks are yet to run
-            self._ask(_SET_ROLE, of_handler)
+        """Mark the locked items as succeeded, and commit. Raise OwnershipLost, without a commit, unless all are."""
+        # The handler may have taken a role with fewer privileges. Deferred triggers then run under that one.
+        ((of_handler, _),) = self._ask((_SET_ROLE, [self._role]))
+        self._commit(held, code, *([] if of_handler == self._role else [(_SET_ROLE, [of_handler])]))
 
     def put_payload(self, parameters: Mapping[str, Any]) -> Any:
         """Store a `body` under `tenant_id` and `payload_ref`. Return whether these bytes are there, or None if none are."""

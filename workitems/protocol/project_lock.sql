@@ -6,21 +6,20 @@
 -- on an index page that neighbouring items share, and unrelated jobs would abort each other. The triggers inherit
 -- enable_seqscan = off, whose cost penalty would turn on JIT before PostgreSQL 18.
 
--- Return whether an item is under this claim, is of target A, and may be worked on by the connected role.
+-- Return whether an item is under this claim, and may be worked on by the connected role. PostgreSQL inlines this
+-- function, which it would not with a sub-select, so callers check the target. `IS TRUE` hides it from all indexes.
 CREATE OR REPLACE FUNCTION fencewatch.is_under_claim(
     w fencewatch.work_item, of_tenant text, of_operation text, of_fence bigint, of_owner text) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN w.tenant_id = of_tenant
-       AND w.operation_id = of_operation
-       AND w.fence = of_fence
-       AND w.state = 'claimed'
-       AND w.lease_owner = of_owner
-       AND EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = w.job_type AND t.target = 'A')
-       AND (NOT pg_has_role(session_user, 'fencewatch_worker', 'USAGE') OR fencewatch.worker_may(of_tenant))
-       AND ((w.fence >> 32) - w.timeline_shift >= fencewatch.timeline()
-            OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline()));
-END $$;
+LANGUAGE sql
+RETURN (w.tenant_id = of_tenant
+        AND w.operation_id = of_operation
+        AND w.fence = of_fence
+        AND w.state = 'claimed'
+        AND w.lease_owner = of_owner
+        AND (NOT pg_has_role(session_user, 'fencewatch_worker', 'USAGE')
+             OR coalesce(w.tenant_id = ANY (fencewatch.worker_tenants()), true))
+        AND ((w.fence >> 32) - w.timeline_shift >= fencewatch.timeline()
+             OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline()))) IS TRUE;
 
 -- Lock claimed items until the caller's transaction ends, in the order of the arrays. Return each one's ctid, or null
 -- if its claim is lost. `hints` may hold the ctids from an earlier call.
@@ -37,12 +36,14 @@ BEGIN
         IF place IS NOT NULL THEN
             SELECT w.ctid INTO place FROM fencewatch.work_item w
              WHERE w.ctid = place AND fencewatch.is_under_claim(w, tenants[n], operations[n], fences[n], owners[n])
+               AND (SELECT t.target FROM fencewatch.job_type t WHERE t.name = w.job_type) = 'A'
                FOR UPDATE;
         END IF;
         IF place IS NULL THEN
             SELECT w.ctid INTO place FROM fencewatch.work_item w
              WHERE w.tenant_id = tenants[n] AND w.operation_id = operations[n]
                AND fencewatch.is_under_claim(w, tenants[n], operations[n], fences[n], owners[n])
+               AND (SELECT t.target FROM fencewatch.job_type t WHERE t.name = w.job_type) = 'A'
                FOR UPDATE;
         END IF;
         places[n] := place;
@@ -70,7 +71,8 @@ BEGIN
        AND w.fence = fences[array_position(ctids, w.ctid)]
        AND w.state || '' = 'claimed'
        AND fencewatch.is_under_claim(w, w.tenant_id, operations[array_position(ctids, w.ctid)], w.fence,
-                                     owners[array_position(ctids, w.ctid)]);
+                                     owners[array_position(ctids, w.ctid)])
+       AND (SELECT t.target FROM fencewatch.job_type t WHERE t.name = w.job_type) = 'A';
     GET DIAGNOSTICS completed = ROW_COUNT;
     RETURN completed;
 END $$;

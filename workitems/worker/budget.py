@@ -25,7 +25,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from fencewatch.workitems.conf.databases import NAME_KEY
 from fencewatch.workitems.errors import FencewatchError, OwnershipLost
-from fencewatch.workitems.jobs import fresh_thread
+from fencewatch.workitems.jobs import fresh_thread, job_connections
 from fencewatch.workitems.jobs.targets.same_database import alias_of
 from fencewatch.workitems.jobs.threads import Threads
 from fencewatch.workitems.jobs.work import Work
@@ -163,7 +163,7 @@ class Budget:
         is_over = idle >= IDLE_SECONDS
         if _thread.own is not None and (is_over or self._own.is_wanted or _thread.own.connection is None):
             self._close_own()
-        opened = [one for one in connections.all(initialized_only=True) if one.connection is not None]
+        opened = [one for one in job_connections.by_alias().values() if one.connection is not None]
         for connection in opened:
             if connection.errors_occurred:
                 with suppress(Error):

@@ -164,7 +164,7 @@ def _run_hooks(hooks: Sequence[Callable[[], object]], held: Sequence[Work]) -> N
 def _progress(works: Sequence[Work]) -> Callable[..., Any]:
     """Return an execute wrapper that counts each statement as progress, so that the items' handler is not stopped."""
 
-    def send(execute: Callable[..., Any], *statement: Any) -> Any:
+    def send(execute: Any, *statement: Any) -> Any:
         try:
             for work in works:
                 work.moves_on()
