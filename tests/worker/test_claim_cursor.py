@@ -8,6 +8,7 @@ from django.db import connections
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import JobType, Target
+from fencewatch.workitems.protocol.lease import COUNTED
 from fencewatch.workitems.worker import claim_cursor, tasks
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor, Throttle
 from fencewatch.workitems.worker.runner import work_until_idle
@@ -83,6 +84,22 @@ def test_a_late_commit_is_found_at_once_and_all_else_after_the_longest_rest(
     assert work_until_idle([job], seconds=60, lookout=mine).total() == 1
     monkeypatch.setattr(claim_cursor, "LONGEST_REST_SECONDS", 0)
     assert work_until_idle([job], seconds=60, lookout=mine).total() == 2
+
+
+def test_a_long_backlog_is_not_counted_again(tenants: tuple[str, str], superuser: Any) -> None:
+    defined = define_and_sync(Target.E)
+    name = defined.name
+    with guard_off(superuser):
+        superuser.execute(RAN_AN_HOUR_AGO.partition(";")[0].replace(str(FINISHED), str(COUNTED)))
+    superuser.execute("ANALYZE work_item")
+    mine = ClaimCursor()
+    mine.poll([name], is_idle=True, seconds_ago=0, using="worker")
+    (other,) = superuser.execute("SELECT tenant_id FROM tenant EXCEPT SELECT tenant_id FROM work_item").fetchone()
+    enqueue(other, "newcomer", job=defined)
+    before = entries_read(superuser)
+    found = mine.poll([name], is_idle=True, seconds_ago=0, using="worker")
+    assert entries_read(superuser) - before < COUNTED / 10 < before
+    assert {partition.tenant_id for partition in found[name].partitions} == set(tenants)
 
 
 def test_the_keeper_rests_after_two_slow_sweeps_that_found_nothing(

@@ -98,7 +98,7 @@ class Partition:
     tenant_digest: bytes
     priority: int
     head: datetime  # none of them was due earlier
-    items: int  # COUNTED may mean more
+    items: int  # COUNTED: they were not counted
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -263,18 +263,21 @@ def _one_trip(using: str) -> Iterator[None]:
         yield
 
 
-def due(job_types: Mapping[str, datetime | None], *, seconds_ago: float = 0, using: str = "worker") -> dict[str, Due]:
+def due(
+    job_types: Mapping[str, datetime | None], *, seconds_ago: float = 0, most: int | None = None, using: str = "worker"
+) -> dict[str, Due]:
     """Return a `Due` for each job type that is not paused: when its next item is due, and whether a lease has expired.
 
     `job_types` maps each name to the earliest due time to search from. A time of None searches all queued items, and
-    expired leases too. Only leases that expired at least `seconds_ago` seconds ago count.
+    expired leases too. Only leases that expired at least `seconds_ago` seconds ago count. Items are counted only
+    if fewer than `most` are due, by default COUNTED.
     """
     marks.check_in(using=using)
     wanted = {"job_types": list(job_types), "since": list(job_types.values()), "seconds_ago": seconds_ago}
     found: dict[str, Due] = {}
     partitions: dict[str, list[Partition]] = {name: [] for name in job_types}
     for name, due_in, overdue, since, seconds, at, *key, items in fetch_all(
-        PROTOCOL["due"], {**wanted, "most": COUNTED}, using=using
+        PROTOCOL["due"], {**wanted, "most": most or COUNTED}, using=using
     ):
         found[name] = Due(
             due_in=due_in, overdue=overdue, since=since, seconds=seconds, at=at, partitions=partitions[name]

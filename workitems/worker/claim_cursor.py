@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.protocol.lease import COUNTED
 from fencewatch.workitems.worker.backlog import Backlog, Shares
 
 SHARE = 0.02  # of the time, for each kind of search
@@ -21,6 +22,7 @@ LONGEST_REST_SECONDS = 60.0
 QUICK_SECONDS = 0.005
 OVERLAP = timedelta(seconds=0.1)  # of two polls; an enqueue by itself commits within this time
 RECENT = timedelta(seconds=2)  # most producers commit within this time
+RECOUNTED = 200  # a whole search counts no more items than this of a backlog that is known to be long
 
 
 @dataclass(slots=True)
@@ -56,12 +58,13 @@ class ClaimCursor:
         `is_idle`. `seconds_ago` is passed to `protocol.due`.
         """
         since = {name: self.since.get(name) for name in names}
-        pace = None
+        pace = most = None
         if not self.whole.is_throttled() or (is_idle and self.whole.seconds < QUICK_SECONDS):
             pace, since = self.whole, dict.fromkeys(since)
+            most = RECOUNTED if any(self.backlogs[name].exceeds(COUNTED) for name in since) else None
         elif not self.recent.is_throttled() or is_idle:
             pace, since = self.recent, {name: at and at - RECENT for name, at in since.items()}
-        found = protocol.due(since, seconds_ago=seconds_ago, using=using)
+        found = protocol.due(since, seconds_ago=seconds_ago, most=most, using=using)
         if pace is not None:
             pace.took(max((due.seconds for due in found.values()), default=0.0))
         for name, due in found.items():
