@@ -13,7 +13,8 @@ RETURN ARRAY[0.01, 0.05, 0.1, 0.5, 1, 5, 10, 30, 60, 300, 900, 3600, 21600, 8640
 -- The statement stores its own snapshot, so it sees exactly the transactions that this snapshot lists as finished.
 -- enable_seqscan = off keeps stale statistics from causing a scan of the whole history.
 CREATE OR REPLACE FUNCTION fencewatch.count_events() RETURNS bigint
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
+SET enable_sort = off AS $$   -- the planner expects as many groups as events, and would sort them on disk
 DECLARE
     former fencewatch.counted;
     clock timestamptz := clock_timestamp();
@@ -110,6 +111,7 @@ BEGIN
        SET next_xid = p.next_xid, open_xids = p.open_xids, up_to = clock, since = former.since
       FROM present p
     RETURNING (SELECT coalesce(sum(f.events), 0) FROM fresh f) INTO found_events;
+    SET LOCAL enable_sort = on;   -- until this function returns
     DELETE FROM fencewatch.minute_total t WHERE t.minute < kept_since;
     PERFORM fencewatch.roll_up(clock), fencewatch.mark_releases(clock);
     RETURN found_events;
