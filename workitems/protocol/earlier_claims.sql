@@ -54,8 +54,8 @@ CREATE OR REPLACE FUNCTION fencewatch.may_have_acted(
 RETURNS boolean
 LANGUAGE sql VOLATILE PARALLEL SAFE
 RETURN (item.effect_fence IS NOT NULL
-        OR NOT fencewatch.may_repeat(item, type)
-           AND (item.foreign_claimed OR fencewatch.may_be_lost(item.enqueue_timeline, timeline_now)))
+        OR (item.foreign_claimed OR fencewatch.may_be_lost(item.enqueue_timeline, timeline_now))
+           AND NOT fencewatch.may_repeat(item, type))
        AND item.cleared_for_attempt IS DISTINCT FROM item.attempts;
 
 -- Return whether an earlier claim's effect may exist or still arrive. An item without attempts left then becomes

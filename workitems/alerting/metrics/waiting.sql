@@ -72,7 +72,8 @@ CREATE TRIGGER count_new AFTER INSERT ON work_item FOR EACH ROW
     WHEN (NEW.state NOT IN ('queued', 'succeeded'))
     EXECUTE FUNCTION fencewatch.count_waiting();
 CREATE TRIGGER count_changed AFTER UPDATE OF state, fence, job_type ON work_item FOR EACH ROW
-    WHEN (ARRAY[OLD.state, NEW.state] && '{unknown,quarantined,failed_terminal}')
+    WHEN (OLD.state = ANY ('{unknown,quarantined,failed_terminal}')
+          OR NEW.state = ANY ('{unknown,quarantined,failed_terminal}'))
     EXECUTE FUNCTION fencewatch.count_waiting();
 CREATE TRIGGER count_removed AFTER DELETE ON work_item FOR EACH ROW
     WHEN (OLD.state NOT IN ('queued', 'succeeded'))
