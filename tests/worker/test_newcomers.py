@@ -139,3 +139,19 @@ def test_an_idle_worker_claims_its_usual_job_type_without_a_poll(tenants, superu
             enqueue(tenants[0], f"op-{number}", job=gate.job)
             wait_until(lambda number=number: f"op-{number}" in gate.started, what="the job starts")
         assert claimed(superuser) == 3
+
+
+def test_prefetched_items_leave_a_tenth_of_the_slots_while_other_tenants_keep_coming(tenants, superuser, monkeypatch):
+    monkeypatch.setattr(Lane, "rate", lambda _: 100)
+    monkeypatch.setattr(engine, "NEWCOMERS_SECONDS", 3_600)
+    monkeypatch.setattr("django.conf.settings.WORKER_CONNECTIONS", 20)
+    gate = Gate(is_async=True)
+    gate.fill(tenants[0], 70)
+    with working(gate, slots=20):
+        wait_until(lambda: len(gate.started) == 19 and listens(superuser), what="the backlog runs")
+        for number in range(2):
+            enqueue(tenants[1], f"quiet-{number}", job=gate.job)
+            wait_until(lambda number=number: claimed(superuser) == 40 + number, what="the job is claimed")
+        gate.permits.release(3)
+        wait_until(lambda: len(gate.started) == 21 and claimed(superuser) == 38, what="three jobs end")
+        assert gate.started[19:] == ["quiet-0", "quiet-1"]

@@ -47,6 +47,7 @@ BUSY_POLL_SECONDS = 0.1  # a busy worker still polls this often
 IDLE_SECONDS = 0.04  # after this long without work, a worker polls less and less often
 START_SECONDS = 0.002  # for a job to start, before a poll competes with it for the interpreter
 GUESS_FROM = 5  # free slots
+NEWCOMERS_SECONDS = 1.0  # after one tenant has passed a backlog, others are expected for this long
 RESERVE_FROM = 10  # of this many slots or connections, a backlog leaves one to other tenants
 WATCH_SECONDS = 0.5
 OVERDUE_SECONDS = 2.0
@@ -100,7 +101,7 @@ class Engine:
         self._writer = BatchWriter(using=using, connects=presence is not None)
         self._claims = Claims(writer=self._writer, wakeup=self._wakeup)
         budget.claims = self._claims.held
-        self._watched_at = self._poll_due_at = 0.0
+        self._watched_at = self._poll_due_at = self._newcomers_until = 0.0
         self._pause, self._idle = POLL_SECONDS[0], 0.0  # seconds: the next pause, and the sum of the last ones
         self._delays = Delays(claims=self._claims, writer=self._writer)
         self._threads = BudgetedThreads(slots=concurrency, run=self._run)
@@ -173,6 +174,7 @@ class Engine:
             limit = min(self._room_for_newcomers(lane), self._credit) if backlog.newcomers and lane.held else 0
             if limit > 0 and (claimed := self._take(lane, backlog.shares(limit, of_newcomers=True), limit, first=True)):
                 self._credit -= claimed
+                self._newcomers_until = time.monotonic() + NEWCOMERS_SECONDS
                 return True
             limit = lane.limit(self._free(lane)) if lane.is_due else 0
             if limit > 0 and (claimed := self._take(lane, backlog.shares(limit), limit)):
@@ -251,6 +253,12 @@ class Engine:
         """Return whether a backlog must leave a slot free, so that another tenant's job starts at once."""
         return self._presence is not None and self._presence.serves_several and self.slots >= RESERVE_FROM
 
+    def _reserve(self) -> int:
+        """Return how many slots prefetched items leave free: one, or a tenth while other tenants' jobs keep coming."""
+        if not (self._is_shared and self._waiting()):
+            return 0
+        return self.slots // RESERVE_FROM if time.monotonic() < self._newcomers_until else 1
+
     def _share(self, lane: Lane, size: int, *, held: int, stuck: int) -> int:
         """Return how many more of `size` slots or connections `lane` may take, when `held` claims want one."""
         others = held - lane.held
@@ -270,7 +278,7 @@ class Engine:
             if self._loop is None:
                 self._delays.watch_loop()
                 self._loop = Loop(slots=self.slots, writer=self._writer, ended=self._claims.end)
-            self._loop.add(works, first=first, reserve=self._is_shared and bool(self._waiting()))
+            self._loop.add(works, first=first, reserve=self._reserve())
         elif need_of(lane.job).is_expected:
             budget.expect(works)
             self._connected.add(batched(works, TOGETHER if lane.job.together else 1), first=first)
