@@ -184,6 +184,7 @@ MAY_CALL: dict[str, set[str]] = {
             "report_release",
             "channel_of",
             *("limit_room", "admit", "note_starts", "assign_limit_keys", "assign_limit_keys_from"),
+            "next_free_key",
             "await_turn",
             *("lock_claims", "complete_claims"),
             "serves_several_tenants",

@@ -72,6 +72,9 @@ def test_a_backlog_is_not_read(own_job_types, tenants, superuser):
     add(job, tenants[0], "newest")
     claimed, read = claim()
     assert (claimed, read < 12_000) == (["newest/0"], True)
+    (partition,), before = protocol.due({NAME: None})[NAME].partitions, entries_read(superuser)
+    last, is_free = limits.next_free_key(NAME, partition, after=b"", using="worker")
+    assert (last is None, is_free, entries_read(superuser) - before < 2_500) == (False, False, True)
 
     limited(Limit(running=1, by="tenant"), lease=3_600)
     add(job, tenants[1], "other tenant")

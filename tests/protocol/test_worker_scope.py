@@ -317,5 +317,7 @@ def test_a_role_neither_sees_nor_takes_the_limited_items_of_others(
         assert superuser.execute(f"SELECT assigned FROM assign_limit_keys({both}, now())", [digests]).fetchone() == (1,)
         forecast = f"SELECT items FROM limit_room({both}, '{{-infinity,-infinity}}', 5, false)"
         assert connection.execute(forecast, [digests]).fetchone() == ([1, None],)
+        search = "SELECT is_free FROM next_free_key('test.job', %s, 0::smallint, '')"
+        assert [connection.execute(search, [digest]).fetchone() for digest in digests] == [(True,), (None,)]
         admitted = "SELECT cardinality(admit('test.job', false, %s, '{0,0}', '{-infinity,-infinity}', '{1,1}', 5))"
         assert connection.execute(admitted, [digests]).fetchone() == (1,)

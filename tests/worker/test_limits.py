@@ -3,6 +3,7 @@
 import json
 from collections import Counter
 from datetime import timedelta
+from itertools import chain
 from threading import Barrier
 from types import SimpleNamespace
 
@@ -19,7 +20,7 @@ from fencewatch.workitems.worker.claim_cursor import ClaimCursor
 from fencewatch.workitems.worker.engine import Engine
 from fencewatch.workitems.worker.limited_backlog import LimitedBacklog
 from fencewatch.workitems.worker.runner import work_until_idle
-from tests.factories.items import let_leases_run_out
+from tests.factories.items import guard_off, let_leases_run_out
 from tests.factories.jobs import define_and_sync
 from tests.factories.limits import NAME, add, limited, pass_time
 
@@ -120,8 +121,8 @@ def clock(monkeypatch):
     return clock
 
 
-def polled():
-    backlog = LimitedBacklog(NAME, by_argument=False, store=PostgresPayloads(), using="worker")
+def polled(*, by_argument=False):
+    backlog = LimitedBacklog(NAME, by_argument=by_argument, store=PostgresPayloads(), using="worker")
     backlog.add(protocol.due({NAME: None})[NAME].partitions)
     return backlog
 
@@ -168,6 +169,17 @@ def test_claims_that_get_nothing_become_rarer(tenants, clock):
     assert pauses == [0.01, 0.02, 0.04, 0.08, 0.16, 0.32, 0.5, 0.5]
 
 
+def test_under_a_limit_by_an_argument_one_claim_that_gets_nothing_is_checked_again_at_once(tenants, clock):
+    add(limited(Limit(running=1, by="account")), tenants[0], "a")
+    while limits.keys_of(NAME, "worker").assign((), None):
+        pass
+    backlog, pauses = polled(by_argument=True), []
+    for _ in range(2):
+        assert take(backlog, fingerprint="of another release") == []
+        pauses.append(backlog.seconds_to_wait() > 0)
+    assert pauses == [False, True]
+
+
 def test_a_worker_without_a_free_slot_still_reports_that_only_the_limit_holds_items_back(tenants, superuser, clock):
     job = limited(Limit(running=1, by="tenant"))
     add(job, tenants[0], "a", 2)
@@ -184,3 +196,79 @@ def test_a_worker_without_a_free_slot_still_reports_that_only_the_limit_holds_it
     assert is_renewed()
     add(job, tenants[1], "b")
     assert not is_renewed()
+
+
+ACCOUNTS = """
+INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref, job_type, available_at, tenant_digest,
+                       claim_limit_key)
+SELECT w.tenant_id, 'account/' || n, w.payload_hash, w.payload_ref, w.job_type,
+       w.available_at - n * interval '1 millisecond', w.tenant_digest,
+       substr(w.claim_limit_key, 1, 4) || substr(sha256(int4send(n)), 1, 12)
+  FROM work_item w, generate_series(1, %s) n
+"""
+STARTS = """
+INSERT INTO limit_start
+SELECT job_type, tenant_digest, claim_limit_key, now(), 1, 1, now() + interval '1 hour'
+  FROM work_item WHERE state = 'queued' AND operation_id <> ALL (%s)
+"""
+
+
+def fill_accounts(superuser, tenant, accounts):
+    """Queue an item for each account, and fill the periods of all but five in the middle, whose items are returned."""
+    job = limited(Limit(starts=1, per=HOUR, by="account"))
+    add(job, tenant, "first")
+    (first,) = protocol.claim(job_type=NAME, worker="w")
+    free = [f"account/{accounts // 2 + place}" for place in range(5)]
+    with guard_off(superuser):
+        superuser.execute(ACCOUNTS, [accounts])
+    superuser.execute(STARTS, [free])
+    protocol.complete(first, outcome_code="done")
+    return job, free
+
+
+@pytest.mark.parametrize("accounts", [10_000, pytest.param(100_000, marks=pytest.mark.long)])
+def test_free_accounts_among_many_full_ones_are_claimed_before_the_worker_pauses(tenants, superuser, clock, accounts):
+    _, free = fill_accounts(superuser, tenants[0], accounts)
+    backlog = polled(by_argument=True)
+
+    def claims_until_pause():
+        claims = []
+        while backlog:
+            claims.append([one.operation_id for one in take(backlog)])
+            assert len(claims) <= accounts / 1_000 + 3 * len(free)
+        return claims
+
+    assert sorted(chain(*claims_until_pause())) == free
+    assert backlog.seconds_to_wait() == 0.5
+    clock.now += 0.5
+    in_vain = claims_until_pause()
+    assert (any(in_vain), len(in_vain) >= accounts / 2_000) == (False, True)  # no step reads every account
+
+
+def test_a_slow_search_is_followed_by_a_long_rest_in_which_new_accounts_start(tenants, superuser, clock, monkeypatch):
+    job, _ = fill_accounts(superuser, tenants[0], 5_000)
+    backlog, search, steps = polled(by_argument=True), limits.next_free_key, []
+
+    def slow_search(*arguments, **options):
+        steps.append(clock.now)
+        clock.now += 1
+        return search(*arguments, **options)
+
+    monkeypatch.setattr(limits, "next_free_key", slow_search)
+    while backlog:
+        take(backlog)
+    searched = len(steps)
+    add(job, tenants[0], "new")
+    clock.now += 0.5
+    assert [one.operation_id for one in take(backlog)] == ["new/0"]
+    successor = polled(by_argument=True)
+    successor.continue_turns_of(backlog)
+    assert (take(backlog), take(successor), len(steps)) == ([], [], searched)
+    clock.now += 10 * searched
+    take(backlog)
+    assert len(steps) == searched + 1
+
+
+def test_until_idle_runs_the_free_accounts_among_many_full_ones_and_ends(tenants, superuser):
+    job, free = fill_accounts(superuser, tenants[0], 10_000)
+    assert work(job) == len(free)

@@ -80,11 +80,11 @@ END $$;
 -- Return up to `wanted` due items of one partition that the limits of its tenant and keys admit. The partition's items
 -- are due from `head` on.
 --
--- Under a limit by an argument this never reads a key's backlog. It tries the keys of the oldest items, then up to
--- 1,000 others from a point that changes every second, and then those of the newest items.
+-- Under a limit by an argument this never reads a key's backlog. It tries the keys of the oldest items, `free_key`
+-- (from next_free_key), up to 1,000 others from a point that changes every second, and then those of the newest items.
 CREATE OR REPLACE FUNCTION fencewatch.admitted_items(
     t fencewatch.job_type, names text[], running jsonb, tenant bytea, priority smallint, head timestamptz, wanted int,
-    locks boolean, clock timestamptz, INOUT taken jsonb, OUT items tid[], OUT opens_at timestamptz)
+    locks boolean, clock timestamptz, free_key bytea, INOUT taken jsonb, OUT items tid[], OUT opens_at timestamptz)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     spare CONSTANT int := 5;   -- in place of locked items
@@ -135,6 +135,8 @@ BEGIN
                  WHERE w.steps < 1000 AND (n.key IS NOT NULL OR NOT w.has_wrapped))
             (SELECT o.claim_limit_key, count(*)::int FROM oldest o GROUP BY 1 ORDER BY min(o.available_at))
             UNION ALL
+            SELECT free_key, wanted
+            UNION ALL
             SELECT w.key, wanted FROM walk w
             UNION ALL
             (SELECT q.claim_limit_key, wanted FROM fencewatch.work_item q
@@ -178,14 +180,52 @@ BEGIN
            AND EXISTS (SELECT FROM fencewatch.tenant n WHERE n.tenant_digest = tenant AND n.tenant_id = ANY (scope));
 END $$;
 
+-- Search the next 2,000 limit keys of a partition, after `after_key`, for one that has a due item and is not full.
+-- Return it, or else the last key that was read. `key` is null at the end of the partition, and if the tenant is full.
+CREATE OR REPLACE FUNCTION fencewatch.next_free_key(
+    of_type text, tenant bytea, priority smallint, after_key bytea, OUT key bytea, OUT is_free boolean)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
+DECLARE
+    most_keys CONSTANT int := 2000;
+    clock CONSTANT timestamptz := clock_timestamp();
+    t CONSTANT fencewatch.job_type := (SELECT j FROM fencewatch.job_type j WHERE j.name = of_type);
+    prefix CONSTANT bytea := fencewatch.limit_key_prefix(t.limits);
+    names CONSTANT text[] := fencewatch.limited_together(t.limits);
+    running CONSTANT jsonb := fencewatch.running_by_scope(t.limits, names);
+BEGIN
+    IF NOT fencewatch.is_served(tenant, fencewatch.worker_tenants(), fencewatch.resting_tenants())
+       OR EXISTS (SELECT FROM fencewatch.limit_rules(t.limits, names, running, tenant, NULL, clock) r
+                   WHERE r.used >= r.most) THEN
+        RETURN;
+    END IF;
+    WITH RECURSIVE walk (key, steps, is_free) AS (
+        SELECT greatest(after_key, prefix), 0, false
+        UNION ALL
+        SELECT n.key, w.steps + 1,
+               n.available_at <= clock AND NOT EXISTS (
+                   SELECT FROM fencewatch.limit_rules(t.limits, names, running, tenant, n.key, clock) r
+                    WHERE r.by = 'argument' AND r.used >= r.most)
+          FROM walk w
+         CROSS JOIN LATERAL (SELECT q.claim_limit_key, q.available_at FROM fencewatch.work_item q
+                              WHERE q.state || '' = 'queued' AND q.job_type = of_type AND q.tenant_digest = tenant
+                                AND q.claim_priority = priority AND q.claim_limit_key > w.key
+                                AND q.claim_limit_key <= prefix || decode(repeat('ff', 12), 'hex')
+                              ORDER BY q.claim_limit_key, q.available_at
+                              LIMIT 1) n (key, available_at)
+         WHERE w.steps < most_keys AND NOT w.is_free)
+    SELECT w.key, w.is_free INTO key, is_free FROM walk w WHERE w.is_free OR w.steps = most_keys;
+END $$;
+
 -- Forecast a claim of `wanted` items, without a lock. `places`: how many the job type's own limits admit. `items`: how
 -- many each partition could give, null for an empty one; it is null itself if there are no places. `opens_in`: the
 -- seconds until the first full period opens. `takes_over`: an item with an expired lease is admitted.
 --
 -- `is_all` says that the worker knows no other partition with admitted items; see limit_state.drained_at.
+-- `free_keys` has, for each partition, null or a key that next_free_key has found.
 CREATE OR REPLACE FUNCTION fencewatch.limit_room(
     of_type text, digests bytea[], priorities smallint[], heads timestamptz[], wanted int, is_all boolean,
-    OUT places int, OUT items int[], OUT opens_in float8, OUT takes_over boolean)
+    free_keys bytea[] DEFAULT NULL, OUT places int, OUT items int[], OUT opens_in float8, OUT takes_over boolean)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
@@ -217,7 +257,7 @@ BEGIN
         FOR i IN 1 .. cardinality(digests) LOOP
             CONTINUE WHEN NOT fencewatch.is_served(digests[i], scope, resting);
             one := fencewatch.admitted_items(t, names, running, digests[i], priorities[i], heads[i], wanted, false,
-                                             clock, kept);
+                                             clock, free_keys[i], kept);
             IF one.items <> '{}' OR EXISTS (
                    SELECT FROM fencewatch.work_item q
                     WHERE nullif(q.state, 'queued') IS NULL AND q.job_type = of_type AND q.tenant_digest = digests[i]
@@ -249,7 +289,7 @@ END $$;
 -- frozen worker never holds the lock. A session that keeps the transaction open is ended.
 CREATE OR REPLACE FUNCTION fencewatch.admit(
     of_type text, overdue boolean, digests bytea[], priorities smallint[], heads timestamptz[], shares int[],
-    wanted int)
+    wanted int, free_keys bytea[] DEFAULT NULL)
 RETURNS tid[]
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan SET lock_timeout = '1s' AS $$
@@ -293,7 +333,8 @@ BEGIN
         EXIT WHEN cardinality(items) >= wanted;
         CONTINUE WHEN NOT fencewatch.is_served(digests[i], scope, resting);
         one := fencewatch.admitted_items(t, names, running, digests[i], priorities[i], heads[i],
-                                         least(shares[i], wanted - cardinality(items)), true, clock, taken);
+                                         least(shares[i], wanted - cardinality(items)), true, clock,
+                                         free_keys[i], taken);
         items := items || one.items;
         taken := one.taken;
     END LOOP;
@@ -336,4 +377,5 @@ BEGIN
                                   FOR UPDATE SKIP LOCKED));
 END $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.limit_room, fencewatch.admit, fencewatch.note_starts TO fencewatch_worker;
+GRANT EXECUTE ON FUNCTION fencewatch.next_free_key, fencewatch.limit_room, fencewatch.admit, fencewatch.note_starts
+    TO fencewatch_worker;

@@ -22,7 +22,11 @@ PROTOCOL = statements(Path(__file__).with_name("protocol.sql"))
 _LIMITED = statements(Path(__file__).with_name("limited_claim.sql"))
 FOREIGN = "?"  # work_item.effect_system after a worker or job that may have used its own idempotency key
 COUNTED = 5_000  # `due` counts the items of each partition only if fewer than this many are due
-OLDEST = {"limited": False, "by_partition": False, "digests": [], "priorities": [], "heads": [], "shares": []}
+OLDEST: dict[str, Any] = {
+    "limited": False,
+    "by_partition": False,
+    **{array: [] for array in ("digests", "priorities", "heads", "shares", "free_keys")},
+}
 
 
 class Claim(NamedTuple):
@@ -99,6 +103,7 @@ class Partition:
     priority: int
     head: datetime  # none of them was due earlier
     items: int  # COUNTED: they were not counted
+    free_key: bytes | None = field(default=None, repr=False)  # the last limit key that a search found not to be full
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -189,6 +194,7 @@ def _by_partition(shares: Mapping[Partition, int]) -> dict[str, Any]:
         "priorities": [partition.priority for partition in shares],
         "heads": [partition.head for partition in shares],
         "shares": list(shares.values()),
+        "free_keys": [partition.free_key for partition in shares],
     }
 
 

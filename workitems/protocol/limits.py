@@ -21,7 +21,8 @@ READ_SECONDS = 0.25  # for reading payloads from another store, before the worke
 RETRY_SECONDS = 10.0  # after that store has failed
 
 _IS_LIMITED = "SELECT t.limits IS NOT NULL FROM fencewatch.job_type t WHERE t.name = %s"
-_ROOM = "SELECT * FROM fencewatch.limit_room(%s, %b::bytea[], %b::smallint[], %b::timestamptz[], %s, %s)"
+_ROOM = "SELECT * FROM fencewatch.limit_room(%s, %b::bytea[], %b::smallint[], %b::timestamptz[], %s, %s, %b::bytea[])"
+_NEXT_FREE = "SELECT * FROM fencewatch.next_free_key(%s, %s, %s::smallint, %s)"
 _ASSIGN = "SELECT * FROM fencewatch.assign_limit_keys(%s, %b::bytea[], %b::smallint[], %s::text::timestamptz)"
 _ASSIGN_FROM = "SELECT fencewatch.assign_limit_keys_from(%s, %s::text[], %s::text[], %b::bytea[])"
 
@@ -37,6 +38,7 @@ class _Partition(Protocol):
     tenant_digest: bytes
     priority: int
     head: datetime
+    free_key: bytes | None
 
 
 class Room(NamedTuple):
@@ -55,8 +57,14 @@ def is_limited(job_type: str, *, using: str) -> bool:
 
 def room(job_type: str, partitions: Sequence[_Partition], *, wanted: int, is_all: bool = False, using: str) -> Room:
     """Return how many of `wanted` items the limits admit. `is_all`: no other partition has admitted items."""
-    heads = [one.head for one in partitions]
-    return Room(*fetch_row(_ROOM, [job_type, *_arrays(partitions), heads, wanted, is_all], using=using))
+    heads, free_keys = [one.head for one in partitions], [one.free_key for one in partitions]
+    return Room(*fetch_row(_ROOM, [job_type, *_arrays(partitions), heads, wanted, is_all, free_keys], using=using))
+
+
+def next_free_key(job_type: str, partition: _Partition, *, after: bytes, using: str) -> tuple[bytes | None, bool]:
+    """Search some of a partition's limit keys. Return the last one read, or None at the end, and whether it is free."""
+    key, is_free = fetch_row(_NEXT_FREE, [job_type, partition.tenant_digest, partition.priority, after], using=using)
+    return key, bool(is_free)
 
 
 def _arrays(partitions: Sequence[_Partition]) -> tuple[list[bytes], list[int]]:

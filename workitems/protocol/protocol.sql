@@ -53,7 +53,7 @@ UPDATE fencewatch.work_item w
  WHERE w.ctid = ANY (CASE WHEN %(limited)s THEN
                      (SELECT fencewatch.admit(%(job_type)s, %(overdue)s, %(digests)b::bytea[],
                                               %(priorities)b::smallint[], %(heads)b::timestamptz[], %(shares)b::int[],
-                                              %(limit)s::int))::tid[]
+                                              %(limit)s::int, %(free_keys)b::bytea[]))::tid[]
                      WHEN %(overdue)s THEN
                      ARRAY(SELECT q.ctid FROM fencewatch.work_item q
                             WHERE q.state = 'claimed'

@@ -10,7 +10,7 @@ from fencewatch.workitems.protocol.lease import Claim, Partition
 from fencewatch.workitems.worker.backlog import LOWER_EVERY, Backlog, Shares
 
 CHECK_SECONDS = (0.01, 0.5)  # the shortest and longest pause between checks of all partitions that are held back
-CHECK_SHARE = 0.1  # of the time, at most
+CHECK_SHARE = 0.1  # of the time, at most, for those checks; the search for free keys takes as much again
 RENEW_SECONDS = 5.0  # a worker without a free slot checks this often, for limit_state.drained_at
 
 type _Key = tuple[str, int]
@@ -21,6 +21,9 @@ class LimitedBacklog(Backlog):
 
     A partition is checked when it is new, after a claim from its tenant, and when one of this worker's claims of that
     tenant ends. All are checked when a period opens, and twice a second for the places that other workers leave.
+
+    Under a limit by an argument, a check tries only some of a partition's keys. If none is free, a search goes through
+    all of them, one bounded step after each check, and the worker pauses only when it has ended.
     """
 
     def __init__(self, job_type: str, *, by_argument: bool, store: limits.Payloads, using: str) -> None:
@@ -32,16 +35,24 @@ class LimitedBacklog(Backlog):
         self._is_full = False  # a limit of the whole job type admits nothing
         self._check_all_at = self._rested_at = self._checked_at = 0.0
         self._retry = CHECK_SECONDS[0]  # the pause after a claim that got nothing
+        self._searched_to: dict[_Key, bytes] = {}  # the last limit key read, in each partition that is being searched
+        self._search_at = 0.0  # the earliest start of the next search
 
     def __bool__(self) -> bool:
         """Return whether a claim may be admitted now."""
         return self.seconds_to_wait() == 0
 
+    def continue_turns_of(self, earlier: Backlog) -> None:
+        """Take over the rest after a search too, or each wake-up under Celery would start one."""
+        super().continue_turns_of(earlier)
+        if isinstance(earlier, LimitedBacklog) and not earlier._searched_to:
+            self._search_at = earlier._search_at
+
     def seconds_to_wait(self) -> float | None:
         """Return the time until a claim may be admitted, unless one of this worker ends. None: no item waits."""
         if not self._held_back and not self._tenants:
             return None
-        if not self._is_full and (self._unchecked or self._tenants):
+        if not self._is_full and (self._unchecked or self._tenants or self._searched_to):
             return 0
         return max(self._check_all_at - time.monotonic(), 0)
 
@@ -97,7 +108,10 @@ class LimitedBacklog(Backlog):
             self._unchecked.update((one.tenant_id, one.priority) for one in theirs)
             self._retry = CHECK_SECONDS[0]
         elif shares:  # another worker was quicker, the items are locked, or another definition is in force
-            self._check_all_at = min(self._check_all_at, time.monotonic() + self._retry)
+            if self._by_argument and self._retry == CHECK_SECONDS[0]:  # or it tried other keys than the check did
+                self._unchecked.update((one.tenant_id, one.priority) for one in theirs)
+            else:
+                self._check_all_at = min(self._check_all_at, time.monotonic() + self._retry)
             self._retry = min(2 * self._retry, CHECK_SECONDS[1])
         return None
 
@@ -142,14 +156,35 @@ class LimitedBacklog(Backlog):
             self._check_all_at = now
         elif room.opens_in is not None:
             self._check_all_at = min(self._check_all_at, max(now + room.opens_in, self._rested_at))
+        if self._by_argument and room.items is not None:
+            if 0 in room.items and now >= self._search_at:
+                self._searched_to = dict.fromkeys(self._held_back, b"") | self._searched_to
+                self._search_at = now + CHECK_SECONDS[1]
+            self._search(since=now if asked else started)
         return room.places
+
+    def _search(self, *, since: float) -> None:
+        """Take one step of the search in a partition that is held back, and have it checked if a key is free."""
+        key = next((key for key in self._searched_to if key in self._held_back), None)
+        if key is None:
+            return
+        partition, after = self._held_back[key], self._searched_to.pop(key)
+        last, is_free = limits.next_free_key(self._job_type, partition, after=after, using=self._using)
+        if last is not None:
+            self._searched_to[key] = last  # behind the other partitions
+        if is_free:
+            partition.free_key = last
+            self._unchecked.add(key)
+        self._search_at = max(self._search_at, since) + (time.monotonic() - since) / CHECK_SHARE
 
     def _release(self, partitions: Sequence[Partition], admitted: Sequence[int | None]) -> None:
         released = []
         for one, items in zip(partitions, admitted, strict=True):
             if items != 0:
                 del self._held_back[one.tenant_id, one.priority]
-            if items:
+            if items is None:
+                self._searched_to.pop((one.tenant_id, one.priority), None)
+            elif items:
                 one.items = items
                 released.append(one)
         super().add(released)
