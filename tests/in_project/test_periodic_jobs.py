@@ -20,6 +20,7 @@ JOB = """
         ('cron="0 0 */30 2 1#5"', "=1", "never fires in Europe/Berlin. Write minute, hour,"),
         ('cron="0 6 * * *", timezone="Berlin"', "=1", 'as in timezone="Europe/Berlin"'),
         ('cron="0 6 * * *"', "", "missing a required argument: 'days'. Give each required argument a value, as in"),
+        ('cron="0 6 * * *", cron_arguments={"days": "30"}', ": int", 'as in cron_arguments={"days": 30} for `days'),
         ('cron="0 6 * * *", cron_tenants="acme"', "=1", 'as in cron_tenants=["acme"]'),
     ],
 )

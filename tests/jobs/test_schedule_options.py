@@ -1,8 +1,8 @@
 """The options of periodic jobs: which are refused, and what they do to a job type's fingerprint."""
 
 import re
-from datetime import timedelta
-from typing import Any
+from datetime import date, timedelta
+from typing import Any, Literal
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -35,6 +35,7 @@ def definition(**options: Any) -> JobType:
         (DAILY | {"cron_arguments": [30]}, "must be a dict of arguments by name"),
         (DAILY | {"cron_arguments": {"weeks": 1}}, "unexpected keyword argument 'weeks'"),
         (DAILY | {"cron_arguments": {"days": object()}}, "the argument days of billing.close_year (object)"),
+        (DAILY | {"cron_arguments": {"days": "30"}}, "give days a value of type str, but it is annotated as int. "),
         *((DAILY | {"cron_tenants": tenants}, "cron_tenants must be") for tenants in ("acme", [], [""], [7], True)),
         (DAILY | {"hold_twins": timedelta(hours=1)}, "hold_twins would hold the runs"),
         *(({option: "all"}, f"{option} is for periodic") for option in ("timezone", "cron_arguments", "cron_tenants")),
@@ -50,6 +51,29 @@ def test_a_bad_option_is_refused(options: dict[str, Any], said: str) -> None:
 def test_the_arguments_must_fit_the_schema(arguments: Any, rule: str) -> None:
     with pytest.raises(BadJobType, match=f"cron_arguments do not fit the schema: the rule `{rule}`"):
         define(Target.E, **DAILY, cron_arguments=arguments)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "right", "wrong"),
+    [
+        (int, 3, True),
+        (float, 3, "3"),
+        ("int | None", None, 1.5),
+        (list[str], ("a",), "a"),
+        (date, "2027-03-01", "March"),
+        (date, date(2027, 3, 1), 20270301),
+        *((unchecked, "a", ...) for unchecked in (Any, Literal["a"] | int, "NotImported")),
+    ],
+)
+def test_an_argument_must_have_its_annotated_type(annotation: Any, right: Any, wrong: Any) -> None:
+    def report(work: Any, value: Any) -> None:
+        pass
+
+    report.__annotations__["value"] = annotation
+    assert release(report, NAME, **DAILY, cron_arguments={"value": right})[NAME].schedule is not None
+    if wrong is not ...:
+        with pytest.raises(BadJobType, match="cron_arguments give value a value of type"):
+            release(report, NAME, **DAILY, cron_arguments={"value": wrong})
 
 
 def test_the_fingerprint_follows_the_meaning_of_the_options() -> None:

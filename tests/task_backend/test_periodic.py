@@ -32,6 +32,12 @@ def of_shop(shop: str) -> None:
     pass
 
 
+@task
+@job_options(cron=YEARLY, cron_arguments={"days": "30"})
+def mistyped(days: int) -> None:
+    pass
+
+
 def test_a_periodic_task_runs_with_its_arguments_in_its_own_queue(superuser: Any) -> None:
     by_queue = catalogue.job_of(close).by_queue
     assert {queue: job.schedule is not None for queue, job in by_queue.items()} == {"default": True, "mail": False}
@@ -44,7 +50,12 @@ def test_a_periodic_task_runs_with_its_arguments_in_its_own_queue(superuser: Any
 
 
 @pytest.mark.parametrize(
-    ("bad", "said"), [(lacks_days, "missing a required argument: 'days'"), (of_shop, "tenant does not apply")]
+    ("bad", "said"),
+    [
+        (lacks_days, "missing a required argument: 'days'"),
+        (of_shop, "tenant does not apply"),
+        (mistyped, "annotated as int"),
+    ],
 )
 def test_a_task_that_cannot_be_scheduled_is_refused(bad: Any, said: str) -> None:
     with pytest.raises(BadJobType, match=said):

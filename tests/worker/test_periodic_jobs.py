@@ -276,7 +276,7 @@ def test_a_worker_without_periodic_jobs_starts_no_thread() -> None:
 
 
 def test_tenants_and_arguments_reach_neither_the_table_of_job_types_nor_the_audit_log(superuser: Any) -> None:
-    deploy(cron_arguments={"days": "canary"}, **ONE)
+    deploy(lambda work, days: None, cron_arguments={"days": "canary"}, **ONE)
     query = "SELECT t::text FROM job_type t UNION ALL SELECT e::text FROM audit_entry e WHERE verb = 'job_type_put'"
     text = str(superuser.execute(query).fetchall())
     assert YEARLY in text

@@ -218,7 +218,7 @@ def job(
                 "attempts_ceiling": 100,
                 "auto_redrives": 0 if once or target in (Target.A, Target.E) else 3,
                 **({} if api is None else _of_api(api)),
-                **with_payload(named, more, lambda given: body_of(function, given, name=named)),
+                **with_payload(named, more, function, lambda given: body_of(function, given, name=named)),
             },
         )(handler_of(function, target))
         return Job(function, definition)

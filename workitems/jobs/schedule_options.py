@@ -4,7 +4,8 @@ import hashlib
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any
+from types import NoneType, UnionType
+from typing import Any, Union, get_args, get_origin, get_type_hints
 from zoneinfo import ZoneInfo
 
 from django.conf import settings
@@ -12,6 +13,7 @@ from django.conf import settings
 from fencewatch.workitems.errors import BadIdentifier, BadItem, BadJobType
 from fencewatch.workitems.identifiers import check_tenant_id
 from fencewatch.workitems.jobs import payloads
+from fencewatch.workitems.jobs.argument_types import TYPES, from_json
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.schedule import Schedule
 
@@ -19,6 +21,8 @@ OPTIONS = ("cron", "timezone", "cron_arguments", "cron_tenants")
 _CRON_CHARS = 200
 _CRON = 'Write minute, hour, day of month, month and day of week, as in cron="0 6 * * *" for 06:00 each day.'
 _ARGUMENTS = 'Give each required argument a value, as in cron_arguments={"days": 30}.'
+_TYPED = 'Match the annotation, as in cron_arguments={"days": 30} for `days: int`.'
+_PLAIN = (bool, int, float, str, list, dict, NoneType, *TYPES)
 _OF_HOST = ("localtime", "posixrules", "factory")  # files beside the zones, whose meaning depends on the host
 
 
@@ -42,12 +46,38 @@ def schedule_of(job: JobType, *, cron: object, timezone: object, arguments: obje
     return replace(schedule, tenants=_tenants(job.name, tenants), body=_body(job, arguments))
 
 
-def with_payload(name: str, options: Mapping[str, Any], encode: Callable[[Mapping[str, Any]], bytes]) -> dict[str, Any]:
+def with_payload(
+    name: str, options: Mapping[str, Any], function: Callable[..., Any], encode: Callable[[Mapping[str, Any]], bytes]
+) -> dict[str, Any]:
     """Return a job's options, with `cron_arguments` as the payload's bytes if the job is periodic. Raise BadJobType."""
     arguments = options.get("cron_arguments")
     if options.get("cron") is None or isinstance(arguments, bytes):
         return dict(options)
-    return {**options, "cron_arguments": _encoded(name, arguments, encode)}
+    body = _encoded(name, arguments, encode)
+    for argument, value in from_json(function, dict(arguments or {})).items():
+        kinds = _annotated_types(function, argument)
+        if kinds and not any(_is_a(value, kind) for kind in kinds):
+            wanted = " | ".join(kind.__name__.removesuffix("Type") for kind in kinds)
+            fault = f"give {argument} a value of type {type(value).__name__}, but it is annotated as {wanted}."
+            raise _bad(name, "cron_arguments", f"{fault} {_TYPED}")
+    return {**options, "cron_arguments": body}
+
+
+def _annotated_types(function: Callable[..., Any], argument: str) -> list[type]:
+    """Return the types that an argument's annotation allows, or nothing unless each of them is a plain one."""
+    try:
+        annotation = get_type_hints(function)[argument]
+    except Exception:  # noqa: BLE001 - it may be missing, or any text
+        return []
+    options = get_args(annotation) if get_origin(annotation) in (Union, UnionType) else [annotation]
+    kinds = [get_origin(option) or option for option in options]
+    return kinds if all(kind in _PLAIN for kind in kinds) else []
+
+
+def _is_a(value: object, kind: type) -> bool:
+    if isinstance(value, bool):
+        return kind is bool
+    return isinstance(value, {float: (float, int), list: (list, tuple)}.get(kind, kind))
 
 
 def _encoded(name: str, arguments: object, encode: Callable[[Mapping[str, Any]], bytes]) -> bytes:

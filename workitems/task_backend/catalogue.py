@@ -102,7 +102,7 @@ def _register(task: Any, given: dict[str, Any]) -> TaskJob:
         raise BadJobType(f"{task.module_path}: former_names must be a list of names.")
     if "limits" in given:
         given["limits"] = Limits.given(given["limits"], of=name, arguments=payload.located_arguments(task))
-    given = schedule_options.with_payload(name, given, partial(_scheduled_call, task))
+    given = schedule_options.with_payload(name, given, task.func, partial(_scheduled_call, task))
     defaults = {
         "owner": task.module_path.partition(".")[0],
         "schema": {VERSION: payload.schema_of(task)},
