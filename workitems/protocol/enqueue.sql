@@ -6,10 +6,12 @@
 CREATE OR REPLACE FUNCTION fencewatch.fits(operation text, payload_hash bytea, payload_ref text) RETURNS boolean
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN (octet_length(operation) BETWEEN 1 AND 1000   -- counting characters takes longer
-        OR octet_length(operation) BETWEEN 1 AND 2500 AND char_length(operation) <= 1000)
+        OR octet_length(operation) >= 1 AND octet_length(operation) <= 2500
+           AND char_length(operation) <= 1000)
        AND octet_length(payload_hash) BETWEEN 1 AND 64
        AND (octet_length(payload_ref) BETWEEN 1 AND 2000
-            OR octet_length(payload_ref) BETWEEN 1 AND 2550 AND char_length(payload_ref) <= 2000);
+            OR octet_length(payload_ref) >= 1 AND octet_length(payload_ref) <= 2550
+               AND char_length(payload_ref) <= 2000);
 
 -- Return what all new items of a tenant and a job type share. No row: the tenant is unknown. The planner inlines this
 -- function and the next ones.
