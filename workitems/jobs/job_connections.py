@@ -68,6 +68,12 @@ def by_alias() -> MutableMapping[str, BaseDatabaseWrapper]:
     return _ByAlias()
 
 
+def initialized() -> list[BaseDatabaseWrapper]:
+    """Return what `connections.all(initialized_only=True)` does, faster. Aliases outside DATABASES are left out."""
+    configured = connections.settings
+    return [connection for alias, connection in by_alias().items() if alias in configured]
+
+
 def changes_session(sql: object) -> bool:
     """Return whether a statement looks as if its effect on the session outlasts its transaction."""
     return _finds(_CHANGES_SESSION, sql)
@@ -118,13 +124,13 @@ def used() -> list[BaseDatabaseWrapper]:
     """Return Django's connection objects of this thread, at least those that have ever connected."""
     if _thread.used is None:
         _watch_new_connections()
-        _thread.used = list(by_alias().values())
+        _thread.used = initialized()
     return _thread.used
 
 
 def worth_keeping() -> list[BaseDatabaseWrapper]:
     """Return this thread's connection objects, but not the project's closed ones, on which a job may have left values."""
-    return [one for one in by_alias().values() if one.connection is not None or NAME_KEY in one.settings_dict]
+    return [one for one in initialized() if one.connection is not None or NAME_KEY in one.settings_dict]
 
 
 def adopt(given: Sequence[BaseDatabaseWrapper], *, instead_of: Sequence[BaseDatabaseWrapper] = ()) -> None:

@@ -163,7 +163,7 @@ class Budget:
         is_over = idle >= IDLE_SECONDS
         if _thread.own is not None and (is_over or self._own.is_wanted or _thread.own.connection is None):
             self._close_own()
-        opened = [one for one in job_connections.by_alias().values() if one.connection is not None]
+        opened = [one for one in job_connections.initialized() if one.connection is not None]
         for connection in opened:
             if connection.errors_occurred:
                 with suppress(Error):
