@@ -67,6 +67,18 @@ def test_wake_ups_and_claims_do_not_read_what_has_finished(
     assert superuser.execute("SELECT DISTINCT state FROM work_item").fetchall() == [("succeeded",)]
 
 
+def test_the_search_for_partitions_does_not_read_what_has_finished(
+    job: JobType, superuser: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("fencewatch.workitems.protocol.lease.COUNTED", 2)
+    ((tenant, since),) = superuser.execute("SELECT DISTINCT tenant_id, now() FROM work_item")
+    for number in range(3):
+        enqueue(tenant, f"op-{number}", job=job)
+    before = entries_read(superuser)
+    assert [one.tenant_id for one in protocol.due({job.name: since})[job.name].partitions] == [tenant]
+    assert entries_read(superuser) - before < FINISHED / 10
+
+
 def test_a_late_commit_is_found_at_once_and_all_else_after_the_longest_rest(
     job: JobType, tenants: tuple[str, str], superuser: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -170,6 +170,7 @@ SELECT t.name, date_part('epoch', q.available_at - clock_timestamp()) AS due_in,
                                   FROM fencewatch.work_item i
                                  WHERE nullif(i.state, 'queued') IS NULL AND i.job_type = t.name
                                    AND (i.tenant_digest, i.claim_priority) > (h.tenant_digest, h.priority)
+                                   AND i.available_at >= q.available_at   -- or finished items would be read
                                  ORDER BY i.tenant_digest, i.claim_priority, i.available_at
                                  LIMIT 1) next)
        SELECT h.*, NULL AS items FROM heads h WHERE h.head <= asked.at
