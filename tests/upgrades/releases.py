@@ -24,6 +24,7 @@ SCHEMAS = {
     7: "66cddd67",
     8: "a991e694",
     9: "8a148e1d",
+    10: "7f772159",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

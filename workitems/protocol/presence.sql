@@ -64,6 +64,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Wake listening workers that can run the new items, idle ones first: one per item, and one more in case one has died.
+-- Workers whose report is late come last, since they may all have died with their host.
 -- NOTIFY serialises commits, so workers stop listening while enqueues are frequent.
 CREATE OR REPLACE FUNCTION fencewatch.wake_workers() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -75,7 +76,7 @@ BEGIN
                   WHERE p.sleeps
                     AND p.seen_at > clock_timestamp() - interval '1 minute'
                     AND p.job_types ?| ARRAY(SELECT DISTINCT n.job_type FROM enqueued n)
-                  ORDER BY p.held > 0, random()
+                  ORDER BY p.seen_at < clock_timestamp() - interval '10 seconds', p.held > 0, random()
                   LIMIT (SELECT count(*) + 1 FROM enqueued)) s;
     END IF;
     RETURN NULL;
