@@ -28,6 +28,20 @@ def test_each_statement_has_its_row(session: Any) -> None:
     assert prepared == ["0" if session.prepare_threshold is None else "2"]
 
 
+@pytest.mark.parametrize("is_found", [True, False])
+def test_a_pipeline_is_sent_without_the_gil_or_else_by_psycopg(session, is_found, monkeypatch):
+    sync, calls = libpq._pipeline_sync(), []
+
+    def counted(address):
+        calls.append(address)
+        return sync(address)
+
+    monkeypatch.setattr(libpq, "_pipeline_sync", lambda: counted if is_found else None)
+
+    assert libpq.run_all(session, [(DIVIDE, ["2"])]) == [["3"]]
+    assert calls == [session.pgconn.pgconn_ptr] * is_found
+
+
 def test_an_error_skips_the_commit(session: Any) -> None:
     session.execute("CREATE TEMP TABLE written (n int)")
     write = ("INSERT INTO written VALUES ($1)", ["1"])

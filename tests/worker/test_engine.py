@@ -319,6 +319,28 @@ def test_an_enqueue_wakes_a_worker_that_sleeps(tenants: tuple[str, str], sleepin
         wait_until(lambda: row(tenants[0], f"op-{number}")["state"] == "succeeded", what="it ran")  # noqa: B023
 
 
+def test_an_enqueue_wakes_the_living_worker_among_many_that_died_asleep(tenants, superuser):
+    job = define_and_sync(Target.C)
+    for number in range(30):
+        Presence(f"dead/{number}", [job], slots=1).report(held=0, rate=0, sleeps=True)
+    superuser.execute("UPDATE worker_presence SET seen_at = seen_at - interval '15 seconds'")
+    living = Presence("host/1/a", [job], slots=2)
+    living.listen()
+    living.report(held=1, rate=0, sleeps=True)
+    for number in range(3):
+        enqueue(tenants[0], f"op-{number}", job=job)  # on the connection that listens
+        assert living.was_notified()
+
+
+def test_the_first_claim_is_small_so_that_jobs_start_early(tenants, superuser, monkeypatch):
+    monkeypatch.setattr("fencewatch.workitems.worker.lane.FIRST_BATCH", 2)
+    fill(tenants[0], job := define_and_sync(Target.C))
+    engine = Engine([job], concurrency=2 * MANY, worker="host/1/a", overdue=lambda: None)
+    engine.run(seconds=60, stop=lambda: False, until_idle=True)
+    sizes = superuser.execute("SELECT count(*) FROM work_event WHERE verb = 'claim' GROUP BY xid ORDER BY xid")
+    assert sizes.fetchall() == [(2,), (MANY - 2,)]
+
+
 def test_the_clerk_answers_each_of_many_writes(tenants: tuple[str, str], superuser: Any) -> None:
     job = define_and_sync(Target.C)
     fill(tenants[0], job)

@@ -4,8 +4,11 @@ A cursor takes several times as long as such a short statement, and releases Pyt
 its system calls. Execute wrappers and query logs do not see these statements.
 """
 
+import ctypes
 import select
-from collections.abc import Sequence
+import sys
+from collections.abc import Callable, Sequence
+from functools import cache
 from itertools import count
 from typing import Any
 
@@ -50,7 +53,7 @@ def run_all(session: psycopg.Connection[Any], statements: Sequence[Statement]) -
                 new[position + len(new)] = sql, name
                 pgconn.send_prepare(name, sql.encode())
             pgconn.send_query_prepared(name, encoded)
-        pgconn.pipeline_sync()
+        _send_pipeline(pgconn)
         _receive(pgconn, results)
         pgconn.exit_pipeline_mode()
     except BaseException as error:
@@ -82,6 +85,30 @@ def _prepared_names(session: psycopg.Connection[Any]) -> dict[object, bytes] | N
     At a rollback psycopg deallocates all statements and empties this record, so a separate one would go stale.
     """
     return None if session.prepare_threshold is None else getattr(getattr(session, "_prepared", None), "_names", None)
+
+
+def _send_pipeline(pgconn: PGconn) -> None:
+    """End a pipeline and send it, if possible without the GIL.
+
+    psycopg's C code keeps the GIL during this call. A server on the same machine often gets the caller's core at that
+    moment, and all other threads would stand still until it has answered.
+    """
+    sync, address = _pipeline_sync(), getattr(pgconn, "pgconn_ptr", None)
+    if sync is None or address is None:
+        pgconn.pipeline_sync()
+    elif sync(address) != 1:
+        raise psycopg.OperationalError(f"failed to send a pipeline: {pgconn.get_error_message()}")
+
+
+@cache
+def _pipeline_sync() -> Callable[[int], int] | None:
+    """Return PQpipelineSync of the libpq that psycopg's C code is linked to, or None."""
+    try:
+        function = ctypes.CDLL(sys.modules[psycopg.pq.PGconn.__module__].__file__ or "-").PQpipelineSync
+    except (OSError, AttributeError):  # such as psycopg's pure Python implementation, which releases the GIL
+        return None
+    function.argtypes = [ctypes.c_void_p]
+    return function
 
 
 def _receive(pgconn: PGconn, results: list[PGresult]) -> None:

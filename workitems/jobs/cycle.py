@@ -103,26 +103,29 @@ def around(*works: Work) -> Iterator[list[str]]:
 async def run_async[T](function: Callable[[Work], Awaitable[T]], work: Work) -> T:
     """Await a function that calls an `async def` handler, as an ASGI server awaits a view.
 
+    The job needs an asyncio task of its own.
+
     Raises: CancelledError if the lease has expired; otherwise only Exception, so that the event loop survives.
     """
     rolled_back: Sequence[str] = ()
-    with JobThread() as thread:
-        outer_tenant = job_tenant.set(work.claim.tenant_id)
-        try:
-            apply_script_name()
-            returned = await function(work)
-        except Exception:
+    thread = JobThread.for_task()
+    outer_tenant = job_tenant.set(work.claim.tenant_id)
+    try:
+        apply_script_name()
+        returned = await function(work)
+    except Exception:
+        raise
+    except BaseException as error:
+        if isinstance(error, asyncio.CancelledError) and work.seconds_left() <= 0:
             raise
-        except BaseException as error:
-            if isinstance(error, asyncio.CancelledError) and work.seconds_left() <= 0:
-                raise
-            raise ordinary(error) from error
+        raise ordinary(error) from error
+    finally:
+        try:
+            if thread.is_idle:  # a thread that is still busy closes its connections when it ends
+                rolled_back = await sync_to_async(_finish_thread)()
         finally:
-            try:
-                if thread.is_idle:  # a thread that is still busy closes its connections when it ends
-                    rolled_back = await sync_to_async(_finish_thread)()
-            finally:
-                job_tenant.reset(outer_tenant)
+            job_tenant.reset(outer_tenant)
+            thread.end()
     if rolled_back:
         raise BadHandler(_LEFT_OPEN.format(rolled_back[0]))
     return returned

@@ -38,6 +38,12 @@ class JobThread(ThreadSensitiveContext):
     def __hash__(self) -> int:
         return hash(JobThread)
 
+    @classmethod
+    def for_task(cls) -> Self:
+        """Return a new instance that serves the rest of the current asyncio task. Call `end` after the job."""
+        _current.set(thread := cls())
+        return thread
+
     def __enter__(self) -> Self:
         self._token: Any = _current.set(self)
         return self
@@ -45,7 +51,7 @@ class JobThread(ThreadSensitiveContext):
     def __exit__(self, *_: object) -> None:
         _current.reset(self._token)
         self._token = None  # it refers to the job's context, which may outlive the job
-        self._end()
+        self.end()
 
     @property
     def is_idle(self) -> bool:
@@ -62,10 +68,11 @@ class JobThread(ThreadSensitiveContext):
         self._inbox.put((future, partial(function, *args, **kwargs)))
         self._last = future
         if self._is_over:  # a task has outlived its job, and gets a thread for this one call
-            self._end()
+            self.end()
         return future
 
-    def _end(self) -> None:
+    def end(self) -> None:
+        """Let the thread finish its calls and exit."""
         inbox, self._inbox, self._last, self._is_over = self._inbox, None, None, True
         if inbox is not None:
             inbox.put(None)

@@ -1,11 +1,12 @@
 """Claiming items, and sweeping expired leases. A lease only delays takeover; safety comes from the fencing token."""
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
 from datetime import datetime
 from functools import cache
+from itertools import repeat
 from operator import itemgetter
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -82,6 +83,9 @@ class Claim(NamedTuple):
     def acted_elsewhere(self) -> bool:
         """Return whether the job type has changed providers since an earlier claim acted. A lookup is then useless."""
         return self.effect_system not in ("", FOREIGN, self.system)
+
+
+_COLUMNS = (*(name for name in Claim._fields if name != "deadline"), "lsn")  # that a claim statement returns
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -246,12 +250,19 @@ def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
         return []
     rows.sort(key=itemgetter(-5))  # by available_at: the statement returns no order
     rows.sort(key=itemgetter(-2), reverse=True)  # by priority
-    target = Target(rows[0][3])
-    deadline = before + rows[0][10]
-    claims = [Claim._make((*row[:3], target, *row[4:-4], deadline, *row[-4:-1])) for row in rows]
+    claims = _claims_of(rows, before=before)
     if not connection.in_atomic_block:
         marks.note(rows[-1][-1], using=using, item=claims[-1].op_digest, fence=claims[-1].fence)
     return claims
+
+
+def _claims_of(rows: Sequence[Sequence[Any]], *, before: float) -> list[Claim]:
+    """Convert the rows of one claim statement, which was sent at the monotonic time `before`."""
+    columns: dict[str, Iterable[Any]] = dict(zip(_COLUMNS, zip(*rows, strict=True), strict=True))
+    first = dict(zip(_COLUMNS, rows[0], strict=True))
+    first |= {"target": Target(first["target"]), "deadline": before + first["lease_seconds"]}
+    columns |= {name: repeat(first[name]) for name in ("job_type", "target", "worker", "system", "deadline")}
+    return list(map(Claim._make, zip(*(columns[name] for name in Claim._fields), strict=False)))
 
 
 @cache

@@ -45,6 +45,7 @@ IDLE_POLL_SECONDS = 0.05
 RETRY_SECONDS = (0.1, 1.0)  # the shortest and longest pause between two tries to connect
 # A refused connection has no SQLSTATE. These are the words of PostgreSQL, PgBouncer and psycopg's pool.
 _IS_FULL = re.compile("too many (clients|connections)|connection slots|no more connections|couldn't get a connection")
+_NONE: frozenset[str] = frozenset()
 
 
 class NoPlace(FencewatchError):
@@ -66,14 +67,14 @@ _thread = fresh_thread.inherited(_OfThread())
 class Run:
     """A context manager for one call of a handler, which attributes the connections opened inside it to its items."""
 
-    __slots__ = ("_token", "has_place", "is_over", "lock", "need", "thread", "used", "works")
+    __slots__ = ("_token", "has_place", "is_over", "need", "thread", "used", "works")
+    lock = Lock()  # one for all: thousands of async jobs may run at once
 
     def __init__(self, works: Sequence[Work]) -> None:
         self.works, self.need = works, need_of(works[0].job)
         self.thread: Thread | None = None  # the one whose connections the place is for
         self.has_place = self.is_over = False  # `has_place`: of its own, and not that of its thread
-        self.used: set[str] = set()
-        self.lock = Lock()
+        self.used: frozenset[str] = _NONE
 
     def __enter__(self) -> "Run":
         self._token = current_run.set(self)
@@ -81,12 +82,22 @@ class Run:
 
     def __exit__(self, *_: object) -> None:
         current_run.reset(self._token)
+        self.end()
+
+    def note_use(self, alias: str) -> None:
+        """Note that the handler has queried the database `alias`, or has tried to connect to it."""
+        if alias not in self.used:
+            self.used |= {alias}
+
+    def end(self) -> None:
+        """Give back what the handler's call has taken."""
         with self.lock:
             self.is_over = True
             if self.has_place:
                 budget.places.give_back()
-        reservations.cancel(self)
-        spare_sessions.keep(is_wanted=len(budget.claims) > 1)
+        if self.thread is not None:
+            reservations.cancel(self)
+            spare_sessions.keep(is_wanted=len(budget.claims) > 1)
         if self.works[0].has_started:
             self.need.note(self.used)
 
@@ -148,7 +159,7 @@ class Budget:
                     reservations.reserve(run, connection)
                 if run.is_over:  # an async job was cancelled while it waited
                     reservations.cancel(run)
-        run.used.clear()
+        run.used = _NONE
 
     def _close_own(self, *, but: str = "") -> None:
         """Give back this thread's place for the worker's own statements, and close its connection unless it is `but`."""
@@ -223,7 +234,7 @@ class Budget:
             else:
                 connect()
         else:
-            run.used.add(connection.alias)
+            run.note_use(connection.alias)
             with self._waits(run):
                 is_unexpected = run.thread is None
                 if is_unexpected:
@@ -331,7 +342,7 @@ def _close(connection: BaseDatabaseWrapper) -> None:
 
 def _note_query(execute: Callable[..., Any], sql: object, parameters: Any, many: bool, context: Any) -> Any:
     if (run := current_run.get()) is not None:
-        run.used.add(context["connection"].alias)
+        run.note_use(context["connection"].alias)
     return execute(sql, parameters, many, context)
 
 

@@ -268,9 +268,8 @@ class Engine:
         return min(free, size - 1 - lane.held) if len(self.lanes) > 1 and size > 1 else free
 
     def _start(self, lane: Lane, claims: list[Claim], *, first: bool) -> None:
-        works = [
-            Work(claim, lane.job, store=self._store, using=self._using, send=self._writer.send) for claim in claims
-        ]
+        job, send = lane.job, self._writer.send
+        works = [Work(claim, job, store=self._store, using=self._using, send=send) for claim in claims]
         self._claims.add(lane, works)
         if lane.job.limits is not None:
             self._follow_limits()  # before they can end

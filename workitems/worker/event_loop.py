@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import Context, copy_context
 from functools import partial
+from types import MethodType
 from typing import Any
 
 from asgiref.sync import sync_to_async
@@ -23,7 +24,7 @@ from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker.attempt import outcome, reconcile_first, settle
 from fencewatch.workitems.worker.batch_writer import BatchWriter
-from fencewatch.workitems.worker.budget import BudgetedThreads, Run, budget
+from fencewatch.workitems.worker.budget import BudgetedThreads, Run, budget, current_run
 from fencewatch.workitems.worker.final_write import ClaimOutcome, ends_as, write
 from fencewatch.workitems.worker.needs import need_of
 
@@ -51,6 +52,7 @@ class Loop:
         self._tasks: dict[Work, asyncio.Task[None]] = {}
         self._answers: deque[tuple[asyncio.Future[Any], Any]] = deque()
         self._is_called = False
+        self._bound_ask, self._bound_reply = self._ask, self._reply  # once, and not for each job
 
     def add(self, works: Sequence[Work], *, first: bool = False, reserve: int = 0) -> None:
         """Queue claimed items, whose handlers start as slots become free. Call this from outside the event loop.
@@ -121,8 +123,11 @@ class Loop:
                     if claim.payload is None:
                         await self._in_thread(getattr, work, "payload")
                     _ = work.payload
-                    with Run((work,)):
+                    current_run.set(run := Run((work,)))  # for the rest of this task
+                    try:
                         last = outcome(work, await cycle.run_async(self._start, work))
+                    finally:
+                        run.end()
                 except asyncio.CancelledError:
                     ended = await self._in_thread(settle, StoodStill(), work)
                 except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
@@ -161,7 +166,7 @@ class Loop:
 
     def _call(self, work: Work) -> Awaitable[object]:
         handler: Callable[[AsyncWork], Awaitable[object]] = work.job.handler
-        return handler(AsyncWork(work, self._ask))
+        return handler(AsyncWork(work, self._bound_ask))
 
     def _written(self, work: Work, last: Write, answer: State | Exception) -> None:
         if not isinstance(answer, Exception):
@@ -195,8 +200,8 @@ class Loop:
         return result
 
     def _ask(self, asked: Write) -> asyncio.Future[State]:
-        answer = self._loop.create_future()
-        self._writer.ask(asked, lambda found: self._reply(answer, found))
+        answer: asyncio.Future[State] = asyncio.Future(loop=self._loop)
+        self._writer.ask(asked, MethodType(self._bound_reply, answer))  # a closure is five objects
         return answer
 
     def _reply(self, future: asyncio.Future[Any], answer: Any) -> None:

@@ -10,6 +10,7 @@ from fencewatch.workitems.worker.attempt import ClaimOutcome
 from fencewatch.workitems.worker.batch_writer import MAX_BATCH
 
 AHEAD_SECONDS = 0.2  # items of fast job types are prefetched this long before a slot is free
+FIRST_BATCH = 100  # items of the first claim, which start while the second is under way
 MISSES = 10  # a lane pauses after this many consecutive items hit an unavailable dependency
 REST_SECONDS = 10.0  # the length of that pause
 
@@ -40,7 +41,9 @@ class Lane:
         return 0 if self._misses else self._at_once(max(free, self._ahead()))
 
     def _at_once(self, items: int) -> int:
-        return min(items, 1 if self._misses or self.job.target == Target.D else MAX_BATCH)
+        if self._misses or self.job.target == Target.D:
+            return min(items, 1)
+        return min(items, MAX_BATCH if self.last_claim else FIRST_BATCH)
 
     def missing(self, free: int) -> int:
         """Return how many of the worker's items must finish before it claims more items of this job type.
