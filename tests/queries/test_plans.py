@@ -56,12 +56,12 @@ CASES: list[tuple[str, Filters, set[str], set[str]]] = [
         {CLOSED, CLOSED_OF_TENANT},
         {CLOSED_OF_TENANT},
     ),
-    ("succeeded", Filters(states=(State.SUCCEEDED,)), {DONE, DONE_OF_TENANT}, {DONE, DONE_OF_TENANT}),
+    ("succeeded", Filters(states=(State.SUCCEEDED,)), {DONE, DONE_OF_TENANT}, {DONE_OF_TENANT}),
     (
         "succeeded of a job type",
         Filters(states=(State.SUCCEEDED,), job_types=("other.job",)),
         {DONE, DONE_OF_TENANT},
-        {DONE, DONE_OF_TENANT},
+        {DONE_OF_TENANT},
     ),
 ]
 

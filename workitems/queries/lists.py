@@ -244,7 +244,7 @@ def _cap(filters: Filters) -> int:
 def count_arm(index_range: IndexRange, conditions: Sequence[str], *, cap: int = CAP) -> str:
     """Return SQL that selects at most `cap` + 1 items per scan of `index_range`, so that counting them stays cheap."""
     # The ORDER BY and a LIMIT hidden in a subquery make the planner use an index scan that stops early.
-    return index_range.each("1 AS one", conditions, f"ORDER BY {index_range.since} LIMIT (SELECT {cap + 1})")
+    return index_range.each("1 AS one", conditions, f"ORDER BY {index_range.order()} LIMIT (SELECT {cap + 1})")
 
 
 def spell_window(hours: int) -> str:

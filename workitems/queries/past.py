@@ -155,7 +155,10 @@ def _of_worker(ranges: list[IndexRange], params: dict[str, Any], scope: Scope) -
     cut = max((place for place, items in enumerate(of_parts) if items), default=0)
     params["known_after"] = max((earliest[cut] or _NEVER, *lasts[cut + 1 :]))
     params["latest"] = f"{{{claimed}}}"
-    looks_up = claimed.count(",") < few and any(found.state is State.SUCCEEDED for found in ranges)
+    has_few = claimed.count(",") < few
+    if has_few and params["start"] == _EVER:  # so these are all of its claims
+        held = "(i.item_id IN (SELECT unnest(%(latest)s::bigint[]))) IS TRUE"
+    looks_up = has_few and any(found.state is State.SUCCEEDED for found in ranges)
     if looks_up:
         done = fetch_all(_SUCCESSES, {"items": params["latest"]}, using=DASHBOARD) if claimed else []
         params |= {"done_items": [item for item, _ in done], "done_times": [at for _, at in done]}

@@ -56,6 +56,8 @@ BECAUSE = f"CASE WHEN i.outcome_code IS NULL THEN '{NO_CODE}' ELSE i.outcome_cod
 BEGUN = f"(i.effect_fence IS NOT NULL OR i.foreign_claimed OR {STARTED} OR {FAILED_OVER})"
 # As lists show them: without claims that spent no attempt, such as one that only polls the provider.
 ATTEMPTS = f"(i.attempts - i.unspent_attempts - (i.state = 'claimed' AND {_PENDING} AND {STALLED} IS NOT TRUE)::int)"
+# With `=`, the planner would drop the tenant from the ORDER BY, and might read all tenants' items in the order of time.
+_BY_TENANT_INDEX = "i.tenant_digest = ANY (ARRAY[part.tenant])"
 _LATER_FILTERS = ("worker", "since", "until", "event", "error", "attempts", "sort")
 
 
@@ -252,7 +254,11 @@ class IndexRange:
     ) -> str:
         """Return SQL that selects the first `take` items per tenant or job type, ordered by time and then digest."""
         way = "DESC" if descending else "ASC"
-        return self.each(columns, conditions, f"ORDER BY {self.since} {way}, i.op_digest {way} LIMIT {take}")
+        return self.each(columns, conditions, f"ORDER BY {self.order(way)}, i.op_digest {way} LIMIT {take}")
+
+    def order(self, way: str = "ASC") -> str:
+        """Return the ORDER BY columns that put one scan's items in the order of time."""
+        return f"{f'i.tenant_digest {way}, ' * (_BY_TENANT_INDEX in self.within)}{self.since} {way}"
 
     def each(self, columns: str, conditions: Sequence[str], rest: str) -> str:
         """Return SQL that runs one index scan per tenant or job type. `rest` is each scan's ORDER BY and LIMIT."""
@@ -278,7 +284,8 @@ def range_of(state: State, scope: Scope, *, closed: bool = False) -> IndexRange:
         # This index does not start with the tenant, so scan it once instead of once per tenant.
         source, tie = "(VALUES (1)) AS part (every_tenant)", scope.condition
     elif not scope.sees_all:
-        source, tie = "unnest(%(tenants)s::bytea[]) AS part (tenant)", "i.tenant_digest = part.tenant"
+        source = "unnest(%(tenants)s::bytea[]) AS part (tenant)"
+        tie = _BY_TENANT_INDEX if state is State.SUCCEEDED else "i.tenant_digest = part.tenant"
     elif state in OPEN:
         source, tie = "unnest(%(kinds)s::text[]) AS part (kind)", "i.job_type = part.kind"
     else:
