@@ -53,15 +53,17 @@ def _engine(*, tenants: int, with_backlog: int) -> Engine:
     )
 
 
-def _row(title: str, engine: str, task: str = "nothing") -> Row:
-    return Row(title=title, engine=engine, cells={COLUMN: Cell(task=task, jobs=SINGLES.jobs)})
+def _row(title: str, engine: str, task: str = "nothing", **variables: str) -> Row:
+    return Row(title=title, engine=engine, cells={COLUMN: Cell(task=task, jobs=SINGLES.jobs, variables=variables)})
 
 
 ALONE = _row("one tenant", "one-tenant")
 SATURATED = _row(f"{TENANTS:,} tenants, backlog of one", "one-backlog")
 BUSY = _row(f"{TENANTS:,} tenants, backlog of one, 50 ms calls in all slots", "one-backlog", "call")
 SPREAD = _row(f"{TENANTS:,} tenants, backlog spread over all", "all-backlogs")
-ROWS = [ALONE, SATURATED, SPREAD, BUSY]
+FLOOR = _row("floor: an idle worker beside the backlog of one", "one-backlog", BENCH_JOB_TYPE="bench.single")
+ROWS = [ALONE, SATURATED, SPREAD, BUSY, FLOOR]
+WITH_LATENCY = (SATURATED, BUSY, FLOOR)  # in the other rows, the single jobs queue behind their tenant's backlog
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -87,7 +89,7 @@ class Fairness:
                 row.cells[column],
                 backlog=self.backlog,
                 longest_wait=-LONG_AGO / 2,
-                awaits_singles=row in (SATURATED, BUSY),  # in the other rows they queue behind their tenant's backlog
+                awaits_singles=row in WITH_LATENCY,
             )
         )
 
@@ -108,5 +110,5 @@ class Fairness:
         done, worker, server = (
             statistics.median(getattr(run, name) for run in runs) for name in ("done", "worker_cpu", "server_cpu")
         )
-        waited = percentiles(self.waits(row)) if row in (SATURATED, BUSY) else ""
+        waited = percentiles(self.waits(row)) if row in WITH_LATENCY else ""
         return (row.title, f"{done:,.0f}", f"{worker:,.0f} + {server:,.0f}", waited)

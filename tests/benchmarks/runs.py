@@ -130,6 +130,7 @@ class Queue:
     def beside_backlog(self, cell: Cell, *, backlog: int, longest_wait: float, awaits_singles: bool) -> Beside:
         """Enqueue jobs one by one while a worker works on a backlog, whose jobs wait longer than `longest_wait`.
 
+        If the cell has variables, they apply only to the single jobs and to a second worker, which runs those.
         The throughput is that between the first and the last enqueue. Raises: Void.
         """
 
@@ -139,10 +140,15 @@ class Queue:
             self._tidy()
 
         def singles() -> list[float]:
-            return [wait for wait in _ask(workers, "waits")[0]["waits"] if wait < longest_wait]
+            return [wait for wait in _ask(second or workers, "waits")[0]["waits"] if wait < longest_wait]
 
         before = dict(self._last_counts) or self._counts()
-        with self._workers(cell, processes=1, meanwhile=top_up) as workers, ThreadPoolExecutor() as threads:
+        with (
+            self._workers(cell, processes=1 if cell.variables else 0) as second,
+            self._workers(replace(cell, variables={}), processes=1, meanwhile=top_up) as workers,
+            ThreadPoolExecutor() as threads,
+        ):
+            _ask(second)
             self._await_first_job(workers)
             first, started = _ask(workers)[0]["ran"], self._read(workers)
             producer = threads.submit(self._ask_for, "trickle", cell, cell.jobs)
@@ -156,8 +162,9 @@ class Queue:
             while awaits_singles and len(singles()) < cell.jobs and time.monotonic() < ended.at + LATE_SECONDS:
                 time.sleep(10 * LOOK_SECONDS)
             waits = singles()
-            workers[0].terminate()  # it finishes its claims, which the next run would otherwise take over
-            ran = _told(workers[0])["ran"]
+            for worker in workers + second:
+                worker.terminate()  # it finishes its claims, which the next run would otherwise take over
+            ran = sum(_told(worker)["ran"] for worker in workers + second)
         self._require_counts(before, jobs=ran)
         if not jobs or ran >= backlog:
             raise Void(f"{ran:,} jobs ran, of a backlog of {backlog:,}")

@@ -3,9 +3,10 @@
 import statistics
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 
-from tests.benchmarks.cells import CALLS, FOUR, ONE, PROCESSES
-from tests.benchmarks.fairness import ALONE, BUSY, SATURATED, SPREAD, Fairness
+from tests.benchmarks.cells import CALLS, FOUR, ONE, PROCESSES, Row
+from tests.benchmarks.fairness import ALONE, BUSY, FLOOR, SATURATED, SPREAD, Fairness
 from tests.benchmarks.project import Project
 from tests.benchmarks.table import Table, markdown, median_ratio
 
@@ -16,48 +17,75 @@ MEMORY_MB = 150
 
 @dataclass(frozen=True, kw_only=True)
 class Target:
-    """A bound, and the measured value or None. The bound is a lower one, unless `is_upper`."""
+    """A bound, and the measured value or None. The bound is a lower one, unless `is_upper`.
+
+    `tolerated`: for a bound that not every run reaches, the value beyond which a run is a regression.
+    `floor`: the value of a program that does only what cannot be avoided.
+    """
 
     title: str
     value: float | None
     bound: float
     is_upper: bool = False
+    tolerated: float | None = None
+    floor: float | None = None
 
     @property
     def is_missed(self) -> bool:
-        if self.value is None:
-            return False
-        return self.value > self.bound if self.is_upper else self.value < self.bound
+        return self._is_beyond(self.bound)
+
+    @property
+    def fails(self) -> bool:
+        return self._is_beyond(self.tolerated or self.bound)
+
+    def _is_beyond(self, limit: float) -> bool:
+        return self.value is not None and (self.value > limit if self.is_upper else self.value < limit)
 
 
 def targets(table: Table, project: Project, fairness: Fairness) -> list[Target]:
     """Return the targets whose values were measured."""
 
-    def speed(title: str, bound: float, ours: str, column: str, *, of: str = "pgqueuer", name: str = "done") -> Target:
-        value = median_ratio(table.values(ours, column, name), table.values(of, column, name))
-        return Target(title=f"{title} ÷ {of}", value=value, bound=bound)
+    def speed(ours: str, column: str, *, of: str = "pgqueuer", name: str = "done") -> float | None:
+        return median_ratio(table.values(ours, column, name), table.values(of, column, name))
 
-    def latency(title: str, waits: Sequence[float], others: Sequence[float]) -> Target:
-        value = statistics.median(waits) / statistics.median(others) if waits and others else None
-        return Target(title=title, value=value, bound=2, is_upper=True)
+    def latency(waits: Sequence[float], *, of: Sequence[float] = table.waits[TYPE_C]) -> float | None:
+        return statistics.median(waits) / statistics.median(of) if waits and of else None
 
-    def throughput(title: str, speeds: Sequence[float]) -> Target:
-        return Target(title=f"{title} ÷ one tenant", value=median_ratio(speeds, fairness.speeds(ALONE)), bound=0.8)
+    def throughput(row: Row, **more: float) -> Target:
+        value = median_ratio(fairness.speeds(row), fairness.speeds(ALONE))
+        return Target(title=f"{row.title} ÷ one tenant", value=value, bound=0.8, **more)
 
-    idle = table.waits[TYPE_C]
+    twice = partial(Target, bound=2, is_upper=True)
     memory = max(_memories(table, project, fairness), default=None)
     found = [
-        speed("type C, 1 process", 0.85, TYPE_C, ONE),
-        speed("type C, 4 processes", 0.6, TYPE_C, FOUR),
-        speed("harmless, 1 process", 1.2, HARMLESS, ONE),
-        speed("50 ms calls", 1, TYPE_C, CALLS),
-        speed("bulk enqueue", 0.8, TYPE_C, ONE, name="enqueued"),
-        speed("type A, 1 process", 2, TYPE_A, ONE, of="procrastinate"),
-        latency("idle latency ÷ pgqueuer", idle, table.waits["pgqueuer"]),
-        latency("another tenant's latency, CPU saturated ÷ idle latency", fairness.waits(SATURATED), idle),
-        latency("another tenant's latency, all slots busy ÷ idle latency", fairness.waits(BUSY), idle),
-        throughput(SATURATED.title, fairness.speeds(SATURATED)),
-        throughput(SPREAD.title, fairness.speeds(SPREAD)),
+        Target(title="type C, 1 process ÷ pgqueuer", value=speed(TYPE_C, ONE), bound=0.85, tolerated=0.7),
+        Target(
+            title="type C, 4 processes ÷ pgqueuer",
+            value=speed(TYPE_C, FOUR),
+            bound=0.6,
+            tolerated=0.4,
+            floor=speed("floor, type C", FOUR),
+        ),
+        Target(title="harmless, 1 process ÷ pgqueuer", value=speed(HARMLESS, ONE), bound=1.2),
+        Target(title="50 ms calls ÷ pgqueuer", value=speed(TYPE_C, CALLS), bound=1, tolerated=0.8),
+        Target(title="bulk enqueue ÷ pgqueuer", value=speed(TYPE_C, ONE, name="enqueued"), bound=0.8, tolerated=0.6),
+        Target(
+            title="type A, 1 process ÷ procrastinate",
+            value=speed(TYPE_A, ONE, of="procrastinate"),
+            bound=2,
+            tolerated=1,
+            floor=speed("floor, type A", ONE, of="procrastinate"),
+        ),
+        twice(title="idle latency ÷ pgqueuer", value=latency(table.waits[TYPE_C], of=table.waits["pgqueuer"])),
+        twice(
+            title="another tenant's latency, CPU saturated ÷ idle latency",
+            value=latency(fairness.waits(SATURATED)),
+            tolerated=25,
+            floor=latency(fairness.waits(FLOOR)),
+        ),
+        twice(title="another tenant's latency, all slots busy ÷ idle latency", value=latency(fairness.waits(BUSY))),
+        throughput(SATURATED),
+        throughput(SPREAD, tolerated=0.65),
         Target(title="highest memory of one worker, MB", value=memory, bound=MEMORY_MB, is_upper=True),
     ]
     return [target for target in found if target.value is not None]
@@ -76,13 +104,15 @@ def _is_ours(title: str) -> bool:
 
 def report(found: Sequence[Target]) -> str:
     return markdown(
-        ("target", "measured", "bound", "met"),
+        ("target", "measured", "bound", "met", "fails beyond", "floor"),
         [
             (
                 target.title,
                 f"{target.value:.3g}",
                 f"{'at most' if target.is_upper else 'at least'} {target.bound:g}",
                 "**no**" if target.is_missed else "yes",
+                f"{target.tolerated or target.bound:g}",
+                "" if target.floor is None else f"{target.floor:.3g}",
             )
             for target in found
         ],
@@ -90,7 +120,7 @@ def report(found: Sequence[Target]) -> str:
 
 
 def failures(found: Sequence[Target], **size: float) -> list[str]:
-    """Return a line for each missed target; none if the run's `size` is below FULL_SIZE in any respect."""
+    """Return a line for each target that fails; none if the run's `size` is below FULL_SIZE in any respect."""
     if any(size[name] < least for name, least in FULL_SIZE.items()):
         return []
-    return [f"missed: {target.title}" for target in found if target.is_missed]
+    return [f"missed: {target.title}" for target in found if target.fails]

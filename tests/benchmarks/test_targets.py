@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from tests.benchmarks.cells import CALLS, FOUR, ONE, SINGLES
-from tests.benchmarks.fairness import ALONE, BUSY, SATURATED, SPREAD, Fairness
+from tests.benchmarks.fairness import ALONE, BUSY, FLOOR, SATURATED, SPREAD, Fairness
 from tests.benchmarks.project import Project
 from tests.benchmarks.runs import Beside, Measured
 from tests.benchmarks.table import Table
@@ -42,24 +42,27 @@ def test_each_target_compares_its_own_cells_with_its_bound(parts: Parts) -> None
     table.runs[TYPE_C, CALLS] = [replace(RUN, done=110)]
     table.runs[HARMLESS, ONE] = [replace(RUN, done=119)]
     table.runs[TYPE_A, ONE] = [replace(RUN, done=30)]
+    table.runs["floor, type C", FOUR] = [replace(RUN, done=90)]
+    table.runs["floor, type A", ONE] = [replace(RUN, done=40)]
+    fairness.runs[FLOOR.title] = [beside(1, [10] * SINGLES.jobs)]
     table.waits[TYPE_C], table.waits["pgqueuer"] = [1, 4, 90], [2]
     fairness.runs[ALONE.title] = [beside(100, [])]
     fairness.runs[SATURATED.title] = [beside(90, [12] * SINGLES.jobs)]
     fairness.runs[BUSY.title] = [beside(1, [6] * SINGLES.jobs)]
     fairness.runs[SPREAD.title] = [beside(70, [])]
     assert report(targets(*parts)).splitlines()[2:] == [
-        "| type C, 1 process ÷ pgqueuer | 0.85 | at least 0.85 | yes |",
-        "| type C, 4 processes ÷ pgqueuer | 0.59 | at least 0.6 | **no** |",
-        "| harmless, 1 process ÷ pgqueuer | 1.19 | at least 1.2 | **no** |",
-        "| 50 ms calls ÷ pgqueuer | 1.1 | at least 1 | yes |",
-        "| bulk enqueue ÷ pgqueuer | 0.79 | at least 0.8 | **no** |",
-        "| type A, 1 process ÷ procrastinate | 3 | at least 2 | yes |",
-        "| idle latency ÷ pgqueuer | 2 | at most 2 | yes |",
-        "| another tenant's latency, CPU saturated ÷ idle latency | 3 | at most 2 | **no** |",
-        "| another tenant's latency, all slots busy ÷ idle latency | 1.5 | at most 2 | yes |",
-        "| 1,000 tenants, backlog of one ÷ one tenant | 0.9 | at least 0.8 | yes |",
-        "| 1,000 tenants, backlog spread over all ÷ one tenant | 0.7 | at least 0.8 | **no** |",
-        "| highest memory of one worker, MB | 90 | at most 150 | yes |",
+        "| type C, 1 process ÷ pgqueuer | 0.85 | at least 0.85 | yes | 0.7 |  |",
+        "| type C, 4 processes ÷ pgqueuer | 0.59 | at least 0.6 | **no** | 0.4 | 0.9 |",
+        "| harmless, 1 process ÷ pgqueuer | 1.19 | at least 1.2 | **no** | 1.2 |  |",
+        "| 50 ms calls ÷ pgqueuer | 1.1 | at least 1 | yes | 0.8 |  |",
+        "| bulk enqueue ÷ pgqueuer | 0.79 | at least 0.8 | **no** | 0.6 |  |",
+        "| type A, 1 process ÷ procrastinate | 3 | at least 2 | yes | 1 | 4 |",
+        "| idle latency ÷ pgqueuer | 2 | at most 2 | yes | 2 |  |",
+        "| another tenant's latency, CPU saturated ÷ idle latency | 3 | at most 2 | **no** | 25 | 2.5 |",
+        "| another tenant's latency, all slots busy ÷ idle latency | 1.5 | at most 2 | yes | 2 |  |",
+        "| 1,000 tenants, backlog of one ÷ one tenant | 0.9 | at least 0.8 | yes | 0.8 |  |",
+        "| 1,000 tenants, backlog spread over all ÷ one tenant | 0.7 | at least 0.8 | **no** | 0.65 |  |",
+        "| highest memory of one worker, MB | 90 | at most 150 | yes | 150 |  |",
     ]
 
 
@@ -95,6 +98,12 @@ def test_a_full_size_run_fails_on_each_missed_target() -> None:
     assert failures([met, MISSED], **FULL_SIZE) == ["missed: speed"]
     assert failures([met, MISSED], **FULL_SIZE | {"rounds": 5}) == ["missed: speed"]
     assert failures([met], **FULL_SIZE) == []
+
+
+def test_a_bound_that_not_every_run_reaches_fails_only_beyond_what_is_tolerated() -> None:
+    slow = Target(title="wait", value=3, bound=2, is_upper=True)
+    assert failures([replace(MISSED, tolerated=0.849), replace(slow, tolerated=3)], **FULL_SIZE) == []
+    assert len(failures([replace(MISSED, tolerated=0.8495), replace(slow, tolerated=2.9)], **FULL_SIZE)) == 2
 
 
 @pytest.mark.parametrize("smaller", [{"rounds": 2}, {"share": 0.9}, {"finished": 100_000}, {"backlog": 100_000}])

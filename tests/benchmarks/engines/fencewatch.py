@@ -16,7 +16,7 @@ from django.db import connections
 from fencewatch import __version__
 from fencewatch.workitems.jobs import AsyncWork, KeyRecord, SideEffect, Target, Work, did_not_happen, job_type
 from fencewatch.workitems.onboarding.project.database_setup import VARIABLES
-from tests.benchmarks.engines import program
+from tests.benchmarks.engines import floor, program
 
 ADDRESS = urlsplit(program.DATABASE)
 TENANTS = ("north", "south")
@@ -91,6 +91,7 @@ def slow_api_in_threads(work: Work) -> str:
 
 CONCURRENCY = {"thread": 100, "a": 50}
 USUAL_CONCURRENCY = 2_000
+FLOOR = "-floor"  # after the name of a task: floor.py does its jobs
 
 
 def set_up() -> None:
@@ -135,7 +136,7 @@ def enqueue(task: str, batches: program.Batches) -> None:
             NewWork(
                 tenant_id=TENANTS[number % 2],
                 operation_id=f"{run}-{number:08}",
-                job_type=f"bench.{task}",
+                job_type=f"bench.{task.removesuffix(FLOOR)}",
                 body=json.dumps(payload).encode(),
             )
             for number, payload in zip(numbers, batch, strict=False)
@@ -152,6 +153,8 @@ def enqueue(task: str, batches: program.Batches) -> None:
 
 
 def work(task: str) -> None:
+    if task.endswith(FLOOR):
+        getattr(floor, f"type_{task.removesuffix(FLOOR)}")()
     call_command(
         load_command_class("fencewatch.workitems", "worker"), concurrency=CONCURRENCY.get(task, USUAL_CONCURRENCY)
     )

@@ -1,6 +1,7 @@
 """Fencewatch with `BENCH_TENANTS` tenants and one job type, of type C, for tests/benchmarks/fairness.py.
 
 The task `nothing` has the concurrency of the comparison's type C. The task `call` has the default concurrency.
+`BENCH_JOB_TYPE` renames the job type, for a second worker that takes nothing of the backlog.
 """
 
 import asyncio
@@ -19,10 +20,11 @@ from fencewatch.workitems.jobs import AsyncWork, Target, job_type
 from tests.benchmarks.engines import fencewatch, program
 
 TENANTS = [f"tenant-{number}" for number in range(int(os.environ["BENCH_TENANTS"]))]
+JOB_TYPE = os.environ.get("BENCH_JOB_TYPE", "bench.shared")
 MAKES_CALLS = sys.argv[1:] == ["work", "call"]
 
 
-@job_type("bench.shared", target=Target.C, key=fencewatch.KEY, **fencewatch.ASKED)
+@job_type(JOB_TYPE, target=Target.C, key=fencewatch.KEY, **fencewatch.ASKED)
 async def shared(work: AsyncWork) -> str:
     async with work.effect():
         program.count(work.payload)
@@ -41,7 +43,7 @@ def enqueue(task: str, batches: program.Batches) -> None:
             NewWork(
                 tenant_id=random.choice(TENANTS[1:] or TENANTS),
                 operation_id=f"{time.time_ns():x}",
-                job_type="bench.shared",
+                job_type=JOB_TYPE,
                 body=json.dumps(payload).encode(),
             )
             for payload in batch

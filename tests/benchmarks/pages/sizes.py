@@ -44,6 +44,7 @@ FILTERS = {
 PAGES |= {f"filter: {name}": (f"/work/?{query}", 4) for name, query in FILTERS.items()}
 # Limits that also hold where nothing is shared.
 ALONE_AT_MOST = {"overview": 5, "30 days of trends": 5} | {f"filter: {name}": 4 for name in FILTERS}
+ALONE_AT_MOST["filter: worker, an hour"] = 5  # it reads the 7,600 items that finished in the minute after the hour
 POLLED = ("list", "overview", "inbox", "item")
 POLL_AT_MOST = 0.7
 GROWTH_AT_MOST = {LARGE: 1.2, STUCK: 1.5}  # compared with the small database
@@ -84,11 +85,11 @@ def misses(times: Times, *, is_shared: bool) -> Iterator[str]:
     """A line for each limit that is not kept. Where nothing is shared, most pages have one only for their growth."""
     for name in [name for name in times if name != "plain"]:
         of, most = times[name], PAGES[name][1] if name in PAGES else POLL_AT_MOST
-        if name.startswith("filter:"):  # its limit holds for a lone viewer too, and it may grow within that
+        most = most if is_shared else ALONE_AT_MOST.get(name, most)
+        if name.startswith("filter:"):  # it may grow within its limit
             if (ratio := of[LARGE] / times["plain"][LARGE]) > most:
                 yield f"{name}, {LARGE}: {ratio:.2f} times the plain page, limit {most}"
             continue
-        most = most if is_shared else ALONE_AT_MOST.get(name, most)
         for size in (SMALL, LARGE):
             if (is_shared or name in ALONE_AT_MOST) and (ratio := of[size] / times["plain"][size]) > most:
                 yield f"{name}, {size}: {ratio:.2f} times the plain page, limit {most}"
