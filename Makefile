@@ -46,7 +46,7 @@ soak: venv ## run workers under random faults, and account for every effect: MIN
 	@exec $(PYTHON) -m tests.soak $(if $(MINUTES),--minutes=$(MINUTES)) $(if $(SEED),--seed=$(SEED)) \
 		$(if $(RATE),--rate=$(RATE)) $(ARGS)
 
-bench: venv .venv-peers/installed requirements/node_modules/.package-lock.json ## compare the speed with other queues, and measure the dashboard: 50 minutes; ARGS="--rounds 1 --share 0.2" is quicker
+bench: venv .venv-peers/installed requirements/node_modules/.package-lock.json ## compare the speed with other queues, and measure the dashboard: an hour; ARGS="--rounds 1 --share 0.2" is quicker
 	@failed=; $(PYTHON) -m tests.benchmarks $(ARGS) || failed="$$failed comparison"; \
 	$(if $(ARGS),,$(PYTHON) -m tests.benchmarks.pages || failed="$$failed dashboard"; \
 		$(PYTHON) -m pytest -n 0 -m bench -s --timeout=0 -q tests/benchmarks || failed="$$failed tests";) \

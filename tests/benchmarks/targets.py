@@ -19,7 +19,7 @@ MEMORY_MB = 150
 class Target:
     """A bound, and the measured value or None. The bound is a lower one, unless `is_upper`.
 
-    `tolerated`: for a bound that not every run reaches, the value beyond which a run is a regression.
+    `tolerated`: for a bound that even the floor misses, the value beyond which a run is a regression.
     `floor`: the value of a program that does only what cannot be avoided.
     """
 
@@ -51,24 +51,23 @@ def targets(table: Table, project: Project, fairness: Fairness) -> list[Target]:
     def latency(waits: Sequence[float], *, of: Sequence[float] = table.waits[TYPE_C]) -> float | None:
         return statistics.median(waits) / statistics.median(of) if waits and of else None
 
-    def throughput(row: Row, **more: float) -> Target:
+    def throughput(row: Row) -> Target:
         value = median_ratio(fairness.speeds(row), fairness.speeds(ALONE))
-        return Target(title=f"{row.title} ÷ one tenant", value=value, bound=0.8, **more)
+        return Target(title=f"{row.title} ÷ one tenant", value=value, bound=0.8)
 
     twice = partial(Target, bound=2, is_upper=True)
     memory = max(_memories(table, project, fairness), default=None)
     found = [
-        Target(title="type C, 1 process ÷ pgqueuer", value=speed(TYPE_C, ONE), bound=0.85, tolerated=0.7),
+        Target(title="type C, 1 process ÷ pgqueuer", value=speed(TYPE_C, ONE), bound=0.85),
         Target(
             title="type C, 4 processes ÷ pgqueuer",
             value=speed(TYPE_C, FOUR),
             bound=0.6,
-            tolerated=0.4,
             floor=speed("floor, type C", FOUR),
         ),
         Target(title="harmless, 1 process ÷ pgqueuer", value=speed(HARMLESS, ONE), bound=1.2),
-        Target(title="50 ms calls ÷ pgqueuer", value=speed(TYPE_C, CALLS), bound=1, tolerated=0.8),
-        Target(title="bulk enqueue ÷ pgqueuer", value=speed(TYPE_C, ONE, name="enqueued"), bound=0.8, tolerated=0.6),
+        Target(title="50 ms calls ÷ pgqueuer", value=speed(TYPE_C, CALLS), bound=1),
+        Target(title="bulk enqueue ÷ pgqueuer", value=speed(TYPE_C, ONE, name="enqueued"), bound=0.8),
         Target(
             title="type A, 1 process ÷ procrastinate",
             value=speed(TYPE_A, ONE, of="procrastinate"),
@@ -85,7 +84,7 @@ def targets(table: Table, project: Project, fairness: Fairness) -> list[Target]:
         ),
         twice(title="another tenant's latency, all slots busy ÷ idle latency", value=latency(fairness.waits(BUSY))),
         throughput(SATURATED),
-        throughput(SPREAD, tolerated=0.65),
+        throughput(SPREAD),
         Target(title="highest memory of one worker, MB", value=memory, bound=MEMORY_MB, is_upper=True),
     ]
     return [target for target in found if target.value is not None]

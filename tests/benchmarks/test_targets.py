@@ -51,17 +51,17 @@ def test_each_target_compares_its_own_cells_with_its_bound(parts: Parts) -> None
     fairness.runs[BUSY.title] = [beside(1, [6] * SINGLES.jobs)]
     fairness.runs[SPREAD.title] = [beside(70, [])]
     assert report(targets(*parts)).splitlines()[2:] == [
-        "| type C, 1 process ÷ pgqueuer | 0.85 | at least 0.85 | yes | 0.7 |  |",
-        "| type C, 4 processes ÷ pgqueuer | 0.59 | at least 0.6 | **no** | 0.4 | 0.9 |",
+        "| type C, 1 process ÷ pgqueuer | 0.85 | at least 0.85 | yes | 0.85 |  |",
+        "| type C, 4 processes ÷ pgqueuer | 0.59 | at least 0.6 | **no** | 0.6 | 0.9 |",
         "| harmless, 1 process ÷ pgqueuer | 1.19 | at least 1.2 | **no** | 1.2 |  |",
-        "| 50 ms calls ÷ pgqueuer | 1.1 | at least 1 | yes | 0.8 |  |",
-        "| bulk enqueue ÷ pgqueuer | 0.79 | at least 0.8 | **no** | 0.6 |  |",
+        "| 50 ms calls ÷ pgqueuer | 1.1 | at least 1 | yes | 1 |  |",
+        "| bulk enqueue ÷ pgqueuer | 0.79 | at least 0.8 | **no** | 0.8 |  |",
         "| type A, 1 process ÷ procrastinate | 3 | at least 2 | yes | 1 | 4 |",
         "| idle latency ÷ pgqueuer | 2 | at most 2 | yes | 2 |  |",
         "| another tenant's latency, CPU saturated ÷ idle latency | 3 | at most 2 | **no** | 25 | 2.5 |",
         "| another tenant's latency, all slots busy ÷ idle latency | 1.5 | at most 2 | yes | 2 |  |",
         "| 1,000 tenants, backlog of one ÷ one tenant | 0.9 | at least 0.8 | yes | 0.8 |  |",
-        "| 1,000 tenants, backlog spread over all ÷ one tenant | 0.7 | at least 0.8 | **no** | 0.65 |  |",
+        "| 1,000 tenants, backlog spread over all ÷ one tenant | 0.7 | at least 0.8 | **no** | 0.8 |  |",
         "| highest memory of one worker, MB | 90 | at most 150 | yes | 150 |  |",
     ]
 
@@ -100,7 +100,7 @@ def test_a_full_size_run_fails_on_each_missed_target() -> None:
     assert failures([met], **FULL_SIZE) == []
 
 
-def test_a_bound_that_not_every_run_reaches_fails_only_beyond_what_is_tolerated() -> None:
+def test_a_bound_that_is_out_of_reach_fails_only_beyond_what_is_tolerated() -> None:
     slow = Target(title="wait", value=3, bound=2, is_upper=True)
     assert failures([replace(MISSED, tolerated=0.849), replace(slow, tolerated=3)], **FULL_SIZE) == []
     assert len(failures([replace(MISSED, tolerated=0.8495), replace(slow, tolerated=2.9)], **FULL_SIZE)) == 2
