@@ -319,6 +319,18 @@ def test_an_enqueue_wakes_a_worker_that_sleeps(tenants: tuple[str, str], sleepin
         wait_until(lambda: row(tenants[0], f"op-{number}")["state"] == "succeeded", what="it ran")  # noqa: B023
 
 
+def test_a_worker_that_listens_does_not_poll_again_when_a_job_ends(tenants, sleeping, monkeypatch):
+    for name in ("IDLE_SECONDS", "BUSY_POLL_SECONDS"):
+        monkeypatch.setattr(f"fencewatch.workitems.worker.engine.{name}", 60)
+    sleeping(job := define_and_sync(Target.C))
+    polls, due = [], protocol.due
+    monkeypatch.setattr(protocol, "due", lambda *names, **options: polls.append(names) or due(*names, **options))
+    for number in range(MANY):
+        enqueue(tenants[0], f"op-{number}", job=job)
+        wait_until(lambda: row(tenants[0], f"op-{number}")["state"] == "succeeded", what="it ran")  # noqa: B023
+    assert 0 < len(polls) <= MANY + 1  # the one after it began to listen may be among them
+
+
 def test_an_enqueue_wakes_the_living_worker_among_many_that_died_asleep(tenants, superuser):
     job = define_and_sync(Target.C)
     for number in range(30):
@@ -339,6 +351,32 @@ def test_the_first_claim_is_small_so_that_jobs_start_early(tenants, superuser, m
     engine.run(seconds=60, stop=lambda: False, until_idle=True)
     sizes = superuser.execute("SELECT count(*) FROM work_event WHERE verb = 'claim' GROUP BY xid ORDER BY xid")
     assert sizes.fetchall() == [(2,), (MANY - 2,)]
+
+
+def test_async_jobs_that_start_together_share_one_begin(tenants, superuser, monkeypatch):
+    async def handler(work):
+        async with work.effect():
+            return "done"
+
+    def ask_slowly(*arguments, ask=BatchWriter.ask):
+        ask(*arguments)
+        superuser.execute("SELECT")  # the writer could send what it has meanwhile
+
+    monkeypatch.setattr("fencewatch.workitems.worker.batch_writer.GATHER_SECONDS", 60)
+    monkeypatch.setattr(BatchWriter, "ask", ask_slowly)
+    fill(tenants[0], job := define_and_sync(Target.C, handler))
+    assert work_until_idle([job], seconds=60, concurrency=2 * MANY) == {ClaimOutcome.COMPLETED: MANY}
+    assert superuser.execute("SELECT count(DISTINCT xid) FROM work_event WHERE verb = 'begin'").fetchone() == (1,)
+
+
+def test_a_burst_that_never_ends_delays_only_one_statement(tenants):
+    fill(tenants[0], job := define_and_sync(Target.C), 1)
+    (claim,) = protocol.claim(job_type=job.name, worker="w")
+    writer = BatchWriter(using="worker")
+    writer.burst_is_over.clear()  # as by an event loop that a handler then blocks
+    assert writer.send(Write(Verb.COMPLETE, claim, "done")) == "succeeded"
+    assert writer.burst_is_over.is_set()
+    writer.close()
 
 
 def test_the_clerk_answers_each_of_many_writes(tenants: tuple[str, str], superuser: Any) -> None:

@@ -1,6 +1,7 @@
 """The batch writer, which groups concurrent handlers' writes into one statement and commit.
 
 Writes that arrive while a statement runs go into the next one, and each caller gets its own result after the commit.
+A statement also waits briefly for the rest of a burst of writes, if their caller has announced one.
 Writes that a running handler waits for, such as `begin` and heartbeats, use a separate connection from final outcomes.
 """
 
@@ -8,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
 from queue import SimpleQueue
-from threading import Lock, Thread
+from threading import Event, Lock, Thread
 
 from django.db import DatabaseError, InterfaceError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -25,6 +26,7 @@ type Batch = list[tuple[Write, Reply]]
 type Inbox = SimpleQueue[tuple[Write, Reply] | Future[None] | None]  # a future asks the thread to connect
 
 MAX_BATCH = 1_000  # writes in one commit
+GATHER_SECONDS = 0.05  # the longest wait for the rest of a burst of writes
 SINGLE_THREADS = 8
 _HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.EXTEND, Verb.REFER})
 # A quarantine adds a history entry in the same transaction, and the other two cannot skip locked rows.
@@ -35,6 +37,8 @@ class BatchWriter:
     """A group of threads that send handlers' database writes in batches. `connects` makes them connect at once."""
 
     def __init__(self, *, using: str, connects: bool = False) -> None:
+        self.burst_is_over = Event()  # a caller clears it while it queues many writes, which then share a statement
+        self.burst_is_over.set()
         self._connections: dict[Inbox, BaseDatabaseWrapper] = {}
         self._urgent: Inbox = SimpleQueue()
         self._endings: Inbox = SimpleQueue()
@@ -99,6 +103,8 @@ class BatchWriter:
     def _write_next(self, inbox: Inbox, using: str) -> bool:
         """Wait for writes, and send all that have arrived. Return whether the inbox is still open."""
         asked = [inbox.get()]
+        if inbox.qsize() < MAX_BATCH - 1 and not self.burst_is_over.wait(GATHER_SECONDS):
+            self.burst_is_over.set()  # the caller is blocked, and must not delay later writes too
         asked += [inbox.get() for _ in range(min(inbox.qsize(), MAX_BATCH - 1))]  # this is the only consumer
         if batch := [one for one in asked if isinstance(one, tuple)]:
             self._write_batch(batch, using)

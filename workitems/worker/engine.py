@@ -45,7 +45,7 @@ log = logging.getLogger(__name__)
 POLL_SECONDS = (0.005, 2.0)  # the shortest and longest pause between polls for due items
 BUSY_POLL_SECONDS = 0.1  # a busy worker still polls this often
 IDLE_SECONDS = 0.04  # after this long without work, a worker polls less and less often
-START_SECONDS = 0.002  # for a job to start, before a poll competes with it for the interpreter
+START_SECONDS = 0.004  # for a job to start, before a poll competes with it for the interpreter
 GUESS_FROM = 5  # free slots
 NEWCOMERS_SECONDS = 1.0  # after one tenant has passed a backlog, others are expected for this long
 RESERVE_FROM = 10  # of this many slots or connections, a backlog leaves one to other tenants
@@ -101,7 +101,7 @@ class Engine:
         self._writer = BatchWriter(using=using, connects=presence is not None)
         self._claims = Claims(writer=self._writer, wakeup=self._wakeup)
         budget.claims = self._claims.held
-        self._watched_at = self._poll_due_at = self._newcomers_until = 0.0
+        self._watched_at = self._polled_at = self._poll_due_at = self._newcomers_until = 0.0
         self._pause, self._idle = POLL_SECONDS[0], 0.0  # seconds: the next pause, and the sum of the last ones
         self._delays = Delays(claims=self._claims, writer=self._writer)
         self._threads = BudgetedThreads(slots=concurrency, run=self._run)
@@ -328,9 +328,11 @@ class Engine:
     def _poll(self, *, until_idle: bool) -> bool:
         """Query which job types have due items, and return whether any has."""
         now = time.monotonic()
-        if now < self._poll_due_at and (self._waiting() or (self._listens and not self._idle)):
+        # Enqueues notify a worker that listens. A second poll would only be in the way of the next one's claim.
+        is_fresh = not self._idle or (now < self._polled_at + IDLE_SECONDS and not self._limited)
+        if now < self._poll_due_at and (self._waiting() or (self._listens and is_fresh)):
             return False
-        self._poll_due_at = now + BUSY_POLL_SECONDS
+        self._polled_at, self._poll_due_at = now, now + BUSY_POLL_SECONDS
         # The handlers of this process may still settle items whose lease has just run out.
         found = self._cursor.poll(
             self.lanes,

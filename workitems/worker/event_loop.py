@@ -23,7 +23,7 @@ from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker.attempt import outcome, reconcile_first, settle
-from fencewatch.workitems.worker.batch_writer import BatchWriter
+from fencewatch.workitems.worker.batch_writer import BatchWriter, Reply
 from fencewatch.workitems.worker.budget import BudgetedThreads, Run, budget, current_run
 from fencewatch.workitems.worker.final_write import ClaimOutcome, ends_as, write
 from fencewatch.workitems.worker.needs import need_of
@@ -51,7 +51,7 @@ class Loop:
         self._reserve = 0
         self._tasks: dict[Work, asyncio.Task[None]] = {}
         self._answers: deque[tuple[asyncio.Future[Any], Any]] = deque()
-        self._is_called = False
+        self._is_called = self._is_in_burst = False
         self._bound_ask, self._bound_reply = self._ask, self._reply  # once, and not for each job
 
     def add(self, works: Sequence[Work], *, first: bool = False, reserve: int = 0) -> None:
@@ -138,7 +138,7 @@ class Loop:
                     else:
                         traces.outcome(work, last.outcome_code)
                         work.slot = RETURNED  # the slot is free for another handler
-                        self._writer.ask(last, partial(self._written, work, last))
+                        self._queue(last, partial(self._written, work, last))
                         ended = None  # the batch writer reports it
         except BaseException as error:
             log.error("%s of %s ended its task", show(claim.op_digest), work.job.name, exc_info=error)
@@ -201,8 +201,20 @@ class Loop:
 
     def _ask(self, asked: Write) -> asyncio.Future[State]:
         answer: asyncio.Future[State] = asyncio.Future(loop=self._loop)
-        self._writer.ask(asked, MethodType(self._bound_reply, answer))  # a closure is five objects
+        self._queue(asked, MethodType(self._bound_reply, answer))  # a closure is five objects
         return answer
+
+    def _queue(self, asked: Write, reply: Reply) -> None:
+        """Queue a write. Those of one iteration of the loop share a statement, whose fixed cost is that of 50 rows."""
+        if not self._is_in_burst and (self._waiting or len(self._tasks) > 1):  # other jobs may write too
+            self._is_in_burst = True
+            self._writer.burst_is_over.clear()
+            self._loop.call_soon(self._end_burst)
+        self._writer.ask(asked, reply)
+
+    def _end_burst(self) -> None:
+        self._is_in_burst = False
+        self._writer.burst_is_over.set()
 
     def _reply(self, future: asyncio.Future[Any], answer: Any) -> None:
         """Resolve a future from another thread. Results that arrive together share one wakeup of the loop."""
