@@ -3,6 +3,7 @@
 import argparse
 import os
 import platform
+import random
 import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -103,7 +104,7 @@ def _measure(part: Part, server: servers.Postgres, options: argparse.Namespace, 
             for fill in fills:
                 fill.result()
 
-    for number, column, row in product(range(1, options.rounds + 1), part.columns, part.rows):
+    for number, column, row in order_of_runs(part, rounds=options.rounds):
         if column not in row.cells or not column.startswith(tuple(options.columns)):
             continue
         try:
@@ -113,6 +114,13 @@ def _measure(part: Part, server: servers.Postgres, options: argparse.Namespace, 
             yield f"void: round {number}, {column}, {row.title}: {why}"
             queues.pop(row.engine, None)  # jobs that are left would disturb the next run
         print(f"{time.monotonic() - began:4.0f} s: round {number}, {column}, {row.title}", file=sys.stderr)
+
+
+def order_of_runs(part: Part, *, rounds: int) -> Iterator[tuple[int, str, Row]]:
+    """Yield the round, column and row of each run. Rows are shuffled, because a run depends on those just before it."""
+    for number, column in product(range(1, rounds + 1), part.columns):
+        for row in random.Random(f"{number} {column}").sample(part.rows, len(part.rows)):
+            yield number, column, row
 
 
 def _queue(name: str, server: servers.Postgres, *, engines: Mapping[str, Engine] = ENGINES) -> Queue:

@@ -6,7 +6,8 @@ import psycopg
 import pytest
 
 from fencewatch.workitems.db.tenancy import add_tenant
-from tests.benchmarks.cells import ONE, Cell, Engine, Row
+from tests.benchmarks.__main__ import order_of_runs
+from tests.benchmarks.cells import ONE, ROWS, Cell, Engine, Row
 from tests.benchmarks.fairness import top_up
 from tests.benchmarks.runs import Measured, Queue, Void
 from tests.benchmarks.table import Table
@@ -39,6 +40,12 @@ def test_another_queue_has_the_median_of_the_ratios_of_each_round() -> None:
 def test_a_void_run_has_no_speed_and_no_ratio() -> None:
     assert line_of(THEIRS, ours=[measured(1)], theirs=[None])[1] == "void"
     assert line_of(THEIRS, ours=[None], theirs=[measured(7)])[1] == "7"
+
+
+def test_each_round_runs_every_row_once_and_in_another_order():
+    runs = list(order_of_runs(Table(rows=ROWS), rounds=3))
+    orders = {tuple(row.title for number, column, row in runs if (number, column) == (n, ONE)) for n in (1, 2, 3)}
+    assert [sorted(order) for order in orders] == [sorted(row.title for row in ROWS)] * 3
 
 
 def test_a_run_is_void_if_the_database_holds_another_number_of_items(

@@ -5,12 +5,13 @@ import os
 import time
 from collections.abc import Sequence
 from datetime import date, timedelta
+from functools import partial
 from itertools import chain, count, repeat
 from urllib.parse import urlsplit
 
 import django
 import psycopg
-from django.core.management import call_command, load_command_class
+from django.core.management import BaseCommand, call_command, load_command_class
 from django.db import connections
 
 from fencewatch import __version__
@@ -152,14 +153,13 @@ def enqueue(task: str, batches: program.Batches) -> None:
         backfill(chain(first, chain.from_iterable(work)))
 
 
-def work(task: str) -> None:
+def work(task: str, *, command: BaseCommand) -> None:
     if task.endswith(FLOOR):
         getattr(floor, f"type_{task.removesuffix(FLOOR)}")()
-    call_command(
-        load_command_class("fencewatch.workitems", "worker"), concurrency=CONCURRENCY.get(task, USUAL_CONCURRENCY)
-    )
+    call_command(command, concurrency=CONCURRENCY.get(task, USUAL_CONCURRENCY))
 
 
 if __name__ == "__main__":
     set_up()
-    program.main(__version__, prepare=prepare, enqueue=enqueue, work=work)
+    worker = load_command_class("fencewatch.workitems", "worker")  # all queues load their code before the start
+    program.main(__version__, prepare=prepare, enqueue=enqueue, work=partial(work, command=worker))
