@@ -173,7 +173,15 @@ ROWS = [
     _ours("type A", "a", one=4_000, four=6_000),
     _ours("type A, together", "together", one=40_000, four=50_000),
     Row(title="Fencewatch, type C, threads", engine="fencewatch", cells={CALLS: Cell(task="thread", jobs=4_000)}),
-    Row(title="floor, type C", engine="fencewatch", cells={FOUR: Cell(task="c-floor", jobs=50_000)}),
+    Row(
+        title="floor, type C",
+        engine="fencewatch",
+        cells={
+            ONE: Cell(task="c-floor", jobs=40_000),
+            FOUR: Cell(task="c-floor", jobs=50_000),
+            IDLE: Cell(task="c-idle-floor", jobs=SINGLES.jobs),
+        },
+    ),
     Row(title="floor, type A", engine="fencewatch", cells={ONE: Cell(task="a-floor", jobs=4_000)}),
     _peer("procrastinate", one=2_000, four=3_000, calls=2_000),
     _peer("oban", one=10_000, four=20_000, calls=8_000),

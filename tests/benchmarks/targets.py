@@ -11,6 +11,7 @@ from tests.benchmarks.project import Project
 from tests.benchmarks.table import Table, markdown, median_ratio
 
 TYPE_A, TYPE_C, HARMLESS = "Fencewatch, type A", "Fencewatch, type C", "Fencewatch, harmless"
+FLOOR_A, FLOOR_C = "floor, type A", "floor, type C"
 FULL_SIZE = {"rounds": 3, "share": 1, "finished": 1_000_000, "backlog": 1_000_000}
 MEMORY_MB = 150
 
@@ -58,12 +59,9 @@ def targets(table: Table, project: Project, fairness: Fairness) -> list[Target]:
     twice = partial(Target, bound=2, is_upper=True)
     memory = max(_memories(table, project, fairness), default=None)
     found = [
-        Target(title="type C, 1 process ÷ pgqueuer", value=speed(TYPE_C, ONE), bound=0.85),
+        Target(title="type C, 1 process ÷ pgqueuer", value=speed(TYPE_C, ONE), bound=0.85, floor=speed(FLOOR_C, ONE)),
         Target(
-            title="type C, 4 processes ÷ pgqueuer",
-            value=speed(TYPE_C, FOUR),
-            bound=0.6,
-            floor=speed("floor, type C", FOUR),
+            title="type C, 4 processes ÷ pgqueuer", value=speed(TYPE_C, FOUR), bound=0.6, floor=speed(FLOOR_C, FOUR)
         ),
         Target(title="harmless, 1 process ÷ pgqueuer", value=speed(HARMLESS, ONE), bound=1.2),
         Target(title="50 ms calls ÷ pgqueuer", value=speed(TYPE_C, CALLS), bound=1),
@@ -73,9 +71,13 @@ def targets(table: Table, project: Project, fairness: Fairness) -> list[Target]:
             value=speed(TYPE_A, ONE, of="procrastinate"),
             bound=2,
             tolerated=1,
-            floor=speed("floor, type A", ONE, of="procrastinate"),
+            floor=speed(FLOOR_A, ONE, of="procrastinate"),
         ),
-        twice(title="idle latency ÷ pgqueuer", value=latency(table.waits[TYPE_C], of=table.waits["pgqueuer"])),
+        twice(
+            title="idle latency ÷ pgqueuer",
+            value=latency(table.waits[TYPE_C], of=table.waits["pgqueuer"]),
+            floor=latency(table.waits[FLOOR_C], of=table.waits["pgqueuer"]),
+        ),
         twice(
             title="another tenant's latency, CPU saturated ÷ idle latency",
             value=latency(fairness.waits(SATURATED)),

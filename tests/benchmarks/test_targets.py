@@ -43,6 +43,7 @@ def test_each_target_compares_its_own_cells_with_its_bound(parts: Parts) -> None
     table.runs[HARMLESS, ONE] = [replace(RUN, done=119)]
     table.runs[TYPE_A, ONE] = [replace(RUN, done=30)]
     table.runs["floor, type C", FOUR] = [replace(RUN, done=90)]
+    table.runs["floor, type C", ONE], table.waits["floor, type C"] = [replace(RUN, done=95)], [3]
     table.runs["floor, type A", ONE] = [replace(RUN, done=40)]
     fairness.runs[FLOOR.title] = [beside(1, [10] * SINGLES.jobs)]
     table.waits[TYPE_C], table.waits["pgqueuer"] = [1, 4, 90], [2]
@@ -51,13 +52,13 @@ def test_each_target_compares_its_own_cells_with_its_bound(parts: Parts) -> None
     fairness.runs[BUSY.title] = [beside(1, [6] * SINGLES.jobs)]
     fairness.runs[SPREAD.title] = [beside(70, [])]
     assert report(targets(*parts)).splitlines()[2:] == [
-        "| type C, 1 process ÷ pgqueuer | 0.85 | at least 0.85 | yes | 0.85 |  |",
+        "| type C, 1 process ÷ pgqueuer | 0.85 | at least 0.85 | yes | 0.85 | 0.95 |",
         "| type C, 4 processes ÷ pgqueuer | 0.59 | at least 0.6 | **no** | 0.6 | 0.9 |",
         "| harmless, 1 process ÷ pgqueuer | 1.19 | at least 1.2 | **no** | 1.2 |  |",
         "| 50 ms calls ÷ pgqueuer | 1.1 | at least 1 | yes | 1 |  |",
         "| bulk enqueue ÷ pgqueuer | 0.79 | at least 0.8 | **no** | 0.8 |  |",
         "| type A, 1 process ÷ procrastinate | 3 | at least 2 | yes | 1 | 4 |",
-        "| idle latency ÷ pgqueuer | 2 | at most 2 | yes | 2 |  |",
+        "| idle latency ÷ pgqueuer | 2 | at most 2 | yes | 2 | 1.5 |",
         "| another tenant's latency, CPU saturated ÷ idle latency | 3 | at most 2 | **no** | 25 | 2.5 |",
         "| another tenant's latency, all slots busy ÷ idle latency | 1.5 | at most 2 | yes | 2 |  |",
         "| 1,000 tenants, backlog of one ÷ one tenant | 0.9 | at least 0.8 | yes | 0.8 |  |",

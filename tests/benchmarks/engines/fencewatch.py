@@ -92,7 +92,7 @@ def slow_api_in_threads(work: Work) -> str:
 
 CONCURRENCY = {"thread": 100, "a": 50}
 USUAL_CONCURRENCY = 2_000
-FLOOR = "-floor"  # after the name of a task: floor.py does its jobs
+FLOORS = {"a-floor": floor.type_a, "c-floor": floor.type_c, "c-idle-floor": floor.type_c_idle}  # instead of a worker
 
 
 def set_up() -> None:
@@ -131,13 +131,13 @@ def prepare(tenants: Sequence[str] = TENANTS) -> None:
 def enqueue(task: str, batches: program.Batches) -> None:
     from fencewatch.workitems.jobs.backfill import NewWork, backfill
 
-    run = f"{time.time_ns():x}"
+    run, name = f"{time.time_ns():x}", f"bench.{task.partition('-')[0]}"
     work = (
         [
             NewWork(
                 tenant_id=TENANTS[number % 2],
                 operation_id=f"{run}-{number:08}",
-                job_type=f"bench.{task.removesuffix(FLOOR)}",
+                job_type=name,
                 body=json.dumps(payload).encode(),
             )
             for number, payload in zip(numbers, batch, strict=False)
@@ -154,8 +154,9 @@ def enqueue(task: str, batches: program.Batches) -> None:
 
 
 def work(task: str, *, command: BaseCommand) -> None:
-    if task.endswith(FLOOR):
-        getattr(floor, f"type_{task.removesuffix(FLOOR)}")()
+    if task in FLOORS:
+        os.environ["DJANGO_ALLOW_ASYNC_UNSAFE"] = "1"  # their event loops have nothing else to do during a query
+        FLOORS[task]()
     call_command(command, concurrency=CONCURRENCY.get(task, USUAL_CONCURRENCY))
 
 

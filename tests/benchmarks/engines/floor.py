@@ -3,9 +3,10 @@
 They watch no lease, share no connections, take no turns among tenants, handle no error and run no periodic task.
 """
 
-import json
+import asyncio
 import os
 from collections.abc import Callable
+from contextvars import Context
 from queue import Queue
 from threading import Thread
 
@@ -18,20 +19,45 @@ from fencewatch.workitems.jobs import fresh_thread, payloads
 from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.protocol.locks import FunctionLock
+from fencewatch.workitems.worker.presence import Presence
+from fencewatch.workitems.worker.wakeup import Wakeup
 from tests.benchmarks.engines import program
 
 
 def type_c() -> None:
     """Claim, begin and complete a thousand items with each statement, on two connections."""
 
-    def run() -> None:
+    async def run() -> None:
         while claims := _claim("bench.c", 1_000):
-            _send([Write(Verb.BEGIN, claim) for claim in claims])
-            for claim in claims:
-                program.count(json.loads(claim.payload))
-            _send([Write(Verb.COMPLETE, claim, "done") for claim in claims])
+            _run_async_jobs(claims)
 
-    _in_threads(run, run)
+    _in_threads(*[lambda: asyncio.run(run())] * 2)
+
+
+def type_c_idle() -> None:
+    """Wait for a notification, and then claim, begin and complete one item, in one thread and on one connection."""
+
+    async def run() -> None:
+        presence, wakeup = Presence(f"floor/{os.getpid()}", job_types().values(), slots=1), Wakeup()
+        presence.listen()
+        presence.report(held=0, rate=0, sleeps=True)
+        while True:
+            presence.wait(wakeup, 1)
+            presence.was_notified()
+            while claims := _claim("bench.c", 1):
+                _run_async_jobs(claims)
+
+    asyncio.run(run())
+
+
+def _run_async_jobs(claims: list[Claim]) -> None:
+    """Give each item what an async job gets: a checked payload, a committed `begin`, and a task with a new context."""
+    schemas, loop = job_types()["bench.c"].schema, asyncio.get_running_loop()
+    checked = [payloads.check(body=one.payload, payload_hash=one.payload_hash, schemas=schemas) for one in claims]
+    _send([Write(Verb.BEGIN, claim) for claim in claims])
+    for payload in checked:
+        asyncio.Task(program.nothing(**payload), loop=loop, context=Context(), eager_start=True)
+    _send([Write(Verb.COMPLETE, claim, "done") for claim in claims])
 
 
 def type_a() -> None:
