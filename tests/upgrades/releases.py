@@ -12,8 +12,9 @@ import pytest
 
 from tests.fixtures.processes import ROOT
 
-FORMATS = {1: "1199ad57", 2: "41715c8e"}
-# A released commit with each earlier number of db/guards/versions.py. Add main's commit before you raise that number.
+FORMATS = {1: "1199ad57", 2: "41715c8e", 3: "efb2c616"}
+LAST_FORMAT = FORMATS[max(FORMATS)]
+# A released commit with each number of db/guards/versions.py. Add main's commit before you raise that number.
 SCHEMAS = {
     1: FORMATS[2],
     2: "b65e9f15",
@@ -25,6 +26,7 @@ SCHEMAS = {
     8: "a991e694",
     9: "8a148e1d",
     10: "7f772159",
+    11: FORMATS[3],
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

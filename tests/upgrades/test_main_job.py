@@ -39,8 +39,9 @@ def company(tmp_path: Path) -> Iterator[Company]:
         yield made
 
 
-def test_on_data_of_format_2(company: Company, page: Page) -> None:
-    old = {"PYTHONPATH": f"{code_of(FORMATS[2])}/deploy/package:{company.folder}"}
+@pytest.mark.parametrize("data_format", sorted(FORMATS.keys() - {1}))
+def test_on_data_of_each_later_format(company: Company, page: Page, data_format: int) -> None:
+    old = {"PYTHONPATH": f"{code_of(FORMATS[data_format])}/deploy/package:{company.folder}"}
     old_command = (sys.executable, "-m", "fencewatch")
     company.run(*old_command, "setup", "--admin-url", company.admin_url, "--tenant", "north", **old)
     known = dict(re.findall(r"^(\w+)=(.*)$", (company.folder / "fencewatch.env").read_text(), re.MULTILINE))

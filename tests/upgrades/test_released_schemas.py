@@ -37,7 +37,7 @@ def test_migrations_and_the_catalog_of_each_schema_have_their_pinned_checksums()
 
 
 @pytest.mark.programs
-@pytest.mark.parametrize("schema", range(1, versions.SCHEMA))
+@pytest.mark.parametrize("schema", sorted({*range(1, versions.SCHEMA), *SCHEMAS}))
 def test_the_schema_keeps_what_each_earlier_release_may_use(schema: int) -> None:
     assert schema in SCHEMAS, "name a commit of main with this schema in tests/upgrades/releases.py"
     release = code_of(SCHEMAS[schema])
