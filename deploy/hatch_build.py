@@ -5,13 +5,16 @@ instead. So the build never follows the links, and reads each directory from its
 """
 
 import os
+import runpy
 from collections.abc import Iterator
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
 PACKAGE = Path("deploy/package/fencewatch")
+STAMP_FILE = PACKAGE / "commit.txt"
 # The name of each link in the package, and its folder.
 LINKS = {
     "dashboard": Path("dashboard"),
@@ -33,9 +36,18 @@ class WholePackage(BuildHookInterface[Any]):
         if version == "editable":
             self._restore_links()
             return
+        # The built package has no git to ask for its version, so its commit.txt is filled in.
+        self._generated = TemporaryDirectory()
+        stamp = Path(self._generated.name, STAMP_FILE.name)
+        stamp.write_text(runpy.run_path(str(self.root / PACKAGE / "version.py"))["STAMP"] + "\n")
         for source, installed in files:
             target = source if self.target_name == "sdist" else PACKAGE.name / installed
-            build_data["force_include"][str(self.root / source)] = target.as_posix()
+            build_data["force_include"][str(stamp if source == STAMP_FILE else self.root / source)] = target.as_posix()
+
+    def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
+        """Remove the generated file."""
+        if version != "editable":
+            self._generated.cleanup()
 
     def _files(self) -> Iterator[tuple[Path, Path]]:
         """Yield each file's path in the repository and its path in the package."""

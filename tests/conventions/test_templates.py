@@ -5,7 +5,7 @@ import re
 import tomllib
 from pathlib import Path
 
-from fencewatch import __version__
+from fencewatch import version
 
 ROOT = Path(__file__).parents[2]
 TEMPLATES = sorted((ROOT / "templates").rglob("*.html"))
@@ -68,4 +68,4 @@ def test_vendor_files_are_unchanged_and_have_a_licence() -> None:
 def test_the_version_is_defined_in_one_file() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())
     assert "version" not in project["project"]
-    assert f'__version__ = "{__version__}"' in (ROOT / project["tool"]["hatch"]["version"]["path"]).read_text()
+    assert ROOT / project["tool"]["hatch"]["version"]["path"] == Path(version.__file__).resolve()

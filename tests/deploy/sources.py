@@ -10,6 +10,7 @@ from tests.fixtures.processes import ROOT
 
 UV = ROOT / ".uv/bin/uv"
 PACKAGE = Path("deploy/package/fencewatch")
+PLACEHOLDER = "$Format:%ct %H$\n"  # of commit.txt; in a source zip git has filled it in
 # Nothing of the tests' own database and settings, and nothing of a git that has started the tests.
 VARIABLES = {
     name: value
@@ -39,16 +40,17 @@ def copy_checkout(folder: Path) -> Path:
     ignored = shutil.ignore_patterns("__pycache__")
     for name in ("dashboard", "deploy", "docs", "static", "templates", "workitems"):
         shutil.copytree(ROOT / name, folder / name, symlinks=True, ignore=ignored)
-    for name in (".gitignore", "pyproject.toml", "README.md"):
+    for name in (".gitattributes", ".gitignore", "pyproject.toml", "README.md"):
         shutil.copy(ROOT / name, folder)
+    (folder / PACKAGE / "commit.txt").write_text(PLACEHOLDER)
     return folder
 
 
-def commit(folder: Path) -> str:
+def commit(folder: Path, **variables: str) -> str:
     """Commit all files of a folder, which need not be a repository yet. Returns the commit."""
     git = ("git", "-c", "user.name=Test", "-c", "user.email=test@example.invalid", "-c", "commit.gpgsign=false")
     for step in (("init",), ("add", "--all"), ("commit", "--no-verify", "--message", "Change")):
-        run(*git, *step, cwd=folder)
+        run(*git, *step, cwd=folder, **variables)
     return run("git", "rev-parse", "HEAD", cwd=folder).strip()
 
 

@@ -1,4 +1,4 @@
-"""Each way to install gives the whole package, and a build that would be incomplete fails."""
+"""Each way to install gives the whole package with its commit's version, and an incomplete build fails."""
 
 import shlex
 import shutil
@@ -12,9 +12,10 @@ import pytest
 from hatchling.builders.sdist import SdistBuilder
 from hatchling.builders.wheel import WheelBuilder
 
-from fencewatch import __version__
+from fencewatch.workitems.db.guards.versions import SCHEMA
 from tests.deploy.sources import PACKAGE, UV, commit, copy_checkout, files_below, new_environment, run
 from tests.fixtures.processes import ROOT
+from tests.upgrades.releases import FORMATS, code_of
 
 pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("install")]
 
@@ -28,7 +29,7 @@ def repository(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for added in (PACKAGE / "added", Path("workitems/added")):
         (folder / added).mkdir()
         (folder / added / "__init__.py").write_text("NEW = True\n")
-    commit(folder)
+    commit(folder, GIT_COMMITTER_DATE="2027-01-02T05:04:05+02:00")
     return folder
 
 
@@ -89,13 +90,19 @@ def archive_unpacked_with_links(repository: Path, folder: Path) -> list[str | Pa
     return [folder]
 
 
+def version_of(repository: Path) -> str:
+    return f"0.3.20270102.30405+g{run('git', 'rev-parse', 'HEAD', cwd=repository)[:8]}"
+
+
 def assert_whole(python: Path, checkout: Path) -> None:
     """This Python imports all files of the checkout's package, and nothing else of the checkout."""
     found = Path(run(python, "-I", "-c", "import fencewatch; print(*fencewatch.__path__)").strip())
     installed, wanted = files_below(found), files_below(checkout / PACKAGE)
     assert {"workitems/settings.py", "dashboard/settings.py", "runbooks/README.md"} < wanted.keys()
     assert installed.keys() == wanted.keys()
-    assert [name for name in wanted if installed[name] != wanted[name]] == []
+    assert [name for name in wanted if installed[name] != wanted[name]] in ([], ["commit.txt"])
+    versions = "import fencewatch, importlib.metadata as m; print(fencewatch.__version__, m.version('fencewatch'))"
+    assert run(python, "-I", "-c", versions).split() == [version_of(checkout)] * 2
     (record,) = python.parents[1].glob("lib/*/site-packages/fencewatch-*.dist-info/RECORD")
     tops = {line.partition(",")[0].partition("/")[0] for line in record.read_text().splitlines()}
     on_path = {entry.name for entry in found.parent.iterdir()} if found.parent != record.parents[1] else tops
@@ -118,6 +125,16 @@ def test_a_source_without_links_gives_the_whole_package(way: Way, repository: Pa
         "--no-build-isolation",
     )
     run(*install, *way(repository, tmp_path / "source"), PYTHONPATH=sysconfig.get_path("purelib"))
+    assert_whole(python, repository)
+
+
+@pytest.mark.parametrize("way", [git_url, wheel, source_zip])
+def test_pip_replaces_an_earlier_release(way: Way, repository: Path, tmp_path: Path) -> None:
+    python = new_environment(tmp_path / "venv")
+    pip = (ROOT / ".uv/bin/python", "-m", "pip", "--python", python)
+    install = (*pip, "install", "--no-deps", "--no-index", "--no-cache-dir", "--no-build-isolation", "--no-compile")
+    for source in (wheel(code_of(FORMATS[3]), tmp_path / "earlier"), way(repository, tmp_path / "source")):
+        run(*install, *source, PYTHONPATH=sysconfig.get_path("purelib"))
     assert_whole(python, repository)
 
 
@@ -144,7 +161,8 @@ def test_the_command_of_the_readme_installs_a_program_that_runs(repository: Path
     python = new_environment(tmp_path / "venv", with_pip=True)
     run(python, "-m", *shlex.split(command.replace("/path/to/fencewatch", str(repository))))
     assert_whole(python, repository)
-    assert run(python.with_name("fencewatch"), "--version", cwd=tmp_path) == f"Fencewatch {__version__}\n"
+    printed = run(python.with_name("fencewatch"), "--version", cwd=tmp_path)
+    assert printed == f"Fencewatch {version_of(repository)} (schema {SCHEMA})\n"
 
 
 @pytest.mark.parametrize("builder", [WheelBuilder, SdistBuilder])

@@ -13,6 +13,7 @@ from django.utils.connection import ConnectionDoesNotExist
 from fencewatch.compat import variables
 from fencewatch.version import __version__
 from fencewatch.workitems.db import poolers
+from fencewatch.workitems.db.guards.versions import SCHEMA
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management import extras
 from fencewatch.workitems.management.arguments import hidden_characters
@@ -63,7 +64,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         sys.stderr.write(f"{sentence}\n")
     words[1:] = _without_database(words[1:])
     if words[1:] in (["version"], ["--version"]):  # Django would print its own version
-        sys.stdout.write(f"Fencewatch {__version__}\n")
+        sys.stdout.write(f"Fencewatch {__version__} (schema {SCHEMA})\n")
         return
     if words[1:] in ([], ["help"], ["--help"], ["-h"]):
         sys.stdout.write(HELP)

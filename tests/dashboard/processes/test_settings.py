@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from fencewatch import __version__
+from fencewatch.workitems.db.guards.versions import SCHEMA
 from tests.fixtures.warm import run_python
 
 pytestmark = pytest.mark.programs
@@ -49,7 +50,8 @@ def test_djangos_deployment_check_is_clean_with_production_settings() -> None:
 
 
 def test_the_command_line_says_the_version_of_fencewatch() -> None:
-    assert [run("manage.py", word).stdout for word in ("version", "--version")] == [f"Fencewatch {__version__}\n"] * 2
+    for word in ("version", "--version"):
+        assert run("manage.py", word).stdout == f"Fencewatch {__version__} (schema {SCHEMA})\n"
 
 
 @pytest.mark.parametrize(
