@@ -41,12 +41,12 @@ class Claims:
 
     def __init__(self, *, writer: BatchWriter, wakeup: Wakeup) -> None:
         self.held: set[Work] = set()
+        self.lock = Lock()  # no claim is added or ended while a thread holds it
         self.notify_at = -1  # wake the main thread when at most this many claims are held
         self.is_loop_dead = False  # the event loop is blocked, and is not expected to turn again
         self._writer = writer
         self._wakeup = wakeup
         self._lane_of: dict[str, Lane] = {}
-        self._counting = Lock()
         self._late: set[Work] = set()  # claims whose lease had expired at the last check
         self._settling: dict[Work, float] = {}  # abandoned claims, and when they were abandoned
         self._stuck: set[Work] = set()  # abandoned handlers that are still running
@@ -55,7 +55,7 @@ class Claims:
 
     def add(self, lane: Lane, works: Collection[Work]) -> None:
         """Start tracking newly claimed items. `lane` holds the worker's counters for their job type."""
-        with self._counting:
+        with self.lock:
             self._lane_of[lane.job.name] = lane
             self.held.update(works)
             lane.held += len(works)
@@ -68,7 +68,7 @@ class Claims:
             log.log(_LEVELS.get(ended, logging.INFO), "%s %s under fence %d", item, ended, fence)
         if ended == ClaimOutcome.LEFT and _only_worker_knows(work):
             self._unwritten.append(work)
-        with self._counting:
+        with self.lock:
             self._stuck.discard(work)
             self._settling.pop(work, None)
             if work in self.held:
@@ -160,7 +160,7 @@ class Claims:
         """Stop waiting for a hung handler and treat it as timed out. Its thread runs on, but its writes are refused."""
         duplicate = copy.copy(work)
         work.is_lost = True
-        with self._counting:
+        with self.lock:
             if work not in self.held:
                 return  # it has just ended
             self.held.remove(work)

@@ -169,14 +169,18 @@ class Engine:
 
     def _claim(self) -> bool:
         """Claim items of the next job type, and return whether there were any."""
-        for lane in self._in_order():
+        lanes = self._in_order()
+        # All are measured at one instant. A slot that became free in between would go to a job type out of turn.
+        with self._claims.lock:
+            rooms = [self._room(lane) for lane in lanes]
+        for lane, (for_newcomers, for_all) in zip(lanes, rooms, strict=True):
             backlog = self._cursor.backlogs[lane.job.name]
-            limit = min(self._room_for_newcomers(lane), self._credit) if backlog.newcomers and lane.held else 0
+            limit = min(for_newcomers, self._credit)
             if limit > 0 and (claimed := self._take(lane, backlog.shares(limit, of_newcomers=True), limit, first=True)):
                 self._credit -= claimed
                 self._newcomers_until = time.monotonic() + NEWCOMERS_SECONDS
                 return True
-            limit = lane.limit(self._free(lane)) if lane.is_due else 0
+            limit = for_all if lane.is_due else 0
             if limit > 0 and (claimed := self._take(lane, backlog.shares(limit), limit)):
                 self._credit = min(self._credit + claimed, self.slots)
                 return True
@@ -233,6 +237,11 @@ class Engine:
         elif shares is not None:
             job_type_table.forget()  # another definition may be in force now
         return len(claims)
+
+    def _room(self, lane: Lane) -> tuple[int, int]:
+        """Return how many items a job type may claim now: of newcomers, who pass its backlog, and in the usual order."""
+        has_newcomers = self._cursor.backlogs[lane.job.name].newcomers and lane.held
+        return self._room_for_newcomers(lane) if has_newcomers else 0, lane.limit(self._free(lane))
 
     def _room_for_newcomers(self, lane: Lane) -> int:
         return lane.limit_for_newcomers(self._free(lane, keeps_reserve=False))
