@@ -36,7 +36,7 @@ def test_an_unknown_item_is_worked_off_by_keyboard_alone(
     expect(page.locator(".answer")).to_contain_text("Reconcile started.")
     expect(page.locator(".runs")).to_contain_text("Waiting for a free process")
     assert answer_waiting_run("did_not_happen", evidence={"status": "none"}) == "unknown"
-    expect(page.locator(".runs")).to_contain_text("It did not happen", timeout=15_000)  # by the next poll
+    expect(page.locator(".runs")).to_contain_text("It did not happen")  # by the next poll
     page.locator("#act-redrive > summary").press("Enter")
     page.locator("#why-redrive").press_sequentially("it did not happen")
     page.locator("#why-redrive").press("Enter")

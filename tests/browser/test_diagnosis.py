@@ -29,7 +29,7 @@ def test_one_press_leads_to_the_differences_and_the_next_to_a_replacement(
     page.press("#act .primary:has-text('Check payloads')", "Enter")
     expect(page.locator("#diagnosis .statement")).to_have_text("All 6 being checked")
     assert run_checks(job, scheduled=False) == 6
-    expect(page.locator(".differences tr:has-text('/amount') .c-share")).to_have_text("all 6", timeout=15_000)
+    expect(page.locator(".differences tr:has-text('/amount') .c-share")).to_have_text("all 6")
     assert_fits_and_is_readable(page, impacts=ANY)
     page.click("#act .primary:has-text('Replace')")
     expect(page.locator("#payload-replace")).to_be_visible()

@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.browser.sign_in import POLL_MS, give_session
+from tests.browser.sign_in import give_session
 from tests.factories.items import add_job_type
 from tests.factories.people import add_person
 from tests.fixtures.processes import Pages
@@ -30,5 +30,5 @@ def test_a_person_confirms_with_one_press_and_sees_new_results_without_a_reload(
         "INSERT INTO control_check (job_type, code, passed, says)"
         " VALUES ('billing.refund', 'claimed_once', false, 'Both got it.')"
     )
-    expect(page.locator("#readiness")).to_contain_text("Both got it.", timeout=3 * POLL_MS)
+    expect(page.locator("#readiness")).to_contain_text("Both got it.")
     assert_fits_and_is_readable(page)

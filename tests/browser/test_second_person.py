@@ -4,7 +4,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from fencewatch.workitems import protocol
-from tests.browser.sign_in import POLL_MS, Shown, give_session
+from tests.browser.sign_in import Shown, give_session
 from tests.factories.actions import EVIDENCE, act, seen
 from tests.factories.items import add_job_type, claim_one, enqueue, row
 from tests.factories.people import add_person
@@ -31,7 +31,7 @@ def test_the_navigation_says_that_a_request_waits_and_the_card_what_it_rests_on(
     page.goto(f"{pages.url}/")
     expect(page.locator("#to-decide")).to_be_hidden()
     assert send_request(ada, "redrive", claim.op_digest, seen(tenants[0], "call")).outcome == "applied"
-    expect(page.locator("#to-decide")).to_have_text("1 to decide", timeout=3 * POLL_MS)  # by the next poll
+    expect(page.locator("#to-decide")).to_have_text("1 to decide")  # by the next poll
     page.click("nav a:has-text('Requests')")
     expect(page.locator(".request")).to_contain_text(EVIDENCE)
     expect(page.locator(".request")).to_contain_text("It may have acted since")

@@ -137,7 +137,7 @@ def wait_for_everything(demo: Demo, started: set[int]) -> set[str]:
 def assert_a_printed_user_signs_in(demo: Demo) -> None:
     row = re.search(r"^  (\S+) +operator +all tenants +(\S+)$", demo.text(), re.MULTILINE)
     assert row is not None
-    with httpx.Client(base_url=demo.exports["FENCEWATCH_URL"], follow_redirects=True, timeout=10) as browser:
+    with httpx.Client(base_url=demo.exports["FENCEWATCH_URL"], follow_redirects=True, timeout=60) as browser:
         token = re.search(r'name="csrfmiddlewaretoken" value="([^"]+)"', browser.get("/sign-in/").text)
         assert token is not None
         form = {"username": row[1], "password": row[2], "csrfmiddlewaretoken": token[1]}

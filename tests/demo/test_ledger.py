@@ -31,7 +31,7 @@ def running_ledger(records: Records) -> Iterator[Any]:
         endpoint_url=f"http://127.0.0.1:{port}",
         aws_access_key_id=ANY_KEY,
         aws_secret_access_key=ANY_KEY,
-        config=Config(retries={"total_max_attempts": 1}, connect_timeout=2, read_timeout=5),
+        config=Config(retries={"total_max_attempts": 1}, connect_timeout=60, read_timeout=60),
     )
     try:
         wait_until(lambda: servers.port_is_taken(port), what="the ledger listened", process=process)

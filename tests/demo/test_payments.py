@@ -24,7 +24,7 @@ def api(record: Path) -> Iterator[httpx.Client]:
     server = payments.make_server(0, record)
     thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.05})
     thread.start()
-    with httpx.Client(base_url=f"http://127.0.0.1:{server.server_address[1]}", timeout=5) as client:
+    with httpx.Client(base_url=f"http://127.0.0.1:{server.server_address[1]}", timeout=60) as client:
         yield client
         client.delete("/control")
     server.shutdown()

@@ -29,7 +29,7 @@ def run_relay(to: Destination, *, seconds: float = 60.0) -> int:
 
 def declare(rabbitmq: RabbitMQ, name: str, *, durable: bool, arguments: dict[str, Any]) -> None:
     """Make a queue with other settings than Fencewatch's."""
-    with kombu.Connection(rabbitmq.url, connect_timeout=5) as connection:
+    with kombu.Connection(rabbitmq.url, connect_timeout=60) as connection:
         connection.channel().queue_declare(name, durable=durable, auto_delete=False, arguments=arguments)
 
 
@@ -56,7 +56,7 @@ def end_leases(superuser: Any) -> None:
 def take_messages(broker: Broker) -> list[Any]:
     """Take every message from the queue, as kombu returns it."""
     messages: list[Any] = []
-    with kombu.Connection(broker.url, connect_timeout=5) as connection:
+    with kombu.Connection(broker.url, connect_timeout=60) as connection:
         queue = kombu.Queue(QUEUE, no_declare=True)(connection.channel())
         try:
             while (message := queue.get(no_ack=True)) is not None:

@@ -82,6 +82,11 @@ TROUBLE: dict[str, Answering] = {
 }
 
 
+def timeout_for(trouble: str) -> float:
+    """A client's timeout in seconds. It is short only where no answer comes, so that none is ever too late."""
+    return 0.5 if TROUBLE.get(trouble) is say_nothing else 60
+
+
 @contextmanager
 def provider() -> Iterator[Provider]:
     """

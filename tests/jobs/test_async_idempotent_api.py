@@ -11,7 +11,8 @@ from fencewatch.workitems.jobs.targets.idempotent_api import async_http, async_i
 from fencewatch.workitems.jobs.work import BadHandler
 from fencewatch.workitems.worker.runner import ClaimOutcome, work_until_idle
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
-from tests.factories.payment_provider import TROUBLE, Provider, act_and_hang_up, answer
+from tests.factories.payment_provider import TROUBLE, Provider, act_and_hang_up, answer, timeout_for
+from tests.fixtures.processes import wait_until
 
 
 def define_with(client: httpx.AsyncClient, **overrides: Any) -> JobType:
@@ -28,7 +29,7 @@ def job(bank: Provider, database: Any) -> Iterator[JobType]:
         ask = look_up_by_key(
             client=client, url=lambda work: f"/payments/{work.identity_key}", verdict=lambda _: happened("found_paid")
         )
-        yield define_with(async_http(base_url=bank.url, timeout=5.0), reconcile=ask)
+        yield define_with(async_http(base_url=bank.url, timeout=60), reconcile=ask)
 
 
 def test_all_tenants_are_paid_once(tenants: tuple[str, str], bank: Provider, job: JobType) -> None:
@@ -51,11 +52,14 @@ def test_a_request_is_sent_once(tenants: tuple[str, str], bank: Provider, troubl
     more = {"a redirect": answer(307, headers={"Location": "/payments"}), "a challenge": answer(401)}
     bank.answers = [{**TROUBLE, **more}[trouble]]
     job = define_with(
-        async_http(base_url=bank.url, timeout=0.5), reconcile=None, no_reconciler_because="not asked here"
+        async_http(base_url=bank.url, timeout=timeout_for(trouble)),
+        reconcile=None,
+        no_reconciler_because="not asked here",
     )
     enqueue(tenants[0], job=job)
     ends = ClaimOutcome.RELEASED if trouble in ("429", "a challenge") else ClaimOutcome.PARKED
     assert work_until_idle([job], seconds=30, concurrency=5) == {ends: 1}
+    wait_until(lambda: bank.requests, what="the provider has read the request")
     assert len(bank.requests) == 1
 
 

@@ -18,7 +18,8 @@ from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.conditional_store import Ledger, client_of, new_ledger
 from tests.factories.items import guard_off, let_leases_run_out, row
 from tests.factories.jobs import define_and_sync, enqueue, make_due, notes, run_once, state_and_outcome
-from tests.factories.payment_provider import TROUBLE, Provider, answer, hang_up, provider
+from tests.factories.payment_provider import TROUBLE, Provider, answer, hang_up, provider, timeout_for
+from tests.fixtures.processes import wait_until
 
 pytestmark = [pytest.mark.xdist_group("aws"), pytest.mark.usefixtures("descriptions_are_read_once")]
 
@@ -417,10 +418,11 @@ def run_at(broken: Provider, tenant: str, *, client: Any = None) -> tuple[str, s
 def test_the_client_sends_each_request_once_in_every_mode(
     tenants: tuple[str, str], database: Any, trouble: str, mode: str
 ) -> None:
-    config = Config(retries={"total_max_attempts": 1, "mode": mode}, read_timeout=0.3)  # type: ignore[arg-type]
+    config = Config(retries={"total_max_attempts": 1, "mode": mode}, read_timeout=timeout_for(trouble))  # type: ignore[arg-type]
     with provider() as broken:
         broken.answers = [TROUBLE[trouble]] * 2
         assert run_at(broken, tenants[0], client=other_client(broken.url, config))[0] == "unknown"
+        wait_until(lambda: len(broken.requests) >= 2, what="the store has read the requests")
     assert len(broken.requests) == 2, "one write and one look"
 
 

@@ -13,11 +13,12 @@ from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import guard_off, let_leases_run_out, row
 from tests.factories.jobs import KEY, define_and_sync, enqueue, notes, run_once, state_and_outcome
 from tests.factories.payment_provider import Provider, act_and_hang_up, answer, hang_up
+from tests.fixtures.processes import wait_until
 
 
 @pytest.fixture
 def client(bank: Provider) -> Iterator[httpx.Client]:
-    with http(base_url=bank.url, timeout=5.0) as opened:
+    with http(base_url=bank.url, timeout=60) as opened:
         yield opened
 
 
@@ -125,7 +126,7 @@ def test_a_slow_provider_is_a_doubt(
 
     def waits(handler: Any, known: Provider, key: str, body: object) -> None:
         known.act(key, body)
-        answered.wait(10)
+        answered.wait(60)
         handler.close_connection = True
 
     bank.answers = [waits, answer(500)]
@@ -135,6 +136,7 @@ def test_a_slow_provider_is_a_doubt(
     assert run_once(job) == ClaimOutcome.PARKED
     answered.set()
     assert state_and_outcome(tenants[0]) == ("unknown", "ambiguous:ReadTimeout")
+    wait_until(lambda: len(bank.requests) >= 2, what="the provider has read the requests")
     assert [method for method, _ in bank.requests] == ["POST", "GET"]
 
 

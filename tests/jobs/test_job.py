@@ -248,7 +248,7 @@ def test_a_lost_answer_of_an_api_is_looked_up_and_pays_once(
 ) -> None:
     api = Api(bank.url, look_up="/payments/by-key/{key}", read=lambda found: happened("done"))
 
-    @job(api=api, owner="billing", lease=1)
+    @job(api=api, owner="billing")
     def pay_back(work: Work, amount: str) -> Any:
         return work.post("/payments", json={"amount": amount})
 

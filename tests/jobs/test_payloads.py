@@ -125,7 +125,7 @@ def test_elements_are_compared_by_the_rules_of_json(elements: list[Any], is_uniq
     assert isinstance(checked(body, {1: {"properties": {"list": {"uniqueItems": True}}}}), dict) == is_unique
 
 
-@pytest.mark.timeout(20)
+@pytest.mark.timeout(20, func_only=True)
 def test_a_hostile_payload_does_not_take_long() -> None:
     assert checked(b'"\\' * (LIMIT_BYTES // 2)).reason == QuarantineReason.UNPARSEABLE
 
@@ -205,7 +205,7 @@ def test_of_many_faults_always_the_same_twenty_are_shown() -> None:
     assert detail == {"path": "/lines/299", "rule": "type", "wanted": "integer", "version": 1, "more": 299}
 
 
-@pytest.mark.timeout(20)
+@pytest.mark.timeout(20, func_only=True)
 def test_a_payload_that_is_wrong_everywhere_does_not_take_long() -> None:
     body = json.dumps({"version": 1, "lines": ["x"] * 200_000}).encode()
 

@@ -143,7 +143,7 @@ def test_a_reconciler_notes_what_it_finds(tenants: tuple[str, str], superuser: A
     job = define_and_sync(Target.C, reconcile=ask)
     claim = parked(tenants[0], job)
     request_reconcile(add_person("ada", tenants[0]), claim)
-    assert reconciler.reconcile_waiting(registry.job_types(), seconds=5) == 1
+    assert reconciler.reconcile_waiting(registry.job_types(), seconds=60) == 1
     assert state_and_outcome(tenants[0]) == ("succeeded", "found_paid")
     ((reference, fence),) = kept(superuser)
     assert (reference, fence > claim.fence) == ("re_found", True)

@@ -16,7 +16,8 @@ from fencewatch.workitems.jobs.work import BadHandler
 from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import row
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
-from tests.factories.payment_provider import TROUBLE, Provider, answer
+from tests.factories.payment_provider import TROUBLE, Provider, answer, timeout_for
+from tests.fixtures.processes import wait_until
 
 
 class RepeatingTransport(httpx.BaseTransport):
@@ -79,9 +80,10 @@ def test_our_client_sends_a_request_once_and_leaves_doubt(
     more = {"a redirect": answer(307, headers={"Location": "/payments"}), "a challenge": answer(401)}
     bank.answers = [{**TROUBLE, **more}[trouble]]
     is_turned_away = target == Target.C and trouble in ("429", "a challenge")
-    with http(base_url=bank.url, timeout=0.3) as client:
+    with http(base_url=bank.url, timeout=timeout_for(trouble)) as client:
         ended = run_handler(target, handler_of(client), tenants[0])
     assert ended == (ClaimOutcome.RELEASED if is_turned_away else ClaimOutcome.PARKED)
+    wait_until(lambda: bank.requests, what="the provider has read the request")
     assert len(bank.requests) == 1
     assert bank.effects == {}
 

@@ -26,6 +26,7 @@ from fencewatch.workitems.jobs.stores import (
 from fencewatch.workitems.worker.runner import ClaimOutcome
 from tests.factories.jobs import BODY, define_and_sync, enqueue, make_due, run_once, state_and_outcome
 from tests.fixtures.aws import ACCESS
+from tests.fixtures.processes import wait_until
 
 pytestmark = [
     pytest.mark.xdist_group("aws"),  # one runner, because importing the server takes more than a second
@@ -251,6 +252,7 @@ def test_a_silent_server_is_given_up_after_one_request(server: tuple[str, list[s
     with pytest.raises(StoreUnreachable, match="ReadTimeoutError") as raised:
         payloads.get(tenant_id="north", payload_ref="ref")
     over.set()
+    wait_until(lambda: seen, what="the server has read the request")
     assert seen == ["GET"]
     assert raised.value.__cause__ is None
     assert raised.value.__suppress_context__  # the library's message quotes the object's address

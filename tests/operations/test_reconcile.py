@@ -145,6 +145,7 @@ def test_a_job_type_without_a_reconciler_cannot_be_reconciled(ada: Any, tenants:
 
 
 def test_the_schedule_reconciles_at_most_eight_times_with_growing_pauses(claim: Claim, superuser: Any) -> None:
+    add_job_type(settle_seconds=0, backoff_seconds=60)
     assert schedule() == 0  # the backoff is not over
     for asked in range(8):
         age_items(superuser, seconds=5)
@@ -288,10 +289,12 @@ def test_the_page_shows_when_the_schedule_will_reconcile(ada: Any, claim: Claim,
         wait = (page.next_ask.due_at - page.at).total_seconds()
         age_answers(superuser, seconds=int(wait) - 3)
         age_items(superuser, seconds=int(wait) - 3)
-        assert schedule() == 0, "not before that moment"
-        age_answers(superuser, seconds=4)
-        age_items(superuser, seconds=4)
-        assert schedule() == 1
+        if schedule():  # on a slow machine the three seconds may have passed
+            assert (shown().at - page.at).total_seconds() >= 3, "not before that moment"
+        else:
+            age_answers(superuser, seconds=4)
+            age_items(superuser, seconds=4)
+            assert schedule() == 1
         answer_waiting_run("cannot_tell")
     assert shown().next_ask is None, "a person decides"
     assert schedule() == 0

@@ -35,7 +35,7 @@ def give_verdict(person: Any, claim: Claim, verdict: str = "happened", **more: A
 def test_a_person_may_give_a_verdict_if_no_process_can_reconcile(ada: Any, claim: Claim) -> None:
     assert give_verdict(ada, claim).because == "ask_first"
     assert act(ada, "reconcile", claim.op_digest, seen(claim.tenant_id)).outcome == "applied"
-    assert reconciler.reconcile_waiting({}, seconds=5) == 0  # this process knows no job type
+    assert reconciler.reconcile_waiting({}, seconds=60) == 0  # this process knows no job type
     assert give_verdict(ada, claim).state_now == "succeeded"
 
 

@@ -1,8 +1,7 @@
 """Tombstones: how they answer a later enqueue, and when retention may remove the row of an ended item."""
 
-import time
 import uuid
-from collections.abc import Iterator
+from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from typing import Any
 
@@ -290,31 +289,32 @@ def test_each_removed_operation_answers_for_itself(tenants: tuple[str, str], sup
 
 
 @pytest.fixture
-def half_a_second(superuser: Any) -> Iterator[None]:
-    """A snapshot is too old after half a second instead of 50 minutes."""
+def age_snapshots(superuser: Any) -> Callable[[], object]:
+    """A function that makes all present snapshots too old, as 50 minutes would. Open transactions see a sequence."""
     (definition,) = superuser.execute("SELECT pg_get_functiondef('fencewatch.require_recent'::regproc)").fetchone()
-    assert "50 minutes" in definition
-    superuser.execute(definition.replace("50 minutes", "500 milliseconds"))
-    yield
-    superuser.execute(definition)
+    oldest = "clock_timestamp() - interval '50 minutes'"
+    assert oldest in definition
+    superuser.execute("CREATE SEQUENCE fencewatch.cutoff; GRANT SELECT ON cutoff TO PUBLIC")
+    superuser.execute(definition.replace(oldest, "(SELECT to_timestamp(last_value / 1e6) FROM fencewatch.cutoff)"))
+    return lambda: superuser.execute("SELECT setval('cutoff', (extract(epoch FROM now()) * 1e6)::bigint)")
 
 
-@pytest.mark.usefixtures("half_a_second")
 @pytest.mark.parametrize(("isolation", "may_enqueue"), [("READ COMMITTED", True), ("REPEATABLE READ", False)])
 def test_a_transaction_that_cannot_see_a_removal_soon_enqueues_nothing_more(
-    tenants: tuple[str, str], isolation: str, may_enqueue: bool
+    tenants: tuple[str, str], isolation: str, may_enqueue: bool, age_snapshots: Callable[[], object]
 ) -> None:
     """Its snapshot may be older than the tombstone, so it could run a removed operation again."""
     with transaction.atomic(using="worker"), connections["worker"].cursor() as cursor:
         cursor.execute(f"SET TRANSACTION ISOLATION LEVEL {isolation}")
         assert enqueue(tenants[0], "at-once").outcome == Answer.ENQUEUED
-        cursor.execute("SELECT pg_sleep(0.6)")  # the transaction has to become old
+        age_snapshots()
         with nullcontext() if may_enqueue else pytest.raises(OperationalError, match="too old to enqueue"):
             assert enqueue(tenants[0], "later").outcome == Answer.ENQUEUED
 
 
-@pytest.mark.usefixtures("half_a_second")
-def test_an_enqueue_that_waited_too_long_for_another_one_adds_nothing(tenants: tuple[str, str], superuser: Any) -> None:
+def test_an_enqueue_that_waited_too_long_for_another_one_adds_nothing(
+    tenants: tuple[str, str], superuser: Any, age_snapshots: Callable[[], object]
+) -> None:
     items = [
         protocol.NewItem(
             tenant_id=tenants[0], operation_id=name, payload_hash=HASH, payload_ref=name, job_type="test.job"
@@ -324,7 +324,7 @@ def test_an_enqueue_that_waited_too_long_for_another_one_adds_nothing(tenants: t
     with transaction.atomic(using="worker"):
         enqueue(tenants[0], "in-another-transaction")
         late = start_until_it_waits(lambda: protocol.enqueue_many(items), superuser)
-        time.sleep(0.6)  # its age is what the database refuses, so it has to become old
+        age_snapshots()
     with pytest.raises(OperationalError, match="too old to enqueue"):
         late.result()
     assert superuser.execute("SELECT count(*) FROM work_item").fetchone() == (1,)

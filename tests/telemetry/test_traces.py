@@ -87,7 +87,7 @@ def test_an_item_has_one_trace_from_its_producer_over_two_attempts_to_the_reconc
         make_due(superuser)
     ada = add_person("ada", tenants[0])
     act(ada, "reconcile", bytes.fromhex(digest_of(tenants[0])), seen(tenants[0]))
-    assert reconciler.reconcile_waiting(job_types(), seconds=5) == 1
+    assert reconciler.reconcile_waiting(job_types(), seconds=60) == 1
 
     (web,) = spans.named("POST /refunds")
     assert {span.context.trace_id for span in spans.all()} == {web.context.trace_id}

@@ -3,6 +3,7 @@
 import asyncio
 import hashlib
 import threading
+import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any
@@ -30,6 +31,12 @@ TARGETS = [Target.B, Target.C, Target.D]
 def fill(tenant: str, job: JobType, number: int = MANY) -> None:
     for place in range(number):
         enqueue(tenant, f"op-{place}", job=job)
+
+
+def run_out(work: Work | AsyncWork, superuser: Any) -> None:
+    """End this one lease now, in the database and on the worker's clock."""
+    superuser.execute("UPDATE work_item SET lease_expires_at = now() WHERE operation_id = %s", [work.operation_id])
+    (work._work if isinstance(work, AsyncWork) else work)._deadline = time.monotonic()
 
 
 def states(tenant: str, number: int = MANY) -> set[tuple[str, str | None]]:
@@ -131,7 +138,7 @@ def test_the_outcome_of_an_async_handler_outlives_its_connection(tenants: tuple[
 
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_handler_that_hangs_keeps_its_slot_and_stops_nobody(
-    tenants: tuple[str, str], monkeypatch: pytest.MonkeyPatch, is_async: bool
+    tenants: tuple[str, str], superuser: Any, monkeypatch: pytest.MonkeyPatch, is_async: bool
 ) -> None:
     monkeypatch.setattr("fencewatch.workitems.worker.claims.SPARE_SECONDS", 0.0)
     monkeypatch.setattr("fencewatch.workitems.worker.engine.WATCH_SECONDS", 0.05)
@@ -140,18 +147,18 @@ def test_a_handler_that_hangs_keeps_its_slot_and_stops_nobody(
     def hangs(work: Work) -> str:
         work.begin()
         if work.operation_id == "op-0":
+            run_out(work, superuser)
             released.wait()
         return "done"
 
     async def async_hangs(work: AsyncWork) -> str:
         await work.begin()
         if work.operation_id == "op-0":
+            run_out(work, superuser)
             await asyncio.Event().wait()
         return "done"
 
-    job = define_and_sync(
-        Target.C, async_hangs if is_async else hangs, lease=1, reconcile=lambda work: happened("broken_off")
-    )
+    job = define_and_sync(Target.C, async_hangs if is_async else hangs, reconcile=lambda work: happened("broken_off"))
     fill(tenants[0], job)
     try:
         assert work_until_idle([job], seconds=60, concurrency=2) == {ClaimOutcome.COMPLETED: MANY}
@@ -196,7 +203,7 @@ def test_slow_handlers_of_one_job_type_leave_a_slot_for_others(tenants: tuple[st
 
 
 def test_the_question_about_a_hung_handler_is_asked_once(
-    tenants: tuple[str, str], monkeypatch: pytest.MonkeyPatch
+    tenants: tuple[str, str], superuser: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("fencewatch.workitems.worker.claims.SPARE_SECONDS", 0.0)
     monkeypatch.setattr("fencewatch.workitems.worker.engine.WATCH_SECONDS", 0.02)
@@ -204,6 +211,7 @@ def test_the_question_about_a_hung_handler_is_asked_once(
 
     def hangs(work: Work) -> str:
         work.begin()
+        run_out(work, superuser)
         released.wait()
         return "done"
 
@@ -212,7 +220,7 @@ def test_the_question_about_a_hung_handler_is_asked_once(
         released.wait(0.5)  # many times as long as the pause between two looks at late handlers
         return happened("broken_off")
 
-    job = define_and_sync(Target.C, hangs, lease=1, reconcile=answers_slowly)
+    job = define_and_sync(Target.C, hangs, reconcile=answers_slowly)
     enqueue(tenants[0], "op-0", job=job)
     try:
         assert work_until_idle([job], seconds=60, concurrency=2) == {ClaimOutcome.COMPLETED: 1}

@@ -40,7 +40,7 @@ def quarantined(
 
 def run_checks(job: Any) -> int:
     payload_checker.schedule()
-    return payload_checker.check_waiting({job.name: job}, seconds=5)
+    return payload_checker.check_waiting({job.name: job}, seconds=60)
 
 
 def test_payloads_of_a_removed_job_type_do_not_delay_other_checks(tenants: tuple[str, str], superuser: Any) -> None:

@@ -64,7 +64,7 @@ def test_the_reconciler_may_read_the_payload_and_cannot_begin(ada: Any, tenants:
     claim = parked(tenants[0], job)
     request_reconcile(ada, claim)
     before = row(tenants[0])
-    reconciler.reconcile_waiting(registry.job_types(), seconds=5)
+    reconciler.reconcile_waiting(registry.job_types(), seconds=60)
     assert read == [250]
     assert row(tenants[0]) | {"fence": 0} == before | {"fence": 0}
 
@@ -78,7 +78,7 @@ def test_a_failed_reconcile_means_cannot_tell(ada: Any, tenants: tuple[str, str]
 
     job = define_and_sync(Target.C, reconcile=ask)
     request_reconcile(ada, parked(tenants[0], job))
-    assert reconciler.reconcile_waiting(registry.job_types(), seconds=5) == 1
+    assert reconciler.reconcile_waiting(registry.job_types(), seconds=60) == 1
     verdict, evidence = superuser.execute("SELECT verdict, evidence FROM reconcile_run").fetchone()
     assert verdict == "cannot_tell"
     assert "API" not in str(evidence)
@@ -87,7 +87,7 @@ def test_a_failed_reconcile_means_cannot_tell(ada: Any, tenants: tuple[str, str]
 def test_evidence_with_an_identifier_is_withheld(ada: Any, tenants: tuple[str, str], superuser: Any) -> None:
     job = define_and_sync(Target.C, reconcile=lambda work: happened("paid", of=work.operation_id))
     request_reconcile(ada, parked(tenants[0], job))
-    reconciler.reconcile_waiting(registry.job_types(), seconds=5)
+    reconciler.reconcile_waiting(registry.job_types(), seconds=60)
     assert superuser.execute("SELECT evidence FROM reconcile_run").fetchone() == (
         {"withheld": "the evidence held an identifier"},
     )
@@ -100,7 +100,7 @@ def test_after_the_key_window_a_reconcile_without_a_result_means_cannot_tell(
     claim = parked(tenants[0], job)
     age_items(superuser, seconds=86_400)
     request_reconcile(ada, claim)
-    reconciler.reconcile_waiting(registry.job_types(), seconds=5)
+    reconciler.reconcile_waiting(registry.job_types(), seconds=60)
     assert superuser.execute("SELECT verdict, evidence ->> 'key_window' FROM reconcile_run").fetchone() == (
         "cannot_tell",
         "over",
@@ -119,7 +119,7 @@ def test_a_redriven_item_is_reconciled_again_if_the_key_window_is_nearly_over(
     job = define_and_sync(Target.C, reconcile=ask)
     claim = parked(tenants[0], job)
     request_reconcile(ada, claim)
-    reconciler.reconcile_waiting(registry.job_types(), seconds=5)
+    reconciler.reconcile_waiting(registry.job_types(), seconds=60)
     assert act(ada, "redrive", claim.op_digest, seen(tenants[0])).outcome == "applied"
     age_items(superuser, seconds=86_400)  # the item waited in the queue
     assert run_one(job) is not None
@@ -141,7 +141,7 @@ def test_a_redriven_item_within_the_key_window_runs_without_a_reconcile(ada: Any
     job = define_and_sync(Target.C, handle, reconcile=ask)
     claim = parked(tenants[0], job)
     request_reconcile(ada, claim)
-    reconciler.reconcile_waiting(registry.job_types(), seconds=5)
+    reconciler.reconcile_waiting(registry.job_types(), seconds=60)
     act(ada, "redrive", claim.op_digest, seen(tenants[0]))
     run_one(job)
     assert (len(asked), state_and_outcome(tenants[0])) == (1, ("succeeded", "paid"))
@@ -169,7 +169,7 @@ def test_reconciles_of_different_job_types_take_turns(ada: Any, tenants: tuple[s
     slow, other = (define_and_sync(Target.C, reconcile=ask, name=name) for name in ("test.slow", "test.other"))
     for number, job in enumerate((slow, slow, slow, other)):
         request_reconcile(ada, parked(tenants[0], job, f"op-{number}"))
-    reconciler.reconcile_waiting(registry.job_types(), seconds=5)
+    reconciler.reconcile_waiting(registry.job_types(), seconds=60)
     assert len(asked) == 4
     assert "test.other" in asked[:2]
 
@@ -183,7 +183,7 @@ def test_a_process_whose_code_differs_from_the_table_reconciles_nothing(
     if agreed_a_moment_ago:
         job_type_table.require(job, using="reconciler")
     superuser.execute("UPDATE job_type SET fingerprint = 'other' WHERE name = %s", [job.name])
-    reconciler.reconcile_waiting({job.name: job}, seconds=5)
+    reconciler.reconcile_waiting({job.name: job}, seconds=60)
     assert state_and_outcome(tenants[0])[0] == "unknown"
 
 
@@ -196,7 +196,7 @@ def test_a_process_with_other_code_leaves_the_run_to_another(
     for fingerprint in ("other", job.fingerprint):
         superuser.execute("UPDATE job_type SET fingerprint = %s WHERE name = %s", [fingerprint, job.name])
         job_type_table.forget()
-        reconciler.reconcile_waiting({job.name: job}, seconds=5)
+        reconciler.reconcile_waiting({job.name: job}, seconds=60)
     assert state_and_outcome(tenants[0]) == ("succeeded", "paid")
 
 

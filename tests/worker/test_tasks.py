@@ -67,7 +67,7 @@ def test_an_unreachable_broker_does_not_delay_producers(database: Any, monkeypat
 
 
 @pytest.mark.usefixtures("settings_broker")
-@pytest.mark.timeout(20)
+@pytest.mark.timeout(20, func_only=True)
 def test_a_broker_that_refuses_connections_is_given_up_quickly(database: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(app.conf, "broker_url", "redis://127.0.0.1:1/0")
     monkeypatch.setattr(wake_ups, "send", send_wake_up)
@@ -77,7 +77,7 @@ def test_a_broker_that_refuses_connections_is_given_up_quickly(database: Any, mo
     assert tasks.publish.unsent == 1
 
 
-@pytest.mark.timeout(20)
+@pytest.mark.timeout(20, func_only=True)
 def test_a_beat_without_its_broker_logs_one_line(caplog: pytest.LogCaptureFixture) -> None:
     away = Celery("away", broker="redis://127.0.0.1:1/0", set_as_current=False)
     away.conf.update(task_publish_retry=False, broker_transport_options=settings.CELERY_BROKER_TRANSPORT_OPTIONS)

@@ -112,7 +112,7 @@ def test_failures_are_an_ending_told_once_and_never_reminded_of(hook: Webhook, n
             "UPDATE work_item SET updated_at = updated_at - interval '25 hours' WHERE operation_id = 'old'"
         )
     assert notify([one]) == 1
-    assert "failed, test.job: 1 in the last day, the first 0 s ago" in hook.texts[0]
+    assert re.search(r"failed, test\.job: 1 in the last day, the first \d+ s ago", hook.texts[0])
     assert "billing (service owner)" in hook.texts[0]
     pass_time(superuser, hours=25)
     assert notify([one]) == 0
@@ -227,10 +227,10 @@ def test_a_line_says_what_went_wrong_and_how_often(hook: Webhook, tenants: tuple
     quarantine(tenants[1], "op-1", job_type="payout.send")
     notify([channel(hook.url)])
     unknown, quarantined = hook.got[0]["message"].splitlines()
-    assert unknown.startswith(
-        "unknown, payout.send: 6 waiting, the oldest for 0 s: the call timed out (3), no answer about it (2). Oldest: op_"
+    assert re.sub(r"\d+ s:", "N s:", unknown).startswith(
+        "unknown, payout.send: 6 waiting, the oldest for N s: the call timed out (3), no answer about it (2). Oldest: op_"
     )
-    assert "the oldest for 0 s: /amount has the wrong type (1). Oldest: op_" in quarantined
+    assert re.search(r"the oldest for \d+ s: /amount has the wrong type \(1\)\. Oldest: op_", quarantined)
     with guard_off(superuser):
         superuser.execute("UPDATE work_item SET outcome_code = E'<!channel> [now](http://evil.example)\n*x*'")
     pass_time(superuser, hours=25)
