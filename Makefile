@@ -1,8 +1,10 @@
 .DEFAULT_GOAL := help
-.PHONY: help venv wheel demo outage quick test test-long hosts soak bench bench-pages bench-watch mutate lint types style imports bytecode templates migrations
-.PHONY: bench-reports format manifest lock check sizing system-packages
+.PHONY: help venv wheel demo outage test test-system test-long test-endurance hosts soak bench bench-pages bench-watch mutate lint types style imports bytecode templates migrations
+.PHONY: bench-reports bench-tests format manifest lock check sizing system-packages
 
 PYTHON := .venv/bin/python
+PYTEST := $(PYTHON) -m pytest $(if $(filter true,$(CI)),--durations=20)
+BENCH_TESTS := $(PYTEST) --tier bench -n 0 --timeout=0 -q -s
 BOOTSTRAP := @sh deploy/bootstrap.sh
 DJADE := find templates -name '*.html' -print0 | xargs -0 .venv/bin/djade --target-version 6.1
 # Python's bytecode is stored outside the source tree. Without it each process that a test starts compiles Django again.
@@ -12,7 +14,7 @@ export PYTHONPYCACHEPREFIX := $(CURDIR)/.venv/bytecode
 COMPILE = $(if $(wildcard $(PYTHONPYCACHEPREFIX)$(CURDIR)/tests),,bytecode)
 
 help: ## list the targets
-	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' Makefile | expand -t 20
+	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' Makefile | expand -t 24
 
 venv: ## create .venv from the hash-locked requirements
 	$(BOOTSTRAP) dev
@@ -28,19 +30,22 @@ outage: ## let the payment API of the running demo fail for some seconds, so tha
 	@test -f .demo/env || { echo "No demo runs. Start it with \`make demo\`, and use another terminal for this."; exit 1; }
 	@. .demo/env && FENCEWATCH_DEMO=1 exec $(PYTHON) -m fencewatch.demo.outage
 
-quick: lint ## the linters, and all tests that start no other programs: two minutes
-	@exec $(PYTHON) -m pytest -n 3 -m "not long and not programs" $(ARGS)
+test: $(if $(ARGS),venv,lint) ## the linters, the core's tests and the smoke tests; ARGS=tests/protocol runs only that folder's
+	@exec $(PYTEST) --tier core $(ARGS)
 
-test: system-packages .venv-fuzzer/installed $(if $(ARGS),venv,lint) ## the linters and the whole suite; ARGS=tests/protocol runs only that folder
-	@exec $(PYTHON) -m pytest $(if $(filter true,$(CI)),--durations=40) $(ARGS)
+test-system: system-packages .venv-fuzzer/installed ## the tests of optional features, and those that start programs; ARGS=tests/cluster
+	@exec $(PYTEST) --tier system $(ARGS)
 
-test-long: system-packages .venv-fuzzer/installed ## the tests marked long: endurance tests, 10 million rows, model checks
-	@exec $(PYTHON) -m pytest -n 0 -m long --timeout=0 $(ARGS)
+test-long: system-packages .venv-fuzzer/installed ## the long tests; SLICE=3 runs a slice of ten minutes, and SLICE=HEAD the one that CI runs
+	@exec $(PYTEST) --tier long --timeout=1800 $(if $(SLICE),--slice='$(SLICE)',$(if $(ARGS),-n 0)) $(ARGS)
+
+test-endurance: system-packages venv ## the tests that take more than ten minutes each
+	@exec $(PYTEST) --tier endurance -n 0 --timeout=0 $(ARGS)
 
 hosts: venv ## kill and cut off eleven hosts under load, as root: 20 minutes; FAULTS="db1 worker2:cut" RATE=20 is quicker
 	@FENCEWATCH_TEST_FAULTS="$(FAULTS)" FENCEWATCH_TEST_RATE=$(RATE) FENCEWATCH_TEST_AWAY=$(AWAY) \
 		FENCEWATCH_TEST_WRITE_TABLE=$(if $(FAULTS)$(RATE)$(AWAY),,1) \
-		exec $(PYTHON) -m pytest -n 0 -m long --timeout=0 -q -s tests/hosts/test_faults.py $(ARGS)
+		exec $(PYTEST) --tier endurance -n 0 --timeout=0 -q -s tests/hosts/test_faults.py $(ARGS)
 
 soak: venv ## run workers under random faults, and account for every effect: MINUTES=15, SEED=7 and RATE=60 choose how
 	@exec $(PYTHON) -m tests.soak $(if $(MINUTES),--minutes=$(MINUTES)) $(if $(SEED),--seed=$(SEED)) \
@@ -49,8 +54,11 @@ soak: venv ## run workers under random faults, and account for every effect: MIN
 bench: venv .venv-peers/installed requirements/node_modules/.package-lock.json ## compare the speed with other queues, and measure the dashboard: an hour; ARGS="--rounds 1 --share 0.2" is quicker
 	@failed=; $(PYTHON) -m tests.benchmarks $(ARGS) || failed="$$failed comparison"; \
 	$(if $(ARGS),,$(PYTHON) -m tests.benchmarks.pages || failed="$$failed dashboard"; \
-		$(PYTHON) -m pytest -n 0 -m bench -s --timeout=0 -q tests/benchmarks || failed="$$failed tests";) \
+		$(BENCH_TESTS) || failed="$$failed tests";) \
 	test -z "$$failed" || { echo "These parts failed:$$failed"; exit 1; }
+
+bench-tests: venv ## run only the tests that compare two speeds; ARGS=tests/dashboard
+	@exec $(BENCH_TESTS) $(ARGS)
 
 bench-pages: venv ## measure only the dashboard: 20 minutes, 30 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.pages $(ARGS)

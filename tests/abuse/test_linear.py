@@ -32,6 +32,8 @@ from fencewatch.workitems.messages.sources.redis_list import _unwrapped
 from fencewatch.workitems.queries import cursors, find
 from tests.fixtures.processes import ROOT
 
+pytestmark = pytest.mark.system
+
 SMALL, TIMES = 2_048, 16  # bytes of the small input, and how many times larger the large one is
 MOST = 4 * TIMES  # quadratic work would take TIMES * TIMES
 ROUNDS = 3

@@ -44,7 +44,6 @@ def work_off(job: JobType, lookout: ClaimCursor, concurrency: int, jobs: int) ->
     return time.perf_counter() - started
 
 
-@pytest.mark.long
 @pytest.mark.bench
 def test_an_old_snapshot_costs_a_worker_at_most_a_tenth(cluster: Cluster) -> None:
     job = define(Target.E, nothing)

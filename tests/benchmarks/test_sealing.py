@@ -11,7 +11,6 @@ from fencewatch.workitems.audit import seals
 ENTRIES = 100_000
 
 
-@pytest.mark.long
 @pytest.mark.bench
 def test_every_entry_is_sealed_and_checked(database: Any, capsys: pytest.CaptureFixture[str]) -> None:
     with connections["owner"].cursor() as cursor:

@@ -96,7 +96,6 @@ def work_off_batch(cursor: Any, claim: str, complete: str) -> float:
     return time.perf_counter() - started
 
 
-@pytest.mark.long
 @pytest.mark.bench
 def test_claim_and_complete_have_at_least_seventy_percent_of_a_bare_tables_speed(
     both: tuple[str, str], superuser: Any
@@ -122,7 +121,6 @@ def test_claim_and_complete_have_at_least_seventy_percent_of_a_bare_tables_speed
     assert found >= AT_LEAST
 
 
-@pytest.mark.bench
 @pytest.mark.long  # in `make test`, tests/protocol/test_plans.py shows it with fewer heartbeats
 def test_heartbeats_are_hot_updates(both: tuple[str, str], superuser: Any) -> None:
     fill(superuser, both[0], 0)

@@ -37,6 +37,11 @@ class Shop:
             return self.server.url(database="shop")
         return f"postgresql://{role}:secret@127.0.0.1:{self.server.port}/shop"
 
+    def environment(self, **variables: str) -> dict[str, str]:
+        """The terminal's variables, which have nothing of the tests' own installation."""
+        inherited = {name: text for name, text in os.environ.items() if not name.startswith(("FENCEWATCH", "DJANGO"))}
+        return inherited | variables
+
     def run(
         self,
         *words: str,
@@ -45,11 +50,10 @@ class Shop:
         program: Sequence[str] = ("-m", "fencewatch"),
         **variables: str,
     ) -> str:
-        environment = {name: text for name, text in os.environ.items() if not name.startswith(("FENCEWATCH", "DJANGO"))}
         done = subprocess.run(
             [sys.executable, *program, *words],
             cwd=self.folder,
-            env={**environment, "PYTHONPATH": str(code / "deploy/package"), **variables},
+            env=self.environment(PYTHONPATH=str(code / "deploy/package")) | variables,
             capture_output=True,
             text=True,
             timeout=WAIT_SECONDS,

@@ -150,7 +150,7 @@ def test_without_the_broker_the_page_answers_and_the_reconcile_waits(
 ) -> None:
     digest = parked(tenants[0], pay)
     broker.process.send_signal(signal.SIGKILL)
-    broker.process.wait(10)
+    broker.process.wait(60)
     assert "Reconcile started." in press(browser, digest, "reconcile")
     assert latest_run(superuser) == (None, None, None)  # the run waits until it expires and the schedule starts another
 

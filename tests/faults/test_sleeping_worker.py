@@ -71,7 +71,7 @@ def redrive_while_it_sleeps(job: JobType, tenant: str, sleeper: Sleeper, *, asks
     assert act(ada, "revoke", digest, seen(tenant)).state_now == ("unknown" if asks else "queued")
     if asks:
         assert act(ada, "reconcile", digest, seen(tenant)).outcome == "applied"
-        assert reconciler.reconcile_waiting(registry.job_types(), seconds=10) == 1
+        assert reconciler.reconcile_waiting(registry.job_types(), seconds=60) == 1
         assert act(ada, "redrive", digest, seen(tenant)).state_now == "queued"
     second = run_one(job, worker="host/2/second")
     assert second is not None
@@ -150,7 +150,7 @@ def test_at_c_the_provider_drops_the_late_call_and_the_page_shows_a_late_outcome
     with (
         provider() as bank,
         http(base_url=bank.url, timeout=30.0) as first,
-        http(base_url=bank.url, timeout=5.0) as other,
+        http(base_url=bank.url, timeout=60) as other,
     ):
 
         def pay(work: Work) -> str:

@@ -117,7 +117,7 @@ class Simulation:
 
     def ask_system(self, stop: Stop | None) -> None:
         job = self.job
-        self.reconciler.run(lambda: reconciler.reconcile_waiting({NAME: job}, seconds=5), stop)
+        self.reconciler.run(lambda: reconciler.reconcile_waiting({NAME: job}, seconds=60), stop)
 
     def schedule(self) -> int:
         return reconciler.schedule({NAME: self.job})

@@ -24,10 +24,10 @@ from tests.histories.machine import Histories
 from tests.histories.process import Stop
 from tests.histories.simulation import TENANT, Simulation
 
-HISTORIES = 60  # in `make test`, always the same ones
+HISTORIES = 60  # in `make test-system`, always the same ones
 MANY = 3_000
 STEPS = 20
-API_SEEDS = range(75, 100)  # in `make test`; a stretch that meets each of MUST_MEET twice
+API_SEEDS = range(75, 100)  # in `make test-system`; a stretch that meets each of MUST_MEET twice
 MANY_API_SEEDS = range(100, 2_100)
 BROKEN = r"had \d effects|is called failed, but it|succeeded without an effect"  # the rules that a fault breaks
 # What the histories of API_SEEDS must meet: entries of an item's history, and answers to webhooks.
@@ -45,7 +45,8 @@ MUST_MEET = {
 }
 MUST_MEET_RARELY = {"unknown reconcile failed_terminal refused_failed", "webhook by key: refused"}
 
-pytestmark = pytest.mark.timeout(900)  # shortening a history that breaks a rule takes up to five minutes
+# Shortening a history that breaks a rule takes up to five minutes.
+pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module")
@@ -110,7 +111,7 @@ def test_an_operation_whose_enqueue_was_lost_acts_once_if_the_system_remembers_i
     assert (simulation.item("op-1")["state"], simulation.effects("op-1")) == ("succeeded", 1)
 
 
-@pytest.mark.long
+@pytest.mark.endurance
 @pytest.mark.timeout(0)  # it takes a quarter of an hour or more
 def test_none_of_many_histories_breaks_a_rule(simulation: Simulation) -> None:
     run(MANY, randomly=True)
@@ -133,7 +134,7 @@ def test_a_history_breaks_a_rule_if_a_former_fault_is_back(simulation: Simulatio
 
 
 @pytest.mark.long
-@pytest.mark.timeout(0)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("fault", FAULTS, ids=[fault.name for fault in FAULTS])
 def test_histories_find_a_former_fault(simulation: Simulation, fault: Fault) -> None:
     with put_back(fault, simulation.database.superuser), pytest.raises(AssertionError, match=BROKEN):
@@ -157,7 +158,7 @@ def test_no_history_with_an_api_breaks_a_rule_and_together_they_take_each_kind_o
 
 
 @pytest.mark.long
-@pytest.mark.timeout(0)
+@pytest.mark.timeout(1800)
 def test_none_of_many_histories_with_an_api_breaks_a_rule(simulation: Simulation) -> None:
     assert MUST_MEET_RARELY - run_with_an_api(MANY_API_SEEDS).keys() == set()
 
@@ -170,7 +171,7 @@ def test_a_short_history_with_an_api_breaks_a_rule_only_with_its_fault(simulatio
 
 
 @pytest.mark.long
-@pytest.mark.timeout(0)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("fault", API_FAULTS, ids=lambda fault: fault.name)
 def test_histories_with_an_api_find_a_fault(simulation: Simulation, fault: ApiFault) -> None:
     with put_back(fault, simulation.database.superuser), pytest.raises(AssertionError, match=BROKEN):

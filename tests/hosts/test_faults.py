@@ -16,7 +16,7 @@ from tests.hosts.network import ROOT, until
 from tests.hosts.producers import target_of
 from tests.hosts.targets import texts_in
 
-pytestmark = [pytest.mark.long, pytest.mark.programs]
+pytestmark = [pytest.mark.endurance, pytest.mark.programs]
 
 RATE = int(os.environ.get("FENCEWATCH_TEST_RATE") or 200)
 AWAY_SECONDS = float(os.environ.get("FENCEWATCH_TEST_AWAY") or 10)

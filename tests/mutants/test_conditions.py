@@ -6,6 +6,8 @@ from tests.mutants.accepted import accepted
 from tests.mutants.conditions import conditions
 from tests.mutants.definitions import Definition, definitions
 
+pytestmark = pytest.mark.system
+
 
 @pytest.mark.parametrize(
     ("text", "found"),

@@ -16,7 +16,10 @@ from tests.factories.query_plans import nodes, plans
 from tests.factories.readers import BOTH, EVERYBODY, NORTH, add_people, reading_as
 from tests.fixtures.cluster import Cluster, Database
 
-pytestmark = pytest.mark.xdist_group("a full table")  # one runner makes the table and runs all these tests
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.xdist_group("a full table"),
+]  # one runner makes the table and runs all these tests
 
 ROWS = 120_000
 QUEUED, IN_FLIGHT = "work_item_queued", "work_item_in_flight"

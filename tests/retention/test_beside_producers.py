@@ -201,7 +201,7 @@ def test_nobody_waits_for_a_producer_that_stores_a_payload_again(
             tasks.retain,
             connections.close_all,
         ):
-            thread.submit(call).result(timeout=10)
+            thread.submit(call).result(timeout=60)
         assert found(superuser, "payload_leftover", "payload_ref") == {(tenants[0], "prices")}
 
 

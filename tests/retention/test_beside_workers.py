@@ -26,7 +26,7 @@ ROUNDS = 8
 AT_LEAST = 0.9
 
 
-@pytest.mark.long
+@pytest.mark.bench
 def test_retention_costs_workers_less_than_a_tenth(tenants: tuple[str, str], superuser: Any) -> None:
     job = define_and_sync(Target.E, lambda work: "done")
     fill(superuser, rows=DUE, types=(job.name,))

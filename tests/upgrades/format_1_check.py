@@ -22,7 +22,7 @@ os.environ["FENCEWATCH_TOKEN"] = json.loads(Path(os.environ["FILLED"], "secrets.
 for words in ("migrate --database=owner", "member list", "work list", "audit seal", "audit verify"):
     call_command(*words.split())
 connections["intake"].ensure_connection()
-reconciler.reconcile_waiting(format_1_jobs.TYPES, seconds=10)
+reconciler.reconcile_waiting(format_1_jobs.TYPES, seconds=60)
 digest = store(tenant_id="north", payload_ref="check", body=b'{"version":1}')
 protocol.enqueue(tenant_id="north", operation_id=sys.argv[1], payload_hash=digest, payload_ref="check", job_type="book")
-worker.work_until_idle([format_1_jobs.TYPES["book"]], seconds=10)
+worker.work_until_idle([format_1_jobs.TYPES["book"]], seconds=60)

@@ -9,26 +9,47 @@ from django.core.management import call_command
 from psycopg import Rollback
 
 from fencewatch.demo import servers
-from fencewatch.workitems.db.guards import drift, install
+from fencewatch.workitems.db.guards import drift, install, versions
 from fencewatch.workitems.jobs.producer import Call, submit
 from tests.factories.items import let_leases_run_out
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.fixtures.cluster import TENANTS, Cluster, Database
 from tests.fixtures.processes import _answers, wait_until
 from tests.upgrades.hosts import Hosts, running_release
-from tests.upgrades.releases import HARMLESS, SCHEMAS
+from tests.upgrades.releases import FORMATS, HARMLESS, LAST_FORMAT, SCHEMAS
 
 NORTH = next(iter(TENANTS))
+# CI runs the upgrade from the last data format each time, and the others in its slices.
+RELEASES = {
+    schema: pytest.param(commit, marks=() if commit == LAST_FORMAT else pytest.mark.long)
+    for schema, commit in SCHEMAS.items()
+}
+WITH_OLDER_SCHEMA = [release for schema, release in RELEASES.items() if schema < versions.SCHEMA]
+
+pytestmark = pytest.mark.programs
 
 
-@pytest.fixture(params=SCHEMAS.values())
+@pytest.fixture
 def hosts(request: pytest.FixtureRequest, database: Database, tmp_path: Path) -> Iterator[Hosts]:
     with running_release(request.param, database, folder=tmp_path) as running:
         yield running
 
 
-@pytest.mark.long
-@pytest.mark.programs
+@pytest.mark.smoke
+@pytest.mark.parametrize("hosts", [FORMATS[2], LAST_FORMAT], indirect=True)
+def test_work_goes_on_through_an_upgrade_and_each_item_has_one_effect(hosts: Hosts) -> None:
+    assert hosts.start("upgrade", "fencewatch", "migrate").wait(300) == 0, hosts.log("upgrade")
+    assert drift.differences() == ()
+    hosts.see_working("old worker")
+    hosts.start_worker("new worker")
+    hosts.stop("old worker")
+    hosts.see_working("new worker")
+    hosts.stop("old producer")
+    hosts.see_all_done()
+    hosts.require_each_effect_once()
+
+
+@pytest.mark.parametrize("hosts", RELEASES.values(), indirect=True)
 def test_old_processes_start_again_with_the_new_schema_and_a_new_worker_takes_over_from_one(hosts: Hosts) -> None:
     call_command("migrate", verbosity=0)
     assert drift.differences() == ()
@@ -65,8 +86,7 @@ def test_old_processes_start_again_with_the_new_schema_and_a_new_worker_takes_ov
     assert install.is_current()
 
 
-@pytest.mark.long
-@pytest.mark.programs
+@pytest.mark.parametrize("hosts", WITH_OLDER_SCHEMA, indirect=True)
 def test_an_upgrade_that_is_killed_with_the_tables_locked_leaves_the_old_release_as_it_was(
     hosts: Hosts, cluster: Cluster, database: Database
 ) -> None:

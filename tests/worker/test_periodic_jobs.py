@@ -23,7 +23,7 @@ from tests.fixtures.cluster import TENANTS
 
 NORTH, SOUTH = TENANTS
 ONE: dict[str, Any] = {"cron_tenants": [NORTH]}
-pytestmark = pytest.mark.usefixtures("own_job_types")
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("own_job_types")]
 
 
 def items(superuser: Any) -> list[tuple[str, str]]:

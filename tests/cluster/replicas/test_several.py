@@ -101,7 +101,7 @@ def test_replicas_that_lack_a_move_are_not_read_and_forms_follow_it(
     claim = claims["main"]
     protocol.park(claim, outcome_code="timeout")
     with standby.held_back(), east.held_back("east"):
-        protocol.note_rejected(claim, tried="complete", outcome_code="paid")
+        assert protocol.note_rejected(claim, tried="heartbeat")  # unlike a late outcome, it leaves the fence
         page = ada.get(f"/work/{claim.op_digest.hex()}/")
         call_command("tenant", "move", claim.tenant_id, "--to", "east", "--reason", "main is full")
         assert source(ada.get("/work/")).count(Unfit.LACKS_PERMISSIONS) == 2

@@ -129,7 +129,7 @@ def test_no_request_breaks_the_server_or_its_schema(
     turns: int, options: str, tenants: tuple[str, str], superuser: Any, start_pages: Any, tmp_path: Path
 ) -> None:
     if not FUZZER.exists():
-        pytest.skip("The fuzzer is not installed. `make test` installs it.")
+        pytest.skip("The fuzzer is not installed. `make test-system` installs it.")
     world, plan = World(tenants[0], superuser), defaultdict(list)
     for name, api, path, body in (good for turn in range(turns) for good in world.requests(turn)):
         plan[name].append({"token": api.token, "path": path, "body": body})

@@ -18,7 +18,7 @@ from tests.factories.provider_files import line, provider_file
 from tests.factories.routes import page_routes
 from tests.fixtures.cluster import TENANTS, Cluster
 
-pytestmark = pytest.mark.xdist_group("budgets")
+pytestmark = [pytest.mark.system, pytest.mark.xdist_group("budgets")]
 
 PLAIN = "/work/find/"
 # By the name of its route: a page's address, the most statements, and how many times as long as the plain page it may
@@ -151,10 +151,16 @@ def test_every_page_has_a_budget() -> None:
 
 @pytest.mark.parametrize("name", BUDGETS)
 def test_a_page_keeps_its_budget(site: Site, name: str) -> None:
-    client, address, (_, statements, times) = site[0], site[1][name], BUDGETS[name]
+    client, address, (_, statements, _) = site[0], site[1][name], BUDGETS[name]
     with CaptureQueriesContext(connections["default"]) as asked:
         assert client.get(address).status_code == (400 if address == PLAIN else 200)
     assert len(asked) <= statements, [query["sql"][:80] for query in asked]
+
+
+@pytest.mark.bench
+@pytest.mark.parametrize("name", BUDGETS)
+def test_a_page_keeps_its_latency_beside_the_plain_page(site: Site, name: str) -> None:
+    client, address, (_, _, times) = site[0], site[1][name], BUDGETS[name]
     plain = page = float("inf")
     for number in range(TRIES):
         plain, page = min(plain, seconds(client, PLAIN)), min(page, seconds(client, address))

@@ -3,6 +3,7 @@
 from datetime import timedelta
 from typing import Any
 
+import pytest
 from django.urls import reverse
 
 from fencewatch.workitems.alerting.notifications.channels import Channel, Message, Sent
@@ -10,6 +11,8 @@ from fencewatch.workitems.alerting.notifications.notifier import notify
 from fencewatch.workitems.states import State
 from tests.factories.items import add_job_type, make_item
 from tests.factories.people import add_person, signed_in
+
+pytestmark = pytest.mark.system
 
 POLL = {"HX-Request": "true"}
 

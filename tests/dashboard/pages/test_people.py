@@ -18,6 +18,8 @@ from tests.factories.items import add_job_type, make_item
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, digest_of, signed_in
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture(autouse=True)
 def _labels(database: Any) -> None:

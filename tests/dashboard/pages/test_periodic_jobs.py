@@ -12,6 +12,8 @@ from tests.factories.api_client import api_of
 from tests.factories.people import add_person, signed_in
 from tests.factories.periodic import NAME, YEARLY, deploy, new_year, tick, years_go_by
 
+pytestmark = pytest.mark.system
+
 ALL: dict[str, Any] = {"cron_tenants": "all"}
 
 

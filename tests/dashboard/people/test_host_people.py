@@ -24,6 +24,8 @@ from tests.factories.people import add_person
 from tests.fixtures.cluster import Database, signed_in_as
 from tests.fixtures.threads import AtOnce
 
+pytestmark = pytest.mark.system
+
 TABLE, COLUMNS = "public.accounts_user", ["key", "email", "password", "is_active"]
 PASSWORD, ADA, BEN = "open sesame 7", "ada@example.com", "ben@example.com"
 SETTINGS: dict[str, Any] = {

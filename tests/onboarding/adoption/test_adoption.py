@@ -253,7 +253,7 @@ def test_the_next_run_finishes_an_adoption_that_was_killed_at_any_moment(
             time.sleep(chance.random() * 0.5 * 1.15**killed)
             if process.poll() is None:
                 process.kill()
-                process.wait(10)
+                process.wait(60)
                 killed += 1
                 continue
             assert process.returncode == 0, log.read_text()

@@ -1,4 +1,4 @@
-"""How many events the watcher takes, beside a real worker. `make test-long ARGS="-s tests/onboarding/shadow"` prints it."""
+"""How many events the watcher takes, beside a real worker. `make bench-tests ARGS=tests/onboarding/shadow` prints it."""
 
 import os
 from collections.abc import Callable
@@ -9,7 +9,7 @@ import pytest
 
 from tests.fixtures.processes import wait_until
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.bench
 
 TASKS = 2_000
 
