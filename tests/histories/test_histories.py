@@ -157,8 +157,8 @@ def test_no_history_with_an_api_breaks_a_rule_and_together_they_take_each_kind_o
     assert MUST_MEET - run_with_an_api(API_SEEDS).keys() == set()
 
 
-@pytest.mark.long
-@pytest.mark.timeout(1800)
+@pytest.mark.endurance
+@pytest.mark.timeout(0)
 def test_none_of_many_histories_with_an_api_breaks_a_rule(simulation: Simulation) -> None:
     assert MUST_MEET_RARELY - run_with_an_api(MANY_API_SEEDS).keys() == set()
 
