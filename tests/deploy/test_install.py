@@ -15,7 +15,6 @@ from hatchling.builders.wheel import WheelBuilder
 from fencewatch.workitems.db.guards.versions import SCHEMA
 from tests.deploy.sources import PACKAGE, UV, commit, copy_checkout, files_below, new_environment, run
 from tests.fixtures.processes import ROOT
-from tests.upgrades.releases import FORMATS, code_of
 
 pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("install")]
 
@@ -24,8 +23,9 @@ type Way = Callable[[Path, Path], list[str | Path]]  # from a repository and a n
 
 @pytest.fixture(scope="module")
 def repository(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """This checkout with a package that no build file names, as a repository."""
+    """This checkout as a repository, whose second commit adds a package that no build file names."""
     folder = copy_checkout(tmp_path_factory.mktemp("repository"))
+    commit(folder, GIT_COMMITTER_DATE="2027-01-01T00:00:00Z")
     for added in (PACKAGE / "added", Path("workitems/added")):
         (folder / added).mkdir()
         (folder / added / "__init__.py").write_text("NEW = True\n")
@@ -133,7 +133,9 @@ def test_pip_replaces_an_earlier_release(way: Way, repository: Path, tmp_path: P
     python = new_environment(tmp_path / "venv")
     pip = (ROOT / ".uv/bin/python", "-m", "pip", "--python", python)
     install = (*pip, "install", "--no-deps", "--no-index", "--no-cache-dir", "--no-build-isolation", "--no-compile")
-    for source in (wheel(code_of(FORMATS[3]), tmp_path / "earlier"), way(repository, tmp_path / "source")):
+    run("git", "clone", repository, tmp_path / "earlier")
+    run("git", "checkout", "HEAD~", cwd=tmp_path / "earlier")
+    for source in (wheel(tmp_path / "earlier", tmp_path / "dist"), way(repository, tmp_path / "source")):
         run(*install, *source, PYTHONPATH=sysconfig.get_path("purelib"))
     assert_whole(python, repository)
 

@@ -14,7 +14,8 @@ from tests.matrix.worlds import FOREIGN, OWN, make_world
 pytestmark = pytest.mark.usefixtures("idp")
 
 ROWS = page_rows.ROWS | people_rows.ROWS | api_rows.ROWS
-# `make test-system` sends these routes to the mounted site too. `make test-long` sends it all.
+# `make test` sends these routes, and `make test-system` sends them to the mounted site too.
+# `make test-long` sends it all.
 CENTRAL = sorted(
     {"/", *people_rows.ROWS} | {route for route in ROWS if re.search("<digest>/?(redrive/?)?$|settle", route)}
 )
@@ -42,7 +43,6 @@ def test_every_route_has_a_row():
     }
 
 
-@pytest.mark.system
 @on_both_sites()
 @pytest.mark.parametrize("route", CENTRAL)
 def test_central_route(world, route):

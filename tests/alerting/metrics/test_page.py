@@ -69,7 +69,7 @@ def test_the_set_up_makes_a_token_that_only_the_pages_get() -> None:
     assert get_it == ["pages"]
 
 
-def test_many_requests_at_once_ask_the_database_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_requests_at_once_ask_the_database_once(database: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     asked, goes_on = [], Event()
 
     def slow() -> str:
@@ -78,6 +78,7 @@ def test_many_requests_at_once_ask_the_database_once(monkeypatch: pytest.MonkeyP
         return "numbers\n"
 
     monkeypatch.setattr(metrics, "exposition", slow)
+    monkeypatch.setattr(metrics, "CACHE_SECONDS", 3_600)
     with ThreadPoolExecutor(8) as pool:
         answers = [pool.submit(metrics.kept.answer) for _ in range(50)]
         goes_on.set()
