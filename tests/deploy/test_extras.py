@@ -233,6 +233,7 @@ def test_a_served_archive_that_has_changed_is_not_installed(
     really_installed: Callable[..., Callable[..., str]], tmp_path: Path
 ) -> None:
     source, served = copy_checkout(tmp_path / "source"), tmp_path / "served"
+    commit(source)  # so that each build has the same version, and replaces the served file
 
     def build() -> Path:
         return Path(*WheelBuilder(str(source)).build(directory=str(served), versions=["standard"]))

@@ -71,7 +71,17 @@ def test_a_copy_in_another_repository_is_dated_by_its_newest_source_file(source,
         os.utime(source / "workitems" / name, (0, datetime(year, 1, 2, 3, 4, 5, tzinfo=UTC).timestamp()))
     if not has_git:
         monkeypatch.setenv("PATH", str(source))
-    assert version_in(source) == "0.3.20900102.30405+copy"
+    assert version_in(source).startswith("0.3.20900102.30405+copy")
+
+
+def test_copies_with_fixed_file_times_differ_by_their_content(source):
+    def version_with(code):
+        (source / "workitems/code.py").write_text(code)
+        for file in source.rglob("*"):
+            os.utime(file, (0, 0))
+        return Version(version_in(source))
+
+    assert version_with("old") == version_with("old") != version_with("new")
 
 
 def test_no_commit_of_this_repository_is_dated_after_the_newest():

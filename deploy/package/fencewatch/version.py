@@ -5,6 +5,7 @@ The build runs this file by itself, so it imports only the standard library.
 
 import re
 import subprocess
+import zlib
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -12,8 +13,8 @@ _SERIES = "0.3"
 _PACKAGE = Path(__file__).resolve().parent
 _ROOT = _PACKAGE.parent.parent.parent  # of the source tree; an installed package does not use it
 _SOURCES = ("dashboard", "deploy", "docs", "static", "templates", "workitems")
-# A Unix time, and the commit's hash or the word "copy".
-_STAMP = re.compile(r"(\d+) ([0-9a-f]{40,}|copy)")
+# A Unix time, and the commit's hash or the word "copy" with a checksum.
+_STAMP = re.compile(r"(\d+) ([0-9a-f]{40,}|copy[0-9a-f]{8})")
 
 
 def _recorded_stamp() -> str | None:
@@ -37,14 +38,15 @@ def _stamp_of_clone() -> str | None:
 def _stamp_of_copy() -> str:
     """Return a stamp with the time of the newest file, for a copy that has no record of its commit."""
     folders = [_PACKAGE, *(_ROOT / name for name in _SOURCES)]
-    files = (file for folder in folders for file in folder.rglob("*") if file.is_file() and file.suffix != ".pyc")
-    return f"{int(max(file.stat().st_mtime for file in files))} copy"
+    files = sorted(file for folder in folders for file in folder.rglob("*") if file.is_file() and file.suffix != ".pyc")
+    checksum = zlib.crc32(b"".join(file.read_bytes() for file in files))  # some builds give all files one fixed time
+    return f"{int(max(file.stat().st_mtime for file in files))} copy{checksum:08x}"
 
 
 def _version_of(stamp: str) -> str:
     seconds, commit = stamp.split()
     at = datetime.fromtimestamp(int(seconds), UTC)
-    origin = commit if commit == "copy" else f"g{commit[:8]}"
+    origin = commit if commit.startswith("copy") else f"g{commit[:8]}"
     return f"{_SERIES}.{at:%Y%m%d}.{int(f'{at:%H%M%S}')}+{origin}"  # installers drop leading zeros
 
 
