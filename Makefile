@@ -36,7 +36,7 @@ test: $(if $(ARGS),venv,lint) ## the linters, the core's tests and the smoke tes
 test-system: system-packages .venv-fuzzer/installed ## the tests of optional features, and those that start programs; ARGS=tests/cluster
 	@exec $(PYTEST) --tier system $(ARGS)
 
-test-long: system-packages .venv-fuzzer/installed ## the long tests; SLICE=3 runs a slice of ten minutes, and SLICE=HEAD the one that CI runs
+test-long: system-packages .venv-fuzzer/installed ## the long tests; SLICE=3 runs one slice of them, and SLICE=HEAD the one that this commit chooses
 	@exec $(PYTEST) --tier long --timeout=1800 $(if $(SLICE),--slice='$(SLICE)',$(if $(ARGS),-n 0)) $(ARGS)
 
 test-endurance: system-packages venv ## the tests that take more than ten minutes each

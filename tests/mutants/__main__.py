@@ -16,7 +16,7 @@ from tests.mutants.definitions import Mutant, definitions
 from tests.mutants.ledger import FILE, Ledger
 from tests.mutants.runs import Recording, Trying
 
-CHOSEN = "not long and not endurance and not programs and not browser and not bench"
+CHOSEN = "not programs and not browser"
 SECONDS = 60  # the time limit of a test, because a mutant may wait for ever
 OPTIONS = [
     *("-n", "0", "-m", CHOSEN, "--ignore=tests/mutants", "-p", "no:cacheprovider", "--tb=line"),

@@ -19,7 +19,7 @@ from tests.upgrades.hosts import Hosts, running_release
 from tests.upgrades.releases import FORMATS, HARMLESS, LAST_FORMAT, SCHEMAS
 
 NORTH = next(iter(TENANTS))
-# CI runs the upgrade from the last data format each time, and the others in its slices.
+# CI runs the upgrade from the last data format each time.
 RELEASES = {
     schema: pytest.param(commit, marks=() if commit == LAST_FORMAT else pytest.mark.long)
     for schema, commit in SCHEMAS.items()
