@@ -94,7 +94,7 @@ class OldWorker:
     """
 
     address: str
-    lock_timeout: str = "1s"
+    lock_timeout: str = "60s"
     inserted: set[tuple[str, str]] = field(default_factory=set)
     completed: dict[tuple[str, str], int] = field(default_factory=dict)
     fences: dict[tuple[str, str], list[int]] = field(default_factory=lambda: defaultdict(list))

@@ -477,10 +477,11 @@ def test_an_index_of_the_old_application_is_kept_and_is_no_drift(
 
 
 @pytest.mark.long
-def test_a_million_rows_are_adopted(make_old: MakeOld) -> None:
+@pytest.mark.parametrize("lock_timeout", ["60s", pytest.param("1s", marks=pytest.mark.bench)])
+def test_a_million_rows_are_adopted(make_old: MakeOld, lock_timeout: str) -> None:
     rows = 1_000_000
     old = make_old(rows)
-    worker = OldWorker(old.address)
+    worker = OldWorker(old.address, lock_timeout=lock_timeout)
     with worker.working():
         old.run_printed_scripts()
         started = time.monotonic()

@@ -88,13 +88,13 @@ def test_the_script_of_the_roles_alone_can_be_undone(shop: Shop) -> None:
     assert (shop.dump("--create"), shop.ask(MEMBERS)) == (before, members)
 
 
-def test_a_large_table_is_locked_as_shortly_as_a_small_one(make_old: MakeOld) -> None:
-    """A statement of the old worker fails if it waits for a second."""
+@pytest.mark.parametrize("lock_timeout", ["60s", pytest.param("1s", marks=pytest.mark.bench)])
+def test_a_large_table_comes_back_while_its_worker_goes_on(make_old: MakeOld, lock_timeout: str) -> None:
     old = make_old(300_000)
     adopt(old)
     with old.superuser() as superuser:
         archived = archive(superuser)
-    worker = OldWorker(old.address)
+    worker = OldWorker(old.address, lock_timeout=lock_timeout)
     waits = []
     with worker.working(), ThreadPoolExecutor(1) as threads, psycopg.connect(old.address, autocommit=True) as probe:
         started = time.monotonic()
