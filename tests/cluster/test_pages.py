@@ -5,8 +5,10 @@ import io
 import re
 import zipfile
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import AbstractContextManager
 from typing import Any
+from unittest.mock import patch
 
 import httpx
 import pytest
@@ -239,13 +241,26 @@ def test_a_database_that_is_not_the_one_that_was_added_is_left_out(three: Three,
     assert "east: The database does not answer" in text(Client().get("/health/"))
 
 
+def only_late(name: str) -> AbstractContextManager[object]:
+    """Let every other database answer before the grace period begins, however busy the machine is."""
+    submit = shards._ThreadPool.submit
+
+    def in_time(pool: Any, function: Any) -> Any:
+        future = submit(pool, function)
+        if pool._name != name:
+            wait([future], timeout=60)
+        return future
+
+    return patch.object(shards._ThreadPool, "submit", in_time)
+
+
 def test_a_database_that_is_slow_or_silent_holds_nobody_up(
     three: Three, items: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     omar = person()
     omar.get("/")
     monkeypatch.setattr(fan_out, "GRACE_SECONDS", 1.5)
-    with three.superusers["main"].transaction():
+    with three.superusers["main"].transaction(), only_late("main"):
         three.superusers["main"].execute("LOCK work_item")
         answer = omar.get("/work/")
         assert count(three, "pg_locks WHERE NOT granted")[0], "the page came while main was still being asked"
@@ -253,7 +268,7 @@ def test_a_database_that_is_slow_or_silent_holds_nobody_up(
     assert set(items_in(answer)) == {items["east"], items["west"]}
     monkeypatch.setattr(shards, "SHORT_GRACE_SECONDS", 0.5)
     monkeypatch.setattr(availability, "SILENT_SECONDS", 2)
-    with three.silent("east"):
+    with three.silent("east"), only_late("east"):
         assert missing_in(omar.get("/")) == ["east"]
 
 

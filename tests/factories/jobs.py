@@ -15,6 +15,8 @@ from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import guard_off, row
 
+# Seconds, for tests of the worker's own timers, which no back-dated row sets off. The work within takes milliseconds.
+SHORT_LEASE = 10
 SCHEMA = {
     1: {
         "type": "object",

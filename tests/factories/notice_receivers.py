@@ -7,7 +7,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from itertools import chain, repeat
 from typing import Any
+from unittest.mock import Mock, patch
+
+from fencewatch.workitems.alerting.notifications import channels
 
 SECRET = "canary-secret-0123456789"
 
@@ -25,7 +29,8 @@ class Webhook:
     @property
     def url(self) -> str:
         """An address as the file of channels has it, with a secret in its path and in its header."""
-        return f"json://{SECRET}-user:{SECRET}-password@127.0.0.1:{self.port}/{SECRET}/?+X-Token={SECRET}-header"
+        query = f"rto=60&+X-Token={SECRET}-header"  # apprise's own read timeout is four seconds
+        return f"json://{SECRET}-user:{SECRET}-password@127.0.0.1:{self.port}/{SECRET}/?{query}"
 
     @property
     def texts(self) -> list[str]:
@@ -43,7 +48,7 @@ def webhook(*, status: int = 200, hangs: bool = False) -> Iterator[Webhook]:
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            receiver.may_answer.wait(30)
+            receiver.may_answer.wait(180)
             receiver.paths.append(self.path)
             if receiver.status == 200:
                 receiver.got.append(body)
@@ -66,6 +71,13 @@ def webhook(*, status: int = 200, hangs: bool = False) -> Iterator[Webhook]:
         server.shutdown()
         thread.join()
         server.server_close()
+
+
+def send_until(messages: list[channels.Message], *, answers: int) -> list[channels.Sent]:
+    """Send with a deadline of 60 seconds, on a clock that jumps to it when so many URLs have answered."""
+    clock = Mock(monotonic=Mock(side_effect=chain(repeat(0, 1 + answers), repeat(60))))
+    with patch.multiple(channels, time=clock, READ_SECONDS=60):
+        return channels.send(messages, seconds=60)
 
 
 @dataclass

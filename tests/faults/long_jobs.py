@@ -1,4 +1,4 @@
-"""Job types whose handlers take longer than their lease of one second. Some make progress, others make none."""
+"""Job types whose handlers take longer than their lease. Some make progress, others make none."""
 
 import ctypes
 import time
@@ -8,9 +8,10 @@ from threading import Event
 from django.db import connections
 
 from fencewatch.workitems.jobs import Target, Work, happened, job_type, watchdog
-from tests.factories.jobs import arguments
+from tests.factories.jobs import SHORT_LEASE, arguments
 
-watchdog.GRACE_SECONDS = 1.0  # in the worker that imports this
+watchdog.GRACE_SECONDS = SHORT_LEASE  # in the worker that imports this
+TIMES = {"lease": SHORT_LEASE, "progress": SHORT_LEASE}
 
 _hangs = Event()
 
@@ -23,7 +24,7 @@ def _ran_long_enough(work: Work) -> bool:
     return time.monotonic() > work.claim.deadline + 1.5
 
 
-@job_type("long.beats", **arguments(Target.C, lease=1, progress=1))
+@job_type("long.beats", **arguments(Target.C, **TIMES))
 def beats(work: Work) -> str:
     mark = 0
     work.begin()
@@ -32,7 +33,7 @@ def beats(work: Work) -> str:
     return "moved_on"
 
 
-@job_type("long.writes", **arguments(Target.A, lease=1, progress=1))
+@job_type("long.writes", **arguments(Target.A, **TIMES))
 def writes(work: Work) -> str:
     while not _ran_long_enough(work):
         with connections[work.using].cursor() as cursor:
@@ -40,7 +41,7 @@ def writes(work: Work) -> str:
     return "moved_on"
 
 
-@job_type("long.hangs", **arguments(Target.C, lease=1, progress=1, reconcile=lambda work: happened("broken_off")))
+@job_type("long.hangs", **arguments(Target.C, **TIMES, reconcile=lambda work: happened("broken_off")))
 def hangs(work: Work) -> str:
     work.begin()
     _hangs.set()
@@ -48,7 +49,7 @@ def hangs(work: Work) -> str:
     return "never"
 
 
-@job_type("long.defies", **arguments(Target.C, lease=1, progress=1, reconcile=lambda work: happened("process_ended")))
+@job_type("long.defies", **arguments(Target.C, **TIMES, reconcile=lambda work: happened("process_ended")))
 def defies(work: Work) -> str:
     work.begin()
     while True:
@@ -56,10 +57,12 @@ def defies(work: Work) -> str:
             Event().wait()
 
 
-@job_type("long.seizes", **arguments(Target.C, lease=1, progress=1, reconcile=lambda work: happened("process_ended")))
+@job_type("long.seizes", **arguments(Target.C, **TIMES, reconcile=lambda work: happened("process_ended")))
 def seizes(work: Work) -> str:
     work.begin()
-    _hangs.wait(0.8)  # otherwise this may end the process between the claim of `long.hangs` and its `begin`
+    _hangs.wait(
+        SHORT_LEASE * 0.8
+    )  # otherwise this may end the process between the claim of `long.hangs` and its `begin`
     # A call that never returns and keeps the interpreter's lock, so Python handles no signal. It needs no processor time.
     libc, mutex = ctypes.PyDLL(None), ctypes.create_string_buffer(128)
     libc.pthread_mutex_init(mutex, None)

@@ -94,7 +94,7 @@ def kills(database: Any) -> JobType:
 
 
 def test_an_item_that_kills_its_worker_costs_only_itself(
-    tenants: tuple[str, str], kills: JobType, start_process: StartProcess
+    tenants: tuple[str, str], kills: JobType, start_process: StartProcess, superuser: Any
 ) -> None:
     """The others run again, each alone, so that the next death shows which item it is."""
     mates = [f"mate-{number}" for number in range(5)]
@@ -103,6 +103,7 @@ def test_an_item_that_kills_its_worker_costs_only_itself(
     start = partial(start_process, "manage.py", "worker", FENCEWATCH_JOB_MODULES="tests.faults.killing_jobs")
     dead, log = start()
     wait_until(lambda: dead.poll() is not None, what=f"the worker died (see {log})")
+    let_leases_run_out(superuser)
     _, log = start()
     wait_until(
         lambda: (

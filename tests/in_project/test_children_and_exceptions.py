@@ -7,6 +7,7 @@ import psycopg
 import pytest
 
 from tests.factories.items import let_leases_run_out
+from tests.factories.jobs import SHORT_LEASE
 from tests.fixtures.host import Host
 
 CHILDREN = """
@@ -273,7 +274,7 @@ def test_the_takeover_process_treats_jobs_in_the_same_way(host: Host) -> None:
 @pytest.mark.parametrize(("kind", "state"), [("same_database", "claimed"), ("harmless", "queued")])
 def test_the_takeover_process_runs_nothing_beside_a_job_that_hangs(host: Host, kind: str, state: str) -> None:
     host.write_jobs(f"""
-        @job({kind}=True, owner="billing", lease=5, backoff=3600)
+        @job({kind}=True, owner="billing", lease={SHORT_LEASE}, backoff=3600)
         def hangs(work):
             time.sleep(3600)
 

@@ -6,7 +6,10 @@ import signal
 import psycopg
 import pytest
 
-JOBS = """
+from tests.factories.jobs import SHORT_LEASE
+
+JOBS = f"SHORT_LEASE = {SHORT_LEASE}\n"
+JOBS += """
 from importlib import import_module
 
 from asgiref.sync import sync_to_async
@@ -56,17 +59,17 @@ def opaque(work, gate, queries=False):
     wait_for(gate)
 
 
-@job(owner="billing", lease=3)
+@job(owner="billing", lease=SHORT_LEASE)
 def brief(work):
     Invoice.objects.count()
 
 
-@job(owner="billing", lease=3)
+@job(owner="billing", lease=SHORT_LEASE)
 async def brief_async(work):
     await Invoice.objects.acount()
 
 
-@job(owner="billing", lease=3, same_database=True)
+@job(owner="billing", lease=SHORT_LEASE, same_database=True)
 def brief_transaction(work):
     Invoice.objects.count()
 
@@ -203,12 +206,13 @@ def test_jobs_wait_beyond_their_lease_for_a_database_that_refuses_them(shop, exh
     shop.wait(lambda: connected(shop, "fencewatch_worker") >= 3, "the worker has its own connections")
     worker.send_signal(signal.SIGSTOP)
     enqueue(shop, 1, "brief", "brief_async", "brief_transaction")
-    outlived = """SELECT count(*) FROM fencewatch.work_item WHERE claimed_at < clock_timestamp() - interval '3.5 s'
+    outlived = """SELECT count(*) FROM fencewatch.work_item WHERE claimed_at < clock_timestamp() - %s::interval
                    AND lease_expires_at > clock_timestamp()"""
     with psycopg.connect(shop.url(), autocommit=True) as admin:
         free = exhaust(shop)
         worker.send_signal(signal.SIGCONT)
-        shop.wait(lambda: admin.execute(outlived).fetchone() == (3,), "all have waited longer than their lease")
+        lease = [f"{SHORT_LEASE + 0.5} s"]
+        shop.wait(lambda: admin.execute(outlived, lease).fetchone() == (3,), "all have waited longer than their lease")
         assert admin.execute("SELECT count(effect_fence) FROM fencewatch.work_item").fetchone() == (0,)
         free()
     assert shop.log.count("jobs wait for a connection to the database default") == 1

@@ -171,17 +171,16 @@ def test_a_broker_that_freezes_between_two_batches_is_given_up_too(
     broker: Broker, publishing_tenant: str, superuser: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     complete_items(publishing_tenant, 500)
-    settle = relaying._record
+    settle, frozen_at = relaying._record, []
 
     def freezing(*arguments: Any, **options: Any) -> int:
         broker.freeze()
+        frozen_at.append(time.monotonic())
         return settle(*arguments, **options)
 
     monkeypatch.setattr(relaying, "_record", freezing)
-    started = time.monotonic()
-    with broker_timeout(5):  # long enough for the first batch, which the broker still accepts
-        assert run_relay(destination(broker)) == 200
-    assert time.monotonic() - started < 30
+    assert run_relay(destination(broker)) == 200
+    assert time.monotonic() - frozen_at[0] < 6 * destinations.SEND_SECONDS  # not one timeout for each message
     assert count_waiting(superuser) == 300
     broker.thaw()
     monkeypatch.undo()

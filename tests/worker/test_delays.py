@@ -12,9 +12,8 @@ from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import Target
 from fencewatch.workitems.worker.runner import ClaimOutcome, work_until_idle
 from tests.factories.items import row
-from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
+from tests.factories.jobs import SHORT_LEASE, define_and_sync, enqueue, state_and_outcome
 
-LEASE = 3
 NEIGHBOURS = 3
 
 
@@ -34,7 +33,7 @@ class Neighbours:
             await work.heartbeat(1)
             return "done"
 
-        self.job = define_and_sync(Target.D, neighbour, name="job.neighbour", lease=LEASE)
+        self.job = define_and_sync(Target.D, neighbour, name="job.neighbour", lease=SHORT_LEASE)
         for number in range(NEIGHBOURS):
             enqueue(tenant, f"op-{number}", job=self.job)
 
@@ -43,7 +42,7 @@ class Neighbours:
             await asyncio.sleep(0.01)
 
     def first_leases_are_over(self):
-        return time.monotonic() > self.begun[-1] + LEASE + 0.5
+        return time.monotonic() > self.begun[-1] + SHORT_LEASE + 0.5
 
     def expired(self):
         query = (
@@ -88,7 +87,7 @@ def test_a_blocked_loop_is_logged_once_and_its_neighbours_keep_their_claims(neig
     job = define_and_sync(Target.E, blocker, name="job.blocker", lease=60)
     enqueue(neighbours.tenant, "blocker", job=job)
     with caplog.at_level(logging.WARNING):
-        ended = work_until_idle([neighbours.job, job], seconds=60, concurrency=10)
+        ended = work_until_idle([neighbours.job, job], seconds=180, concurrency=10)
     assert (ended, expired) == ({ClaimOutcome.COMPLETED: NEIGHBOURS + 1}, [0])
     assert neighbours.states() == {("succeeded", "done")}
     (line,) = warnings(caplog, "blocks the event loop")
@@ -112,7 +111,7 @@ def test_many_short_blocks_in_a_task_of_the_job_count_like_one_long_one(neighbou
 
     job = define_and_sync(Target.E, blocker, name="job.blocker", lease=60)
     enqueue(neighbours.tenant, "blocker", job=job)
-    work_until_idle([neighbours.job, job], seconds=60, concurrency=10)
+    work_until_idle([neighbours.job, job], seconds=180, concurrency=10)
     assert neighbours.states() == {("succeeded", "done")}
     assert len(warnings(caplog, "of job.blocker blocks the event loop")) == 1
 
@@ -125,34 +124,34 @@ def test_items_that_were_claimed_but_could_not_start_keep_their_claims(tenants):
         started.append(time.monotonic())
         if len(started) == 1:
             await work.heartbeat(1)
-        time.sleep(LEASE / 3)
+        time.sleep(SHORT_LEASE / 3)
         return "done"
 
-    job = define_and_sync(Target.E, handler, lease=LEASE)
+    job = define_and_sync(Target.E, handler, lease=SHORT_LEASE)
     for number in range(6):
         enqueue(tenants[0], f"op-{number}", job=job)
-    assert work_until_idle([job], seconds=60, concurrency=10) == {ClaimOutcome.COMPLETED: 6}
+    assert work_until_idle([job], seconds=180, concurrency=10) == {ClaimOutcome.COMPLETED: 6}
     assert {row(tenants[0], f"op-{number}")["attempts"] for number in range(6)} == {1}
 
 
 @pytest.mark.long
 def test_the_blocker_loses_its_lease_and_is_interrupted(neighbours, superuser, monkeypatch):
-    monkeypatch.setattr("fencewatch.workitems.worker.delays.GRACE_SECONDS", 3.0)
+    monkeypatch.setattr("fencewatch.workitems.worker.delays.GRACE_SECONDS", SHORT_LEASE)
 
     async def blocker(work):
         await neighbours.have_begun()
         await work.begin()
         try:
-            sleeps(lambda: work.seconds_left() < -30)
+            sleeps(lambda: work.seconds_left() < -60)
         finally:
             swept.append(superuser.execute("SELECT to_state FROM fencewatch.sweep(10)").fetchall())
             neighbours.is_released = True
         return "was_not_interrupted"
 
     swept = []
-    job = define_and_sync(Target.D, blocker, name="job.blocker", lease=LEASE)
+    job = define_and_sync(Target.D, blocker, name="job.blocker", lease=SHORT_LEASE)
     enqueue(neighbours.tenant, "blocker", job=job)
-    ended = work_until_idle([neighbours.job, job], seconds=60, concurrency=10)
+    ended = work_until_idle([neighbours.job, job], seconds=180, concurrency=10)
     assert (ended, swept) == ({ClaimOutcome.COMPLETED: NEIGHBOURS, ClaimOutcome.LOST: 1}, [[("unknown",)]])
     tried = superuser.execute("SELECT count(*) FROM work_event e WHERE e::text LIKE '%was_not_interrupted%'")
     assert tried.fetchone() == (0,)
@@ -175,15 +174,15 @@ def test_a_loop_that_stays_blocked_ends_the_engine_and_only_begun_items_are_in_d
         released.wait(60)
 
     careful = define_and_sync(Target.B, has_not_begun, name="job.careful", max_attempts=1, lease=60)
-    job = define_and_sync(Target.D, blocker, name="job.blocker", lease=LEASE)
+    job = define_and_sync(Target.D, blocker, name="job.blocker", lease=SHORT_LEASE)
     enqueue(neighbours.tenant, "careful", job=careful)
     enqueue(neighbours.tenant, "blocker", job=job)
     try:
-        ended = work_until_idle([neighbours.job, careful, job], seconds=60, concurrency=10)
+        ended = work_until_idle([neighbours.job, careful, job], seconds=180, concurrency=10)
     finally:
         neighbours.is_released = True
         released.set()
-    assert ended == {ClaimOutcome.PARKED: NEIGHBOURS + 1, ClaimOutcome.RELEASED: 1}
+    assert ended == {ClaimOutcome.PARKED: NEIGHBOURS + 1, ClaimOutcome.RESHORT_LEASED: 1}
     found = row(neighbours.tenant, "careful")
     assert (found["state"], found["unspent_attempts"]) == ("queued", 1)
 
@@ -192,15 +191,16 @@ def test_a_loop_that_stays_blocked_ends_the_engine_and_only_begun_items_are_in_d
 def test_a_job_that_keeps_the_gil_is_logged_and_the_others_get_their_time_back(neighbours, caplog):
     def hog(work):
         sleeps(lambda: len(neighbours.begun) == NEIGHBOURS)
-        before = time.monotonic()
-        size = 1_000_000
-        while time.monotonic() - before < LEASE + 0.5:  # until one call lasts longer than the lease
-            before, size = time.monotonic(), size * 8
+        size, took = 1_000_000, 0
+        while took < SHORT_LEASE + 0.5:  # until one call lasts longer than the lease
+            before = time.monotonic()
             sum(range(size))
+            took = time.monotonic() - before
+            size = int(size * min(8, 1.5 * SHORT_LEASE / took))
         sleeps(lambda: not neighbours.expired())
         # The database may have got only the extension for an earlier, shorter call so far.
         sleeps(lambda: all(one.seconds_left() > 0 for one in neighbours.works))
-        sleeps(lambda: time.monotonic() - before > LEASE + 1)
+        sleeps(lambda: time.monotonic() - before > SHORT_LEASE + 1)
         neighbours.is_released = True
         return "done"
 

@@ -21,7 +21,7 @@ from fencewatch.dashboard.processes.checks import check_files
 from fencewatch.demo import servers
 from fencewatch.workitems.alerting.notifications import channels
 from fencewatch.workitems.alerting.notifications.channels import BadNotices, Channel, Message
-from tests.factories.notice_receivers import SECRET, mail_server, webhook
+from tests.factories.notice_receivers import SECRET, mail_server, send_until, webhook
 from tests.fixtures.processes import wait_until
 from tests.fixtures.warm import run_python
 
@@ -199,14 +199,13 @@ def test_each_failure_is_told_by_its_kind_and_holds_nobody_else_up(caplog: pytes
     refused = f"json://127.0.0.1:{servers.free_port()}/{SECRET}"
     with webhook() as good, webhook(status=500) as broken, webhook(hangs=True) as hanging:
         names = {"good": good.url, "refused": refused, "broken": broken.url, "hanging": hanging.url}
-        # Shorter than the HTTP client waits for an answer, so that the notifier gives up first.
-        sent = channels.send([message(url, name=name) for name, url in names.items()], seconds=3)
+        sent = send_until([message(url, name=name) for name, url in names.items()], answers=3)
         assert [one.took for one in sent] == [1, 0, 0, 0]
         assert [one.failure for one in sent] == [
             None,
             "json: ConnectionError",
             "json: answered 500",
-            "json: no answer in 3 s",
+            "json: no answer in 60 s",
         ]
         assert len(good.got) == 1
     assert SECRET not in caplog.text

@@ -14,7 +14,7 @@ from django.test import override_settings
 
 from fencewatch.demo import servers
 from fencewatch.workitems import protocol
-from fencewatch.workitems.alerting.notifications import notifier, tasks
+from fencewatch.workitems.alerting.notifications import tasks
 from fencewatch.workitems.alerting.notifications.channels import Channel, Message, Sent
 from fencewatch.workitems.alerting.notifications.notifier import notify
 from fencewatch.workitems.identifiers import show
@@ -25,7 +25,7 @@ from tests.factories.database_dump import rows
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, make_item, quarantine
 from tests.factories.jobs import expire_key_records
 from tests.factories.many_items import fill
-from tests.factories.notice_receivers import SECRET, Webhook, webhook
+from tests.factories.notice_receivers import SECRET, Webhook, send_until, webhook
 from tests.factories.people import add_person
 from tests.factories.second_person import send_request
 from tests.fixtures.cluster import Cluster, Database
@@ -366,11 +366,11 @@ def test_broken_channels_are_recorded_and_the_others_get_theirs(
             channel(hook.url, failing.url, name="half"),
             channel(hook.url, name="good"),
         ]
-        assert notify(every, sending=lambda messages: notifier.send(messages, seconds=3)) == 2
+        assert notify(every, sending=lambda messages: send_until(messages, answers=5)) == 2
         assert channels_now(superuser) == {
             "refused": (True, "json: ConnectionError"),
             "failing": (True, "json: answered 500"),
-            "hanging": (True, "json: no answer in 3 s"),
+            "hanging": (True, "json: no answer in 60 s"),
             "half": (True, "json: answered 500"),
             "good": (False, None),
         }
