@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+from django.db import Error
+
 from fencewatch.workitems.cluster.moving.session import NotMoved, Session
 from fencewatch.workitems.cluster.moving.tables import BY_DIGEST, BY_ID, DIGEST, ID, MOVED, Table
 from fencewatch.workitems.cluster.sharding import metadata_sync
@@ -68,10 +70,17 @@ SELECT c.oid::regclass::text, row_security_active(c.oid),
 
 
 def require_not_suspended(side: Session) -> None:
-    """Raise NotMoved if the shard is suspended as a restored or copied database."""
-    with shards.on_shard(side.name):
-        if metadata_sync.state(with_news=False).is_suspended:
-            raise NotMoved(f"{side.name} is suspended, and takes part in no move. `fencewatch doctor` says why.")
+    """Raise NotMoved if the shard is suspended as a restored or copied database, or cannot be asked."""
+    try:
+        with shards.on_shard(side.name):
+            is_suspended = metadata_sync.state(with_news=False).is_suspended
+    except Error as error:  # the only step of a move that uses Django's connection
+        raise NotMoved(
+            f"{side.name} could not be asked whether it is suspended ({type(error).__name__})."
+            " Run `fencewatch doctor`, and then the same command again."
+        ) from None
+    if is_suspended:
+        raise NotMoved(f"{side.name} is suspended, and takes part in no move. `fencewatch doctor` says why.")
 
 
 def require_same_tables(source: Session, target: Session, business: Sequence[Table]) -> None:
