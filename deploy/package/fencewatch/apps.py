@@ -13,8 +13,9 @@ class FencewatchConfig(AppConfig):
 
     def ready(self) -> None:
         from fencewatch.workitems.db import stand_in
-        from fencewatch.workitems.onboarding.project import between_tests, checks, upgrade  # noqa: F401
+        from fencewatch.workitems.onboarding.project import between_tests, checks, upgrade
 
+        checks.register_all()
         stand_in.allow()
         post_migrate.connect(upgrade.after_migrate, sender=self)
         post_migrate.connect(between_tests.after_migrate, sender=self)

@@ -24,7 +24,14 @@ from fencewatch.workitems.jobs.orphans import orphans
 from fencewatch.workitems.onboarding.project.host import job_modules
 
 
-@register()
+def register_all() -> None:
+    """Register the checks. The app does so, because test helpers also import this module in a project without it."""
+    register(check_jobs)
+    register(check_options)
+    for check in (check_database, check_names, check_look_ups, check_schedules, check_orphans):
+        register(check, Tags.database)
+
+
 def check_jobs(**ignored: Any) -> list[CheckMessage]:
     """Django system check: report job types that fail to import, are inconsistent, or have incomplete declarations."""
     try:
@@ -47,7 +54,6 @@ def _is_ours(module: str) -> bool:
     return any(file.is_file() and b"fencewatch" in file.read_bytes() for file in files or [Path(spec.origin or "")])
 
 
-@register()
 def check_options(**ignored: Any) -> list[CheckMessage]:
     """Check that the FENCEWATCH setting contains only known options."""
     _ = options.PAYLOADS  # loads all options, which registers their names
@@ -63,7 +69,6 @@ def check_options(**ignored: Any) -> list[CheckMessage]:
     ]
 
 
-@register(Tags.database)
 def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
     """Django system check: verify that the project can enqueue jobs in its database. `manage.py migrate` runs it."""
     if options.DATABASE not in (databases or ()) or stand_in.current():
@@ -87,7 +92,6 @@ def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) ->
     return []
 
 
-@register(Tags.database)
 def check_names(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
     """Django system check: report a job that has taken a name which a renamed job had."""
     if options.DATABASE not in (databases or ()) or stand_in.current():
@@ -100,7 +104,6 @@ def check_names(*, databases: Sequence[str] | None = None, **ignored: Any) -> li
     return [Error(fault, id="fencewatch.E010") for fault in faults]
 
 
-@register(Tags.database)
 def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
     """Django system check: warn of job types whose lookup is not yet known to find real effects. Calls no provider."""
     if options.DATABASE not in (databases or ()) or stand_in.current():
@@ -111,7 +114,6 @@ def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) ->
         return []
 
 
-@register(Tags.database)
 def check_schedules(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
     """Django system check: warn of periodic jobs that name no tenants, unless there is exactly one tenant."""
     if options.DATABASE not in (databases or ()) or stand_in.current():
@@ -129,7 +131,6 @@ def check_schedules(*, databases: Sequence[str] | None = None, **ignored: Any) -
     return []
 
 
-@register(Tags.database)
 def check_orphans(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
     """Django system check: warn of job types that have items or remembered keys, but no code."""
     if options.DATABASE not in (databases or ()) or stand_in.current():
