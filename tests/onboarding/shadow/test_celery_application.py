@@ -75,7 +75,7 @@ def test_a_killed_process_of_a_worker_loses_a_task_or_lets_it_run_again(
 ) -> None:
     start_shop("a", "--concurrency=2", patience=3600)
     watcher, log = watch()
-    knows = "SELECT FROM shadow_application WHERE facts -> 'acked_late' ? 'shop.convert'"
+    knows = "SELECT FROM shadow_application WHERE facts -> 'acked_late' ? 'shop.convert' AND facts -> 'workers' = '1'"
     wait_until(lambda: superuser.execute(knows).rowcount, what=f"it knows the settings (see {log})", process=watcher)
     lost, again = shop.resize.delay().id, shop.convert.delay().id
 

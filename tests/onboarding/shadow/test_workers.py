@@ -55,3 +55,16 @@ def test_the_time_in_which_the_watcher_was_away_neither_ends_a_worker_nor_revive
     workers.heard_nothing(since=50)
     assert (workers.ended(now=60), workers.heard()(worker.process)) == ([], 0)
     assert workers.ended(now=90) == [worker]
+
+
+def test_a_worker_counts_as_watched_only_once_it_sends_task_events() -> None:
+    workers = Workers()
+    replies, without_control = (workers.of(heartbeat(0.0, hostname=name), now=0) for name in "ab")
+    assert workers.watched == []
+    workers.confirm_sending({"a"})
+    assert workers.watched == [replies]
+    workers.of(heartbeat(1.0, hostname="b", type="task-received"), now=1)
+    workers.of(heartbeat(2.0, hostname="b"), now=2)
+    restarted = workers.of(heartbeat(2.0, hostname="a", pid=8), now=2)
+    assert restarted in workers.present
+    assert workers.watched == [replies, without_control]

@@ -75,9 +75,9 @@ class WorkerPoller(Thread):
 
     def _poll(self, connection: Connection) -> None:
         replies = self._app.control.broadcast("enable_events", reply=True, timeout=REPLY_SECONDS, connection=connection)
-        new = {
-            name for reply in replies or () for name, said in reply.items() if said.get("ok") == "task events enabled"
-        }
+        confirmed = {name: said["ok"] for reply in replies or () for name, said in reply.items() if "ok" in said}
+        self.found.put(("sending", set(confirmed)))
+        new = {name for name, said in confirmed.items() if said == "task events enabled"}
         inspect = self._app.control.inspect(timeout=REPLY_SECONDS, connection=connection)
         if new:
             self.switched_on |= new

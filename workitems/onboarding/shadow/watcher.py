@@ -143,7 +143,7 @@ class Watcher:
         passed, self._reported_at = now - self._reported_at, now
         self._facts = replace(
             self._facts,
-            workers=len(self._workers.present),
+            workers=len(self._workers.watched),
             events_per_second=round(self._events / max(passed, 0.001), 1),
             behind_seconds=round(self._lag, 1) if is_behind else 0.0,
             missing=self._missing,
@@ -168,7 +168,9 @@ class Watcher:
 
     def _apply_reply(self, kind: str, answer: Any) -> None:
         now = time.monotonic()
-        if kind == "switched_on":
+        if kind == "sending":
+            self._workers.confirm_sending(answer)
+        elif kind == "switched_on":
             self._workers.start_counting()
         elif kind == "facts":
             self._facts = answer

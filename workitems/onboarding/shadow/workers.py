@@ -1,6 +1,6 @@
 """Tracks a Celery application's workers: their liveness, their clock offsets, and events that were lost."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -52,6 +52,7 @@ class Worker:
     begun: int = 0  # the task count according to the worker's task-started events
     processed: int = -1  # the task count according to its heartbeats
     due: list[tuple[float, int]] = field(default_factory=list)
+    sends_task_events: bool = False
     said_goodbye: bool = False
     is_gone: bool = False
 
@@ -83,7 +84,13 @@ class Workers:
         worker.heard_at = now
         worker.is_gone = False  # it was only silent
         worker.said_goodbye = event["type"] == "worker-offline"
+        worker.sends_task_events |= event["type"].startswith("task-")
         return worker
+
+    def confirm_sending(self, names: Collection[str]) -> None:
+        """Record that the Celery workers with these names have replied that their task events are enabled."""
+        for worker in self.present:
+            worker.sends_task_events |= worker.name in names
 
     def happened_at(self, worker: Worker, event: Mapping[str, Any], *, now: float) -> float:
         """Return the time of a Celery worker's event, converted to this process's clock."""
@@ -139,6 +146,11 @@ class Workers:
     def present(self) -> list[Worker]:
         """The Celery workers that are alive and not shutting down."""
         return [worker for worker in self._workers.values() if not worker.is_gone and not worker.said_goodbye]
+
+    @property
+    def watched(self) -> list[Worker]:
+        """The present Celery workers whose tasks are seen. A worker sends heartbeats even without task events."""
+        return [worker for worker in self.present if worker.sends_task_events]
 
     def heard(self) -> Callable[[str], float | None]:
         """Return a function that gives a Celery worker's last event time, or None if it is dead or shutting down."""
