@@ -21,4 +21,5 @@ def test_the_smallest_size_is_measured_and_an_item_takes_the_room_that_the_page_
 
 
 def _first_column(text: str) -> dict[str, float]:
-    return {row: float(value.replace(",", "")) for row, value in re.findall(r"\n\| ([^|]+) \| (-?[\d.,]+) \|", text)}
+    tables = "".join(part for part in text.split("\n\n") if part.lstrip().startswith(("| measured", "| calculated")))
+    return {row: float(value.replace(",", "")) for row, value in re.findall(r"\n\| ([^|]+) \| (-?[\d.,]+) \|", tables)}

@@ -56,7 +56,9 @@ class Meter:
     def _page_images(self, start: str, end: str) -> int:
         """The bytes of whole pages in this part of the WAL."""
         folder = self.server.folder / "data" / "pg_wal"
-        command = [_postgres_binaries() / "pg_waldump", "--stats", "-p", folder, "-s", start, "-e", end]
+        # Without names, pg_waldump takes the segment size from any file, and fails on one that is only preallocated.
+        files = [self.one("SELECT pg_walfile_name(%s)", position) for position in (start, end)]
+        command = [_postgres_binaries() / "pg_waldump", "--stats", "-p", folder, "-s", start, "-e", end, *files]
         total = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines()[-1]
         _records, images, _both = re.findall(r"(\d+) +\[", total)
         return int(images)
