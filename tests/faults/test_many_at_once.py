@@ -22,6 +22,11 @@ pytestmark = pytest.mark.programs
 
 ITEMS = 40  # of each target
 FENCED = (Target.A, Target.B, Target.C)
+# A frozen worker keeps the row locks of its type A items, and waiting for them would take its whole lease.
+EXPIRE_UNLOCKED = """
+UPDATE work_item SET lease_expires_at = clock_timestamp() - interval '1 second'
+ WHERE item_id IN (SELECT item_id FROM work_item WHERE state = 'claimed' FOR UPDATE SKIP LOCKED)
+"""
 
 
 def count(superuser: Any, condition: str = "true") -> int:
@@ -66,7 +71,7 @@ def test_faults_beside_many_others_add_no_effect(
                         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'fencewatch_worker'"
                         " AND datname = current_database()"
                     )
-            let_leases_run_out(superuser)
+            superuser.execute(EXPIRE_UNLOCKED)
         workers[1][0].send_signal(signal.SIGCONT)
 
         expired_at = time.monotonic()
@@ -74,7 +79,7 @@ def test_faults_beside_many_others_add_no_effect(
         def all_ended() -> bool:
             nonlocal expired_at
             if time.monotonic() - expired_at > 5:  # with a pause, since this also ends the leases of running handlers
-                let_leases_run_out(superuser)
+                superuser.execute(EXPIRE_UNLOCKED)
                 expired_at = time.monotonic()
             return count(superuser, "state = 'succeeded'") == len(FENCED) * ITEMS
 
