@@ -9,10 +9,11 @@ from itertools import count
 from typing import Any
 
 import pytest
+from django.db import connections
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.alerting.notifications.health import common_problems
-from fencewatch.workitems.cluster.moving import unfinished
+from fencewatch.workitems.cluster.moving import preconditions, unfinished
 from fencewatch.workitems.cluster.moving.session import LOCK, NotMoved, Session, session
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.readiness.doctor.sharding import check_all_shards
@@ -54,6 +55,37 @@ def killed_before(step: str, three: Three) -> None:
     with before(step, kill), pytest.raises(Killed):
         move()
     three.superusers["main"].execute(f"SELECT pg_advisory_xact_lock({LOCK})")  # until the server has noticed it
+
+
+def test_a_move_goes_on_when_its_idle_connection_was_dropped(three: Three) -> None:
+    def drop() -> None:
+        pid = connections["owner"].connection.info.backend_pid
+        three.superusers["main"].execute("SELECT pg_terminate_backend(%s, 60000)", [pid])
+
+    with before("main: SELECT pg_current_snapshot", drop) as found:
+        move()
+    assert found
+    assert homes(three) == ["east"]
+
+
+def test_a_move_is_undone_if_the_target_is_lost_before_the_last_check(
+    three: Three, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    check, moves = preconditions.require_not_suspended, "SELECT FROM tenant_move"
+
+    def losing(side: Session) -> None:
+        if side.name == "east" and three.superusers["main"].execute(moves).rowcount:
+            away.enter_context(three.away("east"))
+            three.superusers["east"].execute(
+                "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity"  # waits until they have ended
+                " WHERE datname = current_database() AND pid <> pg_backend_pid()"
+            )
+        check(side)
+
+    monkeypatch.setattr(preconditions, "require_not_suspended", losing)
+    with ExitStack() as away, pytest.raises(NotMoved, match="east"):
+        move()
+    assert (homes(three), three.superusers["main"].execute(moves).rowcount) == (["main"], 0)
 
 
 def test_after_the_movers_death_the_doctor_says_so_and_the_command_goes_on(three: Three) -> None:

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from django.db import Error
+from django.db import Error, connections
 
 from fencewatch.workitems.cluster.moving.session import NotMoved, Session
 from fencewatch.workitems.cluster.moving.tables import BY_DIGEST, BY_ID, DIGEST, ID, MOVED, Table
@@ -73,6 +73,9 @@ def require_not_suspended(side: Session) -> None:
     """Raise NotMoved if the shard is suspended as a restored or copied database, or cannot be asked."""
     try:
         with shards.on_shard(side.name):
+            own = connections["owner"]
+            if own.connection is not None and not own.is_usable():  # it is idle during the whole copy
+                own.close()
             is_suspended = metadata_sync.state(with_news=False).is_suspended
     except Error as error:  # the only step of a move that uses Django's connection
         raise NotMoved(
