@@ -182,7 +182,7 @@ def test_a_loop_that_stays_blocked_ends_the_engine_and_only_begun_items_are_in_d
     finally:
         neighbours.is_released = True
         released.set()
-    assert ended == {ClaimOutcome.PARKED: NEIGHBOURS + 1, ClaimOutcome.RESHORT_LEASED: 1}
+    assert ended == {ClaimOutcome.PARKED: NEIGHBOURS + 1, ClaimOutcome.RELEASED: 1}
     found = row(neighbours.tenant, "careful")
     assert (found["state"], found["unspent_attempts"]) == ("queued", 1)
 
