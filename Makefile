@@ -57,7 +57,7 @@ bench: venv .venv-peers/installed requirements/node_modules/.package-lock.json #
 		$(BENCH_TESTS) || failed="$$failed tests";) \
 	test -z "$$failed" || { echo "These parts failed:$$failed"; exit 1; }
 
-bench-tests: venv ## run only the tests that compare two speeds; ARGS=tests/dashboard
+bench-tests: venv ## run only the tests that measure a speed or a wait; ARGS=tests/dashboard
 	@exec $(BENCH_TESTS) $(ARGS)
 
 bench-pages: venv ## measure only the dashboard: 20 minutes, 30 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
