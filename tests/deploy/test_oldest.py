@@ -57,14 +57,20 @@ WITH_LOWEST_PACKAGES = (
     ),
     "tests/telemetry/test_export.py",
 )
-ON_POSTGRESQL_16 = (
-    *("tests/protocol", "tests/db/guards/test_install.py", "tests/db/guards/test_drift.py", "tests/operations"),
-    *("tests/queries", "tests/retention", "tests/audit", "tests/onboarding/adoption", "tests/worker/test_engine.py"),
-    *("tests/dashboard/pages/test_pages.py", "tests/upgrades/test_later_migration.py"),
-    "tests/upgrades/test_migration_operations.py",
-    # The statements of these two tests themselves need a newer server: the right MAINTAIN, and min(bytea).
-    *("-k", "not postgresql_16_does_not_have and not conflicts_stay_until_somebody_has_seen"),
-)
+# In parts, because together they would take longer than a slice.
+ON_POSTGRESQL_16 = {
+    "adoption": ("tests/onboarding/adoption",),
+    "operations": ("tests/operations",),
+    "pages": ("tests/queries", "tests/audit", "tests/dashboard/pages/test_pages.py"),
+    "protocol": ("tests/protocol", "tests/worker/test_engine.py"),
+    "retention": ("tests/retention",),
+    "schema": (
+        *("tests/db/guards/test_install.py", "tests/db/guards/test_drift.py"),
+        *("tests/upgrades/test_later_migration.py", "tests/upgrades/test_migration_operations.py"),
+    ),
+}
+# The statements of these two tests themselves need a newer server: the right MAINTAIN, and min(bytea).
+NOT_ON_16 = ("-k", "not postgresql_16_does_not_have and not conflicts_stay_until_somebody_has_seen")
 ON_CONDA_FORGE = ("tests/dashboard/processes/test_gunicorn_worker.py",)
 
 
@@ -133,7 +139,8 @@ def postgresql_16(public_folder: Path) -> Iterator[str]:
         servers.end(server)
 
 
-def test_the_database_works_on_postgresql_16(postgresql_16: str) -> None:
+@pytest.mark.parametrize("part", ON_POSTGRESQL_16)
+def test_the_database_works_on_postgresql_16(postgresql_16: str, part: str) -> None:
     with psycopg.connect(postgresql_16) as connection:
         assert connection.info.server_version // 10_000 == 16
-    run_tests(sys.executable, ON_POSTGRESQL_16, FENCEWATCH_TEST_SUPERUSER_URL=postgresql_16)
+    run_tests(sys.executable, ON_POSTGRESQL_16[part] + NOT_ON_16, FENCEWATCH_TEST_SUPERUSER_URL=postgresql_16)
