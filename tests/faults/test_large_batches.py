@@ -50,8 +50,7 @@ def work(most: int, over: Event, superuser: Any) -> None:
     connections.close_all()
 
 
-@pytest.mark.timeout(1800)
-@pytest.mark.parametrize("number", [2_000, pytest.param(100_000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("number", [2_000, pytest.param(100_000, marks=pytest.mark.endurance)])
 def test_each_item_is_changed_once_or_not_at_all_however_often_the_keeper_dies(
     number: int, tenants: tuple[str, str], start_process: StartProcess, cluster: Any, database: Any, superuser: Any
 ) -> None:

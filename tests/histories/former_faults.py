@@ -52,7 +52,7 @@ FAULTS = [
     Fault(
         "a write by another alias stays when the item's transaction is undone",
         (
-            (aliases.all_mean, "_leads_to(other, fenced)", "False"),
+            (aliases.all_mean, "or leads_there(", "or False and leads_there("),
             (aliases._only_read, "not _READS.match(str(sql))", "False"),
         ),
     ),
