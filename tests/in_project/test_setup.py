@@ -331,6 +331,8 @@ def at_a_terminal(host: Host, *answers: bytes | signal.Signals) -> tuple[int, st
                 more = os.read(running.stdout.fileno(), 4096)
                 assert more, said
                 said += more
+            # Python misses a signal that arrives between the prompt and the read.
+            wait_until(lambda: b"S" in subprocess.check_output(["ps", "-ostat=", str(running.pid)]), what="it reads")
             running.send_signal(answer) if isinstance(answer, signal.Signals) else os.write(terminal, answer)
         said += running.communicate(timeout=WAIT_SECONDS)[0]
     os.close(terminal)
