@@ -124,7 +124,7 @@ def test_items_that_were_claimed_but_could_not_start_keep_their_claims(tenants):
         started.append(time.monotonic())
         if len(started) == 1:
             await work.heartbeat(1)
-        time.sleep(SHORT_LEASE / 3)
+        time.sleep(SHORT_LEASE / 3)  # a slow job that blocks the loop, so the last items wait beyond their lease
         return "done"
 
     job = define_and_sync(Target.E, handler, lease=SHORT_LEASE)
