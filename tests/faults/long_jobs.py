@@ -60,9 +60,8 @@ def defies(work: Work) -> str:
 @job_type("long.seizes", **arguments(Target.C, **TIMES, reconcile=lambda work: happened("process_ended")))
 def seizes(work: Work) -> str:
     work.begin()
-    _hangs.wait(
-        SHORT_LEASE * 0.8
-    )  # otherwise this may end the process between the claim of `long.hangs` and its `begin`
+    # Otherwise this may end the process between the claim of `long.hangs` and its `begin`.
+    _hangs.wait(SHORT_LEASE * 0.8)
     # A call that never returns and keeps the interpreter's lock, so Python handles no signal. It needs no processor time.
     libc, mutex = ctypes.PyDLL(None), ctypes.create_string_buffer(128)
     libc.pthread_mutex_init(mutex, None)

@@ -180,7 +180,7 @@ def test_a_broker_that_freezes_between_two_batches_is_given_up_too(
 
     monkeypatch.setattr(relaying, "_record", freezing)
     assert run_relay(destination(broker)) == 200
-    assert time.monotonic() - frozen_at[0] < 6 * destinations.SEND_SECONDS  # not one timeout for each message
+    assert time.monotonic() - frozen_at[0] < 30  # not one timeout for each message
     assert count_waiting(superuser) == 300
     broker.thaw()
     monkeypatch.undo()

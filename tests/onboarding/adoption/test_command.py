@@ -159,7 +159,7 @@ def test_the_command_is_stopped_after_each_step_while_the_programs_go_on(shop: S
         "django.setup = setup; command_line.main(['fencewatch', *sys.argv[1:]])"
     )
     words = ["adopt", "--admin-url", shop.url(admin), "--worker", "app", "--person", "ann"]
-    worker = OldWorker(shop.url("app"))
+    worker = OldWorker(shop.url("app"), lock_timeout="10s")
     with worker.working(), psycopg.connect(shop.url("counter"), autocommit=True) as counter:
         for step in (
             "onboarding.adoption.hand_over:hand_over",
