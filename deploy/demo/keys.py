@@ -8,6 +8,7 @@ from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
 
+from fencewatch.dashboard.embedded.installation import new_password
 from fencewatch.demo.company import PEOPLE
 
 ROLES = ("migrator", "web", "accounts", "worker", "reconciler", "keeper", "intake")
@@ -51,9 +52,3 @@ def write_private(path: Path, text: str) -> None:
     with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
         file.write(text)
     new.replace(path)
-
-
-def new_password() -> str:
-    """Return a random password of four groups of four unambiguous characters, which is easy to type."""
-    letters = "abcdefghjkmnpqrstuvwxyz23456789"
-    return "-".join("".join(secrets.choice(letters) for _ in range(4)) for _ in range(4))

@@ -14,8 +14,8 @@ import psycopg
 import pytest
 from django.core.management import CommandError, call_command
 
+from fencewatch.dashboard.embedded.processes import wheel
 from fencewatch.demo import servers
-from fencewatch.demo.servers.processes import wheel
 from fencewatch.workitems.audit import tasks
 from fencewatch.workitems.db.restore import marks, status
 from tests.factories.audit_log import notes_in, run_checker, run_command, seal_and_publish, write_entries

@@ -19,9 +19,9 @@ from typing import Any
 import httpx
 import psycopg
 
+from fencewatch.dashboard.embedded.processes import wheel
 from fencewatch.demo import servers
 from fencewatch.demo.descendants import descendants
-from fencewatch.demo.servers.processes import wheel
 from tests.benchmarks.__main__ import FOLDER, SETTINGS, machine
 from tests.factories.plain_table import INDEX, KEY, TABLE
 

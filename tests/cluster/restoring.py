@@ -8,7 +8,7 @@ from unittest.mock import patch
 from django.db import connections
 from psycopg.conninfo import make_conninfo
 
-from fencewatch.demo.servers.postgres import _postgres_binaries
+from fencewatch.dashboard.embedded.postgres import _postgres_binaries
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.restore import marks
 from tests.cluster.comparing import run

@@ -17,8 +17,8 @@ from pathlib import Path
 import psycopg
 import pytest
 
+from fencewatch.dashboard.embedded.processes import as_user, await_answer
 from fencewatch.demo import servers
-from fencewatch.demo.servers.processes import as_user, await_answer
 from tests.deploy.sources import UV, new_environment, run
 from tests.fixtures.conda import from_conda_forge
 from tests.fixtures.processes import ROOT

@@ -40,8 +40,8 @@ def test_a_project_keeps_its_own_packages_of_the_same_names(tmp_path: Path, data
     assert done.stdout == "the project the project fencewatch.workitems.models.work\n", done.stderr
 
 
-def test_the_demo_has_all_of_web_without_naming_this_package() -> None:
-    assert set(EXTRAS["web"]) < set(EXTRAS["demo"])
+def test_attach_has_all_of_web_and_the_demo_all_of_attach_without_naming_this_package() -> None:
+    assert set(EXTRAS["web"]) < set(EXTRAS["attach"]) < set(EXTRAS["demo"])
     assert PROJECT["name"] not in {requirement.name.lower() for requirement in DECLARED}
 
 

@@ -12,8 +12,8 @@ from typing import Any
 
 import psycopg
 
+from fencewatch.dashboard.embedded.postgres import _postgres_binaries
 from fencewatch.demo import servers
-from fencewatch.demo.servers.postgres import _postgres_binaries
 from tests.factories.old_database import TABLE, fill
 from tests.fixtures.cluster import FOLDER
 from tests.fixtures.processes import ROOT, WAIT_SECONDS

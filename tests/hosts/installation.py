@@ -14,7 +14,7 @@ from typing import Any
 import amqp
 import psycopg
 
-from fencewatch.demo.servers.processes import wheel
+from fencewatch.dashboard.embedded.processes import wheel
 from fencewatch.demo.world.records import Records
 from tests.factories.http_producers import Sender
 from tests.hosts.network import UNITS, Host, network, run, until

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import httpx
 
+from fencewatch.dashboard.embedded.processes import await_answer
 from fencewatch.demo import servers
-from fencewatch.demo.servers.processes import await_answer
 from fencewatch.demo.world import gateway, payments
 from fencewatch.demo.world.loopback import JsonHandler, LoopbackServer
 from fencewatch.demo.world.records import Records

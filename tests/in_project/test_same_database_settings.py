@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from fencewatch.dashboard.embedded.processes import await_answer
 from fencewatch.demo import servers
-from fencewatch.demo.servers.processes import await_answer
 from tests.factories.host_jobs import submit
 from tests.fixtures.host import Host
 from tests.fixtures.skips import require

@@ -17,8 +17,8 @@ from typing import Any
 import psycopg
 import pytest
 
+from fencewatch.dashboard.embedded.processes import await_answer
 from fencewatch.demo import servers
-from fencewatch.demo.servers.processes import await_answer
 from tests.fixtures.host import RECORDS, Host
 from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
 from tests.fixtures.skips import require

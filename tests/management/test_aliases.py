@@ -25,7 +25,7 @@ LINES = [
 
 
 def parser_of(command: str) -> ArgumentParser:
-    app = "fencewatch.demo" if command == "watch" else "fencewatch.workitems"
+    app = "fencewatch.dashboard" if command == "watch" else "fencewatch.workitems"
     return load_command_class(app, command).create_parser("fencewatch", command)
 
 

@@ -11,8 +11,8 @@ from typing import Any
 
 import psycopg
 
+from fencewatch.dashboard.embedded.processes import wheel
 from fencewatch.demo import servers
-from fencewatch.demo.servers.processes import wheel
 from tests.soak.clock import Failed
 from tests.soak.network import Proxy
 

@@ -9,8 +9,8 @@ from typing import Any
 
 import httpx
 
+from fencewatch.dashboard.embedded.processes import await_answer
 from fencewatch.demo import servers
-from fencewatch.demo.servers.processes import await_answer
 from fencewatch.demo.world.records import Records
 from fencewatch.workitems.jobs.targets.conditional_store import dynamodb
 from tests.soak.books import Effect, Identity

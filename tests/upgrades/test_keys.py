@@ -10,7 +10,7 @@ import psycopg
 import pytest
 from django.core.management import CommandError, call_command
 
-from fencewatch.demo.servers.postgres import _postgres_binaries
+from fencewatch.dashboard.embedded.postgres import _postgres_binaries
 from fencewatch.workitems.db.tenancy import add_tenant
 from fencewatch.workitems.identifiers import identity_key, uuid_key
 from fencewatch.workitems.operations.rotation import redigest, rotate_tenant_key

@@ -22,6 +22,8 @@ from fencewatch.workitems.onboarding.project import environment_file, host
 
 # Commands that import the host project in the current directory.
 OF_PROJECT = ("worker", "sync_job_types", "readiness", "drill")
+# Commands that start a database and a dashboard of their own. `shadow` does so only without an installation.
+EMBEDDED = ("watch", "shadow")
 HELP = f"""Fencewatch {__version__} runs background work that must not happen twice.
 
   fencewatch setup     prepare the database of the project in this directory
@@ -90,16 +92,16 @@ def _without_database(words: list[str]) -> list[str]:
 
 
 def _run(words: list[str]) -> None:
+    if len(words) == 3 and words[1] == "help" and words[2] in EMBEDDED:
+        words = [words[0], words[2], "--help"]
     command = words[1] if len(words) > 1 else "help"
-    if words[1:] == ["help", "watch"]:
-        command, words = "watch", [words[0], "watch", "--help"]
-    is_read_only = command == "watch" or (command == "shadow" and not is_installed())
-    extra = "demo" if is_read_only else extras.EXTRAS.get(command)
+    is_embedded = command in EMBEDDED and not (command == "shadow" and is_installed())
+    extra = "attach" if is_embedded else extras.EXTRAS.get(command)
     if extra and not extras.has(extra):
         extras.run_with(extra, words)
-    if is_read_only:
+    if is_embedded:
         os.environ["DJANGO_SETTINGS_MODULE"] = "fencewatch.workitems.settings"
-        load_command_class("fencewatch.demo", command).run_from_argv(words)
+        load_command_class("fencewatch.dashboard", command).run_from_argv(words)
         return
     if command == "demo":
         for name in variables.RENAMED:  # the demo's programs must not find another database or broker
@@ -124,7 +126,7 @@ def _run(words: list[str]) -> None:
             f"Users sign in with their accounts in {table}, and Fencewatch never writes there. Create accounts and change"
             " passwords in your own project. `fencewatch member add` gives users their roles."
         )
-    if not os.environ.get("DJANGO_SETTINGS_MODULE", "").startswith("fencewatch."):
+    if command == "shadow" or not os.environ.get("DJANGO_SETTINGS_MODULE", "").startswith("fencewatch."):
         # The dashboard's settings exit if a variable is missing, and these commands must work in that case.
         uses_dashboard = command not in ("setup", "adopt", "doctor", "runbook", "backup") and extras.has("web")
         os.environ["DJANGO_SETTINGS_MODULE"] = f"fencewatch.{'dashboard' if uses_dashboard else 'workitems'}.settings"

@@ -1,11 +1,10 @@
-"""Embedded PostgreSQL and Valkey servers from Python wheels, for the demo and the tests. They listen on loopback only.
+"""The servers of the demo and the tests: Valkey, and the PostgreSQL of `fencewatch.dashboard.embedded`.
 
-Each server runs in its own session, so that Ctrl-C reaches only the program that started it. On Linux the kernel stops
-a server when the thread that started it exits, so start servers from the main thread.
+Start them from the main thread; that package says why.
 """
 
-from fencewatch.demo.servers.postgres import SUPERUSER, Postgres, erase_postgres, start_postgres
-from fencewatch.demo.servers.processes import ServerFailed, answers_http, end, free_port, port_is_taken, spawn
+from fencewatch.dashboard.embedded.postgres import SUPERUSER, Postgres, erase_postgres, start_postgres
+from fencewatch.dashboard.embedded.processes import ServerFailed, answers_http, end, free_port, port_is_taken, spawn
 from fencewatch.demo.servers.valkey import Valkey, start_valkey
 
 __all__ = [

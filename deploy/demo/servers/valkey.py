@@ -6,7 +6,7 @@ import subprocess
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from fencewatch.demo.servers.processes import await_answer, end, free_port, spawn, wheel
+from fencewatch.dashboard.embedded.processes import await_answer, end, free_port, spawn, wheel
 
 
 @dataclass(frozen=True, kw_only=True)

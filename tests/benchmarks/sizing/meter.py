@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from fencewatch.dashboard.embedded.postgres import _postgres_binaries
 from fencewatch.demo import servers
 from fencewatch.demo.descendants import descendants
-from fencewatch.demo.servers.postgres import _postgres_binaries
 
 type Figures = dict[str, float]
 

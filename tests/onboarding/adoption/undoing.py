@@ -5,7 +5,7 @@ from typing import Any
 
 from psycopg.conninfo import make_conninfo
 
-from fencewatch.demo.servers.postgres import _postgres_binaries
+from fencewatch.dashboard.embedded.postgres import _postgres_binaries
 from fencewatch.workitems.onboarding import adoption
 from fencewatch.workitems.onboarding.adoption import undo as undoing
 from tests.factories.old_database import Old

@@ -16,9 +16,9 @@ from typing import Any
 
 import psycopg
 
+from fencewatch.dashboard.embedded.postgres import _can_access, _copy_for, _postgres_binaries, _unprivileged_user
+from fencewatch.dashboard.embedded.processes import as_user, await_answer
 from fencewatch.demo import servers
-from fencewatch.demo.servers.postgres import _can_access, _copy_for, _postgres_binaries, _unprivileged_user
-from fencewatch.demo.servers.processes import as_user, await_answer
 from tests.fixtures.processes import ROOT
 from tests.onboarding.project.shop import Server, Shop
 

@@ -39,6 +39,7 @@ MOVED = {
     "dashboard.printed": "dashboard.management.item_output",
     "dashboard.demo": "demo",
     "dashboard.servers": "demo.servers",
+    **table("dashboard.servers", "dashboard.embedded", "postgres processes"),
 }
 """Old path to new path below `fencewatch`, for the modules whose path changed by more than that prefix."""
 _SPLIT_PACKAGE = "workitems.oversight"

@@ -4,8 +4,8 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
-from fencewatch.demo.servers import ServerFailed
-from fencewatch.demo.watching import parse_users, watch
+from fencewatch.dashboard.embedded.processes import ServerFailed
+from fencewatch.dashboard.embedded.watching import parse_users, watch
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.watch.source import CannotWatch, parse_url
 from fencewatch.workitems.onboarding.watch.table import names_of

@@ -4,16 +4,20 @@ import os
 import signal
 import time
 from argparse import ArgumentParser
+from pathlib import Path
 from typing import Any
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError
 
+from fencewatch.dashboard.embedded.processes import ServerFailed
+from fencewatch.dashboard.embedded.shadowing import run_shadow
 from fencewatch.workitems.conf import environment
 from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.management.terminal import PlainCommand
 
+PORT = 8100
 PATIENCE_SECONDS = 15.0  # the wait for a watcher that was just killed to be seen as gone
 
 
@@ -24,7 +28,7 @@ class Command(PlainCommand):
         " of its own."
     )
     requires_system_checks: list[str] = []
-    expected_errors = (ImproperlyConfigured,)
+    expected_errors = (ImproperlyConfigured, ServerFailed)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(
@@ -33,14 +37,25 @@ class Command(PlainCommand):
             default=settings.SHADOW_URL,
             help="the application's broker, such as redis://cache:6379/0 (default: FENCEWATCH_SHADOW_URL)",
         )
+        parser.add_argument("--port", type=int, help=f"the port of its own dashboard (default: {PORT})")
 
-    def handle(self, *args: Any, broker_url: str, **options: Any) -> None:
+    def handle(self, *args: Any, broker_url: str, port: int | None, **options: Any) -> None:
+        if "://" not in broker_url:
+            raise CommandError("name the broker of the application, such as redis://cache:6379/0")
+        # command_line.py chooses the settings without the dashboard if it finds no installation.
+        if "fencewatch.dashboard" not in settings.INSTALLED_APPS:
+            folder = Path.home() / ".cache" / "fencewatch-shadow"
+            run_shadow(broker_url, folder=folder, port=PORT if port is None else port, say=self.stdout.write)
+        elif port is not None:
+            raise CommandError("--port has no use in an installation, where `fencewatch web` serves the dashboard.")
+        else:
+            self._watch(broker_url)
+
+    def _watch(self, broker_url: str) -> None:
         from fencewatch.workitems.onboarding.shadow.lines import Lines
         from fencewatch.workitems.onboarding.shadow.record import Record, name_of
         from fencewatch.workitems.onboarding.shadow.watcher import Watcher
 
-        if "://" not in broker_url:
-            raise CommandError("name the broker of the application, such as redis://cache:6379/0")
         environment.required("FENCEWATCH_KEEPER_DATABASE_URL", because="the watcher writes with it")
         require_safe_roles("keeper")
         for name in [name for name in os.environ if name.startswith("CELERY_")]:

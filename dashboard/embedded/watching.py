@@ -19,7 +19,9 @@ from typing import Any
 import psycopg
 from django.contrib.auth.hashers import PBKDF2PasswordHasher
 
-from fencewatch.demo import looking, servers
+from fencewatch.dashboard.embedded.installation import PERSON, Say, installation, serve, set_password, until_signal
+from fencewatch.dashboard.embedded.postgres import erase_postgres
+from fencewatch.dashboard.embedded.processes import ServerFailed
 from fencewatch.workitems.maintenance.supervisor import Program
 from fencewatch.workitems.onboarding.project import environment_file
 from fencewatch.workitems.onboarding.watch.mirror import Mirror
@@ -54,10 +56,9 @@ def parse_users(options: Sequence[str]) -> dict[str, list[str]]:
     people: dict[str, list[str]] = {}
     for option in options:
         name, _, tenant = option.partition("=")
-        if not re.fullmatch(r"[\w.@+-]{1,150}", name) or name == looking.PERSON or not tenant:
+        if not re.fullmatch(r"[\w.@+-]{1,150}", name) or name == PERSON or not tenant:
             raise CannotWatch(
-                f"--person takes a name and a tenant id, such as ann=acme. The name has no spaces, and is not"
-                f" {looking.PERSON}."
+                f"--person takes a name and a tenant id, such as ann=acme. The name has no spaces, and is not {PERSON}."
             )
         people.setdefault(name, []).append(tenant)
     return people
@@ -71,12 +72,12 @@ def watch(
     longest_claim_seconds: int,
     home: Path,
     port: int,
-    say: looking.Say,
+    say: Say,
 ) -> None:
     """Serve a read-only dashboard of an existing work table until Ctrl-C. Raises: CannotWatch; ServerFailed."""
     ends = threading.Event()
     source = Source(_take_libpq_variables() | dict(address), ends=ends)
-    with looking.until_signal(), contextlib.closing(source), _private_folder(home) as folder:
+    with until_signal(), contextlib.closing(source), _private_folder(home) as folder:
         try:
             table = inspect(source, names)
         except psycopg.Error as error:
@@ -89,7 +90,7 @@ def watch(
         if table.absent:
             say(f"It has no column for {', '.join(table.absent)}. Map columns with other names by --column.")
         with (
-            looking.installation(folder, port=port, say=say, variables=VARIABLES, postgres=POSTGRES) as installed,
+            installation(folder, port=port, say=say, variables=VARIABLES, postgres=POSTGRES) as installed,
             psycopg.connect(installed.admin_url, autocommit=True) as connection,
         ):
             mirror = Mirror(connection, longest_claim_seconds=longest_claim_seconds)
@@ -99,7 +100,7 @@ def watch(
             variables = environment_file.needed_by("pages", {**environment_file.read(), **installed.environment})
             with _polling(Poller(source, Reader(source, names), mirror, say=say), ends=ends):
                 pages = {"the dashboard": Program(PAGES, variables)}
-                looking.serve(pages, url=f"http://127.0.0.1:{port}/", passwords=passwords, say=say)
+                serve(pages, url=f"http://127.0.0.1:{port}/", passwords=passwords, say=say)
 
 
 def _take_libpq_variables() -> dict[str, str]:
@@ -116,7 +117,7 @@ def _private_folder(home: Path) -> Iterator[Path]:
     with contextlib.ExitStack() as held:
         with _locked(home, fcntl.LOCK_EX):  # so that no other run mistakes the new directory for a leftover
             for old in home.glob("mirror-*"):
-                with contextlib.suppress(OSError, servers.ServerFailed), _locked(old, fcntl.LOCK_EX | fcntl.LOCK_NB):
+                with contextlib.suppress(OSError, ServerFailed), _locked(old, fcntl.LOCK_EX | fcntl.LOCK_NB):
                     _erase(old)
             folder = Path(tempfile.mkdtemp(prefix="mirror-", dir=home))
             held.enter_context(_locked(folder, fcntl.LOCK_EX))
@@ -135,7 +136,7 @@ def _locked(folder: Path, how: int) -> Iterator[None]:
 
 
 def _erase(folder: Path) -> None:
-    servers.erase_postgres(folder=folder / "postgres")
+    erase_postgres(folder=folder / "postgres")
     shutil.rmtree(folder, ignore_errors=True)
 
 
@@ -149,7 +150,7 @@ def _add_users(connection: psycopg.Connection[Any], people: Mapping[str, Sequenc
             " SELECT DISTINCT id, unnest(%s::text[]), 'viewer' FROM person",
             [name, list(tenants)],
         )
-    return {name: looking.set_password(connection, name, PBKDF2PasswordHasher()) for name in (looking.PERSON, *people)}
+    return {name: set_password(connection, name, PBKDF2PasswordHasher()) for name in (PERSON, *people)}
 
 
 @contextlib.contextmanager
@@ -173,4 +174,4 @@ def _polling(poller: Poller, *, ends: threading.Event) -> Iterator[None]:
         ends.set()
         thread.join(END_SECONDS)
         if faults:
-            raise servers.ServerFailed(f"the mirror could not be written: {cause_of(faults[0])}.") from faults[0]
+            raise ServerFailed(f"the mirror could not be written: {cause_of(faults[0])}.") from faults[0]

@@ -39,7 +39,7 @@ PORTS = range(10_081, max(_first_outgoing_port(), 20_000))
 def free_port() -> int:
     """Find a port on which no server listens."""
     while True:
-        port = random.choice(PORTS)
+        port = random.choice(PORTS)  # noqa: S311  # a port is no secret
         if not port_is_taken(port):
             return port
 
@@ -147,7 +147,7 @@ def wheel(name: str) -> Path:
     """Return an installed package's directory without importing it, which could create directories and exit hooks."""
     found = importlib.util.find_spec(name)
     if found is None or found.origin is None:
-        raise ServerFailed(f"The package {name.replace('_', '-')} is missing; install requirements/demo.txt.")
+        raise ServerFailed(f"The package {name.replace('_', '-')} is missing; install the package extra that has it.")
     return Path(found.origin).parent
 
 

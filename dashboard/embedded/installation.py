@@ -1,11 +1,8 @@
-"""An embedded PostgreSQL and a dashboard that run for the duration of `fencewatch shadow` or `fencewatch watch`.
-
-`shadow` observes a Celery application, and keeps its results for the next start. The code specific to `watch` is in
-watching.py.
-"""
+"""An embedded PostgreSQL and a dashboard that run for the duration of a command, such as `fencewatch watch`."""
 
 import contextlib
 import os
+import secrets
 import signal
 import subprocess
 import sys
@@ -17,10 +14,10 @@ from threading import Thread
 from typing import Any
 
 import psycopg
-from django.contrib.auth.hashers import BasePasswordHasher, get_hasher
+from django.contrib.auth.hashers import BasePasswordHasher
 
-from fencewatch.demo import servers
-from fencewatch.demo.keys import new_password
+from fencewatch.dashboard.embedded.postgres import SUPERUSER, Postgres, start_postgres
+from fencewatch.dashboard.embedded.processes import ServerFailed, answers_http, port_is_taken
 from fencewatch.workitems.maintenance.supervisor import Program, run
 
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
@@ -36,20 +33,6 @@ class Installation:
 
     admin_url: str
     environment: Mapping[str, str]
-
-
-def run_shadow(broker_url: str, *, folder: Path, port: int, say: Say) -> None:
-    """Observe the Celery application that uses this broker until Ctrl-C. Raises: ServerFailed."""
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    variables = {"FENCEWATCH_SHADOW_URL": broker_url}
-    with until_signal(), installation(folder, port=port, say=say, variables=variables) as installed:
-        with psycopg.connect(installed.admin_url) as connection:
-            passwords = {PERSON: set_password(connection, PERSON, get_hasher())}
-        programs = {
-            "the watcher": Program((*FENCEWATCH, "shadow"), installed.environment),
-            "the dashboard": Program((*FENCEWATCH, "web"), installed.environment),
-        }
-        serve(programs, url=f"http://127.0.0.1:{port}/shadow/", passwords=passwords, say=say)
 
 
 @contextlib.contextmanager
@@ -68,11 +51,11 @@ def installation(
 ) -> Iterator[Installation]:
     """Run an embedded PostgreSQL, prepared by `fencewatch setup`, for the duration of the block. Raises: ServerFailed."""
     if not 1 <= port <= 65_535:
-        raise servers.ServerFailed(f"{port} is not a valid port. Choose one from 1024 to 65535.")
-    if servers.port_is_taken(port):
-        raise servers.ServerFailed(f"port {port} is taken by another program. Choose another one: --port {port + 1}")
+        raise ServerFailed(f"{port} is not a valid port. Choose one from 1024 to 65535.")
+    if port_is_taken(port):
+        raise ServerFailed(f"port {port} is taken by another program. Choose another one: --port {port + 1}")
     say("Starting a database and the dashboard, which can take half a minute ...")
-    server = servers.start_postgres(folder=folder / "postgres", settings=postgres)
+    server = start_postgres(folder=folder / "postgres", settings=postgres)
     try:
         server.make_database(DATABASE)
         environment = _environment(folder, port=port) | dict(variables)
@@ -80,6 +63,12 @@ def installation(
         yield Installation(server.url(database=DATABASE), environment)
     finally:
         server.stop()
+
+
+def new_password() -> str:
+    """Return a random password of four groups of four unambiguous characters, which is easy to type."""
+    letters = "abcdefghjkmnpqrstuvwxyz23456789"
+    return "-".join("".join(secrets.choice(letters) for _ in range(4)) for _ in range(4))
 
 
 def set_password(connection: psycopg.Connection[Any], name: str, hasher: BasePasswordHasher) -> str:
@@ -96,7 +85,7 @@ def serve(programs: Mapping[str, Program], *, url: str, passwords: Mapping[str, 
     try:
         run(programs, tell=say)
     except subprocess.CalledProcessError as error:
-        raise servers.ServerFailed(f"{error.cmd} could not start; the lines above say why.") from None
+        raise ServerFailed(f"{error.cmd} could not start; the lines above say why.") from None
 
 
 def _environment(folder: Path, *, port: int) -> dict[str, str]:
@@ -114,9 +103,9 @@ def _environment(folder: Path, *, port: int) -> dict[str, str]:
     }
 
 
-def _set_up(server: servers.Postgres, environment: Mapping[str, str], *, folder: Path) -> None:
+def _set_up(server: Postgres, environment: Mapping[str, str], *, folder: Path) -> None:
     Path(environment["FENCEWATCH_ENV_FILE"]).unlink(missing_ok=True)  # the server has another port each time
-    admin = f"postgresql://{servers.SUPERUSER}@127.0.0.1:{server.port}/{DATABASE}"
+    admin = f"postgresql://{SUPERUSER}@127.0.0.1:{server.port}/{DATABASE}"
     done = subprocess.run(
         [*FENCEWATCH, "setup", "--admin-url", admin, "--person", PERSON, "--new-passwords"],
         cwd=folder,
@@ -126,13 +115,13 @@ def _set_up(server: servers.Postgres, environment: Mapping[str, str], *, folder:
         check=False,
     )
     if done.returncode:
-        raise servers.ServerFailed(f"the database could not be set up: {done.stderr.strip()[-500:]}")
+        raise ServerFailed(f"the database could not be set up: {done.stderr.strip()[-500:]}")
 
 
 def _welcome(url: str, passwords: Mapping[str, str], say: Say) -> None:
     """Print how to sign in, as soon as the dashboard responds."""
     deadline = time.monotonic() + READY_SECONDS
-    while time.monotonic() < deadline and not servers.answers_http(url):
+    while time.monotonic() < deadline and not answers_http(url):
         time.sleep(0.3)
     people = "\n  or as ".join(f"{name} with the password {password}" for name, password in passwords.items())
     say(f"\n  Open {url}\n  and sign in as {people}\n")

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from fencewatch.demo.servers.processes import (
+from fencewatch.dashboard.embedded.processes import (
     ServerFailed,
     as_user,
     await_answer,
