@@ -379,7 +379,9 @@ REFUSED = {
     "CREATE FUNCTION next_one() RETURNS SETOF work_item LANGUAGE sql AS 'TABLE work_item'": (
         "next_one() uses the row type of work_item"
     ),
-    "CREATE SCHEMA shop; ALTER TABLE work_item SET SCHEMA shop": "work_item is in the schema shop",
+    "CREATE SCHEMA shop; GRANT USAGE ON SCHEMA shop TO PUBLIC; ALTER TABLE work_item SET SCHEMA shop": (
+        "work_item is in the schema shop"
+    ),
     "UPDATE work_item SET payload_hash = ''"
     " WHERE operation_id IN ('op-1', 'op-2')": "2 rows, whose payload_hash is not",
     "UPDATE work_item SET operation_id = repeat('x', 2000)"

@@ -61,8 +61,10 @@ UNION ALL
 SELECT 'others', 'PUBLIC may read the table. From now on that holds for the members of beside_fencewatch.'
   FROM work WHERE has_any_column_privilege('public', work.oid, 'SELECT')
 UNION ALL
-SELECT 'others', format('%%s writes by pg_write_all_data, and will be refused: name it as a worker.', o.rolname)
-  FROM other o WHERE pg_has_role(o.oid, 'pg_write_all_data', 'USAGE')
+SELECT 'others', format('%%s writes by pg_write_all_data, and will be refused', o.rolname)
+       || CASE WHEN has_table_privilege(o.oid, work.oid, 'SELECT') THEN ': name it as a worker.'
+               ELSE '. As a worker it would read every row, which it cannot now.' END
+  FROM work, other o WHERE pg_has_role(o.oid, 'pg_write_all_data', 'USAGE')
 UNION ALL
 SELECT 'others', format('The foreign key %%I of %%s stays.', k.conname, k.conrelid::regclass)
        || CASE WHEN k.conrelid = work.oid AND k.confdeltype = 'c'
