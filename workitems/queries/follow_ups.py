@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Any
 
-from fencewatch.workitems.queries.history import FIRST, ClaimEpisode, Event
+from fencewatch.workitems.queries.history import ClaimEpisode, Event
 from fencewatch.workitems.states import PENDING, RATE_LIMITED, State
 
 
@@ -67,7 +67,7 @@ def _follow_ups(events: Sequence[Event], pending_since: datetime.datetime | None
     # Takeovers are excluded, because they mean that a worker was lost.
     fences = set()
     # The events may begin in the middle of a long history.
-    is_cut = bool(events) and events[-1].verb not in FIRST
+    is_cut = bool(events) and not events[-1].is_first
     is_pending = is_cut and pending_since is not None and events[-1].at > pending_since
     for event in reversed(events):
         if event.verb == "claim" and is_pending:

@@ -11,7 +11,6 @@ from fencewatch.workitems.states import PENDING, State
 
 EVENTS_SHOWN = 100
 LATE = {"late_outcome", "rejected"}  # reports from a worker that lost its claim; they change nothing
-FIRST = ("enqueue", "quarantine")  # the first event of a history, unless the item predates its history
 _NOT_EVIDENCE = {"by", "run", "lease_until"}
 EVENTS_READ = 500  # claims are reconstructed from this many recent events
 
@@ -30,6 +29,16 @@ class Event:
     worker: str | None
     outcome_code: str | None
     detail: Any
+
+    @property
+    def is_first(self) -> bool:
+        """True if this event created the item. The history of an item from before an adoption has no such event."""
+        return self.verb == "enqueue" or (self.verb == "quarantine" and self.state_before is None)
+
+    @property
+    def names_former_holder(self) -> bool:
+        """True if `worker` held the item before this event: its claim ran until then, or an adoption found its name."""
+        return bool(self.worker) and (self.state_before == State.CLAIMED or self.verb == "adopt")
 
     @property
     def is_by_webhook(self) -> bool:

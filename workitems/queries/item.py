@@ -18,7 +18,6 @@ from fencewatch.workitems.queries.follow_ups import Line, folded, lines_of, mark
 from fencewatch.workitems.queries.history import (
     EVENTS_READ,
     EVENTS_SHOWN,
-    FIRST,
     ClaimEpisode,
     Event,
     claims_of,
@@ -105,7 +104,7 @@ class Item(Row):
     def last_worker(self) -> str:
         """The worker of the item's latest claim, or empty if none is recorded."""
         changes = (event for event in self.events if not event.is_late)
-        return next((event.worker for event in changes if event.worker and event.state_before == State.CLAIMED), "")
+        return next((event.worker or "" for event in changes if event.names_former_holder), "")
 
     @property
     def attempts_before_history(self) -> int:
@@ -238,7 +237,7 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
         has_errors=any(event.verb == "error" for event in newest),
         began_before_history=history is not None
         and len(newest) <= EVENTS_READ
-        and not (newest and newest[-1].verb in FIRST),
+        and not (newest and newest[-1].is_first),
     )
 
 

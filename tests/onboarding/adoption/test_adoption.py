@@ -125,7 +125,11 @@ def test_rows_in_every_state_are_adopted_while_the_old_worker_keeps_running(make
             "SELECT state_before, state_after, worker, count(*) FROM work_event WHERE verb = 'adopt'"
             " GROUP BY 1, 2, 3 ORDER BY 1"
         ).fetchall()
-        assert events == [("claimed", "unknown", "gone", ROWS // 10), ("queued", "unknown", None, ROWS // 20)]
+        assert events == [
+            ("claimed", "unknown", "gone", ROWS // 20),
+            ("queued", "unknown", None, ROWS // 20),
+            ("unknown", "unknown", "gone", ROWS // 20),
+        ]
         verbs = {verb for (verb,) in superuser.execute("SELECT DISTINCT verb FROM work_event").fetchall()}
     assert {"enqueue", "claim", "complete"} <= verbs  # of the old worker, after the guard was installed
 

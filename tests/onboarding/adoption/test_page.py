@@ -1,5 +1,7 @@
 """The page of an item that existed before its adoption."""
 
+import re
+
 import psycopg
 import pytest
 from django.conf import settings
@@ -7,7 +9,9 @@ from django.urls import reverse
 
 from fencewatch.workitems.db.tenancy import install_context_key
 from fencewatch.workitems.onboarding import adoption
+from fencewatch.workitems.states import State
 from tests.factories.old_database import CLAIM, MakeOld, Old
+from tests.factories.page_forms import text
 from tests.factories.people import add_person, digest_of, signed_in
 
 
@@ -46,3 +50,37 @@ def test_the_page_says_that_the_history_before_the_adoption_is_not_on_record(ado
     assert "or earlier" not in fresh
     assert "The earlier history is not there" not in fresh
     assert "old-1" in fresh
+
+
+def test_the_history_shows_only_the_changes_of_state_that_the_adoption_made(make_old: MakeOld) -> None:
+    old = make_old(20)
+    states = "SELECT operation_id, state FROM public.work_item"
+    with psycopg.connect(old.address, autocommit=True) as worker:
+        for number, state in enumerate(State):  # each with the lease that its last worker left behind
+            worker.execute(
+                "UPDATE work_item SET state = %s, lease_owner = 'gone', lease_expires_at = now()"
+                " WHERE operation_id = %s",
+                [state.value, f"op-{14 + number}"],
+            )
+        worker.execute("UPDATE work_item SET updated_at = now() - interval '1 hour'")  # so that Reconcile is offered
+        before = dict(worker.execute(states).fetchall())
+        old.run_printed_scripts()
+        adoption.adopt(workers=[old.role], say=lambda line: None)
+        after = dict(worker.execute(states).fetchall())
+    install_context_key(key=settings.CONTEXT_KEY)
+    person = signed_in(add_person("ada", None))
+
+    pages = {name: person.get(reverse("item", args=[digest_of("tenant-0", name)])) for name in before}
+    shown = {name: re.findall(r"(\w+) → (\w+)", text(page).lower()) for name, page in pages.items()}
+    changed = {name: [(before[name], after[name])] for name in before if before[name] != after[name]}
+    assert {name: arrows for name, arrows in shown.items() if arrows} == changed
+    assert sorted(changed) == ["op-3", "op-6"]
+    assert "The last one was gone" in text(pages["op-7"])
+
+
+def test_a_claim_from_before_the_adoption_is_not_denied_when_it_ends_in_quarantine(adopted: Old) -> None:
+    with psycopg.connect(adopted.address, autocommit=True) as worker:
+        worker.execute("UPDATE work_item SET state = 'quarantined' WHERE operation_id = 'op-5'")
+    page = text(signed_in(add_person("ada", None)).get(reverse("item", args=[digest_of("tenant-0", "op-5")])))
+    assert "No worker has claimed this item" not in page
+    assert "not there: 5 attempts." in page

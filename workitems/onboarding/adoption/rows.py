@@ -61,12 +61,12 @@ w AS (
 events AS (
     INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts,
                                        outcome_code, job_type, worker)
-    SELECT w.item_id, w.tenant_digest, 'adopt', CASE b.state WHEN 'unknown' THEN 'claimed' ELSE b.state END, w.state,
-           w.fence, w.attempts, w.outcome_code, w.job_type, left(nullif(b.lease_owner, ''), 200)
+    SELECT w.item_id, w.tenant_digest, 'adopt', b.state, w.state, w.fence, w.attempts, w.outcome_code, w.job_type,
+           left(nullif(b.lease_owner, ''), 200)
       FROM w
       JOIN b USING (tenant_id, operation_id)
      WHERE (w.state <> b.state
-            OR w.state = 'unknown' AND b.lease_owner <> '')   -- a sweep ended this claim, and its worker may still run
+            OR w.state = 'unknown' AND b.lease_owner <> '')   -- keep the name of a worker that may still run
        AND w.tenant_digest IS NOT NULL
 ),
 last AS (
