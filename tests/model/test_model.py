@@ -3,17 +3,14 @@ Spin checks the model of the protocol in every order of steps. It holds, and it 
 """
 
 import re
-import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
-from tests.fixtures.processes import ROOT
-from tests.fixtures.skips import require
+from tests.model.spin import DOCUMENT, compile_checker, count_states, rules_of, run_checker
 from tests.model.variants import API, DESIGN, MODEL, NOTHING_KNOWN, VARIANTS, Variant
 
-DOCUMENT = ROOT / "docs/internals/model.md"
 # The settings that the checker reads from its variable MODEL, in this order, with their defaults.
 SETTINGS = {
     "TARGET": "B",
@@ -33,38 +30,18 @@ SETTINGS = {
     "LEFT_OUT": 0,
     "FIND": 0,
 }
-NUMBERS = dict(re.findall(r"^#define (\w+) +(\d+)\b", MODEL.read_text(), re.MULTILINE))
 
 pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("model")]  # one runner, so that it is compiled once
 
 
 @pytest.fixture(scope="module")
 def checker(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The program that Spin generates from the model."""
-    for package in ("spin", "gcc", "libc6-dev"):
-        require(package)
-    folder = tmp_path_factory.mktemp("model")
-    subprocess.run(["spin", "-a", MODEL], cwd=folder, check=True)
-    # Without optimisation, which would take longer than all runs together. With REVERSE most faults are found sooner.
-    subprocess.run(
-        ["gcc", "-O0", "-w", "-DSAFETY", "-DREVERSE", "-DMEMLIM=4096", "-o", "checker", "pan.c"], cwd=folder, check=True
-    )
-    return folder / "checker"
+    # Without optimisation, which would take longer than all runs together.
+    return compile_checker(MODEL, tmp_path_factory.mktemp("model"), optimise=False)
 
 
 def check(checker: Path, changes: Mapping[str, object]) -> str:
-    """Run the checker with these settings. Returns its output."""
-    numbers = [NUMBERS.get(str(value), str(value)) for value in (SETTINGS | changes).values()]
-    return subprocess.check_output(
-        [checker, "-m1000000", "-w20"], cwd=checker.parent, env={"MODEL": " ".join(numbers)}, text=True
-    )
-
-
-def count_states(output: str) -> int:
-    assert "errors: 0" in output, output
-    assert "max search depth too small" not in output
-    assert "Search not completed" not in output
-    return int(re.search(r"(\d+) states, stored", output)[1])
+    return run_checker(checker, MODEL, (SETTINGS | changes).values())
 
 
 def test_the_full_design_holds_and_takes_every_arrow(checker: Path) -> None:
@@ -151,9 +128,7 @@ def test_the_full_design_holds_at_an_api_with_webhooks(checker: Path, more: dict
 
 
 def test_there_is_a_variant_for_each_rule_and_a_row_for_each_variant() -> None:
-    rules = re.findall(
-        r"^#define (\w+) +[1-9]\d* +/\*.*?\*/$", MODEL.read_text().split("#define rule")[0], re.MULTILINE
-    )
+    rules = rules_of(MODEL)
     assert [variant.rule for variant in VARIANTS] == rules
     assert re.findall(r"^\| `(\w+)` \|", DOCUMENT.read_text(), re.MULTILINE) == rules
 
