@@ -10,6 +10,12 @@ from tests.factories.plain_shop import Shop, running_server, shop_on
 from tests.fixtures.cluster import Cluster
 
 
+@pytest.fixture(autouse=True)
+def _own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An undo saves its file beside fencewatch.env, which would be in the checkout."""
+    monkeypatch.setenv("FENCEWATCH_ENV_FILE", str(tmp_path / "fencewatch.env"))
+
+
 @pytest.fixture
 def make_old(cluster: Cluster) -> Iterator[MakeOld]:
     """``make_old(rows)``: a database with a plain work table. This process's aliases use it until the test ends."""

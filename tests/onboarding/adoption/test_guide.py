@@ -1,6 +1,7 @@
 """The page `docs/migrate/adoption.md`, followed word by word by a team whose Node.js workers are frozen and killed."""
 
 import signal
+import zipfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -124,7 +125,8 @@ def test_the_guide_leads_to_one_effect_for_each_operation(team: Team, new_page: 
         assert "Traceback" not in program.said
     team.start(typed(guide.UNDO, team)).finish()
     assert read(team, DEFINITION) == definition
-    assert read(team, "SELECT count(*) FROM fencewatch.audit_entry WHERE verb = 'redrive'") != [(0,)]
+    with zipfile.ZipFile(next(team.folder.glob("fencewatch-undo-*.zip"))) as saved:
+        assert b'"verb": "redrive"' in saved.read("entries.jsonl")
     assert team.enqueue(paid) == "replay succeeded"
     team.refund()
 

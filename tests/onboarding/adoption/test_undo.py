@@ -1,8 +1,11 @@
 """`fencewatch adopt --undo` gives the table back as it was, while its workers go on."""
 
+import errno
 import io
+import os
 import zipfile
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import psycopg
@@ -16,7 +19,7 @@ from fencewatch.workitems.audit import seals
 from fencewatch.workitems.db.guards import drift, install
 from fencewatch.workitems.db.tenancy import install_context_key
 from fencewatch.workitems.onboarding import adoption
-from fencewatch.workitems.onboarding.adoption import locks, steps, undo_placeholder, undo_table
+from fencewatch.workitems.onboarding.adoption import locks, steps, undo_placeholder, undo_schema, undo_table
 from fencewatch.workitems.onboarding.adoption import undo as undoing
 from fencewatch.workitems.readiness.doctor.installation import run_checks
 from tests.factories.items import HASH
@@ -65,6 +68,19 @@ def go_on(worker: OldWorker) -> None:
     wait_until(lambda: worker.error or len(worker.completed) > so_far + 10, what="the old worker goes on")
 
 
+def undo_leaving_the_schema(old: Old) -> str:
+    """Undo the adoption as earlier releases did."""
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(undo_schema, "save_and_drop", lambda **options: None)
+        said = undo(old)
+    change(
+        old,
+        f"GRANT CREATE ON DATABASE {old.name} TO fencewatch_owner;"
+        " ALTER DEFAULT PRIVILEGES FOR ROLE fencewatch_owner REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC",
+    )
+    return said
+
+
 def test_the_table_comes_back_as_it_was_with_all_rows_while_its_workers_go_on(make_old: MakeOld) -> None:
     old = make_old(200)
     change(old, RICH)
@@ -90,7 +106,7 @@ def test_the_table_comes_back_as_it_was_with_all_rows_while_its_workers_go_on(ma
     assert "undone already" in undo(old)
 
 
-def test_the_audit_log_stays_and_a_second_adoption_continues_it(make_old: MakeOld) -> None:
+def test_a_second_adoption_continues_an_audit_log_that_is_still_in_the_database(make_old: MakeOld) -> None:
     old = make_old(40)
     before = dump(old)
     adopt(old)
@@ -99,7 +115,7 @@ def test_the_audit_log_stays_and_a_second_adoption_continues_it(make_old: MakeOl
     with psycopg.connect(old.address, autocommit=True) as worker:
         assert worker.execute("DELETE FROM work_item WHERE operation_id IN ('op-0', 'op-14')").rowcount == 2
         seals.seal()
-        assert "Tombstones of deleted rows (2) no longer" in undo(old)
+        assert "Tombstones of deleted rows (2) no longer" in undo_leaving_the_schema(old)
         assert worker.execute(INSERT, ("tenant-0", "op-0")).rowcount == 1
 
         seals.seal()
@@ -229,6 +245,17 @@ REFUSED = {
         "DROP VIEW public.mine",
         "The view public.mine needs the column job_type",
     ),
+    "a view over the audit log": (
+        "CREATE VIEW public.mine AS SELECT verb FROM fencewatch.audit_entry",
+        "DROP VIEW public.mine",
+        "The view public.mine would be dropped",
+    ),
+    "a default that calls our function": (
+        "CREATE TABLE public.mine (timeline bigint DEFAULT fencewatch.timeline())",
+        "DROP TABLE public.mine",
+        "of table public.mine would be dropped",
+    ),
+    "a table in our schema": ("CREATE TABLE mine ()", "DROP TABLE mine", "The table fencewatch.mine would be dropped"),
 }
 
 
@@ -354,7 +381,7 @@ def test_a_second_adoption_that_was_stopped_can_be_undone_or_finished(make_old: 
     before = dump(old)
     adopt(old)
     for step in ("move", "add_indexes", "switch_over"):
-        undo(old)
+        undo_leaving_the_schema(old)
         assert dump(old) == before
         assert seals.verify().is_whole
         with pytest.MonkeyPatch.context() as patched, pytest.raises(Stopped):  # noqa: PT012
@@ -377,17 +404,37 @@ def test_without_an_administrator_the_last_statements_are_printed_for_a_dba(make
     assert dump(old, "--schema", "public") == before
 
 
-@pytest.mark.long
-def test_a_keeper_that_runs_through_the_undo_seals_its_entry(make_old: MakeOld, start_process: StartProcess) -> None:
-    def is_sealed() -> bool:
-        return ask(old, "SELECT FROM fencewatch.audit_unsealed") == []
+def test_the_schema_stays_until_its_file_is_written_and_a_later_undo_removes_it(
+    make_old: MakeOld, tmp_path: Path
+) -> None:
+    def disk_full(descriptor: int) -> None:
+        raise OSError(errno.ENOSPC, "No space left on device")
 
+    old = make_old(40)
+    before = dump(old, "--create")
+    adopt(old)
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(os, "fsync", disk_full)
+        with pytest.raises(adoption.CannotAdopt, match="No space left"):
+            undo(old)
+    assert list(tmp_path.iterdir()) == []
+    assert seals.verify().entries > 0
+    undo_leaving_the_schema(old)
+
+    said = undo(old)
+    (file,) = tmp_path.iterdir()
+    assert str(file) in said
+    assert dump(old, "--create") == before
+
+
+@pytest.mark.long
+def test_a_running_keeper_does_not_stop_the_undo(make_old: MakeOld, start_process: StartProcess) -> None:
     old = make_old(40)
     adopt(old)
     keeper, _ = start_process("manage.py", "keeper", **old.environment)
-    wait_until(is_sealed, what="the adoption is sealed", process=keeper)
+    wait_until(lambda: not ask(old, "SELECT FROM fencewatch.audit_unsealed"), what="all is sealed", process=keeper)
     undo(old)
-    wait_until(is_sealed, what="the undo is sealed", process=keeper)
+    assert ask(old, "SELECT to_regnamespace('fencewatch')") == [(None,)]
 
 
 @pytest.mark.long

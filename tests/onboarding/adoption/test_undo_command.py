@@ -22,7 +22,7 @@ SELECT roleid::regrole::text, member::regrole::text, grantor::regrole::text, adm
 @pytest.mark.parametrize("admin", ["dba", "postgres"])
 def test_the_database_comes_back_and_the_commands_say_what_happened(shop: Shop, admin: str) -> None:
     def theirs() -> list[str]:
-        return [line for line in shop.dump("--create", "-N", "fencewatch") if line and not line.startswith("--")]
+        return [line for line in shop.dump("--create") if line and not line.startswith("--")]
 
     assert "folder with the fencewatch.env" in shop.run("adopt", "--undo", status=1)
     before, members = theirs(), shop.ask(MEMBERS)
@@ -32,14 +32,9 @@ def test_the_database_comes_back_and_the_commands_say_what_happened(shop: Shop, 
         assert "belongs to app again" in said
         assert "refused" not in said
         assert shop.ask(MEMBERS) == members
-        assert [line for line in before if line not in theirs()] == []
-        assert all("fencewatch_" in line for line in theirs() if line not in before)
+        assert theirs() == before
         assert shop.ask("SELECT has_language_privilege('public', 'plpgsql', 'USAGE')") == [(True,)]
         shop.as_app("CREATE TEMPORARY TABLE t (); SELECT pg_advisory_xact_lock(1); ALTER TABLE work_item OWNER TO app")
-        for command in ("doctor", "migrate"):
-            assert "The adoption was undone" in shop.run(command)
-        shop.run("audit", "seal")
-        assert "unchanged" in shop.run("audit", "verify")
         assert "undone already" in shop.run("adopt", "--undo")
         assert "adopt" in shop.run("setup", "--admin-url", shop.url(admin), status=1)
 

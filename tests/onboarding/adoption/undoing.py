@@ -8,6 +8,7 @@ from psycopg.conninfo import make_conninfo
 from fencewatch.dashboard.embedded.postgres import _postgres_binaries
 from fencewatch.workitems.onboarding import adoption
 from fencewatch.workitems.onboarding.adoption import undo as undoing
+from fencewatch.workitems.onboarding.project import environment_file
 from tests.factories.old_database import Old
 
 COLUMNS = (
@@ -29,7 +30,9 @@ def undo(old: Old, **options: Any) -> str:
     """Undo the adoption as a superuser, and return what was said."""
     lines: list[str] = []
     with old.superuser() as superuser:
-        undoing.undo(**{"administrator": superuser, "say": lines.append, **options})
+        undoing.undo(
+            **{"administrator": superuser, "folder": environment_file.path().parent, "say": lines.append, **options}
+        )
     return "\n".join(lines)
 
 

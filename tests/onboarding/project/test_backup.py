@@ -147,6 +147,7 @@ def test_an_adopted_table_and_its_workers_come_back_on_a_new_server(
     shop.run("fencewatch", "adopt", "--undo", "--admin-url", hosted.address(admin))
     dump_as_told(shop, allowed)
     shop.run("fencewatch", "adopt", "--admin-url", hosted.address(admin), "--worker", "shop")
+    shop.run("fencewatch", "backup", "allow", "backup", "--admin-url", hosted.address(admin))
     dump_as_told(shop, allowed)
     shop.run("fencewatch", "drift")
 

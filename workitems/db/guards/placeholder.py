@@ -7,7 +7,8 @@ MARK = "adoption_was_undone"  # a constraint that refuses every row
 EXISTS = f"EXISTS (SELECT FROM pg_constraint WHERE conname = '{MARK}' AND connamespace = to_regnamespace('fencewatch'))"
 UNDONE = (
     "The adoption was undone: public.work_item is a plain table again, and Fencewatch neither shows nor guards it. The"
-    " audit log is still here. `fencewatch adopt` takes the table over again."
+    " audit log is still here. `fencewatch adopt` takes the table over again, and `fencewatch adopt --undo` moves the"
+    " log to a file, so that pg_dump works under your own roles."
 )
 
 

@@ -30,8 +30,9 @@ Without an administrator's URL, set the roles' URLs in the environment. A DBA th
 
   fencewatch adopt --undo --admin-url postgresql://postgres:...@host/shop
 
-This restores the table's original form, with all rows, while its workers keep running. The audit log stays. Without
---admin-url it prints the statements that only a DBA can run.
+This restores the table's original form, with all rows, while its workers keep running. It saves the audit log and
+Fencewatch's other tables in a file beside fencewatch.env, and drops the schema fencewatch. Without --admin-url it
+prints the statements that only a DBA can run.
 """
 NO_ADMINISTRATOR = "name the database and its administrator: --admin-url postgresql://postgres:...@host/shop."
 
@@ -101,4 +102,5 @@ class Command(PlainCommand):
         with (
             database_setup.administrator(place_of(url, takes_postgres=True)) if url else nullcontext() as administrator
         ):
-            undo.undo(administrator=administrator, dry_run=options["dry_run"], say=self.stdout.write)
+            folder = environment_file.path().absolute().parent
+            undo.undo(administrator=administrator, dry_run=options["dry_run"], folder=folder, say=self.stdout.write)

@@ -4,23 +4,21 @@ import textwrap
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 import psycopg
+from django.conf import settings
 
 from fencewatch.workitems.db.guards import sql
 from fencewatch.workitems.db.guards.preconditions import ROLES
-from fencewatch.workitems.onboarding.adoption import inspection, undo_grants, undo_table
+from fencewatch.workitems.onboarding.adoption import inspection, undo_grants, undo_schema, undo_table
 from fencewatch.workitems.onboarding.adoption.original import Original
 from fencewatch.workitems.onboarding.adoption.rows import NORMALISED
 
 ADDED_BYTES_A_ROW = 600  # new columns, index entries and the row in item_key
 OWN_BYTES = 10 * 2**20  # the empty tables of Fencewatch
 FAILING = r"on\s+conflict\s+on\s+constraint|\mctid\M|\mxmax\M|\mtruncate\M"  # SQL that fails against the view
-_LOG = (
-    "The schema fencewatch, with the audit log, users, tenants, job types and tombstones. `fencewatch audit verify`"
-    " checks the log, and `fencewatch web` shows and exports it."
-)
 
 
 def plan(cursor: Any, *, workers: Sequence[str]) -> str:
@@ -129,9 +127,9 @@ def _table(cursor: Any, *, rows: int) -> list[str]:
     ]
 
 
-def undo_plan(cursor: Any, original: Original, *, is_moved: bool, keeps_log: bool) -> str:
+def undo_plan(cursor: Any, original: Original, *, is_moved: bool, keeps_log: bool, folder: Path) -> str:
     """Return the changes that `fencewatch adopt --undo` would make, as readable text with one line for each."""
-    _, memberships = undo_grants.of_database(cursor, original, keeps_log=keeps_log)
+    _, memberships = undo_grants.of_database(cursor, original)
     parts = {
         "The table": _restored_table(cursor, original, is_moved=is_moved, keeps_log=keeps_log),
         "There is no complete record of the table before its adoption. This is assumed": original["assumed"],
@@ -139,17 +137,35 @@ def undo_plan(cursor: Any, original: Original, *, is_moved: bool, keeps_log: boo
         "The database": [
             "PUBLIC gets back the privileges that the roles script revoked.",
             "The workers lose the privileges and memberships that the adoption gave them.",
-            "The history of single items, their lookups and their open requests are deleted."
-            if keeps_log
-            else "The schema fencewatch is dropped. The adoption had not finished, so there is no audit log.",
+            *(
+                _saved_data(folder)
+                if keeps_log
+                else ["The schema fencewatch is dropped. The adoption had not finished, so there is no audit log."]
+            ),
         ],
         "What stays": [
-            *([_LOG] if keeps_log else []),
             "The roles fencewatch_*, which belong to the whole server, and fencewatch.env.",
             *memberships,
         ],
     }
     return "\n".join(_section(title, lines) for title, lines in parts.items() if lines)
+
+
+def _saved_data(folder: Path) -> list[str]:
+    lines = [
+        "The history of single items, their lookups and their open requests are deleted.",
+        (
+            "The audit log, users, tenants, job types, tombstones and all other tables of Fencewatch are saved in"
+            f" {folder / undo_schema.FILES}. The script in that file checks the log."
+        ),
+        (
+            "Then the schema fencewatch is dropped, so that pg_dump works under your own roles again. The dashboard"
+            " stops working, and a later adoption starts a new audit log."
+        ),
+    ]
+    if settings.AUDIT_PUBLISH:
+        lines.append("Before a later adoption, change FENCEWATCH_AUDIT_PUBLISH: this log's seals would suspend it.")
+    return lines
 
 
 def _restored_table(cursor: Any, original: Original, *, is_moved: bool, keeps_log: bool) -> list[str]:

@@ -2,14 +2,15 @@
 
 Archived rows are restored first. One short transaction then checks that no row blocks the undo, removes Fencewatch's
 triggers, policies, columns, indexes and constraints, and moves the table back to the schema public. An empty table
-takes its place in the schema fencewatch. Finally, an administrator restores the owner. Each step checks the catalog
-first, so an interrupted undo can be resumed.
+takes its place until the schema fencewatch is saved in a file and dropped. Finally, an administrator restores the
+owner. Each step checks the catalog first, so an interrupted undo can be resumed.
 """
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from datetime import datetime
+from pathlib import Path
 from typing import Any
 
 import psycopg
@@ -26,6 +27,7 @@ from fencewatch.workitems.onboarding.adoption import (
     undo_checks,
     undo_grants,
     undo_placeholder,
+    undo_schema,
     undo_table,
 )
 from fencewatch.workitems.onboarding.adoption import original as records
@@ -37,6 +39,7 @@ from fencewatch.workitems.onboarding.adoption.plan import undo_plan
 LONG_QUEUE = 20_000  # open rows; above this, the check under the table lock needs an index to be fast enough
 LEFT = "undoing_left"
 NOT_ADOPTED = "The work table of this database was not adopted: there is nothing to undo."
+_MIGRATE_FIRST = "The database belongs to another version: run `fencewatch migrate`, then this command again."
 _UNDONE = "The adoption is undone: public.work_item belongs to {} again."
 _PRIVILEGES_STAY = "Only an administrator can restore PUBLIC's privileges, and revoke the memberships of your workers."
 _ONLY_BACK = (
@@ -64,33 +67,36 @@ class AdoptionState:
     is_ours: bool  # the table belongs to fencewatch_owner; if not, only the roles script has run
     is_moved: bool  # the table is in the schema fencewatch, behind its view
     is_guarded: bool
-    keeps_log: bool  # there is an audit log to keep; false if the guard was never installed
+    keeps_log: bool  # there is an audit log to save; false if the guard was never installed
+    folder: Path  # where it is saved
 
 
 def undo(
     *,
     administrator: psycopg.Connection[Any] | None = None,
     dry_run: bool = False,
+    folder: Path = Path(),
     using: str = "owner",
     say: Say = print,
 ) -> None:
     """Undo a work table's adoption, or resume an interrupted undo. `say` receives the plan, progress and result.
 
-    Without an `administrator` connection, the output ends with the SQL that a DBA must run. Raises CannotAdopt with the
-    reasons; completed steps are kept for the next run.
+    The audit log is saved in `folder`. Without an `administrator` connection, the output ends with the SQL that a DBA
+    must run. Raises CannotAdopt with the reasons; completed steps are kept for the next run.
     """
     with ExitStack() as stack:
         if not dry_run:
             stack.enter_context(adoption_lock(using=using, say=say))
         with _reading(using) as cursor:
-            found = _inspect(cursor, using=using)
+            found = _inspect(cursor, folder=folder, using=using)
             if found is None:
-                say("The adoption is undone already: nothing is changed.")
+                saved = undo_schema.newest_file(folder)
+                say(f"The adoption is undone already: nothing is changed. Its audit log is in {saved}.")
                 return
             if administrator is not None:
                 _require_privileges(administrator, cursor, found)
             _require_undoable(cursor, found)
-            say(undo_plan(cursor, found.original, is_moved=found.is_moved, keeps_log=found.keeps_log))
+            say(undo_plan(cursor, found.original, is_moved=found.is_moved, keeps_log=found.keeps_log, folder=folder))
         if dry_run:
             say("Nothing was changed. To give the table back, run this command without --dry-run.")
             return
@@ -99,7 +105,7 @@ def undo(
         with _reading(using) as cursor:
             of_table = undo_grants.of_table(cursor, found.original) if is_ours else []
             of_table += ["DROP SCHEMA fencewatch_original CASCADE"] if records.is_recorded(cursor) else []
-            of_database, _ = undo_grants.of_database(cursor, found.original, keeps_log=found.keeps_log)
+            of_database, _ = undo_grants.of_database(cursor, found.original)
         if administrator is None:
             say(
                 (_ONLY_BACK if is_ours else f"{_UNDONE.format(found.original['owner'])} {_PRIVILEGES_STAY}")
@@ -118,22 +124,23 @@ def _reading(using: str) -> Iterator[Any]:
         yield cursor
 
 
-def _inspect(cursor: Any, *, using: str) -> AdoptionState | None:
+def _inspect(cursor: Any, *, folder: Path, using: str) -> AdoptionState | None:
     """Return how far the adoption got, or None if it is undone. Raises CannotAdopt if this release cannot undo it."""
     if wrong_format := formats.why_not_migrate(cursor):
         raise CannotAdopt(wrong_format)
     if (stage := cursor.execute(_STAGE).fetchone()) is None:
         raise CannotAdopt(NOT_ADOPTED)
     is_moved, is_ours, at, is_away, has_roles = stage
-    if not is_ours and not has_roles and placeholder.exists(cursor):
+    is_left = placeholder.exists(cursor)  # by an undo that was stopped, or by that of an earlier release
+    if is_away and not (is_moved or is_ours or has_roles or is_left) and undo_schema.newest_file(folder):
         return None
-    if is_moved == is_away or not (is_ours or (is_away and has_roles)):
+    if is_moved == is_away or not (is_ours or is_left or (is_away and has_roles)):
         raise CannotAdopt(NOT_ADOPTED)
     if versions.is_newer(using=using):
         raise CannotAdopt("A newer version has upgraded this database: undo the adoption with that version.")
     is_guarded = is_moved and not install.awaits_adoption(cursor)
     if is_guarded and not install.is_current(using=using):
-        raise CannotAdopt("The database belongs to another version: run `fencewatch migrate`, then this command again.")
+        raise CannotAdopt(_MIGRATE_FIRST)
     return AdoptionState(
         original=records.read(cursor, table=undo_table.TABLE if is_moved else "public.work_item"),
         at=at,
@@ -141,13 +148,16 @@ def _inspect(cursor: Any, *, using: str) -> AdoptionState | None:
         is_moved=is_moved,
         is_guarded=is_guarded,
         keeps_log=undo_placeholder.had_guard(cursor),
+        folder=folder,
     )
 
 
-def _require_undoable(cursor: Any, found: AdoptionState) -> None:
+def _require_undoable(cursor: Any, found: AdoptionState, *, is_locked: bool = False) -> None:
     reasons = undo_checks.dependents(cursor, found.original) if found.is_moved else []
     if found.is_guarded:
         reasons += undo_checks.under_the_guard(cursor, since=found.at)
+    if found.keeps_log and not is_locked:  # this reads much of the catalog, and is repeated before the schema goes
+        reasons += undo_schema.obstacles(cursor, found.folder, is_moved=found.is_moved)
     if reasons:
         raise CannotAdopt("\n".join(["The adoption cannot be undone now, and the table stays adopted.", *reasons]))
 
@@ -180,10 +190,18 @@ def _give_back(found: AdoptionState, *, using: str, say: Say) -> None:
             execute_script(cursor, f"ALTER TABLE public.work_item {validations}")
             with_table_lock(lambda cursor: None, using=using, say=say, table="public.work_item")
     if found.keeps_log:
-        undo_placeholder.create(using=using)
+        undo_placeholder.create(using=using)  # the functions that seal and prove the audit log are installed with it
+        if not install.is_current(using=using):
+            raise CannotAdopt(_MIGRATE_FIRST)
+        undo_schema.save_and_drop(folder=found.folder, at=found.at, using=using, say=say)
     else:
         execute("DROP SCHEMA IF EXISTS fencewatch CASCADE", using=using)
-        execute("ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO PUBLIC", using=using)  # as before adoption
+    execute("ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO PUBLIC", using=using)  # as before adoption
+    with _reading(using) as cursor:
+        if records.is_recorded(cursor):  # it stays until an administrator has finished, and must not stop pg_dump
+            owner = quoted(found.original["owner"])
+            execute_script(cursor, f"GRANT USAGE ON SCHEMA fencewatch_original TO {owner}")
+            execute_script(cursor, f"GRANT SELECT ON {records.RECORD} TO {owner}")
 
 
 def _return_to_owner(found: AdoptionState, *, using: str, say: Say) -> bool:
@@ -208,7 +226,7 @@ def _move_out(found: AdoptionState, *, using: str, say: Say) -> None:
     def step(cursor: Any) -> None:
         cursor.execute("SET LOCAL search_path = pg_catalog")
         cursor.execute(f"SET LOCAL lock_timeout = {locks.LOCK_MILLISECONDS}")  # for Fencewatch's other tables
-        _require_undoable(cursor, found)
+        _require_undoable(cursor, found, is_locked=True)
         if found.is_guarded:
             undo_table.bring_back(cursor, most=None)
             with audit_context(reason="the table goes back to its owner", using=using):

@@ -89,14 +89,13 @@ def _granted(grants: list[Grant]) -> list[tuple[str, str]]:
     return made
 
 
-def of_database(cursor: Any, original: Original, *, keeps_log: bool) -> tuple[list[str], list[str]]:
+def of_database(cursor: Any, original: Original) -> tuple[list[str], list[str]]:
     """Return SQL that restores the database's pre-adoption privileges, and notes on role memberships that remain."""
     cursor.execute(
         "SELECT quote_ident(current_database()), ARRAY(SELECT rolname FROM pg_roles)::text[],"
-        " has_database_privilege('public', current_database(), 'CONNECT'),"
-        " has_schema_privilege('public', 'public', 'USAGE')"
+        " has_database_privilege('public', current_database(), 'CONNECT')"
     )
-    database, roles, is_open, schema_is_open = cursor.fetchone()
+    database, roles, is_open = cursor.fetchone()
     statements, stays = [], []
     for privilege, is_of_server in cursor.connection.execute(_TAKEN).fetchall():
         ours = f", {OUR_OWNER}, fencewatch_actions" if is_of_server else ""
@@ -121,11 +120,10 @@ def of_database(cursor: Any, original: Original, *, keeps_log: bool) -> tuple[li
         stays.append("The role beside_fencewatch keeps its members: another database needs it.")
     elif "beside_fencewatch" in roles:
         statements.append("DROP ROLE beside_fencewatch")
-    statements.append(f"REVOKE ALL ON SCHEMA public FROM {OUR_OWNER}, fencewatch_worker, fencewatch_reconciler")
-    if schema_is_open or not keeps_log:  # otherwise users whose accounts are in that schema could not sign in
-        statements.append("REVOKE ALL ON SCHEMA public FROM fencewatch_accounts")
-    if not keeps_log:
-        statements.append(f"REVOKE ALL ON DATABASE {database} FROM {OUR_OWNER}{'' if is_open else f', {_SIGNING_IN}'}")
+    statements += [
+        f"REVOKE ALL ON SCHEMA public FROM {OUR_OWNER}, fencewatch_worker, fencewatch_reconciler, fencewatch_accounts",
+        f"REVOKE ALL ON DATABASE {database} FROM {OUR_OWNER}{'' if is_open else f', {_SIGNING_IN}'}",
+    ]
     return statements, stays
 
 

@@ -1,7 +1,8 @@
-"""The empty work table that `adopt --undo` leaves behind, so that the dashboard, keeper and migrations still run.
+"""The empty work table with which the schema fencewatch keeps working until `adopt --undo` has saved and dropped it.
 
-Adopting the table again drops this placeholder. Django then considers all migrations applied and would skip them, so
-this module replays their changes on the newly adopted table.
+It remains if the undo is interrupted, and after the undo of an earlier release. Adopting the table again then drops
+this placeholder. Django considers all migrations applied and would skip them, so this module replays their changes on
+the newly adopted table.
 """
 
 from typing import Any
