@@ -23,12 +23,13 @@ from fencewatch.dashboard.embedded.installation import PERSON, Say, installation
 from fencewatch.dashboard.embedded.postgres import erase_postgres
 from fencewatch.dashboard.embedded.processes import ServerFailed
 from fencewatch.workitems.maintenance.supervisor import Program
+from fencewatch.workitems.mirror.attachment import attach
+from fencewatch.workitems.mirror.names import Names
+from fencewatch.workitems.mirror.proposal import check
+from fencewatch.workitems.mirror.source import CannotWatch, Source, cause_of
+from fencewatch.workitems.mirror.store import Mirror
+from fencewatch.workitems.mirror.sync import Sync
 from fencewatch.workitems.onboarding.project import environment_file
-from fencewatch.workitems.onboarding.watch.mirror import Mirror
-from fencewatch.workitems.onboarding.watch.polling import Poller
-from fencewatch.workitems.onboarding.watch.reader import Reader
-from fencewatch.workitems.onboarding.watch.source import CannotWatch, Source, cause_of
-from fencewatch.workitems.onboarding.watch.table import Names, inspect
 
 PAGES = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.watch.gunicorn_pages")
 # The mirror is small, and nothing in it has to survive a crash.
@@ -79,7 +80,7 @@ def watch(
     source = Source(_take_libpq_variables() | dict(address), ends=ends)
     with until_signal(), contextlib.closing(source), _private_folder(home) as folder:
         try:
-            table = inspect(source, names)
+            table = check(source, names, acts=False)
         except psycopg.Error as error:
             raise CannotWatch(f"the database cannot be read: {cause_of(error)}.") from None
         if people and "tenant_id" in table.absent:
@@ -93,12 +94,12 @@ def watch(
             installation(folder, port=port, say=say, variables=VARIABLES, postgres=POSTGRES) as installed,
             psycopg.connect(installed.admin_url, autocommit=True) as connection,
         ):
-            mirror = Mirror(connection, longest_claim_seconds=longest_claim_seconds)
-            mirror.add_tenants(tenant for tenants in people.values() for tenant in tenants)
+            tenants = [tenant for tenants in people.values() for tenant in tenants]
+            attach(connection, table, longest_claim_seconds=longest_claim_seconds, is_temporary=True, tenants=tenants)
             passwords = _add_users(connection, people)
             os.environ["FENCEWATCH_ENV_FILE"] = installed.environment["FENCEWATCH_ENV_FILE"]
             variables = environment_file.needed_by("pages", {**environment_file.read(), **installed.environment})
-            with _polling(Poller(source, Reader(source, names), mirror, say=say), ends=ends):
+            with _polling(Sync(source, say=say), Mirror(connection), ends=ends):
                 pages = {"the dashboard": Program(PAGES, variables)}
                 serve(pages, url=f"http://127.0.0.1:{port}/", passwords=passwords, say=say)
 
@@ -154,13 +155,13 @@ def _add_users(connection: psycopg.Connection[Any], people: Mapping[str, Sequenc
 
 
 @contextlib.contextmanager
-def _polling(poller: Poller, *, ends: threading.Event) -> Iterator[None]:
+def _polling(sync: Sync, mirror: Mirror, *, ends: threading.Event) -> Iterator[None]:
     """Keep copying the watched table in a thread. If that fails, stop `fencewatch watch` rather than show old data."""
     faults: list[Exception] = []
 
     def poll() -> None:
         try:
-            poller.run()
+            sync.run(lambda: contextlib.nullcontext(mirror))
         except Exception as error:  # noqa: BLE001
             if not ends.is_set():
                 faults.append(error)

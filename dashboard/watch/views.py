@@ -18,10 +18,10 @@ from fencewatch.dashboard.pages.overview.tables import WatchedCausesTable
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
 from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.templating import render_to_string
-from fencewatch.workitems.onboarding.watch.status import status
 from fencewatch.workitems.queries import overview
 from fencewatch.workitems.queries.cause_labels import NO_CODE
 from fencewatch.workitems.queries.causes import SHOWN
+from fencewatch.workitems.queries.mirror import status
 
 # An allow-list, so that a new route stays blocked until it is added here.
 READ_ONLY_ROUTES = {"overview", "work", "item", "find", "inbox", "group", "sign-in", "sign-out", "health", "alive"}

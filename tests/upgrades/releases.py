@@ -32,6 +32,8 @@ SCHEMAS = {
 HARMLESS = {
     "constraint plain_external_runs_once on job_type": "it allows more, and only for job types from a file",
     "constraint membership_role_known on membership": "it allows one more role, whose rows a dashboard cannot read",
+    "constraint outcome_known on audit_entry": "it allows one more outcome, which only a mirror writes",
+    "constraint epoch_suspended_because_check on epoch": "it allows one more reason, which only a mirror writes",
 }
 
 

@@ -17,7 +17,7 @@ from fencewatch.workitems.queries.cursors import Position, seal, unseal
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.queries.scope import BadFilter, Scope
 
-OUTCOMES = ("applied", "changed", "refused", "busy")
+OUTCOMES = ("applied", "changed", "refused", "busy", "undecidable")
 COMMAND = "command"  # the `actor` filter's value for entries written by a command instead of a user
 
 _SUMMARY = ("of", "role", "verb", "team", "format", "rows", "version", "failover")  # the subject's keys that lists show

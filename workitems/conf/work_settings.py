@@ -91,6 +91,10 @@ MESSAGES = environment.text("FENCEWATCH_MESSAGES", "intakes, keeper, workers: TO
 
 JOB_TYPES = environment.text("FENCEWATCH_JOB_TYPES", "keeper: TOML file of the job types for foreign workers")
 
+ATTACHED_URL = environment.text(
+    "FENCEWATCH_ATTACHED_DATABASE_URL", "dashboard, keeper: the database of the table that `fencewatch attach` mirrors"
+)
+
 SHADOW_URL = environment.text("FENCEWATCH_SHADOW_URL", "`fencewatch shadow`: broker URL of the Celery application")
 
 # Sign-in with a host project's user table (workitems/accounts/host_users.py).

@@ -38,7 +38,8 @@ class PeriodicTask:
     _: KW_ONLY
     role: Literal["keeper", "reconciler", "worker"] = "keeper"  # the connection that checks the high-water mark
     processes: tuple[Process, ...] = ("keeper", "worker", "embedded worker")
-    setting: Literal["AUDIT_PUBLISH", "NOTICES", "MESSAGES"] | None = None  # if it is empty, the task is skipped
+    setting: Literal["AUDIT_PUBLISH", "NOTICES", "MESSAGES", "ATTACHED_URL"] | None = None  # if empty, it is skipped
+    on_mirror: bool = True  # False if it changes or removes items, which in a mirror are the team's
     while_suspended: bool = False  # a task that sends data out of a suspended database must restrict that itself
     cross_shard: bool = False  # skipped without sharding; runs even if this process's shard is unreachable
 
@@ -55,6 +56,8 @@ class PeriodicTask:
 
     def is_configured(self) -> bool:
         """Return whether this process has the setting that this periodic task requires. True if it requires none."""
+        if options.ATTACHED_URL and not self.on_mirror:
+            return False
         return self.setting is None or bool(getattr(options, self.setting))
 
     def _may_run(self) -> bool:
@@ -77,7 +80,7 @@ class PeriodicTask:
 
 
 TASKS = (
-    PeriodicTask("sweep", "worker.tasks.sweep", lambda: options.SWEEP_EVERY_SECONDS),
+    PeriodicTask("sweep", "worker.tasks.sweep", lambda: options.SWEEP_EVERY_SECONDS, on_mirror=False),
     PeriodicTask(
         "reconcile",
         "worker.tasks.reconcile",
@@ -115,10 +118,18 @@ TASKS = (
         setting="MESSAGES",
     ),
     PeriodicTask("forget", "retention.tasks.forget", lambda: options.FORGET_EVERY_SECONDS),
-    PeriodicTask("retain", "retention.tasks.retain", lambda: options.RETAIN_EVERY_SECONDS),
-    PeriodicTask("archive", "retention.tasks.archive", lambda: options.ARCHIVE_EVERY_SECONDS),
-    PeriodicTask("erase", "retention.tasks.erase", lambda: options.ERASE_EVERY_SECONDS),
+    PeriodicTask("retain", "retention.tasks.retain", lambda: options.RETAIN_EVERY_SECONDS, on_mirror=False),
+    PeriodicTask("archive", "retention.tasks.archive", lambda: options.ARCHIVE_EVERY_SECONDS, on_mirror=False),
+    PeriodicTask("erase", "retention.tasks.erase", lambda: options.ERASE_EVERY_SECONDS, on_mirror=False),
     PeriodicTask("batches", "operations.tasks.batches", lambda: options.BATCHES_EVERY_SECONDS),
+    PeriodicTask(
+        "recover",
+        "mirror.recovery.recover",
+        lambda: options.BATCHES_EVERY_SECONDS,
+        processes=("keeper",),
+        setting="ATTACHED_URL",
+        while_suspended=True,
+    ),
     PeriodicTask("count", "alerting.metrics.tasks.count", lambda: options.COUNT_EVERY_SECONDS, while_suspended=True),
     PeriodicTask(
         "prove", "readiness.tasks.prove", lambda: options.PROVE_EVERY_SECONDS, role="worker", processes=_NEEDS_JOB_CODE

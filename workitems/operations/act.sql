@@ -276,6 +276,11 @@ BEGIN
         press.outcome := CASE WHEN press.because IS NULL THEN 'changed' ELSE 'refused' END;
         press.because := coalesce(press.because, 'changed_meanwhile');
     END IF;
+    IF press.outcome = 'refused' THEN   -- for a mirrored item, fencewatch.refusal also says what its row has met
+        press.outcome := CASE WHEN press.because IN ('locked', 'unreachable', 'unconfirmed') THEN 'busy'
+                              WHEN press.because = 'changed_meanwhile' THEN 'changed'
+                              ELSE 'refused' END;
+    END IF;
     PERFORM fencewatch.enter_press(press);
     IF press.outcome = 'busy' OR press.because = 'sign_in_not_recent' THEN   -- the form may be sent again
         DELETE FROM fencewatch.action_token k WHERE k.token = press.token;

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from typing import Any
 from uuid import UUID
 
@@ -18,8 +19,12 @@ from psycopg.rows import class_row
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value
+from fencewatch.workitems.mirror.writes import Unconfirmed, write_through
 from fencewatch.workitems.models import WorkItem
 from fencewatch.workitems.telemetry import traces
+from fencewatch.workitems.verbs import ITEM_VERBS, REQUEST
+
+_ON_ROW = {*ITEM_VERBS, REQUEST.code} - {"reveal"}  # these rest on the item as it is now
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -55,6 +60,7 @@ class ExpectedState:
     fence: int
     reason: str
     token: UUID | None  # None if no form was issued to this user; the database then refuses and audits
+    revision: int | None = None  # of a mirrored item, whose row can move and keep its fence
 
 
 def reveal(op_digest: bytes, *, field: str, reason: str, token: UUID | None, using: str = DASHBOARD) -> ActionResult:
@@ -113,7 +119,14 @@ def offers(op_digest: bytes, *, using: str = DASHBOARD) -> tuple[Offer, ...]:
 def submit_item_action(verb: str, op_digest: bytes, seen: ExpectedState, **more: Any) -> ActionResult:
     """Perform the action `verb` on an item, if the item still has the state and fence that the user saw (`seen`)."""
     return submit_action(
-        verb, item=op_digest, state=seen.state, fence=seen.fence, reason=seen.reason, token=seen.token, **more
+        verb,
+        item=op_digest,
+        state=seen.state,
+        fence=seen.fence,
+        revision=seen.revision,
+        reason=seen.reason,
+        token=seen.token,
+        **more,
     )
 
 
@@ -123,6 +136,7 @@ def submit_action(
     item: bytes | None = None,
     state: str | None = None,
     fence: int | None = None,
+    revision: int | None = None,
     subject: str | None = None,
     given: Mapping[str, Any] | None = None,
     body: bytes | None = None,
@@ -134,17 +148,30 @@ def submit_action(
     """Perform the operator action `verb` through the SQL function `fencewatch.act`. act.sql explains the arguments."""
     inputs = [None if text is None else str(text) for pair in (given or {}).items() for text in pair]
     values = [verb, item, state, fence, subject, inputs, body, reason, evidence, token]
+    with _span(verb, item, using=using) as span:
+        try:
+            answer = write_through(
+                partial(_act, values, using=using),
+                using=using,
+                item=item if verb in _ON_ROW else None,
+                revision=revision,
+            )
+        except Unconfirmed:
+            answer = ActionResult(outcome="busy", because="unconfirmed")
+        traces.note(span, answer=answer.outcome, because=answer.because)
+    return answer
+
+
+def _act(values: list[Any], *, using: str) -> ActionResult:
     # Bind parameters on the server. Django interpolates them into the SQL text, where pg_stat_activity would expose a
     # new operation's id or payload.
     database = connections[using]
     database.ensure_connection()
     with (
-        _span(verb, item, using=using) as span,
         database.wrap_database_errors,
         psycopg.Cursor(database.connection, row_factory=class_row(ActionResult)) as cursor,
     ):
         (answer,) = cursor.execute(_ACT, values).fetchall()
-        traces.note(span, answer=answer.outcome, because=answer.because)
     return answer
 
 

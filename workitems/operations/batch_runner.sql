@@ -16,7 +16,10 @@ BEGIN
     SELECT * INTO b
       FROM fencewatch.batch q
      WHERE q.due_at <= (SELECT clock_timestamp())
-     ORDER BY random()   -- if one batch fails each time, the others still have their turn
+       AND NOT EXISTS (SELECT FROM fencewatch.intent i WHERE i.change -> 'entry' ->> 'batch' = q.batch_id::text)
+     -- At random, so that the others have their turn if one batch fails each time. A transaction that repeats the step
+     -- (mirror/writes.py) gets the same batch again.
+     ORDER BY sha256(uuid_send(q.batch_id) || timestamptz_send(transaction_timestamp()))
      LIMIT 1
        FOR UPDATE SKIP LOCKED;
     IF FOUND THEN
@@ -32,7 +35,8 @@ BEGIN
              WHERE q.batch_id = b.batch_id;
         ELSE
             PERFORM fencewatch.follow_outcomes(b);
-            acted := fencewatch.follow_questions(b) + fencewatch.take_turns(b);
+            acted := fencewatch.follow_questions(b);
+            acted := acted + fencewatch.take_turns(b);
             PERFORM fencewatch.end_or_go_on(b.batch_id, acted);
         END IF;
         PERFORM set_config('fencewatch.context', '', true);
@@ -63,6 +67,7 @@ $$;
 
 -- Process the next items and return their number. At first only a few canary items run, until their outcomes are known.
 -- Locked items are retried later. At most 25 per call: each leaves two subtransactions, and PostgreSQL caches 64.
+-- In a mirror, a step ends with its first change.
 CREATE OR REPLACE FUNCTION fencewatch.take_turns(b fencewatch.batch) RETURNS int
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -70,7 +75,7 @@ DECLARE
     room int := fencewatch.room_for_turns(b.batch_id);
     turns int := 0;
 BEGIN
-    IF b.stage <> 'running' OR room <= 0 THEN
+    IF b.stage <> 'running' OR room <= 0 OR fencewatch.unsent_item() IS NOT NULL THEN
         RETURN 0;
     END IF;
     FOR i IN SELECT * FROM fencewatch.batch_item n
@@ -78,6 +83,7 @@ BEGIN
               ORDER BY n.place
               LIMIT room LOOP
         turns := turns + fencewatch.take_turn(b, i)::int;
+        EXIT WHEN fencewatch.unsent_item() IS NOT NULL;
     END LOOP;
     -- After the last one, locked items have their turn again.
     UPDATE fencewatch.batch q SET at_place = coalesce(i.place, 0) WHERE q.batch_id = b.batch_id;
@@ -196,7 +202,7 @@ BEGIN
     FOR i IN SELECT * FROM fencewatch.batch_item n
               WHERE n.batch_id = b.batch_id AND n.result = 'asking'
               ORDER BY n.place LOOP
-        EXIT WHEN turns >= least(25, b.per_second);
+        EXIT WHEN turns >= least(25, b.per_second) OR fencewatch.unsent_item() IS NOT NULL;
         answer := fencewatch.answer_about(i);
         CONTINUE WHEN answer IS NULL;
         turns := turns + 1;
@@ -243,7 +249,8 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.follow_outcomes(b fencewatch.batch) RETURNS int
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH looked AS MATERIALIZED (
-        SELECT i.batch_id, i.place, coalesce(w.state, 'succeeded') AS state,
+        SELECT i.batch_id, i.place, coalesce(w.state, (SELECT t.state FROM fencewatch.tombstone t
+                                                        WHERE t.op_digest = i.op_digest), 'gone') AS state,
                greatest(i.acted_at, b.resumed_at,
                         CASE WHEN w.state IN ('queued', 'claimed') AND b.ended_well + b.ended_badly < b.first_items
                              THEN fencewatch.admitted_after(w.place, i.acted_at) END)

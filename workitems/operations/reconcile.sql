@@ -93,7 +93,7 @@ $$;
 
 -- Start up to max_runs runs that are due (fencewatch.next_ask). Skips locked rows, and job types that already have that
 -- many waiting. The next backoff starts when a run ends. `of_types` lists the job types that the caller can reconcile;
--- other runs would only expire.
+-- other runs would only expire. A mirror starts one run at a time.
 CREATE OR REPLACE FUNCTION fencewatch.schedule_reconciles(max_runs int, of_types text[] DEFAULT NULL) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -118,9 +118,10 @@ BEGIN
            AND w.job_type <> ALL (full_types)
            AND (of_types IS NULL OR w.job_type = ANY (of_types))
            AND CASE WHEN n.due_at <= (SELECT clock_timestamp())   -- in this order
-                    THEN NOT fencewatch.request_waits(w.item_id, w.fence) END
+                    THEN NOT fencewatch.request_waits(w.item_id, w.fence)
+                         AND fencewatch.mirror_allows_schedule(w.item_id) END
          ORDER BY w.updated_at
-         LIMIT max_runs
+         LIMIT CASE WHEN fencewatch.is_attached() THEN least(max_runs, 1) ELSE max_runs END
            FOR UPDATE OF w SKIP LOCKED),
     raised AS (
         UPDATE fencewatch.work_item w
@@ -240,6 +241,7 @@ BEGIN
        AND w.fence = run.fence
        AND w.state = 'unknown'
        AND w.job_type = run.job_type
+       AND fencewatch.mirror_refusal(w.item_id) IS NULL
        -- as in `finish`: a failover may have lost a later claim, which may have acted
        AND (of_verdict <> 'did_not_happen' OR code IS NULL
             OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline()))

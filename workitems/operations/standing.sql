@@ -2,11 +2,13 @@
 
 -- The time after which no earlier call can still be in flight: the settle time after the latest of the effect stamp,
 -- the end of the last claim, and a revoked claim's lease expiry. A claim lost in a failover is assumed to predate the
--- first run of the current timeline.
+-- first run of the current timeline. A mirrored row adds its last lease, and the last restore of its table.
 CREATE OR REPLACE FUNCTION fencewatch.settles_at(item fencewatch.work_item, settle_seconds int) RETURNS timestamptz
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
     RETURN greatest(item.effect_at, item.updated_at,
+                    (SELECT greatest(m.lease_until, a.restored_at) FROM fencewatch.attachment a
+                       JOIN fencewatch.mirrored_row m ON m.item_id = item.item_id),
                     (SELECT (e.detail ->> 'lease_until')::timestamptz FROM fencewatch.work_event e
                       WHERE e.item_id = item.item_id AND e.verb = 'revoke' ORDER BY e.event_id DESC LIMIT 1),
                     (SELECT min(r.started_at) FROM fencewatch.reconcile_run r
@@ -34,6 +36,7 @@ LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 DECLARE
     w fencewatch.work_item;
     v record;
+    of_mirror text;
 BEGIN
     SELECT * INTO w
       FROM fencewatch.work_item i
@@ -50,6 +53,10 @@ BEGIN
         RETURN NULL;
     ELSIF fencewatch.suspension() IS NOT NULL THEN
         RETURN 'suspended';
+    END IF;
+    of_mirror := CASE WHEN w.state = 'gone' THEN 'gone' ELSE fencewatch.mirror_refusal(w.item_id) END;
+    IF of_mirror IS NOT NULL THEN
+        RETURN of_mirror;
     ELSIF of_verb IN ('redrive', 'approve')
           AND EXISTS (SELECT FROM fencewatch.tenant t
                        WHERE t.tenant_digest = w.tenant_digest AND t.erased_since IS NOT NULL) THEN
@@ -118,6 +125,7 @@ BEGIN
        OR answer.asked_at + fencewatch.answer_valid(t) <= clock_timestamp()
        OR NOT answer.by_person AND (answer.job_type <> w.job_type OR answer.asked_at < t.declared_at)
        OR fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline())
+       OR answer.asked_at < (SELECT a.resumed_at FROM fencewatch.attachment a)
        OR fencewatch.moved_since(w, answer.asked_at) THEN
         RETURN CASE WHEN fencewatch.can_be_asked(w, t) THEN 'no_fresh_answer' ELSE 'no_fresh_verdict' END;
     ELSIF of_verb = 'abandon' THEN
@@ -130,13 +138,15 @@ BEGIN
                 WHEN t.declared_at IS NULL AND fencewatch.key_is_forgotten(w, t) THEN 'key_window_over' END;
 END $$;
 
--- True if a type C provider may have forgotten the item's idempotency key by the time the next call arrives.
+-- True if a type C provider may have forgotten the item's idempotency key by the time the next call arrives. A
+-- mirrored row does not tell when it was first sent, so its key may be of any age.
 CREATE OR REPLACE FUNCTION fencewatch.key_is_forgotten(w fencewatch.work_item, t fencewatch.job_type) RETURNS boolean
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
     SELECT t.target = 'C'
            AND t.drops_repeats IS NOT FALSE
-           AND fencewatch.window_from(w, t.system, fencewatch.timeline())
-               + make_interval(secs => t.key_window_seconds - t.lease_seconds) <= clock_timestamp()
+           AND (w.foreign_claimed AND fencewatch.is_attached()
+                OR fencewatch.window_from(w, t.system, fencewatch.timeline())
+                   + make_interval(secs => t.key_window_seconds - t.lease_seconds) <= clock_timestamp())
 $$;
 
 -- The state of an item that a user ends: failed, or unknown if an earlier claim may have acted. An unknown item can be
@@ -186,7 +196,8 @@ CREATE OR REPLACE FUNCTION fencewatch.not_theirs(
     of_verb text, of_tenant bytea, of_type text, person bigint DEFAULT fencewatch.context_user())
 RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN NOT fencewatch.is_entitled(person, of_verb, of_tenant) THEN 'not_permitted'
+    SELECT CASE WHEN fencewatch.is_not_offered(of_verb) THEN 'not_offered'
+                WHEN NOT fencewatch.is_entitled(person, of_verb, of_tenant) THEN 'not_permitted'
                 WHEN EXISTS (SELECT FROM fencewatch.teams_decide)
                      AND (of_verb = 'reveal_payload'
                           OR EXISTS (SELECT FROM fencewatch.verbs() v WHERE v.verb = of_verb AND v.by_team))

@@ -3,12 +3,14 @@
 import logging
 import time
 from collections.abc import Callable
+from functools import partial
 
 from django.db import connections
 
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_row
+from fencewatch.workitems.mirror.writes import write_through
 from fencewatch.workitems.worker import tasks
 from fencewatch.workitems.worker.runner import never
 
@@ -29,8 +31,9 @@ def batches() -> None:
 def carry_out(*, seconds: float, stop: Callable[[], bool] = never, using: str = "keeper") -> int:
     """Run due batches for up to `seconds`, and return the number of items processed."""
     ends_at, processed = time.monotonic() + seconds, 0
+    step = partial(fetch_row, "SELECT acted, pause FROM fencewatch.run_batch(%s)", [__version__], using=using)
     while not stop():
-        acted, pause = fetch_row("SELECT acted, pause FROM fencewatch.run_batch(%s)", [__version__], using=using)
+        acted, pause = write_through(step, using=using, can_wait=True)
         if acted:
             processed += acted
             # Most actions start with a reconcile or a payload check, so wake those processes too.

@@ -17,6 +17,7 @@ from typing import Any
 
 from django.db import connections
 
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import JobTypesDiffer, OwnershipLost
@@ -28,6 +29,7 @@ from fencewatch.workitems.jobs.reconcile import Answer, answer_of, cannot_tell
 from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
 from fencewatch.workitems.jobs.watchdog import watchdog
 from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.mirror.writes import write_through
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State, Target, Verdict
 from fencewatch.workitems.telemetry import traces
@@ -66,7 +68,18 @@ class Run:
 def schedule(job_types: Mapping[str, JobType] | None = None, *, limit: int = 10, using: str = "reconciler") -> int:
     """Queue up to `limit` due automatic lookups of unknown items, for `job_types` or all. Return their number."""
     names = None if job_types is None else list(_reconcilable(job_types, using=using))
-    return int(fetch_value("SELECT fencewatch.schedule_reconciles(%s, %s)", [limit, names], using=using))
+    return schedule_for(names, limit=limit, using=using)
+
+
+def schedule_for(names: list[str] | None, *, limit: int, using: str) -> int:
+    """Queue up to `limit` due automatic lookups for the job types with these names, or all. Return their number."""
+    step = partial(fetch_value, "SELECT fencewatch.schedule_reconciles(%s, %s)", [limit, names], using=using)
+    if not options.ATTACHED_URL:
+        return int(step())
+    started = 0
+    while started < limit and write_through(step, using=using, can_wait=True):  # a mirror starts one at a time
+        started += 1
+    return started
 
 
 def take(job_types: Collection[str], *, owner: str, using: str = "reconciler") -> Run | None:
@@ -141,7 +154,8 @@ def land(run: Run, answer: Answer, *, using: str = "reconciler") -> Landed:
     """Record the verdict of a reconcile run, unless the item has a newer fence, and return what became of the item."""
     code = answer.outcome_code if answer.verdict == Verdict.HAPPENED or answer.is_refusal else None
     parameters = [run.run_id, run.owner, str(answer.verdict), code, json.dumps(dict(answer.evidence))]
-    state = fetch_value("SELECT fencewatch.land_verdict(%s, %s, %s, %s, %s::jsonb)", parameters, using=using)
+    step = partial(fetch_value, "SELECT fencewatch.land_verdict(%s, %s, %s, %s, %s::jsonb)", parameters, using=using)
+    state = write_through(step, using=using, item=bytes(run.claim.op_digest), can_wait=True)
     landed = _LANDED.get(state, Landed.UNKNOWN)
     level = logging.ERROR if landed == Landed.FAILED else logging.INFO
     log.log(level, "%s asked: the answer is %s, and the item is %s", show(run.claim.op_digest), answer.verdict, landed)

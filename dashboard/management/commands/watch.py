@@ -7,8 +7,8 @@ from django.core.management.base import CommandError
 from fencewatch.dashboard.embedded.processes import ServerFailed
 from fencewatch.dashboard.embedded.watching import parse_users, watch
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.watch.source import CannotWatch, parse_url
-from fencewatch.workitems.onboarding.watch.table import names_of
+from fencewatch.workitems.mirror.names import names_of
+from fencewatch.workitems.mirror.source import CannotWatch, parse_url
 from fencewatch.workitems.text.times import duration_in
 
 YEAR_SECONDS = 365 * 24 * 60 * 60

@@ -242,10 +242,14 @@ def orphaned_texts(texts: Mapping[str, str], forms: Iterable[ActionForm]) -> tup
 def expected_state(data: QueryDict, *, user_id: int, verb: str, subject: str) -> ExpectedState:
     """Parse an item's action form into the state and fence that its page showed, the reason and the form token."""
     # An invalid fence becomes -1, which fails the token's signature check.
-    state, text = posted_text(data, "state"), data.get("fence", "")
-    fence = int(text) if text.isascii() and text.isdecimal() and len(text) < 19 else -1
+    state, fence = posted_text(data, "state"), _number(data.get("fence", ""), otherwise=-1)
     token = read_token(data.get("token", ""), user_id=user_id, verb=verb, subject=subject, state=state, fence=fence)
-    return ExpectedState(state=state, fence=fence, reason=texts_of(data)["reason"], token=token)
+    revision = _number(data.get("revision", ""), otherwise=None)
+    return ExpectedState(state=state, fence=fence, reason=texts_of(data)["reason"], token=token, revision=revision)
+
+
+def _number[Default](text: str, *, otherwise: Default) -> int | Default:
+    return int(text) if text.isascii() and text.isdecimal() and len(text) < 19 else otherwise
 
 
 @dataclass(frozen=True, kw_only=True)

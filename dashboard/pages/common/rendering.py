@@ -16,8 +16,8 @@ from fencewatch.version import __version__
 from fencewatch.workitems.alerting.notifications.descriptions import SUSPENDED
 from fencewatch.workitems.alerting.notifications.health import HealthProblem
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.onboarding.watch import status as mirror
 from fencewatch.workitems.operations.actions import ActionResult
+from fencewatch.workitems.queries import mirror
 from fencewatch.workitems.queries.approval_requests import requests_to_decide_at_end
 
 

@@ -19,6 +19,7 @@ from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.operations import actions, approvals
+from fencewatch.workitems.queries import mirror
 from fencewatch.workitems.queries.diagnosis import diagnose
 from fencewatch.workitems.queries.overview import Item
 from fencewatch.workitems.queries.reading import in_parts
@@ -52,6 +53,7 @@ def item_context(
         "item": item,
         "at": item.at,
         "forms": sorted(forms, key=lambda form: form.verb.code != primary),
+        "revision": mirror.revision(item.digest) if options.ATTACHED_URL else None,
         "primary": primary,
         "refusal": refusal,
         "diagnosis": diagnosis,

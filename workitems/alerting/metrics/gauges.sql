@@ -203,7 +203,7 @@ BEGIN
     SELECT m.metric, n.job_type, m.label,
            CASE WHEN m.metric ~ '_(age|lag)_seconds$|^job_trouble$' THEN max(m.number) ELSE sum(m.number) END
       FROM (SELECT * FROM fencewatch.queue_gauges(clock)
-            UNION ALL SELECT * FROM fencewatch.claim_gauges(clock)
+            UNION ALL SELECT * FROM fencewatch.claim_gauges(least(clock, fencewatch.page_clock()))
             UNION ALL SELECT * FROM fencewatch.open_gauges('unknown', clock)
             UNION ALL SELECT * FROM fencewatch.open_gauges('quarantined', clock)
             UNION ALL SELECT * FROM fencewatch.crew_gauges(clock)

@@ -75,7 +75,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
         HAVING sum(w.items) > 0
          UNION ALL
         SELECT s.tenant_digest, s.items, fencewatch.cause_hash('stalled', s.job_type, '-', '')
-          FROM fencewatch.sample_stalled(clock) s)
+          FROM fencewatch.sample_stalled(least(clock, fencewatch.page_clock())) s)
     INSERT INTO fencewatch.cause_rollup AS r (minutes, bucket, tenant_digest, cause, items)
     SELECT s.minutes, date_bin(make_interval(mins => s.minutes), sampled_minute, 'epoch'), c.tenant_digest, c.cause,
            c.items
@@ -117,7 +117,8 @@ BEGIN
     queue AS MATERIALIZED (
         SELECT * FROM fencewatch.sample_queue(clock) WHERE counts_queue),
     samples (tenant_digest, job_type, stalled, backlog, unknown_age) AS (
-        SELECT s.tenant_digest, s.job_type, s.items, 0, 0::float8 FROM fencewatch.sample_stalled(clock) s
+        SELECT s.tenant_digest, s.job_type, s.items, 0, 0::float8
+          FROM fencewatch.sample_stalled(least(clock, fencewatch.page_clock())) s
          UNION ALL
         SELECT u.tenant_digest, u.job_type, 0, 0, u.seconds FROM fencewatch.sample_unknown(clock) u
          UNION ALL

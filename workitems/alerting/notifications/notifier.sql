@@ -96,7 +96,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                             AND (of_tenants IS NULL OR i.tenant_digest = ANY (of_tenants))
                           ORDER BY i.claimed_at
                           LIMIT 10000) held
-     WHERE held.since < (SELECT clock_timestamp()) - interval '1 minute'
+     WHERE held.since < (SELECT fencewatch.page_clock()) - interval '1 minute'
 $$;
 
 -- Return the pending approvals: first runs, and two-person requests whose item has not changed since the request.

@@ -77,6 +77,7 @@ STAYING = (
     *("rollup", "rollup_delta", "cause_rollup", "marker", "worker_release", "one_time_link", "limit_start"),
 )
 OF_NO_TENANT = (
+    *("attachment", "intent", "mirror_count", "mirrored_row"),  # a mirror has no shards
     *("account_tie", "oidc_identity", "second_factor"),
     *("adoption", "archive_round", "audit_leaf", "audit_publication", "audit_seal", "audit_unsealed", "auth_group"),
     *("auth_group_permissions", "auth_permission", "auth_user", "auth_user_groups", "auth_user_user_permissions"),

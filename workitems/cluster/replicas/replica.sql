@@ -2,10 +2,12 @@
 -- (docs/scale/replicas.md).
 
 -- Return the dashboard's current time. On a replica this is the primary's time up to which the replica is complete.
--- With any later time, a lease would look expired merely because its heartbeat has not been replicated yet.
+-- With any later time, a lease would look expired merely because its heartbeat has not been replicated yet. For the
+-- same reason, a mirror's time is that of its last scan.
 CREATE OR REPLACE FUNCTION fencewatch.page_clock() RETURNS timestamptz
 LANGUAGE sql VOLATILE PARALLEL SAFE
-RETURN coalesce(CASE WHEN pg_is_in_recovery()
+RETURN coalesce((SELECT a.scanned_at FROM fencewatch.attachment a),
+                CASE WHEN pg_is_in_recovery()
                      THEN nullif(current_setting('fencewatch.read_at', true), '')::timestamptz END,
                 clock_timestamp());
 

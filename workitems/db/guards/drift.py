@@ -19,6 +19,14 @@ _OF_SERVER = (
     "rights of fencewatch_owner on what the server brings",
     "rights of fencewatch_actions on what the server brings",
 )
+_NOT_IN_MIRROR = re.compile(
+    r"trigger (?!never_truncated|count_)\w+ on work_item|constraint (tenant_id_bounded|tenant_label_is_not_the_id) on tenant"
+    r"|constraint (state_known|claimed_iff_leased|queued_has_attempts_left|\w+_not_negative) on work_item"
+)
+_IN_MIRROR = (
+    *(f"trigger {name} on work_item" for name in ("guard_verb", "guard_write", "record_changed", "require_sent")),
+    "constraint require_sent on work_item",
+)
 _OF_LOG = re.compile(r"setting (log_\w+) of fencewatch_\w+")
 _HAS_PLAIN_ADMINISTRATOR = """
 SELECT EXISTS (SELECT FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member
@@ -99,6 +107,7 @@ def compare(*, using: str = "owner") -> tuple[tuple[Difference, ...], list[str]]
         for name in {name for (name,) in cursor.fetchall()} - wanted.keys():
             found.pop(name, None)
         found = {name: detail for name, detail in found.items() if not backup.is_expected(name, detail)}
+        _excuse_mirror(cursor, found, wanted)
         weaker = _excuse_superuser_objects(cursor, found, wanted)
     differing = tuple(
         Difference(object=name, live=found.get(name), wanted=wanted.get(name))
@@ -106,6 +115,17 @@ def compare(*, using: str = "owner") -> tuple[tuple[Difference, ...], list[str]]
         if found.get(name) != wanted.get(name)
     )
     return differing, weaker
+
+
+def _excuse_mirror(cursor: Any, found: dict[str, str], wanted: dict[str, str]) -> None:
+    """If the work table is a mirror, change `wanted` to what fencewatch.guard_mirror makes (mirror/guard.sql)."""
+    if "function is_attached()" not in found:
+        return
+    cursor.execute("SELECT fencewatch.is_attached()")
+    if cursor.fetchone()[0]:
+        for name in [name for name in wanted if _NOT_IN_MIRROR.fullmatch(name)]:
+            del wanted[name]
+        wanted |= {name: found.get(name, "a trigger of the mirror") for name in _IN_MIRROR}
 
 
 def _excuse_superuser_objects(cursor: Any, found: dict[str, str], wanted: dict[str, str]) -> list[str]:

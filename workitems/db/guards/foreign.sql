@@ -62,18 +62,42 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM (SELECT clock_timestamp() - interval '24 hours') day (since)
 $$;
 
--- Store all job types of a file, and return the names of those that changed. The JSON keys are columns of job_type. A
--- job type that is no longer in the file loses its prefixes, and so its rows, and is reset to the defaults.
-CREATE OR REPLACE FUNCTION fencewatch.declare_job_types(definitions jsonb) RETURNS text[]
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    defaults CONSTANT jsonb := '{
+-- Return what is assumed of a foreign job type where its file says nothing. The keys are columns of job_type.
+CREATE OR REPLACE FUNCTION fencewatch.foreign_defaults() RETURNS jsonb
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN '{
         "target": "D", "side_effect": "irreversible", "owner": "service owner", "producer_team": "producer team",
         "system_owner": "on-call", "system": "", "runbook": "", "lease_seconds": 60, "progress_seconds": 300,
         "attempts_ceiling": 2147483647, "settle_seconds": 60, "answer_valid_seconds": 14400, "backoff_seconds": 5,
         "reconciles": false, "reads_payloads": false, "operation_prefix": "", "payload_ref_prefix": "",
         "second_person": [], "reasons": [], "schemas": {}, "key_window_seconds": null, "key_scope": "not recorded",
-        "key_mismatch": "not recorded", "key_source": "the file of job types"}';
+        "key_mismatch": "not recorded", "key_source": "the file of job types"}'::jsonb;
+
+-- Return the definition of a foreign job type that no file declares. It has no prefixes.
+CREATE OR REPLACE FUNCTION fencewatch.undeclared_type(of_type text) RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.foreign_defaults()
+           || jsonb_build_object('name', of_type, 'fingerprint', 'removed', 'progress_seconds', t.progress_seconds,
+                                 'operation_prefix', NULL, 'payload_ref_prefix', NULL)
+      FROM fencewatch.job_type t
+     WHERE t.name = 'legacy'
+$$;
+
+CREATE OR REPLACE FUNCTION fencewatch.put_foreign_type(definition jsonb) RETURNS boolean
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.put_job_type(definition || jsonb_build_object(
+        'declared_at', clock_timestamp(), 'foreign_claims', true, 'auto_redrives', 0,
+        'max_attempts', least(5, (definition ->> 'attempts_ceiling')::int),
+        'no_reconciler_because', CASE WHEN (definition -> 'reconciles')::boolean THEN ''
+                                      ELSE 'the file of job types declares no look-up' END))
+$$;
+
+-- Store all job types of a file, and return the names of those that changed. The JSON keys are columns of job_type. A
+-- job type that is no longer in the file loses its prefixes, and so its rows, and is reset to the defaults.
+CREATE OR REPLACE FUNCTION fencewatch.declare_job_types(definitions jsonb) RETURNS text[]
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    defaults CONSTANT jsonb := fencewatch.foreign_defaults();
     changed text[] := '{}';
     one jsonb;
     former fencewatch.job_type;
@@ -84,9 +108,9 @@ BEGIN
                                     WHERE v <> 'null' OR k = 'recent_sign_in_seconds')
                  FROM jsonb_array_elements(definitions) d
                 UNION ALL
-               SELECT defaults || jsonb_build_object('name', t.name, 'fingerprint', 'removed', 'owner', t.owner,
-                                                     'producer_team', t.producer_team, 'system_owner', t.system_owner,
-                                                     'operation_prefix', NULL, 'payload_ref_prefix', NULL)
+               SELECT fencewatch.undeclared_type(t.name)
+                      || jsonb_build_object('owner', t.owner, 'producer_team', t.producer_team,
+                                            'system_owner', t.system_owner)
                  FROM fencewatch.job_type t
                 WHERE t.declared_at IS NOT NULL
                   AND NOT definitions @> jsonb_build_array(jsonb_build_object('name', t.name)) LOOP
@@ -97,25 +121,22 @@ BEGIN
         END IF;
         CONTINUE WHEN former.fingerprint = one ->> 'fingerprint'
             AND coalesce(one -> 'recent_sign_in_seconds' = to_jsonb(former) -> 'recent_sign_in_seconds', true);
-        PERFORM fencewatch.put_job_type(one || jsonb_build_object(
-            'declared_at', clock_timestamp(), 'foreign_claims', true, 'auto_redrives', 0,
-            'max_attempts', least(5, (one ->> 'attempts_ceiling')::int),
-            'no_reconciler_because', CASE WHEN (one -> 'reconciles')::boolean THEN ''
-                                          ELSE 'the file of job types declares no look-up' END));
+        PERFORM fencewatch.put_foreign_type(one);
         changed := changed || (one ->> 'name');
     END LOOP;
     RETURN changed;
 END $$;
 
 -- Reassign at most max_rows foreign rows to the job type that their prefixes select, and return how many changed. Skip
--- succeeded and locked rows. Leave the fence unchanged, because a worker may hold it.
+-- succeeded and locked rows. Leave the fence unchanged, because a worker may hold it. If a column of a mirrored table
+-- names the job types, prefixes do not count.
 CREATE OR REPLACE FUNCTION fencewatch.assign_job_types(max_rows int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     types text[] := ARRAY(SELECT t.name FROM fencewatch.job_type t WHERE t.declared_at IS NOT NULL);
     assigned bigint;
 BEGIN
-    IF types = '{}' THEN
+    IF types = '{}' OR EXISTS (SELECT FROM fencewatch.attachment a WHERE a.names -> 'columns' ->> 'job_type' <> '') THEN
         RETURN 0;
     END IF;
     types := types || 'legacy'::text;

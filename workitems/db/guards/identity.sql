@@ -27,6 +27,18 @@ BEGIN
     RETURN NEW;
 END $$;
 
+-- Return the inner and the outer pad of a new key (RFC 2104). The server's strong source gives each UUID 122 bits.
+CREATE OR REPLACE FUNCTION fencewatch.random_pads() RETURNS bytea[]
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    key bytea := sha256(uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()))
+                 || decode(repeat('00', 32), 'hex');
+BEGIN
+    RETURN ARRAY(SELECT (SELECT string_agg(set_byte('\x00', 0, get_byte(key, i) # pad), '' ORDER BY i)
+                           FROM generate_series(0, 63) i)
+                   FROM unnest(ARRAY[x'36'::int, x'5c'::int]) pad);
+END $$;
+
 -- Add a tenant with its first key, and return its digest. That digest never changes, even if the key does.
 CREATE OR REPLACE FUNCTION fencewatch.add_tenant(new_id text, new_label text, new_inner bytea, new_outer bytea)
 RETURNS bytea

@@ -30,6 +30,10 @@ FILES = (
     "db/restore/epochs.sql",
     "db/restore/marks.sql",
     "db/restore/foreign_rows.sql",
+    "mirror/guard.sql",
+    "mirror/sync.sql",
+    "mirror/restores.sql",
+    "mirror/intents.sql",
     "protocol/keys.sql",
     "protocol/notes.sql",
     "protocol/project_lock.sql",
@@ -271,6 +275,7 @@ def install_while_written(cursor: Any) -> None:
 def install_on_work_table(cursor: Any) -> None:
     """Install the triggers and policies that lock the tables workers use. Call this after `install_while_written`."""
     execute_script(cursor, "\n".join(found[0] for name in FILES[1:] for found in _ON_ITEMS.finditer(sql(name))))
+    cursor.execute("SELECT fencewatch.guard_mirror()")
     execute_script(cursor, ";\n".join(backup.missing_grants(cursor)))
     cursor.execute(
         "INSERT INTO fencewatch.installed (fingerprint) VALUES (%s)"

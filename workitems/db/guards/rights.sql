@@ -23,7 +23,10 @@ $$;
 -- Return whether the user in the signed context may perform an action in a tenant.
 CREATE OR REPLACE FUNCTION fencewatch.person_may(of_verb text, of_tenant bytea) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS $$ SELECT fencewatch.is_entitled(fencewatch.context_user(), of_verb, of_tenant) $$;
+AS $$
+    SELECT fencewatch.is_entitled(fencewatch.context_user(), of_verb, of_tenant)
+           AND NOT fencewatch.is_not_offered(of_verb)
+$$;
 
 -- Return the tenants in which the user in the signed context may perform an action.
 CREATE OR REPLACE FUNCTION fencewatch.tenants_open_to(of_verb text) RETURNS bytea[]
@@ -33,7 +36,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      -- Sub-selects check the signature once, and not for each tenant.
      WHERE ((SELECT fencewatch.context_sees_all())
             OR t.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]))
-       AND (SELECT fencewatch.scope_covers(of_verb))
+       AND (SELECT fencewatch.scope_covers(of_verb) AND NOT fencewatch.is_not_offered(of_verb))
        AND EXISTS (SELECT FROM fencewatch.membership m
                      JOIN fencewatch.verb_right r ON r.role = m.role AND r.verb = of_verb
                      JOIN fencewatch.auth_user u ON u.id = m.user_id AND u.is_active
@@ -51,7 +54,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                       AND (m.tenant_id IS NULL
                            OR (SELECT fencewatch.context_sees_all())
                            OR m.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[])))
-           AND fencewatch.scope_covers(of_verb)
+           AND fencewatch.scope_covers(of_verb) AND NOT fencewatch.is_not_offered(of_verb)
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.is_entitled, fencewatch.person_may, fencewatch.tenants_open_to, fencewatch.in_force

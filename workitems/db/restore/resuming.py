@@ -6,8 +6,10 @@ from datetime import UTC, datetime
 from django.db import IntegrityError, OperationalError
 from psycopg.errors import LockNotAvailable
 
+from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.restore import epochs, marks
 from fencewatch.workitems.db.restore.epochs import Epoch, Kind
+from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.errors import FencewatchError
 
 
@@ -25,7 +27,11 @@ def resume(
     before = epochs.current()
     suspension = marks.check_in(using="owner", advance=False, force=True)
     is_lost = lost or since is not None
-    if not is_lost and suspension == "awaits_confirmation":
+    if suspension == "table_restored":
+        with audit_context(reason=reason):
+            execute("SELECT fencewatch.resume_mirror()", using="owner")
+        say("Actions on the attached table go on. Verdicts, checks and requests from before are void.")
+    elif not is_lost and suspension == "awaits_confirmation":
         say(_announcement(before))
     elif not is_lost and suspension is None and (nothing_lost or epochs.began_on_this_server()):
         say(f"Nothing to do: epoch {before.number} runs. With --lost, a new one starts anyway.")

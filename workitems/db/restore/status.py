@@ -11,6 +11,10 @@ _EXPLANATIONS = {
     "went_back": f"The database went back in time: it lacks work that was done. {_NEXT}",
     "published_seal": f"The database went back in time: it lacks audit entries whose seal was published. {_NEXT}",
     "by_hand": f"An administrator has suspended this database. {_NEXT}",
+    "table_restored": (
+        "The attached table was restored, or its server has failed over: it may lack work that was done. Earlier verdicts"
+        " are void. Check what was lost, then run `fencewatch restored --reason …`."
+    ),
     "awaits_confirmation": (
         "The database has moved, and two users have yet to record that nothing was lost: `fencewatch failover"
         " propose` and `confirm`. If something may be lost, run `fencewatch restored --lost`."

@@ -21,6 +21,9 @@ from fencewatch.workitems.maintenance.scheduler import Scheduler
 from fencewatch.workitems.maintenance.supervisor import catch_stop_signals
 from fencewatch.workitems.management.cross_shard import decided, give_up_owner
 from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.mirror.attachment import is_typed_by_column, why_not_served
+from fencewatch.workitems.mirror.source import Source, parse_url
+from fencewatch.workitems.mirror.sync import Sync
 from fencewatch.workitems.onboarding.foreign import job_types, runner
 from fencewatch.workitems.onboarding.foreign.toml_file import BadFile
 
@@ -48,7 +51,7 @@ class Command(PlainCommand):
         file = options.JOB_TYPES if given["job_types"] is None else given["job_types"]
         if not file and (given["check"] or given["declare"] or given["job_types"] is not None):
             raise CommandError("Name the file of job types: --job-types FILE.")
-        declared = job_types.read(Path(file)) if file else None
+        declared = job_types.read(Path(file), by_name=_is_typed_by_column(given)) if file else None
         if given["check"]:
             self.stdout.write("\n".join([*(job.summary for job in declared or ()), f"{file} is valid."]))
         elif given["declare"]:
@@ -69,6 +72,8 @@ class Command(PlainCommand):
             run_in_each("keeper", *([f"--job-types={file}"] if file else []), tell=self.stderr.write)
             return
         require_safe_roles("keeper", *(["reconciler"] if file else []))
+        if why_not := why_not_served():
+            raise CommandError(why_not)
         if declared is not None:
             self._prepare(file, declared)
         stopped = catch_stop_signals()
@@ -77,6 +82,9 @@ class Command(PlainCommand):
         election.start()
         scheduler.start()
         lookups, ends = runner.Runner(declared or ()), Event()
+        if options.ATTACHED_URL:
+            sync = Sync(Source(parse_url(options.ATTACHED_URL), ends=ends), say=self.stderr.write)
+            Thread(target=sync.run, kwargs={"is_due": election.is_leader}, name="sync", daemon=True).start()
         if declared is not None:  # even as a follower, because the leader may have no file
             lookups.start()
             Thread(target=runner.keep_assigning, args=[ends], name="assign", daemon=True).start()
@@ -118,3 +126,10 @@ class Command(PlainCommand):
                 if name in names
                 else f"{name} is no longer in the file. Its open rows go to another job type, or back to legacy."
             )
+
+
+def _is_typed_by_column(given: dict[str, Any]) -> bool | None:
+    """Return whether a column of an attached table names the job types. None for --check, which connects to nothing."""
+    if not options.ATTACHED_URL:
+        return False
+    return None if given["check"] else is_typed_by_column(using="owner" if given["declare"] else "keeper")

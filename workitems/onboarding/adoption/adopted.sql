@@ -61,12 +61,7 @@ ALTER TABLE tenant ENABLE ALWAYS TRIGGER mark_erased;
 CREATE OR REPLACE FUNCTION fencewatch.admit_tenant(new_id text) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    -- The server's strong source gives each of these UUIDs 122 random bits.
-    key bytea := sha256(uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()) || uuid_send(gen_random_uuid()))
-                 || decode(repeat('00', 32), 'hex');
-    pads bytea[] := ARRAY(SELECT (SELECT string_agg(set_byte('\x00', 0, get_byte(key, i) # pad), '' ORDER BY i)
-                                    FROM generate_series(0, 63) i)
-                            FROM unnest(ARRAY[x'36'::int, x'5c'::int]) pad);   -- RFC 2104
+    pads bytea[] := fencewatch.random_pads();
 BEGIN
     IF EXISTS (SELECT FROM fencewatch.adoption a, fencewatch.this_database d
                 WHERE d.name = 'main' AND fencewatch.worker_may(new_id)

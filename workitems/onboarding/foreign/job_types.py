@@ -66,8 +66,11 @@ class Declared:
         return f"{self.name}: {'; '.join(parts)}"
 
 
-def read(path: Path) -> list[Declared]:
-    """Parse a TOML file of job types, resolving environment variables but opening no connection. Raises BadFile."""
+def read(path: Path, *, by_name: bool | None = False) -> list[Declared]:
+    """Parse a TOML file of job types, resolving environment variables but opening no connection. Raises BadFile.
+
+    With `by_name`, a column of an attached table names each row's job type, and no prefix does. None allows either.
+    """
     top = Table.read(path)
     top.only(["job_types"], hints=dict.fromkeys(_KEYS, "It belongs under a line such as [job_types.refund]."))
     if "job_types" not in top:
@@ -77,9 +80,13 @@ def read(path: Path) -> list[Declared]:
     tables = top.table("job_types")
     if len(tables.values) > MAX_JOB_TYPES:
         tables.refuse("", f"has more than {MAX_JOB_TYPES} job types.")
-    job_types = [_job_type(tables, name) for name in tables.values]
-    for earlier, later in combinations(job_types, 2):
-        _refuse_overlap(earlier, later)
+    job_types = [_job_type(tables, name, is_any_name=by_name is not False) for name in tables.values]
+    prefixed = [(job, key) for job in job_types for key in _PREFIXES if job.row[key]]
+    if by_name and prefixed:
+        prefixed[0][0].table.refuse(prefixed[0][1], "has no effect, because a column of the table names the job type.")
+    if by_name is False or prefixed:
+        for earlier, later in combinations(job_types, 2):
+            _refuse_overlap(earlier, later)
     return job_types
 
 
@@ -103,10 +110,10 @@ def fingerprints(*, using: str = "reconciler") -> dict[str, str]:
     return dict(fetch_all(query, using=using))
 
 
-def _job_type(tables: Table, name: str) -> Declared:
+def _job_type(tables: Table, name: str, *, is_any_name: bool) -> Declared:
     if not isinstance(tables.values[name], dict):
         tables.refuse(name, "must be inside the table of a job type, such as [job_types.refund].")
-    if not _NAME.fullmatch(name):
+    if not (_NAME.fullmatch(name) or (is_any_name and 0 < len(name) <= 100 and name.isprintable())):
         tables.refuse(name, "is not a valid name. Use lower-case letters, digits, _ and -, and begin with a letter.")
     if name in (LEGACY, NAMELESS):
         tables.refuse(name, "is reserved. Choose another name: without a prefix, a job type takes all other rows.")

@@ -106,8 +106,13 @@ class Runner(Thread):
             ]
             if names and self._schedule_at[kind] <= now:
                 self._schedule_at[kind] = now + pause
-                query = f"SELECT fencewatch.schedule_{kind}s(%s, %s)"
-                if fetch_value(query, [_BATCH, names], using=self._using) == _BATCH:  # more are due
+                if kind == "reconcile":
+                    started = reconciler.schedule_for(names, limit=_BATCH, using=self._using)
+                else:
+                    started = fetch_value(
+                        "SELECT fencewatch.schedule_checks(%s, %s)", [_BATCH, names], using=self._using
+                    )
+                if started == _BATCH:  # more are due
                     self._schedule_at[kind] = now + 1
 
     def _take(self) -> None:

@@ -34,6 +34,8 @@ _SECRETS_OF = {
     "intake": ("INTAKE_DATABASE_URL",),
     "pages": ("WEB_DATABASE_URL", "ACCOUNTS_DATABASE_URL", "SECRET_KEY", "CONTEXT_KEY", "METRICS_TOKEN"),
 }
+# These change an attached table, and store what they read there with the keeper's role.
+_ATTACHED, _SECRETS_WHEN_ATTACHED = "FENCEWATCH_ATTACHED_DATABASE_URL", ("pages", "keeper", "keeper with job types")
 
 
 def path() -> Path:
@@ -79,6 +81,8 @@ def needed_by(process: str, variables: Mapping[str, str]) -> dict[str, str]:
     if process not in _SECRETS_OF:
         return dict(variables)
     needed = {f"FENCEWATCH_{name}" for name in _SECRETS_OF[process]}
+    if _ATTACHED in variables and process in _SECRETS_WHEN_ATTACHED:
+        needed |= {_ATTACHED, "FENCEWATCH_KEEPER_DATABASE_URL"}
     is_secret = re.compile("FENCEWATCH_.*(DATABASE_URL|_KEY|METRICS_TOKEN)").fullmatch
     return {name: value for name, value in variables.items() if name in needed or not is_secret(name)}
 

@@ -1,13 +1,12 @@
-"""The throttled connection to the watched database: each statement is a read-only transaction, followed by a pause."""
+"""The throttled connection to the team's database: each statement is a read-only transaction, followed by a pause."""
 
 import re
 import threading
 import time
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 import psycopg
-from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.workitems.errors import FencewatchError
@@ -21,9 +20,10 @@ SETTINGS = {
     "lock_timeout": "500ms",
     "max_parallel_workers_per_gather": "0",
     "jit": "off",
+    "DateStyle": "ISO",  # so that the text of a key names the same row again
 }
 _CONNECTION = {
-    "application_name": "fencewatch watch",
+    "application_name": "fencewatch mirror",
     "connect_timeout": "5",
     "keepalives_idle": "10",
     "keepalives_interval": "5",
@@ -33,11 +33,20 @@ _CONNECTION = {
 
 
 class CannotWatch(FencewatchError):
-    """The URL, table or option given to `fencewatch watch` is unsuitable. The message gives the reason."""
+    """The URL, the table or its mapping is unsuitable. The message gives the reason."""
 
 
 class Stopped(Exception):
-    """`fencewatch watch` is shutting down, so no further statement may be sent to the watched database."""
+    """The process is shutting down, so no further statement may be sent to the team's database."""
+
+
+class Reads(Protocol):
+    """A connection to the team's database: a `Source`, or an action's transaction."""
+
+    address: Mapping[str, str]
+
+    def read(self, statement: str, values: Sequence[Any] = (), settings: Mapping[str, str] | None = None) -> list[Any]:
+        """Run one statement with `$n` parameters, and return its rows. An error leaves the connection usable."""
 
 
 def parse_url(url: str) -> dict[str, str]:
@@ -66,30 +75,51 @@ def cause_of(error: Exception) -> str:
 
 
 def pause_after(seconds: float) -> float:
-    """Return how long to pause after `seconds` of work, to limit the load on the watched database."""
+    """Return how long to pause after `seconds` of work, to limit the load on the team's database."""
     return PAUSE_FACTOR * min(seconds, LONGEST_SECONDS + 1)  # capped: a suspended machine inflates `seconds`
 
 
+def connect(address: Mapping[str, str]) -> psycopg.Connection[Any]:
+    """Open a connection to the team's database that keeps no session state. Raises psycopg.Error or CannotWatch."""
+    connection = psycopg.connect(
+        psycopg.conninfo.make_conninfo(**{**_CONNECTION, **address, "client_encoding": "UTF8"}),
+        autocommit=True,
+        prepare_threshold=None,
+        cursor_factory=psycopg.RawCursor,  # so that a % in a name is no placeholder
+    )
+    if connection.info.server_version < OLDEST_SERVER * 10_000:
+        connection.close()
+        raise CannotWatch(f"the table's server must be PostgreSQL {OLDEST_SERVER} or later.")
+    return connection
+
+
+def set_locally(connection: psycopg.Connection[Any], settings: Mapping[str, str]) -> None:
+    """Change PostgreSQL settings until the transaction ends."""
+    connection.execute(
+        "SELECT set_config(s.name, s.value, true) FROM unnest($1::text[], $2::text[]) AS s (name, value)",
+        [list(settings), list(settings.values())],
+    )
+
+
 class Source:
-    """A connection to the watched database that reconnects after an error and keeps no session state."""
+    """A connection to the team's database that reconnects after an error and keeps no session state."""
 
     def __init__(self, address: Mapping[str, str], *, ends: threading.Event) -> None:
-        self._address = {**_CONNECTION, **address, "client_encoding": "UTF8"}
+        self.address = address
+        self.is_in_a_hurry = False  # shortens the pauses to a fifth
         self._ends = ends
         self._connection: psycopg.Connection[Any] | None = None
         self._free_at = 0.0
         self.last_seconds = 0.0
 
-    def read(
-        self, statement: str | sql.Composable, values: Sequence[Any] = (), settings: Mapping[str, str] | None = None
-    ) -> list[Any]:
-        """Run one read-only statement with `$n` parameters on the watched database, and return its rows.
+    def read(self, statement: str, values: Sequence[Any] = (), settings: Mapping[str, str] | None = None) -> list[Any]:
+        """Run one read-only statement with `$n` parameters on the team's database, and return its rows.
 
         To limit the load, it first pauses in proportion to the previous statement's duration. `settings` are PostgreSQL
         settings for this transaction. Raises psycopg.Error, CannotWatch or Stopped.
         """
         self.rest()
-        connection = self._connection = self._connection or self._connect()
+        connection = self._connection = self._connection or connect(self.address)
         began = time.monotonic()
         try:
             return _in_one_trip(connection, statement, values, SETTINGS | dict(settings or {}))
@@ -98,7 +128,7 @@ class Source:
             raise
         finally:
             self.last_seconds = time.monotonic() - began
-            self._free_at = time.monotonic() + pause_after(self.last_seconds)
+            self._free_at = time.monotonic() + pause_after(self.last_seconds) / (5 if self.is_in_a_hurry else 1)
 
     def rest(self, *, seconds: float = 0.0) -> None:
         """Sleep for `seconds`, or longer if the pause after the last query is not over. Raises Stopped on shutdown."""
@@ -106,22 +136,10 @@ class Source:
             raise Stopped
 
     def close(self) -> None:
-        """Close the connection to the watched database, if one is open."""
+        """Close the connection to the team's database, if one is open."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
-
-    def _connect(self) -> psycopg.Connection[Any]:
-        connection = psycopg.connect(
-            psycopg.conninfo.make_conninfo(**self._address),
-            autocommit=True,
-            prepare_threshold=None,
-            cursor_factory=psycopg.RawCursor,  # so that a % in a name is no placeholder
-        )
-        if connection.info.server_version < OLDEST_SERVER * 10_000:
-            connection.close()
-            raise CannotWatch(f"watching needs PostgreSQL {OLDEST_SERVER} or later.")
-        return connection
 
 
 def _in_one_trip(
@@ -130,10 +148,7 @@ def _in_one_trip(
     """Pipeline BEGIN, `statement` and COMMIT, so that the server never waits for this process inside a transaction."""
     with connection.pipeline():
         connection.execute("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY")
-        connection.execute(
-            "SELECT set_config(s.name, s.value, true) FROM unnest($1::text[], $2::text[]) AS s (name, value)",
-            [list(settings), list(settings.values())],
-        )
+        set_locally(connection, settings)
         cursor = connection.execute(statement, values)
         connection.execute("COMMIT")
     return cursor.fetchall()

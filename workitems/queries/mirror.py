@@ -5,25 +5,25 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db.statements import fetch_all, fetch_row
-from fencewatch.workitems.onboarding.watch.mirror import UNLISTED
-from fencewatch.workitems.onboarding.watch.reader import NOT_LISTED
+from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value
+from fencewatch.workitems.mirror.reader import NOT_LISTED
 from fencewatch.workitems.queries.overview import Overview, Tile
 from fencewatch.workitems.states import State
 
 STALE_SECONDS = 120
 SLOW_SECONDS = 15  # the threshold for suggesting the index after a slow scan, and for reporting replica lag
 MAX_COUNTS = 20
+UNLISTED = "unlisted"  # the `flaw` of rows that exceed the listing limit of their state
 _STATUS = """
 SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_complete, fault, lag_seconds,
-       took_seconds, source_clock, coalesce(date_part('epoch', clock_timestamp() - read_at), 0)
-  FROM fencewatch.watch_status
+       took_seconds, scanned_at, coalesce(date_part('epoch', clock_timestamp() - scanned_at), 0), read_only
+  FROM fencewatch.attachment
 """
 # Row security hides other users' tenants. Unmapped states sort last, since there may be any number of them.
 _COUNTS = f"""
-SELECT state, flaw, sum(items)::bigint, min(oldest_at) FROM fencewatch.watch_count
+SELECT state, flaw, sum(items)::bigint, min(oldest_at) FROM fencewatch.mirror_count
  GROUP BY state, flaw ORDER BY flaw = 'unmapped', flaw, 3 DESC, state LIMIT {MAX_COUNTS}
-"""
+"""  # noqa: S608
 _NEED_NO_OPERATOR = (State.QUEUED, State.FAILED_TERMINAL)
 
 
@@ -60,6 +60,7 @@ class Status:
     took_seconds: float
     at: datetime.datetime | None
     age_seconds: float
+    read_only: str  # why no action can be sent to the table; empty if it can
     counts: Sequence[Count]
 
     @property
@@ -110,3 +111,9 @@ def status() -> Status:
     """Return the status of the watched table's latest scan. The dashboard user's signed context must already be set."""
     counts = [Count(*count) for count in fetch_all(_COUNTS, using=DASHBOARD)]
     return Status(*fetch_row(_STATUS, using=DASHBOARD), counts)  # type: ignore[call-arg]
+
+
+def revision(op_digest: bytes) -> int | None:
+    """Return the number that a form sends back, to show that a mirrored row has not moved since. None if not mirrored."""
+    found: int | None = fetch_value("SELECT fencewatch.revision_of(%s)", [op_digest], using=DASHBOARD)
+    return found

@@ -10,16 +10,18 @@ from typing import Any
 import psycopg
 import pytest
 
-from fencewatch.workitems.onboarding.watch import reader
-from fencewatch.workitems.onboarding.watch.reader import LIMITS, Group, Reader, Scan
-from fencewatch.workitems.onboarding.watch.source import CannotWatch, Source, parse_url
-from fencewatch.workitems.onboarding.watch.table import Names, inspect, names_of
+from fencewatch.workitems.mirror import reader, sync
+from fencewatch.workitems.mirror.names import Names, names_of
+from fencewatch.workitems.mirror.reader import LIMITS, Group, Reader, Scan
+from fencewatch.workitems.mirror.server import identify
+from fencewatch.workitems.mirror.source import CannotWatch, Source, parse_url
+from fencewatch.workitems.mirror.table import inspect
 from tests.factories.plain_table import INDEX, KEY, TABLE
 from tests.fixtures.cluster import Database
 from tests.fixtures.poolers import Pooler
 from tests.fixtures.processes import wait_until
 from tests.fixtures.standby import replicated
-from tests.onboarding.watch.team import Team
+from tests.mirror.team import Team
 
 both_ways = pytest.mark.parametrize("has_index", [False, True], ids=["page by page", "along the index"])
 
@@ -30,8 +32,10 @@ def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reader, "LARGEST", 2)
 
 
-def states(scan: Scan) -> dict[str, str]:
-    return {row.operation_id: row.state for row in scan.rows.values()}
+def scanned(source: Source, names: Names | None = None, by: Reader | None = None) -> tuple[Scan, list[list[Any]]]:
+    """A scan, and the keys that it has listed in each part."""
+    scan = Scan(table=inspect(source, names or Names()))
+    return scan, [list(zip(*listed[1:], strict=True)) for listed in (by or Reader(source)).read(scan)]
 
 
 @both_ways
@@ -41,16 +45,16 @@ def test_it_finds_each_unfinished_row_once_and_no_succeeded_one(team: Team, sour
     team.add("unknown", 30, tenant="other")
     if has_index:
         team.run(INDEX)
-    slices: list[Scan] = []
-    scan = Reader(source, Names()).read(meanwhile=slices.append)
+    scan, slices = scanned(source)
     assert (scan.has_index, scan.table.index) == (has_index, INDEX)
     assert len(slices) > 3
-    assert set(scan.rows) == set(team.run("SELECT tenant_id, operation_id FROM work_item WHERE state <> 'succeeded'"))
+    unfinished = team.run("SELECT tenant_id, operation_id FROM work_item WHERE state <> 'succeeded'")
+    assert sorted(key for keys in slices for key in keys) == sorted(unfinished)
     assert [items for items, _ in scan.counts.values()] == [30] * 6
 
 
 def test_the_index_stands_in_the_documents_and_leaves_heartbeats_hot(team: Team) -> None:
-    assert INDEX in (Path(__file__).parents[3] / "docs/migrate/watch.md").read_text()
+    assert INDEX in (Path(__file__).parents[2] / "docs/migrate/watch.md").read_text()
     team.add("claimed")
     team.run(INDEX)
     with team.superuser.transaction():
@@ -59,95 +63,103 @@ def test_the_index_stands_in_the_documents_and_leaves_heartbeats_hot(team: Team)
 
 
 @both_ways
-def test_it_sees_changes_that_leave_updated_at_alone_and_late_commits(
-    team: Team, source: Source, has_index: bool
-) -> None:
+def test_it_sees_changes_that_leave_updated_at_alone_and_late_commits(team: Team, watch, has_index: bool) -> None:
     team.add("claimed", 3)
     team.add("succeeded")
     if has_index:
         team.run(INDEX)
-    watcher = Reader(source, Names())
     with team.superuser.transaction():
         team.add("quarantined")
-        assert states(watcher.read()) == dict.fromkeys(["claimed-1", "claimed-2", "claimed-3"], "claimed")
+        watched = watch()
+        assert watched.items() == dict.fromkeys(["claimed-1", "claimed-2", "claimed-3"], "claimed")
     team.run("UPDATE work_item SET state = 'unknown' WHERE operation_id IN ('claimed-1', 'succeeded-1')")
     team.run("UPDATE work_item SET state = 'succeeded' WHERE operation_id = 'claimed-2'")
     team.run("DELETE FROM work_item WHERE operation_id = 'claimed-3'")
-    assert states(watcher.read()) == {
+    watched.scan()
+    assert watched.items() == {
         "claimed-1": "unknown",
+        "claimed-3": "gone",
         "succeeded-1": "unknown",
         "claimed-2": "succeeded",
         "quarantined-1": "quarantined",
     }
 
 
-def test_a_row_that_moves_to_a_page_that_was_read_stays_listed(team: Team, source: Source) -> None:
+def test_a_row_that_moves_to_a_page_that_was_read_stays_listed(team: Team, watch, monkeypatch) -> None:
     team.add("succeeded", 500)
     team.add("unknown")
-    watcher = Reader(source, Names())
-    watcher.read()
+    watched = watch()
+    read, met = Reader.read, list[str]()
     moves = ["DELETE FROM work_item WHERE ctid < '(1,0)' OR state = 'unknown'", "VACUUM (INDEX_CLEANUP ON) work_item"]
 
-    def move(_: Scan) -> None:
-        if moves:
-            while moves:
-                team.run(moves.pop(0))
-            team.run("ALTER TABLE work_item SET (fillfactor = 100)")  # so that this session forgets its last page
-            team.add("unknown")
+    def read_while_it_moves(self: Reader, scan: Scan) -> Any:
+        for listed in read(self, scan):
+            met.extend(listed.operation_ids)
+            yield listed
+            if moves:
+                while moves:
+                    team.run(moves.pop(0))
+                team.run("ALTER TABLE work_item SET (fillfactor = 100)")  # so that this session forgets its last page
+                team.add("unknown")
 
-    scan = watcher.read(meanwhile=move)
-    assert scan.counts == {}, "no slice has seen it"
-    assert states(scan) == {"unknown-1": "unknown"}
+    monkeypatch.setattr(Reader, "read", read_while_it_moves)
+    watched.scan()
+    assert met == [], "no slice has seen it"
+    assert watched.items() == {"unknown-1": "unknown"}
 
 
 @both_ways
-def test_beyond_a_limit_it_lists_the_most_urgent_rows_and_counts_all(
-    team: Team, source: Source, has_index: bool
-) -> None:
-    for state in ("queued", "failed_terminal"):
+def test_it_lists_every_stuck_row_and_counts_what_is_beyond_a_limit(team: Team, watch, has_index: bool) -> None:
+    for state in ("queued", "failed_terminal", "claimed", "unknown", "quarantined"):
         team.add(state, 300)
-    team.add("claimed", 300, lease="1 hour")
-    team.add("claimed", 2, name="stalled")
     if has_index:
         team.run(INDEX)
-    scan = Reader(source, Names(), limits=dict.fromkeys(LIMITS, 2)).read()
-    listed = {"queued-299", "queued-300", "failed_terminal-1", "failed_terminal-2", "stalled-1", "stalled-2"}
-    assert set(states(scan)) == listed
-    assert scan.counts[Group("acme", "queued", "")][0] == 300
+    watched = watch(limits=dict.fromkeys(LIMITS, 2))
+    stuck = {f"{state}-{n + 1}" for state in ("claimed", "unknown", "quarantined") for n in range(300)}
+    assert set(watched.items()) == {"queued-299", "queued-300", "failed_terminal-1", "failed_terminal-2", *stuck}
+    counts = watched.ours.execute("SELECT state, flaw, items FROM mirror_count ORDER BY 1").fetchall()
+    assert counts == [("failed_terminal", "unlisted", 298), ("queued", "unlisted", 298)]
 
 
-def test_older_failures_are_listed_again_when_the_newer_ones_are_deleted(team: Team, source: Source) -> None:
-    team.add("failed_terminal", 5)
-    watcher = Reader(source, Names(), limits=dict.fromkeys(LIMITS, 2))
-    assert set(states(watcher.read())) == set(states(watcher.read())) == {"failed_terminal-1", "failed_terminal-2"}
-    team.run("DELETE FROM work_item WHERE operation_id < 'failed_terminal-3'")
-    assert "failed_terminal" in watcher.read().bounds, "the pages say that rows are not listed"
-    assert set(states(watcher.read())) == {"failed_terminal-3", "failed_terminal-4"}
+def test_the_listed_failures_follow_the_table(team: Team, watch) -> None:
+    team.add("failed_terminal", 5, name="failed")
+    watched = watch(limits=dict.fromkeys(LIMITS, 2))
+    assert set(watched.items()) == {"failed-1", "failed-2"}
+    team.run("DELETE FROM work_item WHERE operation_id = 'failed-1'")
+    team.run("UPDATE work_item SET updated_at = now() WHERE operation_id > 'failed-3'")
+    watched.scan()
+    assert watched.items() == {"failed-1": "gone", "failed-4": "failed_terminal", "failed-5": "failed_terminal"}
 
 
 def test_a_backlog_that_fills_the_table_is_read_page_by_page(team: Team, source: Source) -> None:
     team.add("queued", 200)
     team.run(INDEX)
-    watcher = Reader(source, Names())
-    assert [(one.has_index, one.share, len(one.rows)) for one in (watcher.read(), watcher.read())] == [
+    same = Reader(source)
+    scans = [scanned(source, by=same) for _ in range(2)]
+    assert [(one.has_index, one.share, sum(map(len, slices))) for one, slices in scans] == [
         (True, None, 200),
         (True, 1, 200),
     ]
 
 
-def test_of_the_rows_that_succeed_the_troubled_ones_stay_longest(team: Team, source: Source) -> None:
-    team.add("claimed", 3, lease="1 hour")
-    team.add("unknown", 1)
-    watcher = Reader(source, Names(), limits={**LIMITS, "succeeded": 1})
-    watcher.read()
-    team.run(
-        "UPDATE work_item SET state = 'succeeded', updated_at = CASE state WHEN 'claimed' THEN now() ELSE updated_at END"
-    )
-    assert states(watcher.read()) == states(watcher.read()) == {"unknown-1": "succeeded"}
+def test_of_the_rows_that_succeed_only_the_troubled_ones_stay(team: Team, watch, monkeypatch) -> None:
+    monkeypatch.setattr(sync, "MOST_PASSING", 10)
+    team.add("claimed", 230, name="healthy", lease="1 hour")
+    team.run("UPDATE work_item SET updated_at = now()")
+    team.add("claimed", name="stalled")
+    team.add("unknown")
+    team.add("queued", 30)
+    watched = watch()
+    team.run("UPDATE work_item SET state = 'succeeded'")
+    watched.scan()
+    items = watched.items()
+    assert (len(items), set(items.values())) == (202, {"succeeded"})
+    with_history = "SELECT DISTINCT operation_id FROM work_event LEFT JOIN work_item USING (item_id) ORDER BY 1"
+    assert watched.ours.execute(with_history).fetchall() == [("stalled-1",), ("unknown-1",)]
 
 
 @both_ways
-def test_other_names_and_types_can_be_mapped(team: Team, source: Source, has_index: bool) -> None:
+def test_other_names_and_types_can_be_mapped(team: Team, source: Source, watch, has_index: bool) -> None:
     team.run("""
         DROP SCHEMA IF EXISTS "Our.Jobs" CASCADE; CREATE SCHEMA "Our.Jobs";
         CREATE TYPE phase AS ENUM ('new', 'running', 'it''s done', 'skipped', 'unknown', 'paused');
@@ -156,24 +168,27 @@ def test_other_names_and_types_can_be_mapped(team: Team, source: Source, has_ind
         INSERT INTO "Our.Jobs"."100% ""Work"" $1" ("Phase %s", "until", updated_at)
         SELECT phase, '2030-01-01 09:00', 'infinity' FROM unnest(enum_range(NULL::phase) || NULL::phase) phase,
                generate_series(1, 10)""")
-    names = names_of(
-        '"Our.Jobs"."100% ""Work"" $1"',
-        columns=["operation_id=id", "state=Phase %s", "lease_expires_at=until"],
-        states=["queued=new", "claimed=running", "succeeded=it's done", "succeeded=skipped"],
-        time_zone="Asia/Tokyo",
-    )
+    options: dict[str, Any] = {
+        "table": '"Our.Jobs"."100% ""Work"" $1"',
+        "columns": ["operation_id=id", "state=Phase %s", "lease_expires_at=until"],
+        "states": ["queued=new", "claimed=running", "succeeded=it's done", "succeeded=skipped"],
+        "time_zone": "Asia/Tokyo",
+    }
+    names = names_of(**options)
     if has_index:
         team.run(inspect(source, names).index)
-    watcher = Reader(source, names)
-    scan = watcher.read()
+    scan, _ = scanned(source, names)
     assert scan.has_index == has_index
     assert {group: items for group, (items, _) in scan.counts.items()} == {
         **{Group("main", state, ""): 10 for state in ("queued", "claimed", "unknown")},
         **{Group("main", state, "unmapped"): 10 for state in ("paused", "NULL")},
     }
-    assert {row.lease_expires_at for row in scan.rows.values()} == {1_893_456_000}  # midnight in UTC
+    watched = watch(**options)
+    leases = watched.ours.execute("SELECT DISTINCT date_part('epoch', lease_until) FROM mirrored_row").fetchall()
+    assert leases == [(pytest.approx(1_893_456_000, abs=5),)]  # midnight in UTC
     team.run(f"""UPDATE {names.table} SET "Phase %s" = 'skipped'""")
-    assert list(states(watcher.read()).values()) == ["succeeded"] * 30
+    watched.scan()
+    assert list(watched.items().values()) == ["succeeded"] * 30
 
 
 @both_ways
@@ -185,9 +200,9 @@ def test_it_reads_all_partitions_with_numbers_as_keys_and_states(team: Team, sou
         INSERT INTO "Job" SELECT n % 7, n, (n % 10 = 0)::int FROM generate_series(1, 2000) n""")
     names = names_of("Job", states=["succeeded=0", "unknown=1"])
     if has_index:
-        team.run(inspect(source, names).index.replace("CONCURRENTLY", ""))
-    scan = Reader(source, names).read()
-    assert (scan.has_index, len(scan.rows)) == (has_index, 200)
+        team.run(inspect(source, names).index)
+    scan, slices = scanned(source, names)
+    assert (scan.has_index, sum(map(len, slices))) == (has_index, 200)
 
 
 @pytest.mark.parametrize(
@@ -195,8 +210,9 @@ def test_it_reads_all_partitions_with_numbers_as_keys_and_states(team: Team, sou
     [
         ("", {"table": "no.such"}, "there is no table no.such in the database team_"),
         ("", {"table": 'a"; DROP TABLE work_item; --'}, "there is no table"),
-        ("CREATE VIEW v AS SELECT * FROM work_item", {"table": "v"}, "base table"),
-        ("REVOKE SELECT ON work_item FROM {role}", {}, "It needs SELECT"),
+        ("", {"table": "work_item_pkey"}, "there is no table"),
+        ("REVOKE ALL ON SCHEMA public FROM {role}", {"table": "public.work_item"}, "GRANT USAGE ON SCHEMA public TO"),
+        ("REVOKE SELECT ON work_item FROM {role}", {}, "GRANT SELECT ON public.work_item TO team_"),
         ("ALTER TABLE work_item RENAME state TO status", {}, "--column state=NAME. It has these: .* status"),
         ("ALTER TABLE work_item RENAME tenant_id TO shop", {}, r"no primary key or unique index on \(operation_id\)"),
         ("", {"columns": ["fence=version"]}, "has no column version"),
@@ -214,7 +230,7 @@ def test_what_cannot_be_watched_is_refused_with_its_cause(
     team.add("queued", 200)
     team.run(change.format(role=team.role))
     with pytest.raises(CannotWatch, match=cause):
-        Reader(source, names_of(**{"table": "work_item"} | options)).read()
+        scanned(source, names_of(**{"table": "work_item"} | options))
 
 
 @pytest.mark.parametrize("url", ["hunter2", "postgresql://u:x@hunter2@db/shop", "postgresql://u:hunter2/x@db/shop"])
@@ -261,7 +277,7 @@ def test_a_slice_that_is_cancelled_is_read_again(team: Team, source: Source, mon
         return read(statement, *rest)
 
     monkeypatch.setattr(source, "read", failing)
-    assert [items for items, _ in Reader(source, Names()).read().counts.values()] == [200]
+    assert [items for items, _ in scanned(source)[0].counts.values()] == [200]
 
 
 def test_it_reads_through_a_pooler_in_transaction_mode(
@@ -273,8 +289,8 @@ def test_it_reads_through_a_pooler_in_transaction_mode(
         " GRANT SELECT ON theirs.work_item TO fencewatch_web"
     )
     url = pooler.urls(database)["FENCEWATCH_WEB_DATABASE_URL"]
-    readers = [Reader(source_at(url), Names(table="theirs.work_item")) for _ in range(3)]  # more than it has sessions
-    assert [states(one.read()) for one in readers * 6] == [{"op": "queued"}] * 18
+    sources = [source_at(url) for _ in range(3)]  # more than it has sessions
+    assert [scanned(one, Names(table="theirs.work_item"))[1][-1] for one in sources * 6] == [[("acme", "op")]] * 18
 
 
 @pytest.mark.long
@@ -291,11 +307,16 @@ def test_a_replica_is_judged_by_its_clock_until_it_falls_behind(
             ((written,),) = team.run("SELECT pg_current_wal_lsn()")
             replayed = f"SELECT pg_last_wal_replay_lsn() >= '{written}'".encode()
             wait_until(lambda: pair.on_standby.execute(replayed).fetchall() == [(True,)], what="it has caught up")
-            watcher = Reader(source_at(team.url), Names())
-            wait_until(lambda: watcher.read().lag_seconds < 0.001, what="an idle replica counts as up to date")
-            last = watcher.read()
-            assert states(last) == {"claimed-1": "claimed"}
+            source = source_at(team.url)
+            table = inspect(source, Names())
+            assert "names a replica" in table.read_only
+
+            def lag() -> float:
+                ((now,),) = superuser.execute("SELECT date_part('epoch', clock_timestamp())")
+                server = identify(source, table, our_clock=lambda: now + 0.1)
+                return server.read_at - server.replayed_at
+
+            wait_until(lambda: lag() == 0, what="an idle replica counts as up to date")
+            assert scanned(source)[1][0] == [("acme", "claimed-1")]
             pair.cut_off_standby()
-            one, other = watcher.read(), watcher.read()
-            assert one.at == other.at
-            assert other.lag_seconds > one.lag_seconds > 0
+            assert 0 < lag() < lag()

@@ -1,10 +1,8 @@
 """The usual pages on a mirror."""
 
-import html
 import re
 from collections.abc import Callable
-from dataclasses import dataclass, replace
-from typing import Any
+from dataclasses import dataclass
 
 import pytest
 from django.test import Client
@@ -13,23 +11,19 @@ from django.urls import URLPattern
 from fencewatch.dashboard import urls
 from fencewatch.dashboard.watch import urls as watch_urls
 from fencewatch.dashboard.watch.views import READ_ONLY_ROUTES
-from fencewatch.workitems.onboarding.watch.mirror import Mirror
-from fencewatch.workitems.onboarding.watch.polling import Poller
-from fencewatch.workitems.onboarding.watch.reader import LIMITS, Reader
-from fencewatch.workitems.onboarding.watch.source import Source
-from fencewatch.workitems.onboarding.watch.table import Names
+from fencewatch.workitems.mirror import server
+from fencewatch.workitems.mirror.reader import LIMITS
 from tests.factories.people import add_person, signed_in
 from tests.fixtures.cluster import Database
-from tests.onboarding.watch.team import Team
+from tests.mirror.attached import words
+from tests.mirror.team import Team
 
 POLL = {"HX-Request": "true"}
 
 
 @dataclass(frozen=True)
 class Watching:
-    reader: Reader
-    mirror: Mirror
-    poll: Callable[[], float]
+    poll: Callable[[], None]
     said: list[str]
     client: Client
     database: Database
@@ -53,16 +47,10 @@ class Watching:
         return f"/work/{digest}/"
 
 
-def words(response: Any) -> str:
-    return " ".join(html.unescape(re.sub(r"<[^>]*>", "", response.text)).split())
-
-
 @pytest.fixture
-def watching(database: Database, source: Source, watch_pages: None) -> Watching:
-    reader = Reader(source, Names(), limits=dict.fromkeys(LIMITS, 5))
-    mirror, said = Mirror(database.superuser, longest_claim_seconds=300), list[str]()
-    poller = Poller(source, reader, mirror, say=said.append)
-    return Watching(reader, mirror, poller.poll, said, signed_in(add_person("olga", None)), database)
+def watching(database: Database, watch, watch_pages: None) -> Watching:
+    watched = watch(limits=dict.fromkeys(LIMITS, 5), scans=False)
+    return Watching(watched.scan, watched.said, signed_in(add_person("olga", None)), database)
 
 
 def test_the_pages_show_troubled_work_by_digests_and_say_how_to_act(team: Team, watching: Watching) -> None:
@@ -119,22 +107,22 @@ def test_a_person_sees_only_the_rows_and_counts_of_their_tenant(team: Team, watc
     assert "Reveal" not in watching.text(watching.item("unknown-1"), ann)
 
 
-def test_the_pages_follow_the_table_by_its_own_clock(team: Team, watching: Watching) -> None:
+def test_the_pages_follow_the_table_by_its_own_clock(team: Team, watching: Watching, monkeypatch) -> None:
     team.add("claimed", 2, lease="-1 second")
     watching.poll()
     assert watching.tiles()["stalled"] == "2"
-    gone = watching.item("claimed-2")
     team.run("UPDATE work_item SET lease_expires_at = now() + interval '1 minute'")
     team.run("DELETE FROM work_item WHERE operation_id = 'claimed-2'")
     watching.poll()
     assert "All clear" in watching.text()
-    assert watching.client.get(gone).status_code == 404
+    assert watching.database.superuser.execute("SELECT FROM work_item WHERE state = 'gone'").rowcount == 1
 
     team.run(
         "UPDATE work_item SET lease_expires_at = now() - interval '59 min', updated_at = now() - interval '1 hour'"
     )
-    scan = watching.reader.read()
-    watching.mirror.write(replace(scan, at=scan.at - 3600))  # a source whose clock is an hour behind
+    with monkeypatch.context() as slow:  # a source whose clock is an hour behind
+        slow.setattr(server, "_CLOCK", server._CLOCK.replace("clock_timestamp()", "now() - interval '1 hour'"))
+        watching.poll()
     assert (watching.tiles()["claimed"], watching.tiles()["stalled"]) == ("1", "0")
 
     team.run("UPDATE work_item SET state = 'succeeded'")
@@ -161,7 +149,7 @@ def test_a_backlog_is_counted_whole_and_listed_in_part(team: Team, watching: Wat
     assert "All clear" in watching.text()
     team.add("claimed", 9)
     watching.poll()
-    assert (watching.tiles()["claimed"], watching.tiles()["stalled"]) == ("9", "5+")
+    assert (watching.tiles()["claimed"], watching.tiles()["stalled"]) == ("9", "9")
 
 
 def test_rows_that_break_the_usual_rules_are_shown_or_named(team: Team, watching: Watching) -> None:
@@ -199,12 +187,12 @@ def test_no_page_is_all_clear_on_old_or_partial_data(team: Team, watching: Watch
     assert (calm(), watching.tiles()["unknown"]) == ([False] * 4, "0+")
     watching.poll()
     assert calm() == [True] * 4
+    watching.database.superuser.execute("UPDATE attachment SET scanned_at = scanned_at - interval '30 s'")
     poll = POLL | {"If-None-Match": watching.client.get("/", headers=POLL)["ETag"]}
-    watching.database.superuser.execute("UPDATE watch_status SET read_at = read_at - interval '30 s'")
     unchanged = watching.client.get("/", headers=poll)
     assert (unchanged.status_code, float(unchanged["Fencewatch-Age"]) >= 30) == (304, True)
 
-    watching.database.superuser.execute("UPDATE watch_status SET read_at = read_at - interval '1 hour'")
+    watching.database.superuser.execute("UPDATE attachment SET scanned_at = scanned_at - interval '1 hour'")
     assert "The data is old" in watching.client.get("/", headers=poll).text
     assert calm() == [False] * 4
     watching.poll()
@@ -226,12 +214,13 @@ def test_no_page_is_all_clear_on_old_or_partial_data(team: Team, watching: Watch
     assert calm()[:3] == [False] * 3
 
 
-def test_a_table_with_few_columns_and_hashes_as_text_has_item_pages(team: Team, watching: Watching) -> None:
+def test_a_table_with_few_columns_and_hashes_as_text_has_item_pages(team: Team, request) -> None:
     team.add("unknown", 2)
     team.run("""
         ALTER TABLE work_item DROP tenant_id, DROP fence, DROP attempts, DROP max_attempts, DROP lease_owner,
               DROP outcome_code, DROP payload_ref, ADD UNIQUE (operation_id), ALTER payload_hash TYPE text
               USING CASE operation_id WHEN 'unknown-1' THEN 'sha256:C0FFEE00' ELSE 'wP/uAA==' END""")
+    watching = request.getfixturevalue("watching")
     watching.poll()
     for name in ("unknown-1", "unknown-2"):
         assert "c0ffee00" in watching.text(watching.item(name))

@@ -12,7 +12,7 @@ from playwright.sync_api import Page, expect
 from fencewatch.demo import servers
 from fencewatch.demo.descendants import all_processes, descendants
 from tests.fixtures.processes import WAIT_SECONDS, StartProcess, wait_until
-from tests.onboarding.watch.team import Team
+from tests.mirror.team import Team
 
 type Start = Callable[..., tuple[Any, Path]]
 

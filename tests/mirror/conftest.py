@@ -4,21 +4,25 @@ import secrets
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
+from pathlib import Path
 from typing import Any
 
 import psycopg
 import pytest
+from django.conf import settings
 from django.test import override_settings
 
 from fencewatch.dashboard.watch import settings as of_watch
-from fencewatch.workitems.onboarding.watch import source as connection
-from fencewatch.workitems.onboarding.watch.source import Source
+from fencewatch.workitems.mirror import source as connection
+from fencewatch.workitems.mirror.source import Source
+from fencewatch.workitems.mirror.store import Mirror
 from tests.factories.plain_table import KEY, TABLE
-from tests.fixtures.cluster import ADDRESS, Cluster
-from tests.onboarding.watch.team import Team
+from tests.fixtures.cluster import ADDRESS, Cluster, Database
+from tests.mirror.attached import Attached
+from tests.mirror.team import Team
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="session")
 def their_database(cluster: Cluster) -> Iterator[Team]:
     name = f"team_{secrets.token_hex(4)}"
     cluster.dba.execute(f"CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8'".encode())
@@ -58,3 +62,31 @@ def watch_pages() -> Iterator[None]:
     changed: dict[str, Any] = {name: getattr(of_watch, name) for name in names}
     with override_settings(**changed):
         yield
+
+
+@pytest.fixture
+def attach(team: Team, database: Database, source_at, tmp_path: Path) -> Iterator[Callable[..., Attached]]:
+    """Attaches the team's table to the test's database, with `fencewatch attach`'s mapping options, and scans it once."""
+    with ExitStack() as stack:
+
+        def attach(*, url: str = team.url, may_update: bool = True, scans: bool = True, **options: Any) -> Attached:
+            stack.enter_context(override_settings(ATTACHED_URL=url))
+            attached = Attached(team, database, source_at(url), stack.enter_context(Mirror.connected()), tmp_path)
+            attached.map(may_update=may_update, **options)
+            if scans:
+                attached.scan()
+            return attached
+
+        yield attach
+
+
+@pytest.fixture
+def watch(attach) -> Callable[..., Attached]:
+    """Like `attach`, as `fencewatch watch` does it."""
+
+    def watch(**options: Any) -> Attached:
+        attached = attach(is_temporary=True, may_update=False, **options)
+        settings.ATTACHED_URL = ""  # `attach` restores it
+        return attached
+
+    return watch

@@ -1,0 +1,126 @@
+-- The rules of a mirror. Only two writers may change it: the sync, which copies what it has read (sync.sql), and an
+-- action, whose transaction commits only if the same change was committed in the team's table (intents.sql).
+
+CREATE OR REPLACE FUNCTION fencewatch.is_attached() RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT EXISTS (SELECT FROM fencewatch.attachment) $$;
+
+-- True if this action needs a work table of Fencewatch's own, and this one is a mirror. `watch` offers none.
+CREATE OR REPLACE FUNCTION fencewatch.is_not_offered(of_verb text) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM fencewatch.attachment a
+                    WHERE of_verb IN ('hold', 'release_hold', 'replace', 'confirm', 'prove', 'cut_over', 'switch_back',
+                                      'reveal_payload')
+                       OR a.is_temporary AND of_verb NOT IN ('search', 'reveal'))
+$$;
+
+-- The code that bars every change of a mirrored item now, or null. The setting fencewatch.obstacles says, by item, what
+-- this transaction has met in the team's table (writes.py).
+CREATE OR REPLACE FUNCTION fencewatch.mirror_refusal(of_item bigint) RETURNS text
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN (SELECT CASE WHEN EXISTS (SELECT FROM fencewatch.intent i WHERE i.item_id = of_item) THEN 'unconfirmed'
+                        WHEN o.code IS NOT NULL THEN o.code
+                        WHEN a.read_only <> '' THEN 'read_only'
+                        WHEN m.is_shared THEN 'identity_shared' END
+              FROM fencewatch.attachment a
+              JOIN fencewatch.mirrored_row m ON m.item_id = of_item
+             CROSS JOIN (SELECT nullif(current_setting('fencewatch.obstacles', true), '')::jsonb ->> of_item::text)
+                        o (code));
+END $$;
+
+-- True if the schedule may change this item. It leaves a row alone for a minute after the team's table has refused it.
+CREATE OR REPLACE FUNCTION fencewatch.mirror_allows_schedule(of_item bigint) RETURNS boolean
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.mirror_refusal(of_item) IS NULL
+           AND NOT EXISTS (SELECT FROM fencewatch.mirrored_row m
+                            WHERE m.item_id = of_item AND m.failed_at > clock_timestamp() - interval '1 minute')
+$$;
+
+-- The item that this transaction has changed in the mirror, and not yet in the team's table. There is at most one.
+CREATE OR REPLACE FUNCTION fencewatch.unsent_item() RETURNS bytea
+LANGUAGE sql VOLATILE
+RETURN decode(nullif(current_setting('fencewatch.unsent', true), ''), 'hex');
+
+-- Validate every write that is not the sync's. It runs after guard_verb, which has checked the action itself.
+CREATE OR REPLACE FUNCTION fencewatch.guard_write() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    refused text;
+BEGIN
+    IF TG_OP = 'UPDATE' AND NOT fencewatch.changes_more(
+           OLD, NEW, '{op_digest,digest_key_version,job_type,enqueue_timeline,cleared_for_attempt}') THEN
+        RETURN NEW;   -- the team's table has none of these
+    ELSIF TG_OP <> 'UPDATE' OR NEW.fence <= OLD.fence OR NEW.state = 'claimed' THEN
+        RAISE EXCEPTION 'this table mirrors another one, and takes no write of its own' USING ERRCODE = 'FW002';
+    ELSIF fencewatch.unsent_item() IS NOT NULL THEN
+        RAISE EXCEPTION 'a mirror changes one item at a time' USING ERRCODE = 'FW002';
+    END IF;
+    refused := CASE WHEN coalesce(current_setting('fencewatch.obstacles', true), '') = '' THEN 'not_connected'
+                    ELSE fencewatch.mirror_refusal(OLD.item_id) END;
+    IF refused IS NOT NULL THEN
+        RAISE EXCEPTION '%', refused USING ERRCODE = 'FW004';
+    END IF;
+    -- The fence is the team's, so it carries no timeline of this server.
+    NEW.fence := OLD.fence + 1;
+    NEW.timeline_shift := (NEW.fence >> 32) - fencewatch.timeline();
+    NEW.enqueue_timeline := fencewatch.timeline();
+    IF NEW.state = OLD.state THEN
+        NEW.lease_owner := OLD.lease_owner;
+    END IF;
+    PERFORM set_config('fencewatch.unsent', encode(OLD.op_digest, 'hex'), true);
+    RETURN NEW;
+END $$;
+
+-- At the commit, reject a change that did not reach the team's table.
+CREATE OR REPLACE FUNCTION fencewatch.require_sent() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF NOT EXISTS (SELECT FROM fencewatch.mirrored_row m WHERE m.item_id = NEW.item_id AND m.fence >= NEW.fence) THEN
+        RAISE EXCEPTION 'a change of the mirror was not sent to the table that it mirrors' USING ERRCODE = 'FW002';
+    END IF;
+    RETURN NULL;
+END $$;
+
+-- Give the work table the rules of a mirror, if it is one. Every install ends with this. The team's rows need not obey
+-- the constraints of Fencewatch's own, and an item whose row has vanished is in the state `gone`.
+CREATE OR REPLACE FUNCTION fencewatch.guard_mirror() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET client_min_messages = warning AS $$
+DECLARE
+    not_sync CONSTANT text := '(current_user <> ''fencewatch_owner'''
+                              ' OR coalesce(current_setting(''fencewatch.syncs'', true), '''') = '''')';
+    former name;
+BEGIN
+    IF NOT EXISTS (SELECT FROM fencewatch.attachment) THEN
+        RETURN;
+    END IF;
+    ALTER TABLE fencewatch.work_item
+        DROP CONSTRAINT IF EXISTS state_known, DROP CONSTRAINT IF EXISTS claimed_iff_leased,
+        DROP CONSTRAINT IF EXISTS queued_has_attempts_left, DROP CONSTRAINT IF EXISTS fence_not_negative,
+        DROP CONSTRAINT IF EXISTS attempts_not_negative;
+    ALTER TABLE fencewatch.tenant
+        DROP CONSTRAINT IF EXISTS tenant_id_bounded, DROP CONSTRAINT IF EXISTS tenant_label_is_not_the_id;
+    FOR former IN SELECT t.tgname FROM pg_trigger t
+                   WHERE t.tgrelid = 'fencewatch.work_item'::regclass AND NOT t.tgisinternal
+                     AND t.tgname NOT IN ('never_truncated', 'count_new', 'count_changed', 'count_removed') LOOP
+        EXECUTE format('DROP TRIGGER %I ON fencewatch.work_item', former);
+    END LOOP;
+    EXECUTE format('
+        CREATE TRIGGER guard_verb BEFORE UPDATE OF fence ON fencewatch.work_item FOR EACH ROW
+            WHEN (NEW.fence <> OLD.fence AND %1$s) EXECUTE FUNCTION fencewatch.guard_verb();
+        CREATE TRIGGER guard_write BEFORE INSERT OR UPDATE OR DELETE ON fencewatch.work_item FOR EACH ROW
+            WHEN %1$s EXECUTE FUNCTION fencewatch.guard_write();
+        CREATE TRIGGER record_changed AFTER UPDATE ON fencewatch.work_item
+            REFERENCING OLD TABLE AS former NEW TABLE AS changed FOR EACH STATEMENT
+            WHEN %1$s EXECUTE FUNCTION fencewatch.record_changed();
+        CREATE CONSTRAINT TRIGGER require_sent AFTER UPDATE OF fence ON fencewatch.work_item INITIALLY DEFERRED
+            FOR EACH ROW WHEN (NEW.fence <> OLD.fence AND %1$s) EXECUTE FUNCTION fencewatch.require_sent()', not_sync);
+    ALTER TABLE fencewatch.work_item
+        ENABLE ALWAYS TRIGGER guard_verb, ENABLE ALWAYS TRIGGER guard_write, ENABLE ALWAYS TRIGGER record_changed,
+        ENABLE ALWAYS TRIGGER require_sent;
+END $$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.is_attached
+    TO fencewatch_web, fencewatch_keeper, fencewatch_keeping, fencewatch_reconciling;
+GRANT EXECUTE ON FUNCTION fencewatch.mirror_refusal, fencewatch.mirror_allows_schedule TO fencewatch_reconciling;
+GRANT EXECUTE ON FUNCTION fencewatch.unsent_item TO fencewatch_web, fencewatch_keeper, fencewatch_reconciler;

@@ -1,0 +1,192 @@
+-- Intents, which keep the audit log true across two databases (writes.py). An intent is committed before the change in
+-- the team's table is. The action's own transaction deletes it. If that transaction is lost, the keeper asks the team's
+-- server what became of the change, and writes the audit entry (recovery.py).
+
+CREATE OR REPLACE FUNCTION fencewatch.change_signature(change text) RETURNS bytea
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT sha256(sha256('fencewatch/intent/1'::bytea || k.inner_pad || convert_to(change, 'UTF8')))
+      FROM fencewatch.context_key k
+     ORDER BY k.version DESC
+     LIMIT 1
+$$;
+
+-- Describe the change that this transaction has made to the mirror, and not sent: the item after it, the version of the
+-- row on which it rests, its event and its audit entry. It holds no raw id. The signature keeps the role that stores
+-- intents from making up audit entries.
+CREATE OR REPLACE FUNCTION fencewatch.unsent_change() RETURNS TABLE (change text, signature bytea)
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT c.change, fencewatch.change_signature(c.change)
+      FROM fencewatch.work_item w
+      JOIN fencewatch.mirrored_row m ON m.item_id = w.item_id AND m.fence < w.fence
+     CROSS JOIN LATERAL (SELECT * FROM fencewatch.audit_entry a
+                          WHERE a.op_digest = w.op_digest AND a.xid = pg_current_xact_id() AND a.fence_after = w.fence
+                          ORDER BY a.entry_id
+                          LIMIT 1) entry
+      LEFT JOIN fencewatch.audit_text t ON t.entry_id = entry.entry_id
+     CROSS JOIN LATERAL (SELECT * FROM fencewatch.work_event e
+                          WHERE e.item_id = w.item_id AND e.fence = w.fence AND e.xid = txid_current()
+                          ORDER BY e.event_id
+                          LIMIT 1) event
+     CROSS JOIN LATERAL (
+         SELECT jsonb_build_object(
+                    'version', m.version, 'entry', to_jsonb(entry), 'text', to_jsonb(t), 'event', to_jsonb(event),
+                    'item', jsonb_build_object(
+                        'item_id', w.item_id, 'state', w.state, 'fence', w.fence, 'outcome_code', w.outcome_code,
+                        'max_attempts', w.max_attempts, 'unspent_attempts', w.unspent_attempts, 'closed', w.closed,
+                        'lease_owner', w.lease_owner, 'updated_at', w.updated_at, 'available_at', w.available_at))::text
+         ) c (change)
+     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(fencewatch.unsent_item()))
+$$;
+
+-- Store an intent. This runs on a second connection, and commits before the team's transaction does. The action must
+-- still hold its item, so that no other action can have made the same change under the same transaction id.
+CREATE OR REPLACE FUNCTION fencewatch.open_intent(
+    change text, signature bytea, their_xid xid8, their_server jsonb, new_version bigint)
+RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' AS $$
+DECLARE
+    our_xid xid8 := change::jsonb -> 'entry' ->> 'xid';
+    of_item bigint := change::jsonb -> 'item' ->> 'item_id';
+BEGIN
+    IF signature IS DISTINCT FROM fencewatch.change_signature(change) THEN
+        RAISE EXCEPTION 'no action has made this change' USING ERRCODE = 'FW002';
+    END IF;
+    IF current_setting('synchronous_commit') = 'off' THEN
+        SET LOCAL synchronous_commit = on;
+    END IF;
+    UPDATE fencewatch.mirrored_row m SET is_kept = true WHERE m.item_id = of_item;
+    INSERT INTO fencewatch.intent (item_id, change, our_xid, their_xid, server, version)
+    VALUES (of_item, change::jsonb, our_xid, their_xid, their_server, new_version);
+    IF pg_xact_status(our_xid) IS DISTINCT FROM 'in progress' THEN
+        RAISE EXCEPTION 'the transaction of this action has ended' USING ERRCODE = 'FW002';
+    END IF;
+END $$;
+
+-- Record in the action's transaction that the team's table has committed its change.
+CREATE OR REPLACE FUNCTION fencewatch.close_intent() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    i fencewatch.intent;
+BEGIN
+    DELETE FROM fencewatch.intent o WHERE o.our_xid = pg_current_xact_id() RETURNING * INTO STRICT i;
+    PERFORM fencewatch.take_own_write(i);
+    PERFORM set_config('fencewatch.unsent', '', true);
+END $$;
+
+-- Note the row's version after a change, so that no scan takes that change for a move of the row.
+CREATE OR REPLACE FUNCTION fencewatch.take_own_write(i fencewatch.intent) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    UPDATE fencewatch.mirrored_row m
+       SET version = i.version, fence = (i.change -> 'item' ->> 'fence')::bigint,
+           is_open = i.change -> 'item' ->> 'state' <> 'succeeded', failed_at = NULL, written_at = clock_timestamp()
+     WHERE m.item_id = i.item_id
+$$;
+
+-- Note that the team's table has refused a change of this item, or could not be reached.
+CREATE OR REPLACE FUNCTION fencewatch.note_failed_write(of_item bigint) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s'
+AS $$ UPDATE fencewatch.mirrored_row m SET failed_at = clock_timestamp() WHERE m.item_id = of_item $$;
+
+CREATE OR REPLACE FUNCTION fencewatch.open_intents()
+RETURNS TABLE (item_id bigint, tenant_id text, operation_id text, our_xid text, their_xid text, server text,
+               version bigint, fence bigint)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT i.item_id, m.tenant_id, m.operation_id, i.our_xid::text, i.their_xid::text, i.server::text, i.version,
+           (i.change -> 'item' ->> 'fence')::bigint
+      FROM fencewatch.intent i
+      JOIN fencewatch.mirrored_row m USING (item_id)
+     ORDER BY i.at
+$$;
+
+-- Write the audit entry of an intent whose action is lost, with the outcome `applied`, `busy` (it was not committed) or
+-- `undecidable`. Return false if the action still holds its item, or has closed the intent.
+CREATE OR REPLACE FUNCTION fencewatch.settle_intent(of_item bigint, of_xid xid8, of_outcome text) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' AS $$
+DECLARE
+    item fencewatch.work_item;
+    i fencewatch.intent;
+    e fencewatch.audit_entry;
+BEGIN
+    SELECT w.* INTO item
+      FROM fencewatch.mirrored_row m
+      JOIN fencewatch.work_item w
+        ON (w.tenant_id, w.operation_id) = (m.tenant_id, coalesce(m.item_operation, m.operation_id))
+     WHERE m.item_id = of_item
+       FOR UPDATE OF w SKIP LOCKED;
+    DELETE FROM fencewatch.intent o WHERE o.item_id = item.item_id AND o.our_xid = of_xid RETURNING * INTO i;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    e := jsonb_populate_record(e, i.change -> 'entry');
+    INSERT INTO fencewatch.audit_entry (
+        actor, actor_rights, os_user, db_role, verb, outcome, outcome_reason, tenant_digest, op_digest, state_before,
+        state_after, fence_before, fence_after, subject, second_person, batch, request_id, software_version, text_hash)
+    VALUES (e.actor, e.actor_rights, e.os_user, e.db_role, e.verb, of_outcome,
+            CASE of_outcome WHEN 'busy' THEN 'not_committed' WHEN 'undecidable' THEN 'commit_unknown' END,
+            e.tenant_digest, e.op_digest, e.state_before, CASE WHEN of_outcome = 'applied' THEN e.state_after END,
+            e.fence_before, CASE WHEN of_outcome = 'applied' THEN e.fence_after END,
+            coalesce(e.subject, '{}') || jsonb_build_object('sent_at', i.at), e.second_person, e.batch, e.request_id,
+            e.software_version, e.text_hash)
+    RETURNING entry_id INTO e.entry_id;
+    INSERT INTO fencewatch.audit_text (entry_id, salt, reason, evidence)
+    SELECT e.entry_id, t.salt, t.reason, t.evidence
+      FROM jsonb_populate_record(NULL::fencewatch.audit_text, nullif(i.change -> 'text', 'null')) t
+     WHERE t.reason IS NOT NULL;
+    IF of_outcome = 'applied' THEN
+        PERFORM fencewatch.redo_change(item, i, e);
+    ELSIF of_outcome = 'undecidable' THEN
+        PERFORM fencewatch.keep_result(n, 'failed', 'undecidable')
+           FROM fencewatch.batch_item n WHERE n.batch_id = e.batch AND n.op_digest = item.op_digest;
+        PERFORM fencewatch.void_for_row(item);
+        UPDATE fencewatch.mirrored_row m SET written_at = clock_timestamp() WHERE m.item_id = of_item;
+    END IF;
+    RETURN true;
+END $$;
+
+-- Repeat what the lost transaction of an applied change had written beside its audit entry `e`.
+CREATE OR REPLACE FUNCTION fencewatch.redo_change(
+    item fencewatch.work_item, i fencewatch.intent, e fencewatch.audit_entry)
+RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    n fencewatch.work_item := jsonb_populate_record(item, i.change -> 'item');
+    asks boolean := e.verb = 'reconcile' AND n.state = 'unknown';
+BEGIN
+    PERFORM set_config('fencewatch.syncs', 'on', true);
+    UPDATE fencewatch.work_item w
+       SET (state, fence, outcome_code, max_attempts, unspent_attempts, closed, lease_owner, updated_at, available_at)
+         = (n.state, n.fence, n.outcome_code, n.max_attempts, n.unspent_attempts, n.closed, n.lease_owner, n.updated_at,
+            n.available_at),
+           lease_expires_at = NULL, enqueue_timeline = fencewatch.timeline(),
+           timeline_shift = (n.fence >> 32) - fencewatch.timeline()
+     WHERE (w.tenant_id, w.operation_id) = (item.tenant_id, item.operation_id);
+    PERFORM set_config('fencewatch.syncs', '', true);
+    PERFORM fencewatch.take_own_write(i);
+    INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
+                                       outcome_code, detail, db_role, job_type, part)
+    SELECT v.item_id, v.tenant_digest, v.verb, v.state_before, v.state_after, v.fence, v.attempts, v.worker,
+           v.outcome_code, v.detail, v.db_role, v.job_type, fencewatch.open_part()
+      FROM jsonb_populate_record(NULL::fencewatch.work_event, i.change -> 'event') v;
+    UPDATE fencewatch.second_person_request q
+       SET ended_at = clock_timestamp(), ended_xid = pg_current_xact_id(), ended_as = 'agreed', ended_by = e.actor
+     WHERE q.item_id = item.item_id AND q.verb = e.verb AND q.ended_at IS NULL AND q.requested_by = e.second_person
+       AND e.batch IS NULL;
+    IF asks THEN
+        PERFORM fencewatch.open_run(item.op_digest, e.actor);
+    ELSIF e.verb = 'verdict' THEN
+        PERFORM fencewatch.keep_verdict(item.op_digest, e.actor, e.subject ->> 'verdict');
+        UPDATE fencewatch.reconcile_run r SET asked_at = e.at WHERE r.item_id = item.item_id AND r.fence = n.fence;
+    END IF;
+    PERFORM fencewatch.keep_result(
+                b, CASE WHEN asks THEN 'asking' WHEN n.state = 'queued' THEN 'running' ELSE 'done' END,
+                CASE WHEN NOT asks THEN n.state END, CASE WHEN asks THEN n.fence END)
+       FROM fencewatch.batch_item b WHERE b.batch_id = e.batch AND b.op_digest = item.op_digest;
+END $$;
+
+ALTER TABLE intent ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY owner_all ON intent TO fencewatch_owner USING (true) WITH CHECK (true);
+GRANT EXECUTE ON FUNCTION fencewatch.unsent_change, fencewatch.close_intent
+    TO fencewatch_web, fencewatch_keeper, fencewatch_reconciler;
+GRANT EXECUTE ON FUNCTION
+    fencewatch.open_intent, fencewatch.note_failed_write, fencewatch.open_intents, fencewatch.settle_intent
+    TO fencewatch_keeper;

@@ -1,0 +1,70 @@
+"""Reads whole rows of the team's table by their identity."""
+
+from collections.abc import Collection, Mapping
+from typing import Any, NamedTuple
+
+from fencewatch.workitems.mirror.source import Reads
+from fencewatch.workitems.mirror.table import Table
+
+BY_INDEX = {"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off"}
+_BY_KEY = {"enable_seqscan": "off", "enable_hashjoin": "off", "enable_mergejoin": "off"}
+OF_VIEW = {"statement_timeout": "30s"}  # it cannot be read in slices
+# JSON has no infinity, and Python no dates beyond the year 9999.
+_EARLIEST, _LATEST = 946_684_800.0, 221_845_219_200.0
+
+type Key = tuple[str, str]  # a tenant id and an operation id
+
+
+class Row(NamedTuple):
+    """A row of the team's table, with Fencewatch's column names. Times are Unix seconds; a missing column is None."""
+
+    tenant_id: str
+    operation_id: str
+    state: str | None  # None if it is not mapped
+    lease_expires_at: float | None
+    updated_at: float | None
+    fence: int | None
+    attempts: int | None
+    max_attempts: int | None
+    lease_owner: str | None
+    outcome_code: str | None
+    payload_hash: str | None
+    payload_ref: str | None
+    job_type: str | None
+    version: int
+    place: int  # among the rows with this identity, from 1
+    is_shared: bool
+
+    @property
+    def item_key(self) -> Key:
+        """The key of this row's item. Each further row with the same identity gets a number."""
+        return self.tenant_id, self.operation_id + (f" (row {self.place})" if self.place > 1 else "")
+
+
+def look_up(source: Reads, table: Table, keys: Collection[Key]) -> list[Row]:
+    """Return all rows that have one of these identities."""
+    same = " AND ".join(
+        f"t.{column.quoted} = wanted.{part}::{column.type}"
+        for column, part in zip(reversed(table.identity), ("operation_id", "tenant_id"), strict=False)
+    )
+    among = "1, false"
+    if table.further_key or table.is_view:
+        order = ", ".join(f"t.{column.quoted}" for column in table.further_key) or table.values["version"]
+        among = f"row_number() OVER (PARTITION BY wanted.n ORDER BY {order}), count(*) OVER (PARTITION BY wanted.n) > 1"
+    statement = (
+        f"SELECT {', '.join(table.values[name] for name in Row._fields[:-2])}, {among}"
+        "  FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS wanted (tenant_id, operation_id, n)"
+        f" JOIN {table.name} t ON {same}"
+    )
+    settings: Mapping[str, str] = (OF_VIEW if table.is_view else _BY_KEY) | table.settings
+    found = source.read(statement, [list(column) for column in zip(*keys, strict=True)], settings) if keys else []
+    return [_row(values) for values in found]
+
+
+def _row(values: tuple[Any, ...]) -> Row:
+    return Row._make((*values[:3], *map(bounded_time, values[3:5]), *values[5:]))
+
+
+def bounded_time(seconds: float | str | None) -> float | None:
+    """Return Unix seconds within the years that both PostgreSQL and Python can show."""
+    return None if seconds is None else min(max(float(seconds), _EARLIEST), _LATEST)

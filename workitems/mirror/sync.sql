@@ -1,0 +1,373 @@
+-- The sync's side of the mirror: it stores what was read in the team's table (store.py). All times are by this server's
+-- clock. `read_at` is a moment before the reading began: whatever was written since then is newer, and stays.
+
+-- A row of the team's table, as store.py sends it. A row that has vanished has only its key and the state `gone`.
+CREATE TYPE fencewatch.read_row AS (
+    tenant_id text, operation_id text, item_operation text, state text, fence bigint, attempts int, max_attempts int,
+    lease_owner text, lease_expires_at timestamptz, updated_at timestamptz, outcome_code text, payload_hash bytea,
+    payload_ref text, job_type text, was_claimed boolean, version bigint, is_shared boolean);
+
+-- The attachment's mapping, and the versions of the rows that a scan expects to find.
+CREATE OR REPLACE FUNCTION fencewatch.mirror_names() RETURNS jsonb
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT a.names FROM fencewatch.attachment a $$;
+
+CREATE OR REPLACE FUNCTION fencewatch.mirrored_versions() RETURNS bigint[]
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT coalesce(array_agg(m.version), '{}') FROM fencewatch.mirrored_row m WHERE m.is_open AND NOT m.is_shared
+$$;
+
+-- The rows to look up by key after a scan that has not met these versions. Rows that share an identity always are.
+CREATE OR REPLACE FUNCTION fencewatch.missed_rows(versions bigint[])
+RETURNS TABLE (tenant_id text, operation_id text, item_operation text, state text, is_kept boolean)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT m.tenant_id, m.operation_id, coalesce(m.item_operation, m.operation_id),
+           (SELECT w.state FROM fencewatch.work_item w
+             WHERE (w.tenant_id, w.operation_id) = (m.tenant_id, coalesce(m.item_operation, m.operation_id))),
+           m.is_kept
+      FROM (SELECT o.* FROM fencewatch.mirrored_row o JOIN unnest(versions) v ON v = o.version
+             WHERE o.is_open AND NOT o.is_shared
+             UNION ALL
+            SELECT * FROM fencewatch.mirrored_row o WHERE o.is_open AND o.is_shared) m
+$$;
+
+-- A number that rises when others move an item's row, and after a restore. Forms carry it, since the fence may stay.
+CREATE OR REPLACE FUNCTION fencewatch.revision_of(of_item bytea) RETURNS bigint
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT m.moves::bigint + a.resumes
+      FROM fencewatch.attachment a, fencewatch.work_item w
+      JOIN fencewatch.mirrored_row m ON m.item_id = w.item_id
+     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
+       AND (session_user <> 'fencewatch_web' OR fencewatch.context_sees(w.tenant_digest))
+$$;
+
+-- An item's key in the team's table, and whether it has another revision by now.
+CREATE OR REPLACE FUNCTION fencewatch.mirrored_key(of_item bytea, revision bigint)
+RETURNS TABLE (item_id bigint, tenant_id text, operation_id text, item_operation text, has_moved boolean)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT m.item_id, m.tenant_id, m.operation_id, w.operation_id,
+           coalesce(fencewatch.revision_of(of_item) <> revision, false)
+      FROM fencewatch.work_item w
+      JOIN fencewatch.mirrored_row m ON m.item_id = w.item_id
+     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
+$$;
+
+-- Create those of the team's tenants that are new.
+CREATE OR REPLACE FUNCTION fencewatch.admit_mirrored_tenants(ids text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    new_id text;
+BEGIN
+    FOR new_id IN SELECT DISTINCT i FROM unnest(ids) i
+                   WHERE i IS NOT NULL AND NOT EXISTS (SELECT FROM fencewatch.tenant t WHERE t.tenant_id = i)
+                   ORDER BY i LOOP
+        PERFORM fencewatch.add_tenant(new_id, '', p[1], p[2]) FROM fencewatch.random_pads() p;
+    END LOOP;
+END $$;
+
+-- Create the job types that a column of the team's table names, up to 500. Until a file declares one, it has the
+-- defaults of a foreign job type, which assume the worst.
+CREATE OR REPLACE FUNCTION fencewatch.admit_mirrored_types(names text[]) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.put_foreign_type(fencewatch.undeclared_type(n.name))
+      FROM (SELECT DISTINCT name FROM unnest(names) name
+             WHERE name <> '' AND NOT EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = name.name)
+             ORDER BY name
+             LIMIT greatest(0, 500 - (SELECT count(*) FROM fencewatch.job_type))) n
+$$;
+
+-- Store rows of the team's table, and return how many of them had moved without a new state or fence. A locked
+-- item, and one with an open intent, is left to the next scan. An action that holds the row's lock in the team's table
+-- names its item in `awaited`, and so waits for the action before it.
+CREATE OR REPLACE FUNCTION fencewatch.take_read_rows(rows jsonb, read_at timestamptz, awaited bytea DEFAULT NULL) RETURNS int
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' SET jit = off
+SET enable_seqscan = off AS $$
+DECLARE
+    a fencewatch.attachment := (SELECT t FROM fencewatch.attachment t);
+    given fencewatch.read_row[] := ARRAY(SELECT r FROM jsonb_populate_recordset(NULL::fencewatch.read_row, rows) r);
+    found record;
+    unmarked int := 0;
+BEGIN
+    IF a.only_row IS NULL THEN
+        RAISE EXCEPTION 'this database mirrors no table' USING ERRCODE = 'FW002';
+    END IF;
+    PERFORM FROM fencewatch.work_item w
+      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(awaited)) FOR UPDATE;
+    PERFORM fencewatch.admit_mirrored_tenants(array_agg(DISTINCT r.tenant_id)),
+            fencewatch.admit_mirrored_types(array_agg(DISTINCT r.job_type))
+       FROM unnest(given) r;
+    PERFORM set_config('fencewatch.syncs', 'on', true);
+    FOR found IN SELECT r, w.item AS was
+                   FROM unnest(given) r
+                  CROSS JOIN LATERAL (SELECT i AS item FROM fencewatch.work_item i
+                                       WHERE (i.tenant_id, i.operation_id) = (r.tenant_id, r.item_operation)
+                                         FOR UPDATE SKIP LOCKED) w LOOP
+        unmarked := unmarked + fencewatch.take_known_row(found.r, found.was, read_at, a)::int;
+    END LOOP;
+    PERFORM fencewatch.take_new_rows(given, read_at, a);
+    PERFORM set_config('fencewatch.syncs', '', true);
+    RETURN unmarked;
+END $$;
+
+-- The job type of a row: the one that its column names, or else the one with its prefixes.
+CREATE OR REPLACE FUNCTION fencewatch.type_of_read_row(r fencewatch.read_row, a fencewatch.attachment) RETURNS text
+LANGUAGE sql STABLE
+RETURN CASE WHEN a.names -> 'columns' ->> 'job_type' <> ''
+            THEN coalesce((SELECT t.name FROM fencewatch.job_type t WHERE t.name = r.job_type), 'legacy')
+            ELSE fencewatch.type_of_row(r.operation_id, r.payload_ref) END;
+
+-- The earliest time at which a row's claim can have begun. A claim need not set updated_at, but one that the last scan
+-- did not show began after that scan.
+CREATE OR REPLACE FUNCTION fencewatch.claim_of_read_row(
+    r fencewatch.read_row, read_at timestamptz, a fencewatch.attachment)
+RETURNS timestamptz
+LANGUAGE sql IMMUTABLE
+RETURN CASE WHEN r.state = 'claimed'
+            THEN greatest(least(r.updated_at, read_at), CASE WHEN a.is_complete THEN a.scanned_at END) END;
+
+CREATE OR REPLACE FUNCTION fencewatch.needs_operator(state text, lease_until timestamptz, clock timestamptz)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE
+RETURN state IN ('unknown', 'quarantined') OR state = 'claimed' AND (lease_until >= clock) IS NOT TRUE;
+
+-- Insert the rows that have no item yet. A claim without a lease counts as stalled.
+CREATE OR REPLACE FUNCTION fencewatch.take_new_rows(
+    given fencewatch.read_row[], read_at timestamptz, a fencewatch.attachment)
+RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    WITH new_row AS MATERIALIZED (
+        SELECT r.*, r AS whole, least(r.updated_at, read_at) AS seen_at,
+               fencewatch.needs_operator(r.state, r.lease_expires_at, read_at) AS is_kept
+          FROM unnest(given) r
+         WHERE r.state <> 'gone'
+           AND (SELECT true FROM fencewatch.work_item w
+                 WHERE (w.tenant_id, w.operation_id) = (r.tenant_id, r.item_operation)) IS NULL),
+    item AS (
+        INSERT INTO fencewatch.work_item (
+            tenant_id, operation_id, payload_hash, payload_ref, job_type, state, fence, attempts, max_attempts,
+            lease_owner, lease_expires_at, outcome_code, updated_at, available_at, enqueued_at, claimed_at,
+            foreign_claimed, effect_system, enqueue_timeline, timeline_shift, op_digest, tenant_digest,
+            digest_key_version)
+        SELECT n.tenant_id, n.item_operation, n.payload_hash, n.payload_ref, fencewatch.type_of_read_row(n.whole, a),
+               n.state, n.fence, n.attempts, n.max_attempts, n.lease_owner,
+               CASE WHEN n.state = 'claimed' THEN coalesce(n.lease_expires_at, n.seen_at - interval '1 ms') END,
+               n.outcome_code, coalesce(n.updated_at, read_at), n.seen_at, n.seen_at,
+               fencewatch.claim_of_read_row(n.whole, read_at, a), n.was_claimed,
+               CASE WHEN n.was_claimed THEN '?' ELSE '' END, fencewatch.timeline(),
+               (n.fence >> 32) - fencewatch.timeline(),
+               fencewatch.item_digest(k.inner_pad, k.outer_pad, n.tenant_id, n.item_operation), t.tenant_digest,
+               k.version
+          FROM new_row n
+          JOIN fencewatch.tenant t USING (tenant_id)
+         CROSS JOIN LATERAL (SELECT * FROM fencewatch.tenant_key y WHERE y.tenant_id = n.tenant_id
+                              ORDER BY y.version DESC LIMIT 1) k
+        ON CONFLICT DO NOTHING
+        RETURNING *),
+    made AS MATERIALIZED (
+        SELECT i.*, n.operation_id AS their_operation, n.version, n.lease_expires_at AS lease_until, n.is_shared,
+               n.is_kept
+          FROM item i JOIN new_row n ON (n.tenant_id, n.item_operation) = (i.tenant_id, i.operation_id)),
+    keys AS (
+        INSERT INTO fencewatch.item_key (op_digest, tenant_digest, tenant_id, operation_id)
+        SELECT m.op_digest, m.tenant_digest, m.tenant_id, m.operation_id FROM made m),
+    events AS (
+        INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_after, fence, attempts, worker,
+                                           outcome_code, job_type, part)
+        SELECT m.item_id, m.tenant_digest, 'seen', m.state, m.fence, m.attempts, m.lease_owner, m.outcome_code,
+               m.job_type, (SELECT fencewatch.open_part())
+          FROM made m
+         WHERE m.is_kept)
+    INSERT INTO fencewatch.mirrored_row (item_id, tenant_id, operation_id, item_operation, version, fence, lease_until,
+                                         is_open, is_shared, is_kept, written_at)
+    SELECT m.item_id, m.tenant_id, m.their_operation, nullif(m.operation_id, m.their_operation), m.version, m.fence,
+           m.lease_until, m.state <> 'succeeded', m.is_shared, m.is_kept, clock_timestamp()
+      FROM made m
+$$;
+
+-- Bring a locked item up to date with its row. Return true if the row has moved without a new state or fence.
+CREATE OR REPLACE FUNCTION fencewatch.take_known_row(
+    r fencewatch.read_row, was fencewatch.work_item, read_at timestamptz, a fencewatch.attachment)
+RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    m fencewatch.mirrored_row;
+    item fencewatch.work_item := was;
+    is_heartbeat boolean;
+BEGIN
+    SELECT * INTO m FROM fencewatch.mirrored_row o WHERE o.item_id = was.item_id;
+    IF m.written_at >= read_at OR (m.version, m.is_shared) IS NOT DISTINCT FROM (r.version, r.is_shared)
+       OR EXISTS (SELECT FROM fencewatch.intent i WHERE i.item_id = was.item_id) THEN
+        RETURN false;
+    END IF;
+    is_heartbeat := was.state = 'claimed'
+                    AND (was.state, was.fence, was.attempts, was.lease_owner, was.payload_hash)
+                        IS NOT DISTINCT FROM (r.state, r.fence, r.attempts, r.lease_owner, r.payload_hash);
+    IF r.state = 'gone' THEN
+        UPDATE fencewatch.work_item w SET state = 'gone', closed = false, lease_expires_at = NULL, updated_at = read_at
+         WHERE (w.tenant_id, w.operation_id) = (was.tenant_id, was.operation_id)
+        RETURNING * INTO item;
+    ELSE
+        UPDATE fencewatch.work_item w
+           SET (payload_hash, payload_ref, state, fence, attempts, max_attempts, lease_owner, outcome_code)
+             = (r.payload_hash, r.payload_ref, r.state, r.fence, r.attempts, r.max_attempts, r.lease_owner,
+                r.outcome_code),
+               job_type = fencewatch.type_of_read_row(r, a),
+               lease_expires_at = CASE WHEN r.state = 'claimed'
+                                       THEN coalesce(r.lease_expires_at, least(r.updated_at, read_at) - interval '1 ms')
+                                  END,
+               -- The settle time counts from here, so a move that left updated_at alone counts as new.
+               updated_at = CASE WHEN r.updated_at > was.updated_at THEN r.updated_at
+                                 WHEN is_heartbeat THEN was.updated_at
+                                 ELSE read_at END,
+               available_at = least(r.updated_at, read_at),
+               claimed_at = CASE WHEN is_heartbeat THEN was.claimed_at
+                                 ELSE fencewatch.claim_of_read_row(r, read_at, a) END,
+               foreign_claimed = was.foreign_claimed OR r.was_claimed,
+               effect_system = CASE WHEN was.foreign_claimed OR r.was_claimed THEN '?' ELSE '' END,
+               closed = was.closed AND (r.state, r.fence) = (was.state, was.fence),
+               cleared_for_attempt = NULL,
+               unspent_attempts = least(was.unspent_attempts, r.attempts),
+               enqueue_timeline = fencewatch.timeline(),
+               timeline_shift = (r.fence >> 32) - fencewatch.timeline()
+         WHERE (w.tenant_id, w.operation_id) = (was.tenant_id, was.operation_id)
+        RETURNING * INTO item;
+    END IF;
+    m.is_kept := m.is_kept
+                 OR fencewatch.needs_operator(item.state, item.lease_expires_at, read_at)
+                 -- The pages have shown it as stalled.
+                 OR was.state = 'claimed'
+                    AND least(was.lease_expires_at,
+                              was.claimed_at + (SELECT make_interval(secs => t.progress_seconds)
+                                                  FROM fencewatch.job_type t WHERE t.name = was.job_type))
+                        < coalesce(a.scanned_at, '-infinity');
+    UPDATE fencewatch.mirrored_row o
+       SET version = r.version, fence = item.fence, lease_until = coalesce(r.lease_expires_at, o.lease_until),
+           is_open = r.state NOT IN ('succeeded', 'gone'), is_shared = r.is_shared, is_kept = m.is_kept,
+           moves = o.moves + (NOT is_heartbeat)::int, written_at = clock_timestamp()
+     WHERE o.item_id = was.item_id;
+    IF is_heartbeat THEN
+        RETURN false;
+    END IF;
+    IF m.is_kept THEN
+        INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts,
+                                           worker, outcome_code, job_type, part)
+        VALUES (item.item_id, item.tenant_digest, 'seen', was.state, item.state, item.fence, item.attempts,
+                item.lease_owner, item.outcome_code, item.job_type, fencewatch.open_part());
+    END IF;
+    PERFORM fencewatch.void_for_row(item);
+    IF item.fence < was.fence AND was.state <> 'gone' AND NOT m.is_shared AND NOT r.is_shared THEN
+        PERFORM fencewatch.suspend_mirror('the fence of a row went back');
+    END IF;
+    RETURN (item.state, item.fence) = (was.state, was.fence);
+END $$;
+
+-- Remove the items that never needed an operator, and are no longer listed: those with these keys, and all finished
+-- ones but the newest 200, at which somebody may still be looking.
+CREATE OR REPLACE FUNCTION fencewatch.drop_passed(tenants text[], operations text[], read_at timestamptz) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+    PERFORM set_config('fencewatch.syncs', 'on', true);
+    WITH named (tenant_id, operation_id) AS (
+        SELECT * FROM unnest(tenants, operations)
+         UNION
+        (SELECT m.tenant_id, coalesce(m.item_operation, m.operation_id) FROM fencewatch.mirrored_row m
+          WHERE NOT m.is_open AND NOT m.is_kept
+          ORDER BY m.written_at DESC
+         OFFSET 200)),
+    locked AS MATERIALIZED (
+        SELECT w.item_id, w.tenant_id, w.operation_id, w.op_digest
+          FROM named n
+         CROSS JOIN LATERAL (SELECT * FROM fencewatch.work_item i
+                              WHERE (i.tenant_id, i.operation_id) = (n.tenant_id, n.operation_id)
+                                FOR UPDATE SKIP LOCKED) w),
+    passed AS (
+        DELETE FROM fencewatch.mirrored_row m USING locked l
+         WHERE m.item_id = l.item_id AND NOT m.is_kept AND m.written_at < read_at
+        RETURNING l.*),
+    keys AS (
+        DELETE FROM fencewatch.item_key k USING passed p WHERE k.op_digest = p.op_digest)
+    DELETE FROM fencewatch.work_item w USING passed p
+     WHERE (w.tenant_id, w.operation_id) = (p.tenant_id, p.operation_id);
+    PERFORM set_config('fencewatch.syncs', '', true);
+END $$;
+
+-- Store the status of a scan, and its counts by tenant, state and flaw. Of the states in `cut`, the rows that the
+-- mirror lacks are counted as `unlisted`. A partial scan never replaces a complete one, nor an older scan a newer one.
+CREATE OR REPLACE FUNCTION fencewatch.take_scan(status jsonb, counts jsonb, cut text[]) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+DECLARE
+    s fencewatch.attachment := jsonb_populate_record(NULL::fencewatch.attachment, status);
+BEGIN
+    UPDATE fencewatch.attachment a
+       SET (table_name, absent, hides_rows, has_index, index_statement, scanned_at, lag_seconds, took_seconds, share,
+            is_complete, fault)
+         = (s.table_name, s.absent, s.hides_rows, s.has_index, s.index_statement, s.scanned_at, s.lag_seconds,
+            s.took_seconds, s.share, s.is_complete, ''),
+           read_only = CASE WHEN a.is_temporary THEN a.read_only ELSE s.read_only END
+     WHERE (s.is_complete OR NOT a.is_complete)
+       AND (a.scanned_at > s.scanned_at + make_interval(secs => s.lag_seconds)
+            AND a.scanned_at < clock_timestamp()) IS NOT TRUE;
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+    PERFORM fencewatch.admit_mirrored_tenants(ARRAY(SELECT c ->> 'tenant_id' FROM jsonb_array_elements(counts) c));
+    DELETE FROM fencewatch.mirror_count;
+    WITH counted AS MATERIALIZED (
+        SELECT t.tenant_digest, c.state, c.flaw, c.items, c.oldest_at
+          FROM jsonb_to_recordset(counts) AS c (tenant_id text, state text, flaw text, items bigint,
+                                                oldest_at timestamptz)
+          LEFT JOIN fencewatch.tenant t USING (tenant_id))
+    INSERT INTO fencewatch.mirror_count
+    SELECT * FROM counted c WHERE c.flaw <> ''
+     UNION ALL
+    SELECT u.tenant_digest, u.state, 'unlisted', sum(u.items), min(u.oldest_at)
+      FROM (SELECT c.tenant_digest, c.state, c.items, c.oldest_at FROM counted c
+             WHERE c.state = ANY (cut) AND c.flaw NOT IN ('unmapped', 'no_key')
+             UNION ALL
+            SELECT w.tenant_digest, w.state, -1, NULL FROM fencewatch.work_item w
+             WHERE w.state = 'queued' AND 'queued' = ANY (cut)
+             UNION ALL
+            SELECT w.tenant_digest, w.state, -1, NULL FROM fencewatch.work_item w
+             WHERE w.state = 'failed_terminal' AND 'failed_terminal' = ANY (cut)
+               AND (w.closed OR NOT w.closed)) u   -- each half has its index
+     GROUP BY u.tenant_digest, u.state
+    HAVING sum(u.items) > 0;
+END $$;
+
+-- Store why the table cannot be read. If the mapping no longer fits it, no action is offered either.
+CREATE OR REPLACE FUNCTION fencewatch.take_fault(cause text, stops_actions boolean) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    UPDATE fencewatch.attachment a
+       SET fault = cause, read_only = CASE WHEN stops_actions AND NOT a.is_temporary THEN cause ELSE a.read_only END
+$$;
+
+-- Store why an action has found the table read-only, before the next scan does.
+CREATE OR REPLACE FUNCTION fencewatch.take_read_only(cause text) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s'
+AS $$ UPDATE fencewatch.attachment a SET read_only = cause WHERE NOT a.is_temporary AND cause <> '' $$;
+
+-- Refresh the planner's statistics after many new rows. Autovacuum would come a minute later.
+CREATE OR REPLACE FUNCTION fencewatch.analyze_mirror() RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET default_statistics_target = 10 AS $$
+BEGIN
+    IF EXISTS (SELECT FROM fencewatch.attachment) THEN
+        ANALYZE (SKIP_LOCKED) fencewatch.work_item, fencewatch.item_key, fencewatch.mirrored_row, fencewatch.tenant,
+            fencewatch.tenant_key;
+    END IF;
+END $$;
+
+ALTER TABLE mirrored_row ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+ALTER TABLE mirror_count ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY owner_all ON mirrored_row TO fencewatch_owner USING (true) WITH CHECK (true);
+CREATE POLICY owner_all ON mirror_count TO fencewatch_owner USING (true) WITH CHECK (true);
+CREATE POLICY web_by_context ON mirror_count FOR SELECT TO fencewatch_web
+    USING ((SELECT fencewatch.context_sees_all())
+           OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
+GRANT SELECT ON mirror_count, attachment TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.revision_of TO fencewatch_web;
+GRANT SELECT (scanned_at) ON attachment TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION
+    fencewatch.mirror_names, fencewatch.mirrored_versions, fencewatch.missed_rows, fencewatch.mirrored_key,
+    fencewatch.take_read_rows, fencewatch.drop_passed, fencewatch.take_scan, fencewatch.take_fault,
+    fencewatch.take_read_only, fencewatch.analyze_mirror
+    TO fencewatch_keeper;
