@@ -63,7 +63,7 @@ def effect_of(request: Request) -> str:
 @register.filter
 def caution(item: Row, verb: str) -> str:
     """Return the warning to show before performing an action on this item, or ""."""
-    return item.facts.caution(verb, claims=item.attempts)
+    return item.facts.caution(verb, claims=item.attempts, begun=item.begun)
 
 
 @register.filter

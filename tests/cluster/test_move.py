@@ -13,9 +13,9 @@ from fencewatch.workitems.cluster.moving.move import Move
 from fencewatch.workitems.cluster.moving.session import NotMoved, session
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.db import shards
+from fencewatch.workitems.db.begun import FAILED_OVER
 from fencewatch.workitems.db.guards import drift
 from fencewatch.workitems.errors import LivesElsewhere, OwnershipLost
-from fencewatch.workitems.queries.scope import FAILED_OVER
 from fencewatch.workitems.states import State
 from tests.cluster.moving import NORTH, SOUTH, contents, fill_every_table, homes, move, rotate, unknown
 from tests.factories import batches

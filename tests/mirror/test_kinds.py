@@ -4,10 +4,9 @@ import subprocess
 from typing import Any
 
 import pytest
-from django.db import connections, migrations, models
+from django.db import ConnectionHandler, migrations, models
 from django.db.migrations.state import ProjectState
 from django.test import override_settings
-from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.dashboard.embedded.postgres import _postgres_binaries
 from fencewatch.workitems.mirror.rows import look_up
@@ -110,10 +109,9 @@ def test_they_do_on_a_table_that_a_migration_of_django_made(team: Team, attach) 
         migrations.AddField("WorkItem", "priority", models.IntegerField(default=0)),
         migrations.AddIndex("WorkItem", models.Index(fields=["state"], name="by_state")),
     ]
-    django = connections["keeper"].copy()
-    at = conninfo_to_dict(team.superuser.info.dsn)
-    django.settings_dict |= {"NAME": at["dbname"], "USER": at["user"], "PASSWORD": team.superuser.info.password}
-    django.settings_dict["OPTIONS"] = {"options": "-c search_path=public"}
+    info = team.superuser.info
+    at = {"NAME": info.dbname, "USER": info.user, "PASSWORD": info.password, "HOST": info.host, "PORT": info.port}
+    django = ConnectionHandler({"default": {}, "shop": {"ENGINE": "django.db.backends.postgresql", **at}})["shop"]
 
     def migrate(migration: migrations.Migration, state: ProjectState) -> ProjectState:
         with override_settings(DATABASE_ROUTERS=[]), django.schema_editor(atomic=False) as editor:

@@ -97,7 +97,7 @@ def test_such_an_approval_is_bound_to_fence_and_hash(foreign, superuser, tenant,
     assert row(tenant)["state"] == "quarantined"
 
 
-def test_a_checked_payload_takes_one_person_and_is_never_approved_by_itself(foreign, superuser, tenant, pia):
+def test_a_checked_payload_is_never_approved_by_itself(foreign, superuser, tenant, pia, paul):
     digest = quarantined_by(foreign, tenant)
     age_items(superuser, seconds=30 * 86400)
     declare({"reads_payloads": True})
@@ -106,7 +106,7 @@ def test_a_checked_payload_takes_one_person_and_is_never_approved_by_itself(fore
     assert answer_check(job_type="payouts")
     assert (checks_started(), row(tenant)["state"]) == (0, "quarantined")
     assert act(pia, "replace", digest, seen(tenant)).because == "foreign_payloads"
-    assert act(pia, "approve", digest, seen(tenant)).outcome == "applied"
+    assert decide(paul, request_verb(pia, "approve", tenant)).outcome == "applied"
 
 
 @pytest.mark.parametrize("name", ["payouts", "other"])
@@ -295,15 +295,11 @@ def test_the_regular_work_for_foreign_rows_does_not_read_the_whole_table(tenants
         assert pages < 1500, call
 
 
-@pytest.mark.parametrize(
-    ("target", "because"), [({}, "second_person_needed"), ({"target": "B"}, None), (DROPS_REPEATS, None)]
-)
-def test_a_clean_check_does_not_let_one_person_repeat_an_earlier_attempt(
-    foreign, superuser, tenant, pia, target, because
-):
+@pytest.mark.parametrize("target", [{}, {"target": "B"}, DROPS_REPEATS])
+def test_a_clean_check_does_not_let_one_person_repeat_an_earlier_attempt(foreign, superuser, tenant, pia, target):
     declare({"reads_payloads": True} | target)
     claimed_by(foreign, tenant)
     let_leases_run_out(superuser)
     digest = quarantined_by(foreign, tenant)
     check_payload_now(pia, digest, tenant, job_type="payouts")
-    assert act(pia, "approve", digest, seen(tenant)).because == because
+    assert act(pia, "approve", digest, seen(tenant)).because == "second_person_needed"

@@ -141,14 +141,14 @@ def _without_progress(at: datetime.datetime | None) -> Q:
 
 
 def _started() -> Q:
-    """Return an ORM filter for claimed items of target type D whose handler has started (in SQL: `scope.STARTED`)."""
+    """Return an ORM filter for claimed items of target type D whose handler has started (in SQL: `begun.STARTED`)."""
     return Q(
         state=State.CLAIMED.value, waiting_in_worker=False, registered__target__isnull=False, registered__target="D"
     )
 
 
 def _failed_over() -> Q:
-    """Return an ORM filter for items with a claim that a failover may have erased (in SQL: `scope.FAILED_OVER`)."""
+    """Return an ORM filter for items with a claim that a failover may have erased (in SQL: `begun.FAILED_OVER`)."""
     # An unregistered job type may have had any target, so it is not exempt.
     open_states = (State.QUEUED.value, State.CLAIMED.value)
     claimed_under = F("fence").bitrightshift(32) - F("timeline_shift")

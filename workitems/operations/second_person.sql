@@ -18,20 +18,22 @@ $$;
 -- - for a redrive where nothing prevents a duplicate: types D and F (even if the job type has moved since), a provider
 -- that may not deduplicate, or a job that may have acted outside `work`;
 -- - for a manual verdict that contradicts the target system, or a replacement that could repeat an earlier effect;
--- - with foreign workers, for approving an unchecked payload, and for a redrive or an approval after an earlier claim
--- if the target would not deduplicate. A pre-adoption row shows only its last change, so its key may be of any age.
+-- - with foreign workers, which do not reconcile before they act: for approving an unchecked payload or an item that
+-- the dashboard shows as "May have acted" (db/begun.py), and for a redrive if the target would not deduplicate.
+-- A pre-adoption row shows only its last change, so its key may be of any age.
 CREATE OR REPLACE FUNCTION fencewatch.takes_two(of_verb text, w fencewatch.work_item) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce((SELECT t.second_person ? of_verb
                             OR of_verb = 'redrive' AND (t.target IN ('D', 'F') OR t.drops_repeats IS FALSE)
                             OR of_verb = 'approve' AND fencewatch.has_unread_payloads(t)
                             OR t.declared_at IS NOT NULL
-                               AND (of_verb = 'redrive' OR of_verb = 'approve' AND w.attempts > 1)
+                               AND of_verb = 'redrive'
                                AND (t.target = 'D' OR fencewatch.key_is_forgotten(w, t)
                                     OR t.target = 'C' AND w.enqueued_at <= (SELECT flipped_at FROM fencewatch.adoption))
                        FROM fencewatch.job_type t
                       WHERE t.name = w.job_type), false)
         OR of_verb = 'redrive' AND (w.effect_system ~ '^[DF]( |$)' OR w.effect_system = '?' AND NOT w.foreign_claimed)
+        OR of_verb = 'approve' AND fencewatch.is_foreign(w.job_type) AND fencewatch.is_begun(w)
         OR of_verb = 'verdict' AND fencewatch.system_denies(w)
         OR of_verb = 'replace' AND w.state = 'failed_terminal'
            AND (fencewatch.late_outcome_of(w.item_id) IN ('complete', CASE WHEN w.closed THEN 'park' END)) IS TRUE

@@ -183,10 +183,11 @@ def refusals(verbs: Sequence[str], *, job_type: str) -> Mapping[str, str | None]
 
 
 def permitted(verbs: Sequence[str]) -> set[str]:
-    """Return those of the actions in `verbs` that this user's roles permit in at least one tenant."""
+    """Return those of the actions in `verbs` that this user's roles permit in any tenant. A read-only mirror has none."""
     asked = (
         "SELECT DISTINCT r.verb FROM fencewatch.verb_right r JOIN fencewatch.membership m USING (role)"
         " WHERE r.verb = ANY (%(verbs)s::text[]) AND m.user_id = (SELECT fencewatch.context_user())"
+        " AND NOT EXISTS (SELECT FROM fencewatch.attachment a WHERE a.read_only <> '')"
     )
     return {verb for (verb,) in fetch_all(asked, {"verbs": list(verbs)}, using=DASHBOARD)}
 

@@ -21,8 +21,8 @@ _MAY_BE_ALIVE = (
     " system."
 )
 _EARLIER = (
-    "An attempt before the one that quarantined it may have acted. Look it up in the other system first. If it"
-    " happened, reject it: it becomes unknown, and a reconcile ends it."
+    "It may have acted before it was quarantined. Look it up in the other system first. If it happened, reject it: it"
+    " becomes unknown, and a reconcile ends it."
 )
 
 
@@ -101,13 +101,14 @@ class JobFacts:
         """True if nothing is known to deduplicate a repeated call to the target."""
         return self.target in (Target.D, Target.F) or self.drops_repeats is False
 
-    def caution(self, verb: str, *, claims: int = 2) -> str:
+    def caution(self, verb: str, *, claims: int = 2, begun: bool = True) -> str:
         """Return the warning to show before an action on an item of this job type, or an empty string.
 
-        `claims` is how often the item was claimed. For a batch, leave the default, which assumes repeated claims.
+        `claims` is how often the item was claimed, and `begun` whether it may have acted. For a batch, leave the
+        defaults, which assume both.
         """
         if verb == "approve":
-            is_unsafe = self.is_foreign and self.target in (Target.C, Target.D) and claims > 1
+            is_unsafe = self.is_foreign and self.target in (Target.C, Target.D) and begun
             return " ".join([_UNREAD] * self.has_unread_payloads + [_EARLIER] * is_unsafe)
         if not self.can_repeat or not claims:
             return ""

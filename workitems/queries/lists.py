@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.begun import BEGUN
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, statements
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries import error_filter, past
@@ -17,7 +18,6 @@ from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import (
     ANY_TIME,
     ATTEMPTS,
-    BEGUN,
     CAP,
     CLOSED,
     OPEN,

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.begun import BEGUN
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, statements
 from fencewatch.workitems.queries.causes import Waiting, causes
 from fencewatch.workitems.queries.cursors import BadCursor
@@ -22,7 +23,6 @@ from fencewatch.workitems.queries.rates import Rates, rates
 from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
 from fencewatch.workitems.queries.rows import Row, spell
 from fencewatch.workitems.queries.scope import (
-    BEGUN,
     CAP,
     LAPSED,
     STALLED,

@@ -158,8 +158,8 @@ class Row:
 
     @property
     def begun(self) -> bool:
-        """True if the item may have had an effect on its target."""
-        return self.effect_fence is not None or self.foreign_claimed or self.started or self.failed_over
+        """True if the item may have had an effect on its target. Approving it then needs two users."""
+        return bool(self.stored.begun)
 
     @property
     def started(self) -> bool:

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal
 
+from fencewatch.workitems.db.begun import BEGUN
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.queries.cause_labels import NO_CODE
 from fencewatch.workitems.states import State
@@ -38,22 +39,7 @@ _PROGRESS_DUE = (
 WITHOUT_PROGRESS = f"i.lease_expires_at >= %(at)s AND NOT i.waiting_in_worker AND {_PROGRESS_DUE} < %(at)s"
 STALLED_SINCE = f"CASE WHEN {LAPSED} THEN i.lease_expires_at ELSE {_PROGRESS_DUE} END"
 STALLED = f"({LAPSED} OR {WITHOUT_PROGRESS})"
-# A failover may have lost a claim: the timeline has changed since the enqueue, and two users have not confirmed that it
-# was lossless. Types A and E are exempt; a type A effect is lost together with its claim.
-FAILED_OVER = (
-    "((i.fence > 0 AND (i.fence >> 32) - i.timeline_shift <> i.enqueue_timeline"
-    " AND NOT fencewatch.nothing_lost(i.enqueue_timeline, (i.fence >> 32) - i.timeline_shift)"
-    " OR i.state IN ('queued', 'claimed')"
-    " AND i.enqueue_timeline <> ALL ((SELECT fencewatch.safe_timelines())::bigint[]))"
-    " AND (SELECT j.target FROM fencewatch.job_type j WHERE j.name = i.job_type) IN ('A', 'E') IS NOT TRUE)"
-)
-# A type D item counts as begun once its handler starts, since nobody can tell later whether it acted.
-STARTED = (
-    "(i.state = 'claimed' AND NOT i.waiting_in_worker"
-    " AND (SELECT j.target FROM fencewatch.job_type j WHERE j.name = i.job_type) IS NOT DISTINCT FROM 'D')"
-)
 BECAUSE = f"CASE WHEN i.outcome_code IS NULL THEN '{NO_CODE}' ELSE i.outcome_code END"  # as in the indexes
-BEGUN = f"(i.effect_fence IS NOT NULL OR i.foreign_claimed OR {STARTED} OR {FAILED_OVER})"
 # As lists show them: without claims that spent no attempt, such as one that only polls the provider.
 ATTEMPTS = f"(i.attempts - i.unspent_attempts - (i.state = 'claimed' AND {_PENDING} AND {STALLED} IS NOT TRUE)::int)"
 # With `=`, the planner would drop the tenant from the ORDER BY, and might read all tenants' items in the order of time.

@@ -6,24 +6,34 @@ from types import SimpleNamespace
 from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.begun import BEGUN, FAILED_OVER
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.models.work import Item
 from fencewatch.workitems.queries.limit_waits import limit_waits
 from fencewatch.workitems.queries.reading import select
-from fencewatch.workitems.queries.scope import FAILED_OVER, OPEN, WITHOUT_PROGRESS
+from fencewatch.workitems.queries.scope import OPEN, WITHOUT_PROGRESS
 from fencewatch.workitems.states import State
 
 _SHARED = [column.name for column in Item._meta.concrete_fields]
 _COLUMNS = ", ".join(f"i.{name}" for name in _SHARED)
 _NAMES = (
     *_SHARED,
-    *("priority", "archived_at", "label", "is_without_progress", "failed_over", "paused_since", "paused_until"),
+    *(
+        "priority",
+        "archived_at",
+        "label",
+        "is_without_progress",
+        "failed_over",
+        "begun",
+        "paused_since",
+        "paused_until",
+    ),
     "is_fence_old",  # for an unknown item: a later failover or restore may have lost a newer claim
 )
 _ROWS = f"""
 SELECT i.*, (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = i.tenant_digest),
-       (i.state = 'claimed' AND {WITHOUT_PROGRESS}) IS TRUE, {FAILED_OVER}, r.since, r.until,
+       (i.state = 'claimed' AND {WITHOUT_PROGRESS}) IS TRUE, {FAILED_OVER}, {BEGUN}, r.since, r.until,
        i.state = 'unknown'
        AND (i.fence >> 32) - i.timeline_shift <> ALL ((SELECT fencewatch.safe_timelines())::bigint[])
   FROM (SELECT {_COLUMNS}, i.claim_priority, NULL::timestamptz FROM fencewatch.work_item i

@@ -5,7 +5,7 @@
 -- read, from the two ends of an index range. Zero rows: nothing waits.
 WITH of_tenant AS (
     SELECT i.state, i.job_type, i.because, i.fault, i.tenant_digest, sum(i.items) AS items,
-           sum(i.items) FILTER (   -- as scope.BEGUN
+           sum(i.items) FILTER (   -- as BEGUN in db/begun.py
                WHERE i.is_stamped
                   OR i.fence_timeline <> i.enqueue_timeline
                      AND NOT fencewatch.nothing_lost(i.enqueue_timeline, i.fence_timeline)

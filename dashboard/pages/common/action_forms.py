@@ -110,9 +110,10 @@ def forms_of(
     def form(offer: Offer) -> ActionForm:
         is_request = offer.because == SECOND_PERSON_NEEDED
         subject = request_subject(item.full, offer.verb) if is_request else item.full
+        caution = item.facts.caution(offer.verb, claims=item.attempts, begun=item.begun)
         return ActionForm(
             verb=_MANUAL_RECONCILE if offer.verb == "verdict" and by_hand else VERBS[offer.verb],
-            caution=item.facts.caution(offer.verb, claims=item.attempts) if item.facts.is_foreign else "",
+            caution=caution if item.facts.is_foreign else "",
             why_not="" if is_request else _why_not(offer.because, item),
             until=offer.settles_at if offer.because in _SETTLING else None,
             token=token_for(user_id, "request" if is_request else offer.verb, subject, item.state, item.fence),

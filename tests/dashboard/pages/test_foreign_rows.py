@@ -12,8 +12,8 @@ from fencewatch.workitems.alerting.notifications.health import common_problems
 from fencewatch.workitems.onboarding.foreign.runner import Runner
 from fencewatch.workitems.readiness.doctor.workers import workers
 from tests.factories import batches
-from tests.factories.actions import act, answer_check, answer_waiting_run, seen
-from tests.factories.items import HASH, add_job_type, let_leases_run_out, row
+from tests.factories.actions import act, answer_check, answer_waiting_run, check_payload_now, seen
+from tests.factories.items import HASH, add_job_type, guard_off, let_leases_run_out, row
 from tests.factories.page_forms import decide_group, form_on, group_page, press, text
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.plain_worker import COMPLETE, INSERT, claimed_by, declare, quarantined_by, swept
@@ -22,6 +22,7 @@ from tests.factories.worker_reports import pass_minutes, report_work
 
 FROZEN = "may only be frozen"
 UNREAD = "Fencewatch could not read the payload"
+LOOK_IT_UP = "It may have acted before it was quarantined"
 
 
 @pytest.fixture
@@ -94,7 +95,6 @@ def test_both_persons_and_the_audit_log_learn_that_the_payload_was_not_read(fore
     paul = add_person("paul", tenant, role="approver")
     page = item_page(pia, tenant)
     assert UNREAD in text(page)
-    assert "An attempt before" not in text(page)
     assert HASH.hex()[:16] in text(page)
     assert form_on(page.content.decode(), "check") is None
     request = request_verb(pia, "approve", tenant)
@@ -131,7 +131,38 @@ def test_an_approval_warns_of_an_earlier_attempt(foreign, superuser, tenant, pia
     claimed_by(foreign, tenant)
     let_leases_run_out(superuser)
     quarantined_by(foreign, tenant)
-    assert "An attempt before the one that quarantined it may have acted" in text(item_page(pia, tenant))
+    assert LOOK_IT_UP in text(item_page(pia, tenant))
+
+
+@pytest.mark.parametrize(
+    ("definition", "change", "may_have_acted"),
+    [
+        ({}, "attempts = 1", True),
+        ({}, "attempts = 0", True),
+        ({"target": "A"}, "attempts = 1", True),
+        ({"target": "B"}, "attempts = 1", True),
+        ({"target": "C", "key_window_seconds": 86400}, "attempts = 1", True),
+        ({}, "foreign_claimed = false, enqueue_timeline = enqueue_timeline - 1", True),
+        ({}, "foreign_claimed = false, attempts = 0, fence = 0", False),
+    ],
+)
+def test_an_approval_takes_two_persons_exactly_if_the_page_says_may_have_acted(
+    foreign, superuser, tenant, pia, definition, change, may_have_acted
+):
+    declare({"reads_payloads": True} | definition)
+    digest = quarantined_by(foreign, tenant)
+    with guard_off(superuser):
+        superuser.execute(f"UPDATE work_item SET {change}")
+    assert superuser.execute("SELECT FROM adoption").rowcount == 0
+    check_payload_now(pia, digest, tenant, job_type="payouts")
+    page = text(item_page(pia, tenant))
+    assert ("May have acted" in page) == may_have_acted
+    assert act(pia, "approve", digest, seen(tenant)).because == ("second_person_needed" if may_have_acted else None)
+    assert (LOOK_IT_UP in page) == (may_have_acted and definition.get("target") not in ("A", "B"))
+    if may_have_acted:
+        paul = add_person("paul", tenant, role="approver")
+        assert decide(paul, request_verb(pia, "approve", tenant)).outcome == "applied"
+    assert row(tenant)["state"] == "queued"
 
 
 def test_overview_and_doctor_say_when_no_keeper_runs_the_file(superuser, ada):

@@ -195,6 +195,8 @@ def act_with_the_file(team: Team, ada: Person, ben: Person) -> None:
     shows(ada.find(strange).locator(".payload-check"), "Valid")
     ada.page.reload()
     ada.choose("Approve")
+    assert team.state(strange) == "quarantined"
+    ben.agree()
     team.wait_for(strange, "succeeded")
 
 

@@ -168,7 +168,7 @@ def test_the_page_says_why_a_store_did_not_answer_and_a_clean_check_allows_the_a
     system.answers(200, BODY)
     assert act(pia, "check", digest, seen(tenant)).outcome == "applied"
     until(running, lambda: len(checks(superuser)) == 2)
-    assert act(pia, "approve", digest, seen(tenant)).outcome == "applied"
+    assert act(pia, "approve", digest, seen(tenant)).because == "second_person_needed"
 
 
 def test_a_name_that_code_has_is_refused_before_any_change(read, superuser):

@@ -8,6 +8,7 @@ from django.db import connections, transaction
 from django.db.migrations.executor import MigrationExecutor
 from psycopg import ProgrammingError
 
+from fencewatch.workitems.db.begun import begun_function
 from fencewatch.workitems.db.guards import PACKAGE, backup, drift, execute_script, locks, rights, sql, versions
 from fencewatch.workitems.db.guards.dashboard_grants import dashboard_grants
 from fencewatch.workitems.db.statements import execute
@@ -143,7 +144,8 @@ def fingerprint() -> str:
     manifest = drift.MANIFEST.read_text(encoding="utf-8")
     # Each migration is followed by an install, which also removes what a backfill has set up.
     migrations = sorted(path.name for path in (PACKAGE / "migrations").glob("0*.py"))
-    texts = [verbs_function(), *(sql(name) for name in FILES), verb_functions_rights(), manifest, *migrations]
+    generated = [verbs_function(), begun_function(), verb_functions_rights()]
+    texts = [*generated, *(sql(name) for name in FILES), manifest, *migrations]
     return hashlib.sha256("\0".join(texts).encode()).hexdigest()
 
 
@@ -266,6 +268,7 @@ def install_while_written(cursor: Any) -> None:
     if _installed_version(cursor) is None:
         rights.give_first(cursor)
     execute_script(cursor, verbs_function())
+    execute_script(cursor, begun_function())
     for name in FILES[1:]:
         execute_script(cursor, _ON_ITEMS.sub("", sql(name)))
     execute_script(cursor, verb_functions_rights())
