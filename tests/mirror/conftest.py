@@ -4,6 +4,7 @@ import secrets
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -67,10 +68,10 @@ def watch_pages() -> Iterator[None]:
 @pytest.fixture
 def attach(team: Team, database: Database, source_at, tmp_path: Path) -> Iterator[Callable[..., Attached]]:
     """Attaches the team's table to the test's database, with `fencewatch attach`'s mapping options, and scans it once."""
-    with ExitStack() as stack:
+    with ExitStack() as stack, override_settings():
 
         def attach(*, url: str = team.url, may_update: bool = True, scans: bool = True, **options: Any) -> Attached:
-            stack.enter_context(override_settings(ATTACHED_URL=url))
+            settings.ATTACHED_URL = "" if options.get("is_temporary") else url
             attached = Attached(team, database, source_at(url), stack.enter_context(Mirror.connected()), tmp_path)
             attached.map(may_update=may_update, **options)
             if scans:
@@ -83,10 +84,4 @@ def attach(team: Team, database: Database, source_at, tmp_path: Path) -> Iterato
 @pytest.fixture
 def watch(attach) -> Callable[..., Attached]:
     """Like `attach`, as `fencewatch watch` does it."""
-
-    def watch(**options: Any) -> Attached:
-        attached = attach(is_temporary=True, may_update=False, **options)
-        settings.ATTACHED_URL = ""  # `attach` restores it
-        return attached
-
-    return watch
+    return partial(attach, is_temporary=True, may_update=False)

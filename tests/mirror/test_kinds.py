@@ -4,7 +4,7 @@ import subprocess
 from typing import Any
 
 import pytest
-from django.db import ConnectionHandler, migrations, models
+from django.db import ConnectionHandler, connections, migrations, models
 from django.db.migrations.state import ProjectState
 from django.test import override_settings
 
@@ -112,6 +112,7 @@ def test_they_do_on_a_table_that_a_migration_of_django_made(team: Team, attach) 
     info = team.superuser.info
     at = {"NAME": info.dbname, "USER": info.user, "PASSWORD": info.password, "HOST": info.host, "PORT": info.port}
     django = ConnectionHandler({"default": {}, "shop": {"ENGINE": "django.db.backends.postgresql", **at}})["shop"]
+    connections["shop"] = django
 
     def migrate(migration: migrations.Migration, state: ProjectState) -> ProjectState:
         with override_settings(DATABASE_ROUTERS=[]), django.schema_editor(atomic=False) as editor:
@@ -132,5 +133,6 @@ def test_they_do_on_a_table_that_a_migration_of_django_made(team: Team, attach) 
         migrate(second, state)
     finally:
         django.close()
+        del connections["shop"]
     attached.scan()
     attached.act("quarantined", "abandon")

@@ -48,7 +48,7 @@ class Watching:
 
 
 @pytest.fixture
-def watching(database: Database, watch, watch_pages: None) -> Watching:
+def watching(database: Database, watch_pages: None, watch) -> Watching:
     watched = watch(limits=dict.fromkeys(LIMITS, 5), scans=False)
     return Watching(watched.scan, watched.said, signed_in(add_person("olga", None)), database)
 
