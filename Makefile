@@ -33,10 +33,10 @@ outage: ## let the payment API of the running demo fail for some seconds, so tha
 test: $(if $(ARGS),venv,lint) ## the linters, the core's tests and the smoke tests; ARGS=tests/protocol runs only that folder's
 	@exec $(PYTEST) --tier core $(ARGS)
 
-test-system: system-packages .venv-fuzzer/installed ## the tests of optional features, and those that start programs; ARGS=tests/cluster
+test-system: system-packages .venv-fuzzer/installed .venv-procrastinate/installed ## the tests of optional features, and those that start programs; ARGS=tests/cluster
 	@exec $(PYTEST) --tier system $(ARGS)
 
-test-long: system-packages .venv-fuzzer/installed ## the long tests; SLICE=3 runs one slice of them, and SLICE=HEAD the one that this commit chooses
+test-long: system-packages .venv-fuzzer/installed .venv-procrastinate/installed ## the long tests; SLICE=3 runs one slice of them, and SLICE=HEAD the one that this commit chooses
 	@exec $(PYTEST) --tier long --timeout=1800 $(if $(SLICE),--slice='$(SLICE)',$(if $(ARGS),-n 0)) $(ARGS)
 
 test-endurance: system-packages venv ## the tests that take more than ten minutes each
@@ -84,6 +84,13 @@ sizing: venv ## measure what one item costs, for docs/scale/sizing.md: ten minut
 	.uv/bin/uv venv --quiet --no-project --clear --python $(PYTHON) .venv-fuzzer
 	UV_SYSTEM_CERTS=1 .uv/bin/uv pip sync --quiet --link-mode copy --python .venv-fuzzer/bin/python --require-hashes \
 		--only-binary :all: requirements/schemathesis.txt
+	@touch $@
+
+# And the queue whose tables `fencewatch watch` is tested on.
+.venv-procrastinate/installed: requirements/procrastinate.txt | venv
+	.uv/bin/uv venv --quiet --no-project --clear --python $(PYTHON) .venv-procrastinate
+	UV_SYSTEM_CERTS=1 .uv/bin/uv pip sync --quiet --link-mode copy --python .venv-procrastinate/bin/python \
+		--require-hashes --only-binary :all: requirements/procrastinate.txt
 	@touch $@
 
 requirements/node_modules/.package-lock.json: requirements/package-lock.json

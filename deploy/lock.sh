@@ -17,6 +17,7 @@ compile dev.txt dev.in "$@"
 compile demo.txt --constraint dev.txt demo.in "$@"
 compile base.txt --constraint dev.txt base.in "$@"
 compile peers.txt peers.in "$@"
+compile procrastinate.txt procrastinate.in "$@"
 compile project.txt project.in "$@"
 compile schemathesis.txt schemathesis.in "$@"
 

@@ -31,7 +31,7 @@ def test_locking_lists_packages_with_a_newer_release_even_outside_our_version_ra
     (tmp_path / ".uv/bin").mkdir(parents=True)
     (tmp_path / ".uv/bin/uv").symlink_to(uv)
     (tmp_path / "requirements").mkdir()
-    for name in ("uv", "base", "demo", "dev", "peers", "project", "schemathesis"):
+    for name in ("uv", "base", "demo", "dev", "peers", "procrastinate", "project", "schemathesis"):
         (tmp_path / f"requirements/{name}.in").write_text("alpha<2\nbeta\n")
     (tmp_path / "uv.toml").write_text(f'no-index = true\noffline = true\nfind-links = ["{tmp_path}/packages"]\n')
     # With a short PATH, because uv starts each Python that it finds there.
