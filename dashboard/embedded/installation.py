@@ -1,6 +1,7 @@
 """An embedded PostgreSQL and a dashboard that run for the duration of a command, such as `fencewatch watch`."""
 
 import contextlib
+import fcntl
 import os
 import secrets
 import signal
@@ -10,20 +11,20 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from threading import Thread
+from threading import Event, Thread
 from typing import Any
 
 import psycopg
 from django.contrib.auth.hashers import BasePasswordHasher
 
 from fencewatch.dashboard.embedded.postgres import SUPERUSER, Postgres, start_postgres
-from fencewatch.dashboard.embedded.processes import ServerFailed, answers_http, port_is_taken
+from fencewatch.dashboard.embedded.processes import ServerFailed, answers_at, port_is_taken
 from fencewatch.workitems.maintenance.supervisor import Program, run
 
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
+PAGES = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.embedded.gunicorn_pages")
 DATABASE = "fencewatch"
 PERSON = "operator"
-READY_SECONDS = 120.0
 type Say = Callable[[str], None]
 
 
@@ -46,23 +47,58 @@ def until_signal() -> Iterator[None]:
 
 
 @contextlib.contextmanager
+def locked(folder: Path, *, waits: bool) -> Iterator[None]:
+    """Lock a directory until the block or the process ends. Raises BlockingIOError if it is locked, unless `waits`."""
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | (0 if waits else fcntl.LOCK_NB))
+        yield
+    finally:
+        os.close(descriptor)
+
+
+@contextlib.contextmanager
+def supervised(server: Postgres) -> Iterator[Postgres]:
+    """Stop the server after the block. If it exits before, end the block as SIGTERM does, and raise ServerFailed."""
+    is_over, has_failed = Event(), Event()
+
+    def watch() -> None:
+        with contextlib.suppress(ChildProcessError):
+            os.waitid(os.P_PID, server.process.pid, os.WEXITED | os.WNOWAIT)
+        if not is_over.is_set():
+            has_failed.set()
+            os.kill(os.getpid(), signal.SIGTERM)
+
+    Thread(target=watch, daemon=True).start()
+    try:
+        yield server
+    finally:
+        is_over.set()
+        server.stop()
+        if has_failed.is_set():
+            raise ServerFailed(f"the embedded PostgreSQL has ended. {server.folder / 'postgres.log'} may say why.")
+
+
+def require_port(port: int) -> None:
+    """Raise ServerFailed unless `port` is the number of a port."""
+    if not 1 <= port <= 65_535:
+        raise ServerFailed(f"{port} is not a valid port. Choose one from 1024 to 65535.")
+
+
+@contextlib.contextmanager
 def installation(
     folder: Path, *, port: int, say: Say, variables: Mapping[str, str], postgres: Mapping[str, str] | None = None
 ) -> Iterator[Installation]:
     """Run an embedded PostgreSQL, prepared by `fencewatch setup`, for the duration of the block. Raises: ServerFailed."""
-    if not 1 <= port <= 65_535:
-        raise ServerFailed(f"{port} is not a valid port. Choose one from 1024 to 65535.")
+    require_port(port)
     if port_is_taken(port):
         raise ServerFailed(f"port {port} is taken by another program. Choose another one: --port {port + 1}")
     say("Starting a database and the dashboard, which can take half a minute ...")
-    server = start_postgres(folder=folder / "postgres", settings=postgres)
-    try:
+    with supervised(start_postgres(folder=folder / "postgres", settings=postgres)) as server:
         server.make_database(DATABASE)
         environment = _environment(folder, port=port) | dict(variables)
         _set_up(server, environment, folder=folder)
         yield Installation(server.url(database=DATABASE), environment)
-    finally:
-        server.stop()
 
 
 def new_password() -> str:
@@ -79,9 +115,15 @@ def set_password(connection: psycopg.Connection[Any], name: str, hasher: BasePas
     return password
 
 
-def serve(programs: Mapping[str, Program], *, url: str, passwords: Mapping[str, str], say: Say) -> None:
-    """Run `programs` until Ctrl-C, and print how to sign in to the dashboard at `url`. Raises: ServerFailed."""
-    Thread(target=_welcome, args=(url, passwords, say), daemon=True).start()
+def how_to_sign_in(url: str, passwords: Mapping[str, str]) -> str:
+    """Return the text that names the dashboard's address, and each user with the password."""
+    people = "\n  or as ".join(f"{name} with the password {password}" for name, password in passwords.items())
+    return f"\n  Open {url}\n  and sign in as {people}\n"
+
+
+def serve(programs: Mapping[str, Program], *, bind: str, welcome: str, say: Say) -> None:
+    """Run `programs` until Ctrl-C, and print `welcome` once the dashboard answers at `bind`. Raises: ServerFailed."""
+    Thread(target=_welcome, args=(bind, welcome, say), daemon=True).start()
     try:
         run(programs, tell=say)
     except subprocess.CalledProcessError as error:
@@ -118,10 +160,7 @@ def _set_up(server: Postgres, environment: Mapping[str, str], *, folder: Path) -
         raise ServerFailed(f"the database could not be set up: {done.stderr.strip()[-500:]}")
 
 
-def _welcome(url: str, passwords: Mapping[str, str], say: Say) -> None:
-    """Print how to sign in, as soon as the dashboard responds."""
-    deadline = time.monotonic() + READY_SECONDS
-    while time.monotonic() < deadline and not answers_http(url):
-        time.sleep(0.3)
-    people = "\n  or as ".join(f"{name} with the password {password}" for name, password in passwords.items())
-    say(f"\n  Open {url}\n  and sign in as {people}\n")
+def _welcome(bind: str, text: str, say: Say) -> None:
+    while not answers_at(bind):
+        time.sleep(0.2)
+    say(text)

@@ -66,7 +66,43 @@ def port_is_taken(port: int) -> bool:
     return False
 
 
-def _tied_to_parent(ending: signal.Signals) -> Callable[[], None] | None:
+def _socket_for(bind: str) -> tuple[socket.socket, str | tuple[str, int]]:
+    """Return a new socket and the address for a value of FENCEWATCH_BIND."""
+    if bind.startswith("unix:"):
+        return socket.socket(socket.AF_UNIX), bind.removeprefix("unix:").removeprefix("//")
+    host, _, port = bind.rpartition(":")
+    if not port.isdecimal():
+        host, port = bind, "8000"  # gunicorn's default
+    return socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET), (host.strip("[]"), int(port))
+
+
+def why_not_bound(bind: str) -> str | None:
+    """Return why no server can listen at `bind`, a value of FENCEWATCH_BIND. Gunicorn would keep retrying."""
+    if not bind.rpartition(":")[2].isdecimal():  # a Unix socket, which gunicorn replaces
+        return None
+    probe, address = _socket_for(bind)
+    with probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(address)
+        except (OSError, OverflowError) as error:
+            return getattr(error, "strerror", None) or str(error)
+    return None
+
+
+def answers_at(bind: str) -> bool:
+    """Return whether a web server responds at `bind`, a value of FENCEWATCH_BIND. It asks no proxy."""
+    probe, address = _socket_for(bind)
+    with probe, contextlib.suppress(OSError):
+        probe.settimeout(5)
+        probe.connect(address)
+        probe.sendall(b"GET /static/ HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n")
+        return bool(probe.recv(1))
+    return False
+
+
+def tied_to_parent(ending: signal.Signals) -> Callable[[], None] | None:
+    """Return a `preexec_fn` by which a child receives the signal `ending` when this process exits (Linux only)."""
     if not sys.platform.startswith("linux"):
         return None
     parent = os.getpid()
@@ -100,7 +136,7 @@ def spawn(
             env=dict(environment) if environment is not None else None,
             cwd=folder,
             start_new_session=True,
-            preexec_fn=_tied_to_parent(ending),
+            preexec_fn=tied_to_parent(ending),
             **as_user(os_user),
         )
 

@@ -9,6 +9,7 @@ from fencewatch.dashboard.embedded.installation import (
     FENCEWATCH,
     PERSON,
     Say,
+    how_to_sign_in,
     installation,
     serve,
     set_password,
@@ -28,4 +29,5 @@ def run_shadow(broker_url: str, *, folder: Path, port: int, say: Say) -> None:
             "the watcher": Program((*FENCEWATCH, "shadow"), installed.environment),
             "the dashboard": Program((*FENCEWATCH, "web"), installed.environment),
         }
-        serve(programs, url=f"http://127.0.0.1:{port}/shadow/", passwords=passwords, say=say)
+        welcome = how_to_sign_in(f"http://127.0.0.1:{port}/shadow/", passwords)
+        serve(programs, bind=f"127.0.0.1:{port}", welcome=welcome, say=say)

@@ -4,12 +4,10 @@ Each run creates a new mirror in a private directory, and deletes it on exit.
 """
 
 import contextlib
-import fcntl
 import os
 import re
 import shutil
 import signal
-import sys
 import tempfile
 import threading
 from collections.abc import Iterator, Mapping, Sequence
@@ -19,19 +17,27 @@ from typing import Any
 import psycopg
 from django.contrib.auth.hashers import PBKDF2PasswordHasher
 
-from fencewatch.dashboard.embedded.installation import PERSON, Say, installation, serve, set_password, until_signal
+from fencewatch.dashboard.embedded.installation import (
+    PAGES,
+    PERSON,
+    Say,
+    how_to_sign_in,
+    installation,
+    locked,
+    serve,
+    set_password,
+    until_signal,
+)
 from fencewatch.dashboard.embedded.postgres import erase_postgres
 from fencewatch.dashboard.embedded.processes import ServerFailed
+from fencewatch.dashboard.embedded.their_table import LONGEST_CLAIM_SECONDS, Given, describe, take_libpq_variables
 from fencewatch.workitems.maintenance.supervisor import Program
 from fencewatch.workitems.mirror.attachment import attach
-from fencewatch.workitems.mirror.names import Names
-from fencewatch.workitems.mirror.proposal import check
 from fencewatch.workitems.mirror.source import CannotWatch, Source, cause_of
 from fencewatch.workitems.mirror.store import Mirror
 from fencewatch.workitems.mirror.sync import Sync
 from fencewatch.workitems.onboarding.project import environment_file
 
-PAGES = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.watch.gunicorn_pages")
 # The mirror is small, and nothing in it has to survive a crash.
 POSTGRES = {
     "shared_buffers": "16MB",
@@ -67,48 +73,38 @@ def parse_users(options: Sequence[str]) -> dict[str, list[str]]:
 
 def watch(
     address: Mapping[str, str],
-    names: Names,
+    given: Given,
     *,
     people: Mapping[str, Sequence[str]],
-    longest_claim_seconds: int,
     home: Path,
     port: int,
     say: Say,
 ) -> None:
     """Serve a read-only dashboard of an existing work table until Ctrl-C. Raises: CannotWatch; ServerFailed."""
     ends = threading.Event()
-    source = Source(_take_libpq_variables() | dict(address), ends=ends)
+    source = Source(take_libpq_variables() | dict(address), ends=ends)
     with until_signal(), contextlib.closing(source), _private_folder(home) as folder:
-        try:
-            table = check(source, names, acts=False)
-        except psycopg.Error as error:
-            raise CannotWatch(f"the database cannot be read: {cause_of(error)}.") from None
+        table = given.check(source.address, acts=False)
         if people and "tenant_id" in table.absent:
             raise CannotWatch(
                 f"--person needs tenants, and {table.name} has none. Name their column: --column tenant_id=…"
             )
         say(f"Watching {table.name}. Press Ctrl-C to stop.")
-        if table.absent:
-            say(f"It has no column for {', '.join(table.absent)}. Map columns with other names by --column.")
+        describe(table, say=say)
         with (
             installation(folder, port=port, say=say, variables=VARIABLES, postgres=POSTGRES) as installed,
             psycopg.connect(installed.admin_url, autocommit=True) as connection,
         ):
             tenants = [tenant for tenants in people.values() for tenant in tenants]
-            attach(connection, table, longest_claim_seconds=longest_claim_seconds, is_temporary=True, tenants=tenants)
+            seconds = given.longest_claim_seconds or LONGEST_CLAIM_SECONDS
+            attach(connection, table, longest_claim_seconds=seconds, is_temporary=True, tenants=tenants)
             passwords = _add_users(connection, people)
             os.environ["FENCEWATCH_ENV_FILE"] = installed.environment["FENCEWATCH_ENV_FILE"]
             variables = environment_file.needed_by("pages", {**environment_file.read(), **installed.environment})
             with _polling(Sync(source, say=say), Mirror(connection), ends=ends):
                 pages = {"the dashboard": Program(PAGES, variables)}
-                serve(pages, url=f"http://127.0.0.1:{port}/", passwords=passwords, say=say)
-
-
-def _take_libpq_variables() -> dict[str, str]:
-    """Remove and return libpq's variables, such as PGPASSWORD, so that they apply only to the watched database."""
-    options = psycopg.pq.Conninfo.get_defaults()
-    named = {option.keyword.decode(): option.envvar.decode() for option in options if option.envvar}
-    return {keyword: os.environ.pop(variable) for keyword, variable in named.items() if variable in os.environ}
+                welcome = how_to_sign_in(f"http://127.0.0.1:{port}/", passwords)
+                serve(pages, bind=f"127.0.0.1:{port}", welcome=welcome, say=say)
 
 
 @contextlib.contextmanager
@@ -116,24 +112,14 @@ def _private_folder(home: Path) -> Iterator[Path]:
     """Create a private directory, and lock it while in use. First delete directories left by killed commands."""
     home.mkdir(mode=0o700, parents=True, exist_ok=True)
     with contextlib.ExitStack() as held:
-        with _locked(home, fcntl.LOCK_EX):  # so that no other run mistakes the new directory for a leftover
+        with locked(home, waits=True):  # so that no other run mistakes the new directory for a leftover
             for old in home.glob("mirror-*"):
-                with contextlib.suppress(OSError, ServerFailed), _locked(old, fcntl.LOCK_EX | fcntl.LOCK_NB):
+                with contextlib.suppress(OSError, ServerFailed), locked(old, waits=False):
                     _erase(old)
             folder = Path(tempfile.mkdtemp(prefix="mirror-", dir=home))
-            held.enter_context(_locked(folder, fcntl.LOCK_EX))
+            held.enter_context(locked(folder, waits=True))
         held.callback(_erase, folder)
         yield folder
-
-
-@contextlib.contextmanager
-def _locked(folder: Path, how: int) -> Iterator[None]:
-    descriptor = os.open(folder, os.O_RDONLY)
-    try:
-        fcntl.flock(descriptor, how)
-        yield
-    finally:
-        os.close(descriptor)
 
 
 def _erase(folder: Path) -> None:

@@ -23,9 +23,16 @@ from fencewatch.workitems.onboarding.project import environment_file, host
 # Commands that import the host project in the current directory.
 OF_PROJECT = ("worker", "sync_job_types", "readiness", "drill")
 # Commands that start a database and a dashboard of their own. `shadow` does so only without an installation.
-EMBEDDED = ("watch", "shadow")
+EMBEDDED = ("attach", "watch", "shadow")
+# Commands that write to a work table of Fencewatch's own, and what does their work if the table is attached.
+NOT_ON_MIRROR = {
+    "worker": "Your own workers run its jobs.",
+    "intake": "Your own programs add its rows.",
+    "adopt": "To adopt that table instead, run this in another folder.",
+}
 HELP = f"""Fencewatch {__version__} runs background work that must not happen twice.
 
+  fencewatch attach    reconcile, redrive and approve in a work table that your own workers fill
   fencewatch setup     prepare the database of the project in this directory
   fencewatch adopt     take over a work table that your own workers fill
   fencewatch worker    run the project's jobs
@@ -99,8 +106,14 @@ def _run(words: list[str]) -> None:
     extra = "attach" if is_embedded else extras.EXTRAS.get(command)
     if extra and not extras.has(extra):
         extras.run_with(extra, words)
+    if command == "attach":  # its URLs and keys are not valid before it has started its database
+        for name, value in environment_file.read().items():
+            if not name.endswith(("_DATABASE_URL", "_KEY")):
+                os.environ.setdefault(name, value)
     if is_embedded:
         os.environ["DJANGO_SETTINGS_MODULE"] = "fencewatch.workitems.settings"
+        if command == "attach":  # it runs set-up in this process
+            django.setup()
         load_command_class("fencewatch.dashboard", command).run_from_argv(words)
         return
     if command == "demo":
@@ -109,6 +122,11 @@ def _run(words: list[str]) -> None:
         os.environ |= {"FENCEWATCH_DEMO": "1", "DJANGO_SETTINGS_MODULE": "fencewatch.dashboard.settings"}
         execute_from_command_line(words)
         return
+    if command in NOT_ON_MIRROR and not {"-h", "--help"} & set(words) and _is_attached():
+        sys.exit(
+            f"`fencewatch {command}` does not work here, because this installation mirrors a table that"
+            f" `fencewatch attach` named. {NOT_ON_MIRROR[command]}"
+        )
     variables.rename_settings()
     is_for_project = command in OF_PROJECT
     project = host.settings_module() or environment_file.read().get("FENCEWATCH_PROJECT") if is_for_project else None
@@ -143,6 +161,10 @@ def _change_account(words: list[str]) -> None:
     command.requires_migrations_checks = False  # the check would use the dashboard's role, which cannot read migrations
     with decided(command.stderr.write, role="accounts"):
         command.run_from_argv([*words[:2], "--database=accounts", *words[2:]])
+
+
+def _is_attached() -> bool:
+    return bool((environment_file.read() | os.environ).get("FENCEWATCH_ATTACHED_DATABASE_URL"))
 
 
 def is_installed() -> bool:

@@ -52,13 +52,24 @@ def is_typed_by_column(*, using: str) -> bool:
 
 def why_not_served(*, using: str = "keeper") -> str | None:
     """Return why this process must not serve the installation: only one of the two knows of an attached table."""
-    if fetch_value("SELECT fencewatch.is_attached()", using=using) == bool(options.ATTACHED_URL):
+    return why_not_matched(is_attached=fetch_value("SELECT fencewatch.is_attached()", using=using))
+
+
+def why_not_matched(*, is_attached: bool) -> str | None:
+    """Return what `why_not_served` does, for a database that has answered `is_attached`."""
+    if is_attached == bool(options.ATTACHED_URL):
         return None
     if options.ATTACHED_URL:
         return (
             "FENCEWATCH_ATTACHED_DATABASE_URL is set, but this installation mirrors no table. Run `fencewatch attach`."
         )
     return "This installation mirrors a table. Set FENCEWATCH_ATTACHED_DATABASE_URL, as `fencewatch attach` wrote it."
+
+
+def set_longest_claim(connection: psycopg.Connection[Any], *, seconds: int | None) -> None:
+    """Let a claim of an undeclared job type count as stalled after `seconds`. None changes nothing."""
+    if seconds is not None:
+        connection.execute(_LONGEST_CLAIM, {"seconds": seconds})
 
 
 def attach(
@@ -89,6 +100,5 @@ def attach(
         if before != names:
             statement = "SELECT fencewatch.enter('attach', 'applied', of_subject => %s::jsonb)"
             connection.execute(statement, [json.dumps({"table": table.name, "mapping": " ".join(names.options)})])
-        if longest_claim_seconds is not None:
-            connection.execute(_LONGEST_CLAIM, {"seconds": longest_claim_seconds})
+        set_longest_claim(connection, seconds=longest_claim_seconds)
         connection.execute("SELECT fencewatch.admit_mirrored_tenants(%s::text[])", [list(tenants)])

@@ -18,10 +18,8 @@ from fencewatch.workitems.onboarding.adoption import hand_over, inspection
 from fencewatch.workitems.onboarding.adoption.plan import plan
 from fencewatch.workitems.onboarding.adoption.switchover import catch_up
 from fencewatch.workitems.onboarding.project import database_setup, environment_file, first_user, sign_in
-from fencewatch.workitems.onboarding.setup_steps import SetupSteps, place_of, with_defaults
+from fencewatch.workitems.onboarding.setup_steps import TWO_PEOPLE, SetupSteps, place_of, with_defaults
 from fencewatch.workitems.onboarding.upgrades import survey
-
-TWO_PEOPLE = "A redrive or an approval needs two users: run this command with one more --user NAME, now or later."
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,7 +5,7 @@ A run first makes a `Plan`, which changes nothing and raises every refusal. It t
 
 import os
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from importlib.util import find_spec
 from io import StringIO
@@ -37,6 +37,7 @@ from fencewatch.workitems.onboarding.project import (
 from fencewatch.workitems.onboarding.project.description import Project
 from fencewatch.workitems.onboarding.project.urls import OWNER
 from fencewatch.workitems.onboarding.setup_steps import (
+    ATTACHED,
     ON_THIS_MACHINE,
     SetupSteps,
     first_roles,
@@ -115,7 +116,7 @@ class Setup(SetupSteps):
             return replace(self, say=self.warn).run()
         self._check_flags()
         known = environment_file.read()
-        module = host.settings_module() or known.get(PROJECT)
+        module = self._project_module(known)
         project = description.read(module) if module else None
         environment = former.of_environment(in_project=project is not None)
         setup_checks.require_valid(known)
@@ -141,6 +142,10 @@ class Setup(SetupSteps):
             return None
         self._carry_out(plan)
         return plan.variables
+
+    def _project_module(self, known: Mapping[str, str]) -> str | None:
+        """Return the settings module of the project to set up. A mirror has none, whatever folder it is in."""
+        return None if ATTACHED in known else host.settings_module() or known.get(PROJECT)
 
     def _check_flags(self) -> None:
         if os.environ.get("FENCEWATCH_IN"):
@@ -371,10 +376,7 @@ class Setup(SetupSteps):
         if project and plan.project_script:
             with description.session(project) as connection:
                 connection.execute(plan.project_script.encode())
-        if first_user.TABLE not in variables:
-            self._add_person(self.person)
-        elif self.person:
-            self._add_host_user(self.person)
+        self._first_user(plan)
         if first != variables:
             environment_file.write(plan.stored(variables))
             self.say("Users sign in with other accounts now. If the dashboard is running, restart it.")
@@ -393,8 +395,15 @@ class Setup(SetupSteps):
                 " Correct the file, or install its key with `fencewatch context_key`."
             )
 
+    def _first_user(self, plan: Plan) -> None:
+        if first_user.TABLE not in plan.variables:
+            self._add_person(self.person)
+        elif self.person:
+            self._add_host_user(self.person)
+
     def _first_tenant(self) -> None:
-        if not fetch_value("SELECT count(*) FROM fencewatch.tenant", using="owner"):
+        # A mirror gets its tenants from the rows of the team's table.
+        if not fetch_value("SELECT fencewatch.is_attached() OR EXISTS (SELECT FROM fencewatch.tenant)", using="owner"):
             # A chosen id stays off the pages. The default one is no secret, and reads better than a digest.
             add_tenant(tenant_id=self.tenant, label="Main" if self.tenant == DEFAULT_TENANT else "")
             self.say(f"Added the tenant {self.tenant}. While it is the only one, no job has to name it.")

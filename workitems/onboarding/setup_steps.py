@@ -3,7 +3,7 @@
 import getpass
 import os
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +22,9 @@ from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.onboarding.project import database_setup, environment_file
 from fencewatch.workitems.retention.rules import name_owner
 
+ATTACHED = "FENCEWATCH_ATTACHED_DATABASE_URL"
+NOT_FOR_GIT = {environment_file.NAME: "it holds passwords", "fencewatch.mark": "it is this machine's"}
+TWO_PEOPLE = "A redrive or an approval needs two users: run this command with one more --user NAME, now or later."
 ALL_ROLES = ("operator", "approver", "auditor")
 _HAS_MEMBER = """
 SELECT EXISTS (SELECT FROM fencewatch.membership m JOIN fencewatch.auth_user u ON u.id = m.user_id
@@ -133,8 +136,8 @@ class SetupSteps:
                 f" (scram-sha-256): {' '.join(str(error).split())}"
             ) from None
 
-    def _add_person(self, name: str | None) -> bool:
-        """Create a dashboard user with all roles, and return whether one was created.
+    def _add_person(self, name: str | None, *, roles: Sequence[str] = ()) -> bool:
+        """Create a dashboard user with `roles`, or else with all, and return whether one was created.
 
         Nothing happens if `name` is taken, or if `name` is None and a user exists already.
         """
@@ -147,19 +150,19 @@ class SetupSteps:
             person = people.objects.db_manager("accounts").create_user(name, password=password)
         except IntegrityError:  # the name is taken
             return False
-        self._give_all_roles(person)
+        self._give_all_roles(person, roles=roles)
         self.say(f"\nSign in as {name} with the password {password}. It is shown only now.")
         return True
 
-    def _give_all_roles(self, person: Any) -> None:
-        for role in first_roles():
+    def _give_all_roles(self, person: Any, *, roles: Sequence[str] = ()) -> None:
+        for role in roles or first_roles():
             add_membership(user_id=person.pk, tenant_id=None, role=role, reason="added by set-up")
         name_owner(person.get_username(), reason="added by set-up")
 
-    def _keep_out_of_git(self) -> None:
-        """Add fencewatch.env and fencewatch.mark (which detects restores) to .gitignore, if there is one."""
+    def _keep_out_of_git(self, names: Mapping[str, str] = NOT_FOR_GIT) -> None:
+        """Add `names`, each with its reason, to .gitignore, if there is one."""
         ignored = Path(".gitignore")
-        for name, why in ((environment_file.NAME, "it holds passwords"), ("fencewatch.mark", "it is this machine's")):
+        for name, why in names.items():
             try:
                 if not ignored.is_file() or name.encode() in (text := ignored.read_bytes()):
                     continue

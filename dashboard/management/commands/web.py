@@ -1,21 +1,25 @@
 """`fencewatch web`: serve the dashboard, and supervise a keeper and, with a broker, Celery beat."""
 
 import os
-import socket
 import subprocess
 import sys
 import tempfile
 from argparse import ArgumentParser
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
 from django.conf import settings
 from django.core.management import call_command
 from django.core.management.base import CommandError
+from django.db import DatabaseError, connections
 
 from fencewatch.compat.variables import without_old
+from fencewatch.dashboard.embedded.processes import why_not_bound
+from fencewatch.workitems.conf import databases, options
 from fencewatch.workitems.maintenance.supervisor import Program, run
 from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.mirror.attachment import why_not_matched
 from fencewatch.workitems.onboarding.project.environment_file import keeper_process, needed_by
 
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
@@ -31,13 +35,14 @@ class Command(PlainCommand):
             "--alone", action="store_true", help="serve only the dashboard; the keeper and beat run elsewhere"
         )
 
-    def handle(self, *args: Any, alone: bool, **options: Any) -> None:
+    def handle(self, *args: Any, alone: bool, **given: Any) -> None:
         if not settings.SERVES_PAGES:
             raise CommandError(
                 "FENCEWATCH_WEB_DATABASE_URL is missing. `fencewatch setup` writes it to fencewatch.env, and so does"
                 " `fencewatch adopt` for a work table that exists already."
             )
         self._require_free(settings.BIND or "127.0.0.1:8000")
+        self._require_same_attachment()
         with tempfile.TemporaryDirectory(prefix="fencewatch-") as folder:
             self._collect(Path(folder))
             self.stdout.write(
@@ -57,18 +62,24 @@ class Command(PlainCommand):
 
     def _require_free(self, bind: str) -> None:
         """Raise CommandError if the port of `bind` is in use. Gunicorn would keep retrying instead of failing."""
-        host, _, port = bind.rpartition(":")
-        if not port.isdecimal():  # a Unix socket
-            return
-        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
-            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                probe.bind((host.strip("[]"), int(port)))
-            except OSError as error:
-                raise CommandError(
-                    f"{bind} cannot be used ({error.strerror}). If another program has it, set FENCEWATCH_BIND and"
-                    " FENCEWATCH_URL to another port."
-                ) from None
+        if why_not := why_not_bound(bind):
+            raise CommandError(
+                f"{bind} cannot be used ({why_not}). If another program has it, set FENCEWATCH_BIND and"
+                " FENCEWATCH_URL to another port."
+            )
+
+    def _require_same_attachment(self) -> None:
+        """Raise CommandError if only one of the database and the environment knows of an attached table."""
+        # A pool would wait for a database that is down, and keep its connections in this process.
+        connection = connections[databases.DASHBOARD].copy()
+        connection.settings_dict["OPTIONS"].pop("pool", None)
+        # The dashboard starts without its database, and says itself if the schema does not suit it.
+        with suppress(DatabaseError), closing(connection), connection.cursor() as cursor:
+            cursor.execute("SELECT fencewatch.is_attached()")
+            if why_not := why_not_matched(is_attached=cursor.fetchone()[0]):
+                raise CommandError(why_not)
+        if options.ATTACHED_URL and "keeper" not in connections.settings:
+            raise CommandError("FENCEWATCH_KEEPER_DATABASE_URL is missing. Actions on an attached table need it.")
 
     def _collect(self, folder: Path) -> None:
         """Run Django's `collectstatic` into `folder`, unless STATIC_ROOT already contains the collected files."""

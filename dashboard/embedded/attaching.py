@@ -1,0 +1,278 @@
+"""`fencewatch attach`, which mirrors an existing work table into a lasting installation, and serves its dashboard.
+
+The installation is described by fencewatch.env. Its database is embedded, in the folder beside that file, or is the
+one that --admin-url named.
+"""
+
+import contextlib
+import os
+import re
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import psycopg
+from django.db import connections
+from psycopg.conninfo import make_conninfo
+
+from fencewatch.compat.variables import without_old
+from fencewatch.dashboard.embedded import postgres, their_table
+from fencewatch.dashboard.embedded.installation import (
+    FENCEWATCH,
+    PAGES,
+    Say,
+    locked,
+    require_port,
+    serve,
+    supervised,
+    until_signal,
+)
+from fencewatch.dashboard.embedded.processes import ServerFailed, port_is_taken, why_not_bound
+from fencewatch.dashboard.embedded.their_table import Given, Unreadable
+from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.maintenance.config_files import bad_files
+from fencewatch.workitems.maintenance.supervisor import Program
+from fencewatch.workitems.mirror import attachment
+from fencewatch.workitems.mirror.names import Names
+from fencewatch.workitems.mirror.source import parse_url
+from fencewatch.workitems.mirror.table import Table
+from fencewatch.workitems.onboarding.foreign import job_types
+from fencewatch.workitems.onboarding.project import database_setup, environment_file, setup_checks, urls
+from fencewatch.workitems.onboarding.project.urls import OWNER
+from fencewatch.workitems.onboarding.setup_mirror import DATA, MirrorSetup, require_empty, user_names
+from fencewatch.workitems.onboarding.setup_steps import ATTACHED, ON_THIS_MACHINE, place_of
+
+DATABASE = "fencewatch_embedded"  # this name in a URL tells that fencewatch.env belongs to an embedded server
+BIND, URL, JOB_TYPES = "FENCEWATCH_BIND", "FENCEWATCH_URL", "FENCEWATCH_JOB_TYPES"
+POSTGRES = {
+    "shared_buffers": "24MB",
+    "maintenance_work_mem": "16MB",
+    "autovacuum_max_workers": "1",
+    "max_connections": "60",
+    "max_wal_size": "256MB",
+    "min_wal_size": "32MB",
+    "jit": "off",
+    "io_method": "sync",
+    "log_checkpoints": "off",
+}
+# fencewatch.env and the environment take precedence.
+DEFAULTS = {
+    "FENCEWATCH_LOG_LEVEL": "WARNING",
+    "FENCEWATCH_WEB_PROCESSES": "1",
+    "FENCEWATCH_WEB_THREADS": "4",
+    "FENCEWATCH_POOL_SIZE": "4",
+    "MALLOC_ARENA_MAX": "1",  # glibc would keep freed memory for each thread
+}
+ORPHAN_SECONDS = 10  # for the dashboard of a killed command to give up its port
+
+
+@dataclass(frozen=True, kw_only=True)
+class Attach:
+    """One run of `fencewatch attach`. The fields are the command's flags."""
+
+    given: Given
+    url: str | None
+    admin_url: str | None
+    users: Sequence[str]
+    port: int | None
+    job_types: str | None
+    say: Say
+
+    def run(self) -> None:
+        """Create or upgrade the installation, and serve it until Ctrl-C. Raises FencewatchError or ServerFailed."""
+        users, libpq = user_names(self.users), their_table.take_libpq_variables()
+        with until_signal(), self._folder() as folder, contextlib.ExitStack() as stack:
+            known = environment_file.read()
+            is_embedded = self._is_embedded(known, folder / DATA)
+            changes = self._changes(known, libpq)
+            if is_embedded or OWNER not in known:
+                _forget_other_installation()
+            inherited = without_old(os.environ)
+            bind = ({**ON_THIS_MACHINE, **known, **inherited} | changes)[BIND]
+            _require_free(bind, seconds=ORPHAN_SECONDS if ATTACHED in known else 0)
+            # Without a stored mapping, nothing is created before the table is accepted.
+            is_new = ATTACHED not in known and not postgres.has_data(folder / DATA)
+            table = self._check(changes, known, stored=None) if is_new else None
+            admin_url = self.admin_url
+            if table and admin_url:
+                require_empty(admin_url, table, is_set_up=OWNER in known)
+            if is_embedded:
+                self.say("Starting the database and the dashboard, which can take half a minute ...")
+                admin_url = stack.enter_context(_embedded(folder / DATA, known))
+            setup = MirrorSetup.of(admin_url, is_embedded=is_embedded, say=self.say)
+            setup.run_with({} if ATTACHED in known else changes)
+            self._attach(table, changes, known)
+            environment_file.write(_changed(environment_file.read(), changes))
+            setup.add_users(users)
+            connections.close_all()
+            self._serve(_changed({**DEFAULTS, **environment_file.read(), **inherited}, changes), bind=bind)
+
+    @contextlib.contextmanager
+    def _folder(self) -> Iterator[Path]:
+        """Yield the folder of fencewatch.env, locked against a second run."""
+        if not environment_file.path().exists():
+            environment_file.require_writable()
+        folder = environment_file.path().absolute().parent
+        with contextlib.ExitStack() as held:
+            try:
+                held.enter_context(locked(folder, waits=False))
+            except BlockingIOError:
+                raise FencewatchError(
+                    f"`fencewatch attach` runs in {folder} already. Stop it first, or use another folder."
+                ) from None
+            yield folder
+
+    def _is_embedded(self, known: Mapping[str, str], data: Path) -> bool:
+        """Return whether the database is embedded. Refuse a fencewatch.env, `known`, of another installation."""
+        file, has_data = environment_file.path(), postgres.has_data(data)
+        setup_checks.require_valid(known)
+        database = urls.parts(known.get(OWNER, "")).get("dbname")
+        named = place_of(self.admin_url)["dbname"] if self.admin_url else None
+        is_set_up = any(name in known for name in database_setup.VARIABLES.values())
+        # `fencewatch setup` may have prepared the database, which --admin-url must then name.
+        is_prepared = named is not None and named == database and "FENCEWATCH_PROJECT" not in known
+        if is_set_up and ATTACHED not in known and not is_prepared:
+            raise FencewatchError(f"{file} belongs to another installation. Run this in an empty folder.")
+        if named and (has_data or database not in (None, named)):
+            raise FencewatchError(
+                f"this folder has an installation already, in {data.name if has_data else f'the database {database}'}."
+                " Leave out --admin-url, or run this in an empty folder."
+            )
+        if database == DATABASE and not has_data:
+            raise FencewatchError(
+                f"the data of {file} is missing from {data}. Restore it from a backup. To start anew, with other digests"
+                f" and an empty audit log, delete {file} and {data.name}."
+            )
+        return not named and database in (None, DATABASE)
+
+    def _changes(self, known: Mapping[str, str], libpq: Mapping[str, str]) -> dict[str, str]:
+        """Return the variables that the flags set. An empty one is to be removed."""
+        if self.url is None and ATTACHED not in known:
+            raise FencewatchError("name the database of your work table: --url postgresql://role@host/shop")
+        url = known[ATTACHED] if self.url is None else self.url
+        # A stored URL is complete, and PGHOST or PGPORT of another day must not redirect it.
+        more = libpq if self.url else {name: value for name, value in libpq.items() if name == "password"}
+        address = {**more, **parse_url(url)}
+        changes = {ATTACHED: url if address == parse_url(url) else make_conninfo(**address)}
+        if self.port is not None:
+            require_port(self.port)
+            former = {**ON_THIS_MACHINE, **known}
+            host, _, port = former[BIND].rpartition(":")
+            changes[BIND] = f"{host if port.isdecimal() else '127.0.0.1'}:{self.port}"
+            if former[URL].startswith("http://"):  # with https, it is a proxy's
+                changes[URL] = re.sub(r":\d+(?=/|$)", f":{self.port}", former[URL], count=1)
+        if self.job_types is not None:
+            is_beside = environment_file.path().absolute().parent == Path.cwd()  # then the folder stays movable
+            changes[JOB_TYPES] = self.job_types if is_beside or not self.job_types else os.path.abspath(self.job_types)
+        return changes
+
+    def _check(self, changes: Mapping[str, str], known: Mapping[str, str], *, stored: Names | None) -> Table | None:
+        """Check the team's table and the configured files. Return None if a table that is attached is out of reach."""
+        table = None
+        try:
+            table = self.given.check(parse_url(changes[ATTACHED]), stored=stored, acts=True)
+        except Unreadable as error:
+            if stored is None or changes[ATTACHED] != known.get(ATTACHED) or self._remaps(stored):
+                raise
+            self.say(f"For now, {error} The pages show what was read last.")
+        names = table.resolved if table else stored
+        if file := changes.get(JOB_TYPES, os.environ.get(JOB_TYPES)):
+            job_types.read(Path(file), by_name=bool(names and names.columns.get("job_type")))
+        for why in bad_files():
+            raise FencewatchError(why)
+        return table
+
+    def _remaps(self, stored: Names) -> bool:
+        """Return whether the flags change the mapping `stored`, as far as can be told without the team's database."""
+        wanted = self.given.names.over(stored)
+        spellings = (stored.table, stored.table.partition(".")[2])
+        is_same_table = wanted.table.replace('"', "") in [one.replace('"', "") for one in spellings]
+        return not is_same_table or (wanted.columns, wanted.states, wanted.time_zone) != (
+            stored.columns,
+            stored.states,
+            stored.time_zone,
+        )
+
+    def _attach(self, table: Table | None, changes: Mapping[str, str], known: Mapping[str, str]) -> None:
+        """Store the mapping of `table`, or if that is None, check the stored mapping and change it by the flags."""
+        connections["owner"].ensure_connection()
+        connection = connections["owner"].connection
+        stored = attachment.stored_names(connection)
+        seconds = self.given.longest_claim_seconds or (None if stored else their_table.LONGEST_CLAIM_SECONDS)
+        if table is None or stored:
+            table = self._check(changes, known, stored=stored)
+        if table is None:
+            attachment.set_longest_claim(connection, seconds=seconds)
+            return
+        attachment.attach(connection, table, longest_claim_seconds=seconds)
+        self.say(f"Attached to {table.name}.")
+        their_table.describe(table, say=self.say)
+        if table.read_only:
+            self.say(f"The pages are read-only: {table.read_only}{'' if table.read_only.endswith(';') else '.'}")
+
+    def _serve(self, variables: Mapping[str, str], *, bind: str) -> None:
+        variables = {**variables, "DJANGO_SETTINGS_MODULE": "fencewatch.dashboard.embedded.settings"}
+        keeper = "keeper with job types" if JOB_TYPES in variables else "keeper"
+        programs = {
+            "the dashboard": Program(PAGES, environment_file.needed_by("pages", variables)),
+            "the keeper": Program((*FENCEWATCH, "keeper"), environment_file.needed_by(keeper, variables)),
+        }
+        url = variables.get(URL) or f"http://{bind}"
+        welcome = f"\nThe dashboard is at {url if urlsplit(url).path else f'{url}/'}\nCtrl-C stops it."
+        serve(programs, bind=bind, welcome=welcome, say=self.say)
+
+
+def _changed(variables: Mapping[str, str], changes: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in {**variables, **changes}.items() if value or name not in changes}
+
+
+def _forget_other_installation() -> None:
+    """Remove the variables by which the caller's environment names the database, keys or users of an installation."""
+    names = (*database_setup.VARIABLES.values(), "FENCEWATCH_SECRET_KEY", "FENCEWATCH_CONTEXT_KEY")
+    others = ("OTHER_DATABASES", "REPLICAS", "PROJECT", "PEOPLE_TABLE", "PEOPLE_COLUMNS")
+    for name in (*names, *(f"FENCEWATCH_{other}" for other in others)):
+        os.environ.pop(name, None)
+
+
+def _require_free(bind: str, *, seconds: float) -> None:
+    deadline = time.monotonic() + seconds
+    while why_not := why_not_bound(bind):
+        if time.monotonic() >= deadline:
+            raise ServerFailed(f"{bind} cannot be used ({why_not}). Choose another port by --port.")
+        time.sleep(0.1)
+
+
+@contextlib.contextmanager
+def _embedded(data: Path, known: Mapping[str, str]) -> Iterator[str]:
+    """Run the server in `data`, and yield its administrator's URL. It keeps the port in fencewatch.env if it can."""
+    data.mkdir(mode=0o700, exist_ok=True)
+    data.chmod(0o700)
+    postgres.await_exit(folder=data)
+    former = int(urls.parts(known.get(OWNER, "")).get("port", 0))
+    port = former if former and not port_is_taken(former) else None
+    with supervised(postgres.start_postgres(folder=data, port=port, settings=POSTGRES, is_durable=True)) as server:
+        if former:
+            _follow(server, known, former=former)
+        server.make_database(DATABASE)
+        yield server.url(database=DATABASE)
+
+
+def _follow(server: postgres.Postgres, known: Mapping[str, str], *, former: int) -> None:
+    """Point fencewatch.env to the server's present port, unless the file was written for another server."""
+    moved = {
+        name: known[name].replace(f"@127.0.0.1:{former}/", f"@127.0.0.1:{server.port}/")
+        for name in known.keys() & database_setup.VARIABLES.values()
+    }
+    with psycopg.connect(server.url()) as connection:
+        has_roles = connection.execute("SELECT FROM pg_roles WHERE rolname = 'fencewatch_migrator'").rowcount
+    try:
+        if has_roles:  # otherwise the first set-up was interrupted
+            database_setup.connect(moved[OWNER]).close()
+    except psycopg.OperationalError:
+        raise FencewatchError(
+            f"{environment_file.path()} does not belong to {server.folder}: its passwords are refused there. Restore both"
+            " from one backup. Or move the file away, and repeat this with --url, which writes a new one."
+        ) from None
+    environment_file.write({**known, **moved})

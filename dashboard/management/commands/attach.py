@@ -1,0 +1,52 @@
+"""`fencewatch attach`: serve a dashboard that acts on a team's own work table."""
+
+from argparse import ArgumentParser
+from typing import Any
+
+from fencewatch.dashboard.embedded.attaching import Attach
+from fencewatch.dashboard.embedded.processes import ServerFailed
+from fencewatch.dashboard.embedded.their_table import Given, add_mapping_options
+from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.onboarding.foreign.toml_file import BadFile
+
+
+class Command(PlainCommand):
+    help = (
+        "Reconcile, redrive and approve the work in a table that your own workers fill, until Ctrl-C. It needs only"
+        " SELECT and UPDATE, and installs nothing in that database. Its own data stays in this directory, so a later run"
+        " needs no options."
+    )
+    requires_system_checks: list[str] = []
+    expected_errors = (FencewatchError, ServerFailed, BadFile)
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        add = parser.add_argument
+        add("--url", help="the table's database, as postgresql://role@host/shop")
+        add(
+            "--user",
+            action="append",
+            default=[],
+            metavar="NAME",
+            help="a user who operates and approves; the first also administers and audits (default: you)",
+        )
+        add("--port", type=int, help="the dashboard's port (default: 8100)")
+        add_mapping_options(parser)
+        add("--job-types", metavar="FILE", help="your job types and their lookups, as TOML (FENCEWATCH_JOB_TYPES)")
+        add(
+            "--admin-url",
+            metavar="URL",
+            help="an administrator's URL of an empty database for Fencewatch's own data (default: an embedded one)",
+        )
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        Attach(
+            given=Given.parse("attach", options, others=("url", "user", "port", "job_types", "admin_url")),
+            users=options["user"],
+            say=self._say,
+            **{flag: options[flag] for flag in ("url", "admin_url", "port", "job_types")},
+        ).run()
+
+    def _say(self, text: str) -> None:
+        self.stdout.write(text)
+        self.stdout.flush()
