@@ -103,9 +103,12 @@ class Attached:
         assert form is not None, "the page does not offer it"
         return (client or self.ada).post(form[0], {**form[1], "reason": WHY, **given})
 
+    def agreement(self) -> tuple[str, dict[str, str]] | None:
+        """The form by which Ben agrees to the request that waits."""
+        return _form(self.ben.get("/requests/").text, "/agree/")
+
     def agree(self) -> Any:
-        """Ben agrees to the request that waits."""
-        return self.send(_form(self.ben.get("/requests/").text, "/agree/"), self.ben)
+        return self.send(self.agreement(), self.ben)
 
     def act(self, operation: str, verb: str, **given: str) -> None:
         """Ada sends the form. If it is a request, Ben agrees."""

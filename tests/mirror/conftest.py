@@ -20,6 +20,7 @@ from fencewatch.workitems.mirror.store import Mirror
 from tests.factories.plain_table import KEY, TABLE
 from tests.fixtures.cluster import ADDRESS, Cluster, Database
 from tests.mirror.attached import Attached
+from tests.mirror.own_servers import OwnServers, own_servers
 from tests.mirror.team import Team
 
 
@@ -70,9 +71,12 @@ def attach(team: Team, database: Database, source_at, tmp_path: Path) -> Iterato
     """Attaches the team's table to the test's database, with `fencewatch attach`'s mapping options, and scans it once."""
     with ExitStack() as stack, override_settings():
 
-        def attach(*, url: str = team.url, may_update: bool = True, scans: bool = True, **options: Any) -> Attached:
+        def attach(
+            *, of: Team = team, url: str = "", may_update: bool = True, scans: bool = True, **options: Any
+        ) -> Attached:
+            url = url or of.url
             settings.ATTACHED_URL = "" if options.get("is_temporary") else url
-            attached = Attached(team, database, source_at(url), stack.enter_context(Mirror.connected()), tmp_path)
+            attached = Attached(of, database, source_at(url), stack.enter_context(Mirror.connected()), tmp_path)
             attached.map(may_update=may_update, **options)
             if scans:
                 attached.scan()
@@ -85,3 +89,9 @@ def attach(team: Team, database: Database, source_at, tmp_path: Path) -> Iterato
 def watch(attach) -> Callable[..., Attached]:
     """Like `attach`, as `fencewatch watch` does it."""
     return partial(attach, is_temporary=True, may_update=False)
+
+
+@pytest.fixture
+def pair(backup: Path) -> Iterator[OwnServers]:
+    with own_servers(backup) as started:
+        yield started
