@@ -11,10 +11,10 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from fencewatch.demo import servers
+from tests.factories.guide_reader import WAIT_MS, Person, passwords_in, run_again, save_file, serve, shows, typed
+from tests.factories.node_team import Program, Team, killed, node_team, parked
 from tests.fixtures.stripe_mock import StripeMock
 from tests.onboarding.adoption import guide
-from tests.onboarding.adoption.guide import Person, passwords_in, serve, shows, typed
-from tests.onboarding.adoption.node_team import Program, Team, node_team
 
 BY_HAND = "UPDATE work_item SET state = 'queued', max_attempts = attempts + 1 WHERE operation_id = %s"
 # All about the work table but its rows.
@@ -34,19 +34,6 @@ NAMES = "SELECT nspname FROM pg_namespace UNION ALL SELECT rolname FROM pg_roles
 def team(tmp_path: Path, stripe_mock: StripeMock) -> Iterator[Team]:
     with node_team(tmp_path, stripe=stripe_mock) as made:
         yield made
-
-
-def parked(team: Team, charge: str) -> str:
-    """Let the lease run out, and wait for the sweeper."""
-    team.let_pass(charge, "61 seconds")
-    team.wait_for(charge, "unknown")
-    return charge
-
-
-def killed(team: Team, moment: str) -> str:
-    charge, worker = team.freeze(moment)
-    worker.kill()
-    return parked(team, charge)
 
 
 def read(team: Team, query: str) -> list[Any]:
@@ -83,11 +70,11 @@ def test_the_guide_leads_to_one_effect_for_each_operation(team: Team, new_page: 
 
     # 1. Look.
     watch, url = serve(guide.WATCH, team)
-    visitor = Person(page=new_page(), url=url)
+    visitor = Person(page=new_page(), url=url, guide=guide.TEXT)
     visitor.sign_in(*passwords_in(watch.wait_for("with the password")).popitem())
     for state, count in (("unknown", 2), ("quarantined", 1)):
         visitor.page.goto(f"{url}/work/?state={state}")
-        expect(visitor.page.locator("#work a[data-row]")).to_have_count(count, timeout=guide.WAIT_MS)
+        expect(visitor.page.locator("#work a[data-row]")).to_have_count(count, timeout=WAIT_MS)
     visitor.page.locator("#work a[data-row]").click()
     shows(visitor.page.locator("main"), "fencewatch adopt")
     assert strange not in visitor.page.content()
@@ -108,13 +95,13 @@ def test_the_guide_leads_to_one_effect_for_each_operation(team: Team, new_page: 
 
     # 3. Act.
     web, url = serve(guide.WEB, team)
-    ada, ben = (Person(page=new_page(), url=url) for _ in passwords)
+    ada, ben = (Person(page=new_page(), url=url, guide=guide.TEXT) for _ in passwords)
     ada.sign_in("ada", passwords["ada"])
     ben.sign_in("ben", passwords["ben"])
     act_by_hand(team, worker, ada, ben, paid=paid, unpaid=unpaid, strange=strange)
-    guide.save_file(team)
+    save_file(guide.TEXT, team)
     keeper = team.start(typed(guide.KEEPER, team))
-    keeper.wait_for(f"Job types from {guide.FILE_NAME}: refund")
+    keeper.wait_for("Job types from job-types.toml: refund")
     act_with_the_file(team, ada, ben)
 
     # The way back.
@@ -198,11 +185,3 @@ def act_with_the_file(team: Team, ada: Person, ben: Person) -> None:
     assert team.state(strange) == "quarantined"
     ben.agree()
     team.wait_for(strange, "succeeded")
-
-
-def run_again(team: Team, charge: str, first: Person, second: Person) -> None:
-    expect(first.offer("Run again")).to_contain_text("frozen")
-    first.choose("Run again")
-    assert (team.state(charge), team.effects(charge)) == ("unknown", 0)
-    second.agree()
-    team.wait_for(charge, "succeeded")

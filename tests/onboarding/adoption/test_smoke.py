@@ -10,12 +10,12 @@ import pytest
 
 from fencewatch.demo import servers
 from tests.factories.actions import EVIDENCE, WHY
+from tests.factories.guide_reader import passwords_in
 from tests.factories.items import guard_off
 from tests.factories.plain_shop import shop_on
 from tests.factories.plain_worker import CLAIM, COMPLETE, QUARANTINE, SWEEP, claimed_by
 from tests.fixtures.processes import WAIT_SECONDS, wait_until
 from tests.fixtures.warm import start_python
-from tests.onboarding.adoption.guide import passwords_in
 
 pytestmark = [pytest.mark.smoke, pytest.mark.programs, pytest.mark.xdist_group("adoption smoke")]
 

@@ -1,9 +1,9 @@
 // A team's worker that knows nothing of Fencewatch. Its statements on work_item are those of the lease-plus-fence design.
 // It refunds charges at STRIPE_URL without an idempotency key, so each call pays. Any error ends it with status 1.
 //
-//   node worker.cjs                                claim and sweep until it is ended
-//   node worker.cjs TENANT CHARGE PAYLOAD          enqueue a refund
-//   node worker.cjs TENANT CHARGE PAYLOAD MOMENT   also claim it, and freeze at "claimed", "calling" or "paid"
+//   node node_worker.cjs                                claim and sweep until it is ended
+//   node node_worker.cjs TENANT CHARGE PAYLOAD          enqueue a refund
+//   node node_worker.cjs TENANT CHARGE PAYLOAD MOMENT   also claim it, and freeze at "claimed", "calling" or "paid"
 const { createHash } = require('node:crypto')
 const { setTimeout: sleep } = require('node:timers/promises')
 const { Client } = require('pg')

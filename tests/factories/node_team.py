@@ -22,7 +22,7 @@ from tests.fixtures.processes import WAIT_SECONDS, wait_until
 from tests.fixtures.skips import require
 from tests.fixtures.stripe_mock import SECRET_KEY, StripeMock
 
-WORKER = Path(__file__).with_name("worker.cjs")
+WORKER = Path(__file__).with_name("node_worker.cjs")
 # Stripe gets no idempotency key, so each refund has one attempt. Fencewatch has a table `payload` too.
 TABLES = """
 CREATE TABLE work_item (
@@ -146,6 +146,19 @@ class Team:
 
     def effects(self, charge: str) -> int:
         return len(self.stripe.refunds(charge))
+
+
+def parked(team: Team, charge: str) -> str:
+    """Let the lease run out, and wait for the sweeper."""
+    team.let_pass(charge, "61 seconds")
+    team.wait_for(charge, "unknown")
+    return charge
+
+
+def killed(team: Team, moment: str) -> str:
+    charge, worker = team.freeze(moment)
+    worker.kill()
+    return parked(team, charge)
 
 
 @contextmanager
