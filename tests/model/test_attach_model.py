@@ -21,40 +21,41 @@ SETTINGS = {
     "FAULTS": 1,
     "CRASH": 0,
     "FAILOVER": 0,
-    "UPDATED_AT": 0,
+    "AS_BUILT": 0,
     "LEFT_OUT": 0,
     "FIND": 0,
 }
 DESIGN: dict[str, dict[str, object]] = {
     "busy workers": {"READINGS": 2, "MOVES": 2},
     "many faults": {"KEEPERS": 2, "FAULTS": 4},
-    "a crash": {"CRASH": 1, "KEEPERS": 2, "MOVES": 1, "FAULTS": 2},
-    "a crash, with `updated_at`": {"CRASH": 1, "UPDATED_AT": 1, "MOVES": 1, "FAULTS": 2},
+    "a crash": {"CRASH": 1, "MOVES": 1, "FAULTS": 2},
+    "a crash, with two keepers": {"CRASH": 1, "KEEPERS": 2, "FAULTS": 2},
     "a failover": {"FAILOVER": 1, "MOVES": 1},
-    "a crash and a failover": {"CRASH": 1, "FAILOVER": 1, "UPDATED_AT": 1, "FAULTS": 2},
+    "a crash and a failover": {"CRASH": 1, "FAILOVER": 1, "READINGS": 0},
 }
 VARIANTS = (
     Variant(rule="INTENT", finds="NO_ENTRY", where={}),
     Variant(rule="INTENT_FIRST", finds="NO_ENTRY", where={}),
+    Variant(rule="INTENT_OF_LIVE_ACTION", finds="FALSE_APPLIED", where={"CRASH": 1}),
     Variant(rule="THEIRS_FIRST", finds="FALSE_APPLIED", where={}),
     Variant(rule="INTENT_BLOCKS", finds="MIRROR_GOES_BACK", where={}),
     Variant(rule="READING_HEEDS_INTENT", finds="MIRROR_GOES_BACK", where={"MOVES": 1}),
-    Variant(rule="VERSION_IN_CONDITION", finds="STALE_VERDICT", where={"MOVES": 1}),
-    Variant(rule="FORM_NAMES_VERSION", finds="STALE_VERDICT", where={"MOVES": 1}),
+    Variant(rule="SAME_VERSION", finds="STALE_VERDICT", where={"MOVES": 1}),
+    Variant(rule="REVISION_COUNTS_MOVES", finds="STALE_VERDICT", where={"MOVES": 1}),
+    Variant(rule="REVISION_COUNTS_RESUMES", finds="STALE_VERDICT", where={"FAILOVER": 1}),
+    Variant(rule="REVISION_UNDER_LOCK", finds="STALE_VERDICT", where={"MOVES": 1}),
     Variant(rule="READING_IS_NEWER", finds="FALSE_SUSPENSION", where={}),
+    Variant(rule="CLOCK_UNDER_LOCK", finds="FALSE_SUSPENSION", where={"MOVES": 1}),
     Variant(rule="WRITTEN_AFTER_COMMIT", finds="MIRROR_GOES_BACK", where={}),
     Variant(rule="READING_VOIDS", finds="STALE_VERDICT", where={"MOVES": 1}),
     Variant(rule="RECOVERY_LOCKS", finds="TWO_ENTRIES", where={}),
     Variant(rule="RECOVERY_OF_ITS_INTENT", finds="FALSE_APPLIED", where={}),
     Variant(rule="RECOVERY_SETS_TIME", finds="FALSE_SUSPENSION", where={}),
-    Variant(rule="STATUS_OF_THIS_SERVER", finds="FALSE_APPLIED", where={"FAILOVER": 1}),
+    Variant(rule="STATUS_OF_THIS_SERVER", finds="FALSE_NOT_APPLIED", where={"FAILOVER": 1}),
     Variant(rule="STATUS_OF_THIS_RUN", finds="FALSE_APPLIED", where={"CRASH": 1}),
-    Variant(rule="PROOF_NEEDS_TIME", finds="FALSE_APPLIED", where={"CRASH": 1}),
-    Variant(rule="CHECK_IDENTITY", finds="SENT_TWICE", where={"FAILOVER": 1}),
-    Variant(rule="EPOCH_UNDER_LOCK", finds="STALE_VERDICT", where={"FAILOVER": 1}),
-    Variant(rule="EPOCH_IN_VERDICT", finds="STALE_VERDICT", where={"FAILOVER": 1}),
-    Variant(rule="MARK_IS_DURABLE", finds="FALSE_SUSPENSION", where={"CRASH": 1}),
-    Variant(rule="LOCK_TIMEOUT", finds="STUCK", where={}),
+    Variant(rule="CHECK_IDENTITY", finds="STALE_VERDICT", where={"FAILOVER": 1}),
+    Variant(rule="SUSPENSION_REFUSES", finds="STALE_VERDICT", where={"FAILOVER": 1}),
+    Variant(rule="VERDICT_AFTER_RESUME", finds="STALE_VERDICT", where={"FAILOVER": 1}),
     Variant(rule="THEIR_IDLE_TIMEOUT", finds="STUCK", where={}),
     Variant(rule="OUR_IDLE_TIMEOUT", finds="STUCK", where={}),
 )
@@ -87,10 +88,22 @@ def test_the_model_finds_a_fault_without_this_rule_and_none_with_it(checker: Pat
     count_states(check(checker, variant.where))
 
 
+@pytest.mark.parametrize("settings", [{"MOVES": 1, "CRASH": 1}, {"FAILOVER": 1}], ids=str)
+def test_the_two_rules_that_the_code_lacks_cost_no_other_property(checker: Path, settings: dict[str, object]) -> None:
+    count_states(check(checker, {**settings, "AS_BUILT": 1}))
+
+
+def test_a_crash_can_suspend_needlessly(checker: Path) -> None:
+    """This is accepted: a lower next xid may be the only sign of a restore that keeps the server's identity."""
+    output = check(checker, {"CRASH": 1, "FIND": "NEEDLESS_SUSPENSION"})
+    assert "errors: 1" in output
+    assert "assertion violated" in output
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
     "settings",
-    [{"FAILOVER": 1, "READINGS": 2, "MOVES": 1}, {"CRASH": 1, "FAILOVER": 1, "MOVES": 1, "FAULTS": 2, "UPDATED_AT": 1}],
+    [{"FAILOVER": 1, "READINGS": 2, "MOVES": 1}, {"CRASH": 1, "FAILOVER": 1, "FAULTS": 2}],
     ids=str,
 )
 def test_the_full_design_holds_with_more_steps_around_a_failover(checker: Path, settings: dict[str, object]) -> None:
