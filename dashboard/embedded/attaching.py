@@ -14,22 +14,15 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 import psycopg
+from django.conf import settings
 from django.db import connections
 from psycopg.conninfo import make_conninfo
 
 from fencewatch.compat.variables import without_old
-from fencewatch.dashboard.embedded import postgres, their_table
-from fencewatch.dashboard.embedded.installation import (
-    FENCEWATCH,
-    PAGES,
-    Say,
-    locked,
-    require_port,
-    serve,
-    supervised,
-    until_signal,
-)
+from fencewatch.dashboard.embedded import LASTING_DATABASE, LITTLE_HASHERS, postgres, their_table
+from fencewatch.dashboard.embedded.installation import FENCEWATCH, PAGES, locked, require_port
 from fencewatch.dashboard.embedded.processes import ServerFailed, port_is_taken, why_not_bound
+from fencewatch.dashboard.embedded.serving import Say, become_supervisor, supervised, until_signal
 from fencewatch.dashboard.embedded.their_table import Given, Unreadable
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.maintenance.config_files import bad_files
@@ -44,7 +37,6 @@ from fencewatch.workitems.onboarding.project.urls import OWNER
 from fencewatch.workitems.onboarding.setup_mirror import DATA, MirrorSetup, require_empty, user_names
 from fencewatch.workitems.onboarding.setup_steps import ATTACHED, ON_THIS_MACHINE, place_of
 
-DATABASE = "fencewatch_embedded"  # this name in a URL tells that fencewatch.env belongs to an embedded server
 BIND, URL, JOB_TYPES = "FENCEWATCH_BIND", "FENCEWATCH_URL", "FENCEWATCH_JOB_TYPES"
 POSTGRES = {
     "shared_buffers": "24MB",
@@ -83,7 +75,7 @@ class Attach:
     def run(self) -> None:
         """Create or upgrade the installation, and serve it until Ctrl-C. Raises FencewatchError or ServerFailed."""
         users, libpq = user_names(self.users), their_table.take_libpq_variables()
-        with until_signal(), self._folder() as folder, contextlib.ExitStack() as stack:
+        with until_signal(), self._folder() as (folder, lock), contextlib.ExitStack() as stack:
             known = environment_file.read()
             is_embedded = self._is_embedded(known, folder / DATA)
             changes = self._changes(known, libpq)
@@ -95,34 +87,39 @@ class Attach:
             # Without a stored mapping, nothing is created before the table is accepted.
             is_new = ATTACHED not in known and not postgres.has_data(folder / DATA)
             table = self._check(changes, known, stored=None) if is_new else None
-            admin_url = self.admin_url
+            admin_url, child = self.admin_url, None
             if table and admin_url:
                 require_empty(admin_url, table, is_set_up=OWNER in known)
             if is_embedded:
                 self.say("Starting the database and the dashboard, which can take half a minute ...")
-                admin_url = stack.enter_context(_embedded(folder / DATA, known))
+                server = stack.enter_context(_embedded(folder / DATA, known))
+                admin_url, child = server.url(database=LASTING_DATABASE), (server.process.pid, server.log)
+                settings.PASSWORD_HASHERS = LITTLE_HASHERS
             setup = MirrorSetup.of(admin_url, is_embedded=is_embedded, say=self.say)
             setup.run_with({} if ATTACHED in known else changes)
             self._attach(table, changes, known)
             environment_file.write(_changed(environment_file.read(), changes))
             setup.add_users(users)
             connections.close_all()
-            self._serve(_changed({**DEFAULTS, **environment_file.read(), **inherited}, changes), bind=bind)
+            variables = _changed({**DEFAULTS, **environment_file.read(), **inherited}, changes)
+            url = variables.get(URL) or f"http://{bind}"
+            welcome = f"\nThe dashboard is at {url if urlsplit(url).path else f'{url}/'}\nCtrl-C stops it."
+            become_supervisor(_programs(variables), bind=bind, welcome=welcome, lock=lock, postgres=child)
 
     @contextlib.contextmanager
-    def _folder(self) -> Iterator[Path]:
-        """Yield the folder of fencewatch.env, locked against a second run."""
+    def _folder(self) -> Iterator[tuple[Path, int]]:
+        """Yield the folder of fencewatch.env, and the descriptor that locks it against a second run."""
         if not environment_file.path().exists():
             environment_file.require_writable()
         folder = environment_file.path().absolute().parent
         with contextlib.ExitStack() as held:
             try:
-                held.enter_context(locked(folder, waits=False))
+                lock = held.enter_context(locked(folder, waits=False))
             except BlockingIOError:
                 raise FencewatchError(
                     f"`fencewatch attach` runs in {folder} already. Stop it first, or use another folder."
                 ) from None
-            yield folder
+            yield folder, lock
 
     def _is_embedded(self, known: Mapping[str, str], data: Path) -> bool:
         """Return whether the database is embedded. Refuse a fencewatch.env, `known`, of another installation."""
@@ -140,12 +137,12 @@ class Attach:
                 f"this folder has an installation already, in {data.name if has_data else f'the database {database}'}."
                 " Leave out --admin-url, or run this in an empty folder."
             )
-        if database == DATABASE and not has_data:
+        if database == LASTING_DATABASE and not has_data:
             raise FencewatchError(
                 f"the data of {file} is missing from {data}. Restore it from a backup. To start anew, with other digests"
                 f" and an empty audit log, delete {file} and {data.name}."
             )
-        return not named and database in (None, DATABASE)
+        return not named and database in (None, LASTING_DATABASE)
 
     def _changes(self, known: Mapping[str, str], libpq: Mapping[str, str]) -> dict[str, str]:
         """Return the variables that the flags set. An empty one is to be removed."""
@@ -212,16 +209,14 @@ class Attach:
         if table.read_only:
             self.say(f"The pages are read-only: {table.read_only}{'' if table.read_only.endswith(';') else '.'}")
 
-    def _serve(self, variables: Mapping[str, str], *, bind: str) -> None:
-        variables = {**variables, "DJANGO_SETTINGS_MODULE": "fencewatch.dashboard.embedded.settings"}
-        keeper = "keeper with job types" if JOB_TYPES in variables else "keeper"
-        programs = {
-            "the dashboard": Program(PAGES, environment_file.needed_by("pages", variables)),
-            "the keeper": Program((*FENCEWATCH, "keeper"), environment_file.needed_by(keeper, variables)),
-        }
-        url = variables.get(URL) or f"http://{bind}"
-        welcome = f"\nThe dashboard is at {url if urlsplit(url).path else f'{url}/'}\nCtrl-C stops it."
-        serve(programs, bind=bind, welcome=welcome, say=self.say)
+
+def _programs(variables: Mapping[str, str]) -> dict[str, Program]:
+    variables = {**variables, "DJANGO_SETTINGS_MODULE": "fencewatch.dashboard.embedded.settings"}
+    keeper = "keeper with job types" if JOB_TYPES in variables else "keeper"
+    return {
+        "the dashboard": Program(PAGES, environment_file.needed_by("pages", variables)),
+        "the keeper": Program((*FENCEWATCH, "keeper"), environment_file.needed_by(keeper, variables)),
+    }
 
 
 def _changed(variables: Mapping[str, str], changes: Mapping[str, str]) -> dict[str, str]:
@@ -245,18 +240,19 @@ def _require_free(bind: str, *, seconds: float) -> None:
 
 
 @contextlib.contextmanager
-def _embedded(data: Path, known: Mapping[str, str]) -> Iterator[str]:
-    """Run the server in `data`, and yield its administrator's URL. It keeps the port in fencewatch.env if it can."""
+def _embedded(data: Path, known: Mapping[str, str]) -> Iterator[postgres.Postgres]:
+    """Run the server in `data` for the duration of the block. It keeps the port in fencewatch.env if it can."""
     data.mkdir(mode=0o700, exist_ok=True)
     data.chmod(0o700)
     postgres.await_exit(folder=data)
     former = int(urls.parts(known.get(OWNER, "")).get("port", 0))
     port = former if former and not port_is_taken(former) else None
-    with supervised(postgres.start_postgres(folder=data, port=port, settings=POSTGRES, is_durable=True)) as server:
+    server = postgres.start_postgres(folder=data, port=port, settings=POSTGRES, is_durable=True)
+    with supervised(server.process, log=server.log):
         if former:
             _follow(server, known, former=former)
-        server.make_database(DATABASE)
-        yield server.url(database=DATABASE)
+        server.make_database(LASTING_DATABASE)
+        yield server
 
 
 def _follow(server: postgres.Postgres, known: Mapping[str, str], *, former: int) -> None:

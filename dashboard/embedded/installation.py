@@ -4,28 +4,24 @@ import contextlib
 import fcntl
 import os
 import secrets
-import signal
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from threading import Event, Thread
 from typing import Any
 
 import psycopg
 from django.contrib.auth.hashers import BasePasswordHasher
 
 from fencewatch.dashboard.embedded.postgres import SUPERUSER, Postgres, start_postgres
-from fencewatch.dashboard.embedded.processes import ServerFailed, answers_at, port_is_taken
-from fencewatch.workitems.maintenance.supervisor import Program, run
+from fencewatch.dashboard.embedded.processes import ServerFailed, port_is_taken
+from fencewatch.dashboard.embedded.serving import Say, supervised
 
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
 PAGES = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.embedded.gunicorn_pages")
 DATABASE = "fencewatch"
 PERSON = "operator"
-type Say = Callable[[str], None]
 
 
 @dataclass(frozen=True)
@@ -37,46 +33,14 @@ class Installation:
 
 
 @contextlib.contextmanager
-def until_signal() -> Iterator[None]:
-    """Exit the block cleanly on Ctrl-C, SIGTERM or SIGHUP."""
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup
-            signal.signal(number, signal.default_int_handler)
-    with contextlib.suppress(KeyboardInterrupt):
-        yield
-
-
-@contextlib.contextmanager
-def locked(folder: Path, *, waits: bool) -> Iterator[None]:
-    """Lock a directory until the block or the process ends. Raises BlockingIOError if it is locked, unless `waits`."""
+def locked(folder: Path, *, waits: bool) -> Iterator[int]:
+    """Lock a directory for the block, and yield its descriptor. Raises BlockingIOError if it is locked, unless `waits`."""
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | (0 if waits else fcntl.LOCK_NB))
-        yield
+        yield descriptor
     finally:
         os.close(descriptor)
-
-
-@contextlib.contextmanager
-def supervised(server: Postgres) -> Iterator[Postgres]:
-    """Stop the server after the block. If it exits before, end the block as SIGTERM does, and raise ServerFailed."""
-    is_over, has_failed = Event(), Event()
-
-    def watch() -> None:
-        with contextlib.suppress(ChildProcessError):
-            os.waitid(os.P_PID, server.process.pid, os.WEXITED | os.WNOWAIT)
-        if not is_over.is_set():
-            has_failed.set()
-            os.kill(os.getpid(), signal.SIGTERM)
-
-    Thread(target=watch, daemon=True).start()
-    try:
-        yield server
-    finally:
-        is_over.set()
-        server.stop()
-        if has_failed.is_set():
-            raise ServerFailed(f"the embedded PostgreSQL has ended. {server.folder / 'postgres.log'} may say why.")
 
 
 def require_port(port: int) -> None:
@@ -94,7 +58,8 @@ def installation(
     if port_is_taken(port):
         raise ServerFailed(f"port {port} is taken by another program. Choose another one: --port {port + 1}")
     say("Starting a database and the dashboard, which can take half a minute ...")
-    with supervised(start_postgres(folder=folder / "postgres", settings=postgres)) as server:
+    server = start_postgres(folder=folder / "postgres", settings=postgres)
+    with supervised(server.process, log=server.log):
         server.make_database(DATABASE)
         environment = _environment(folder, port=port) | dict(variables)
         _set_up(server, environment, folder=folder)
@@ -119,15 +84,6 @@ def how_to_sign_in(url: str, passwords: Mapping[str, str]) -> str:
     """Return the text that names the dashboard's address, and each user with the password."""
     people = "\n  or as ".join(f"{name} with the password {password}" for name, password in passwords.items())
     return f"\n  Open {url}\n  and sign in as {people}\n"
-
-
-def serve(programs: Mapping[str, Program], *, bind: str, welcome: str, say: Say) -> None:
-    """Run `programs` until Ctrl-C, and print `welcome` once the dashboard answers at `bind`. Raises: ServerFailed."""
-    Thread(target=_welcome, args=(bind, welcome, say), daemon=True).start()
-    try:
-        run(programs, tell=say)
-    except subprocess.CalledProcessError as error:
-        raise ServerFailed(f"{error.cmd} could not start; the lines above say why.") from None
 
 
 def _environment(folder: Path, *, port: int) -> dict[str, str]:
@@ -158,9 +114,3 @@ def _set_up(server: Postgres, environment: Mapping[str, str], *, folder: Path) -
     )
     if done.returncode:
         raise ServerFailed(f"the database could not be set up: {done.stderr.strip()[-500:]}")
-
-
-def _welcome(bind: str, text: str, say: Say) -> None:
-    while not answers_at(bind):
-        time.sleep(0.2)
-    say(text)

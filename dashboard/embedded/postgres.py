@@ -34,6 +34,7 @@ ORPHAN_SECONDS = 20
 INITDB_OPTIONS = (
     "--auth=scram-sha-256", "--encoding=UTF8", "--locale-provider=builtin", "--locale=C.UTF-8",
 )  # fmt: skip
+LOG = "postgres.log"
 UNFINISHED = "initdb-unfinished"  # a file beside the data, because initdb writes PG_VERSION first
 # Larger than any pid of Linux or macOS.
 NO_SUCH_PID = 99_999_999
@@ -47,6 +48,10 @@ class Postgres:
     port: int
     password: str = field(repr=False)
     process: subprocess.Popen[bytes] = field(repr=False)
+
+    @property
+    def log(self) -> Path:
+        return self.folder / LOG
 
     def url(self, *, database: str = "postgres", role: str = SUPERUSER, password: str | None = None) -> str:
         return f"postgresql://{role}:{self.password if password is None else password}@127.0.0.1:{self.port}/{database}"
@@ -99,7 +104,7 @@ def start_postgres(
         "max_connections": "200",
         "log_line_prefix": "%m [%p] %u %d ",
     } | dict(settings or {})
-    log = folder / "postgres.log"
+    log = folder / LOG
     options: list[str | Path] = [part for name, value in all_settings.items() for part in ("-c", f"{name}={value}")]
     command = [binaries / "postgres", "-D", data, *options]
     deadline = time.monotonic() + ORPHAN_SECONDS

@@ -13,6 +13,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -22,6 +23,21 @@ PR_SET_PDEATHSIG = 1
 
 class ServerFailed(Exception):
     """A server failed to start or stop. The message is meant for the user."""
+
+
+@dataclass
+class InheritedChild:
+    """A child process that was started before this process replaced its program."""
+
+    pid: int
+    returncode: int | None = None
+
+    def wait(self, timeout: float) -> None:
+        if _ended(self.pid, seconds=timeout):
+            self.returncode = os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
+
+
+type Child = subprocess.Popen[bytes] | InheritedChild
 
 
 def _first_outgoing_port() -> int:
@@ -141,7 +157,7 @@ def spawn(
         )
 
 
-def end(process: subprocess.Popen[bytes], *, how: signal.Signals = signal.SIGTERM, seconds: float = 20) -> None:
+def end(process: Child, *, how: signal.Signals = signal.SIGTERM, seconds: float = 20) -> None:
     """Send the signal `how` to a child program, and kill it after `seconds`. Always kill the rest of its process group.
 
     Do nothing if the program is known to have exited, because its pid may have been reused.

@@ -5,16 +5,8 @@ from pathlib import Path
 import psycopg
 from django.contrib.auth.hashers import get_hasher
 
-from fencewatch.dashboard.embedded.installation import (
-    FENCEWATCH,
-    PERSON,
-    Say,
-    how_to_sign_in,
-    installation,
-    serve,
-    set_password,
-    until_signal,
-)
+from fencewatch.dashboard.embedded.installation import FENCEWATCH, PERSON, how_to_sign_in, installation, set_password
+from fencewatch.dashboard.embedded.serving import Say, serve, until_signal
 from fencewatch.workitems.maintenance.supervisor import Program
 
 

@@ -14,7 +14,7 @@ from urllib.parse import unquote
 import psycopg
 from psycopg.conninfo import make_conninfo
 
-from fencewatch.dashboard.embedded.installation import Say
+from fencewatch.dashboard.embedded.serving import Say
 from fencewatch.workitems.mirror import proposal
 from fencewatch.workitems.mirror.names import USUAL_TABLE, Names, names_of
 from fencewatch.workitems.mirror.reader import Reader, Scan

@@ -17,19 +17,10 @@ from typing import Any
 import psycopg
 from django.contrib.auth.hashers import PBKDF2PasswordHasher
 
-from fencewatch.dashboard.embedded.installation import (
-    PAGES,
-    PERSON,
-    Say,
-    how_to_sign_in,
-    installation,
-    locked,
-    serve,
-    set_password,
-    until_signal,
-)
+from fencewatch.dashboard.embedded.installation import PAGES, PERSON, how_to_sign_in, installation, locked, set_password
 from fencewatch.dashboard.embedded.postgres import erase_postgres
 from fencewatch.dashboard.embedded.processes import ServerFailed
+from fencewatch.dashboard.embedded.serving import Say, serve, until_signal
 from fencewatch.dashboard.embedded.their_table import LONGEST_CLAIM_SECONDS, Given, describe, take_libpq_variables
 from fencewatch.workitems.maintenance.supervisor import Program
 from fencewatch.workitems.mirror.attachment import attach

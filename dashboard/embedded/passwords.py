@@ -1,0 +1,14 @@
+"""Password hashing for an installation with an embedded database, which must fit into a small machine."""
+
+from fencewatch.workitems.accounts.passwords import OneAtATime
+
+
+class InLittleMemory(OneAtATime):
+    """Argon2 hasher that needs 32 MB instead of 100 MB, and makes up for it by three times as many passes."""
+
+    memory_cost = 32 * 1024
+    time_cost = 6
+
+    def must_update(self, encoded: str) -> bool:
+        """Keep the hash that a command has made with the usual hasher. A new one would revoke the user's tokens."""
+        return False
