@@ -49,6 +49,16 @@ def test_a_wrong_password_is_refused_before_anything_starts(team: Team, start: S
     assert folders(tmp_path) == []
 
 
+def test_a_refusal_proposes_the_whole_command_line_without_the_password(team: Team, start: Start) -> None:
+    team.run("ALTER TABLE work_item RENAME state TO status")
+    process, log = start(team.url, "--user", "ann=acme")
+    assert process.wait(WAIT_SECONDS) == 1
+    url = re.escape(team.url.replace(":sesame-open", ""))
+    assert re.search(
+        rf"fencewatch watch --url {url} --port \d+ --person ann=acme --column state=status\n", log.read_text()
+    )
+
+
 @pytest.mark.long
 def test_one_command_leads_to_live_pages_and_leaves_nothing_behind(
     team: Team, start: Start, new_page: Callable[..., Page], tmp_path: Path
