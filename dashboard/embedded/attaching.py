@@ -89,7 +89,7 @@ class Attach:
             table = self._check(changes, known, stored=None) if is_new else None
             admin_url, child = self.admin_url, None
             if table and admin_url:
-                require_empty(admin_url, table, is_set_up=OWNER in known)
+                require_empty(admin_url, table, owner_url=known.get(OWNER))
             if is_embedded:
                 self.say("Starting the database and the dashboard, which can take half a minute ...")
                 server = stack.enter_context(_embedded(folder / DATA, known))

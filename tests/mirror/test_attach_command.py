@@ -218,7 +218,7 @@ def test_a_refused_start_changes_nothing(shop: Team, folder: Folder, cluster) ->
 
 
 def test_two_dashboards_of_an_ordinary_installation_change_a_row_once(
-    shop: Team, folder: Folder, other_server: Postgres
+    other_server: Postgres, shop: Team, folder: Folder
 ) -> None:
     password = secrets.token_hex(8)
     with psycopg.connect(other_server.url(), autocommit=True) as superuser:
@@ -239,11 +239,33 @@ def test_two_dashboards_of_an_ordinary_installation_change_a_row_once(
         folder.start("web", FENCEWATCH_WEB_PROCESSES="1", **variables)
     urls = (running.url, url)
     wait_until(lambda: all(map(servers.answers_http, urls)), what="both answer")
-    ada = running.user("ada")
-    form = ada.form(page, "revoke")
+    users = [running.user(name) for name in ("ada", "ben")]
+    forms = [user.form(page, "revoke") for user in users]
     with ThreadPoolExecutor() as pool:
-        assert sorted(pool.map(lambda to: ada.send(form, to=to).status_code, urls)) == [303, 409]
+        answers = pool.map(lambda user, form, to: user.send(form, to=to).status_code, users, forms, urls)
+    assert sorted(answers) == [303, 409]
     assert (folder.ask(APPLIED, ["revoke"]), row(shop, "stalled")) == ([("revoke",)], ("unknown", 2))
+
+
+def test_a_database_that_setup_has_prepared_is_taken_only_if_it_has_no_work(
+    other_server: Postgres, shop: Team, folder: Folder
+) -> None:
+    other_server.make_database("ops")
+    admin_url = other_server.url(database="ops")
+    folder.run("setup", "--admin-url", admin_url, "--user", "ada")
+    text, words = folder.file.read_text(), ("--url", shop.url, "--port", str(servers.free_port()))
+    variables = {"FENCEWATCH_ATTACHED_DATABASE_URL": shop.url, "FENCEWATCH_BIND": f"127.0.0.1:{words[-1]}"}
+    assert "mirrors no table" in folder.refusal("web", "--alone", **variables)
+    assert "another installation" in folder.refusal("attach", *words)
+    with psycopg.connect(admin_url, autocommit=True) as superuser:
+        superuser.execute('SELECT fencewatch.put_job_type(\'{"name": "refund"}\')')
+        assert "has work of its own" in folder.refusal("attach", *words, "--admin-url", admin_url)
+        assert folder.file.read_text() == text
+        superuser.execute(
+            "SET session_replication_role = replica; DELETE FROM fencewatch.job_type WHERE name = 'refund'"
+        )
+    assert folder.attach(*words, "--admin-url", admin_url).passwords == {}
+    folder.page("stalled")
 
 
 def test_it_acts_through_a_pooler_and_starts_while_that_is_down(shop: Team, folder: Folder) -> None:

@@ -66,6 +66,12 @@ def why_not_matched(*, is_attached: bool) -> str | None:
     return "This installation mirrors a table. Set FENCEWATCH_ATTACHED_DATABASE_URL, as `fencewatch attach` wrote it."
 
 
+def require_no_work(connection: psycopg.Connection[Any]) -> None:
+    """Raise CannotWatch if this installation has items or job types of its own. Needs the owner's role."""
+    if connection.execute(_HAS_WORK).fetchall() == [(True,)]:
+        raise CannotWatch("this installation has work of its own. A mirror needs an empty database.")
+
+
 def set_longest_claim(connection: psycopg.Connection[Any], *, seconds: int | None) -> None:
     """Let a claim of an undeclared job type count as stalled after `seconds`. None changes nothing."""
     if seconds is not None:
@@ -88,8 +94,7 @@ def attach(
     names, read_only = table.resolved, _TEMPORARY if is_temporary else table.read_only
     with connection.transaction():
         connection.execute("SET LOCAL lock_timeout = '10s'")
-        if connection.execute(_HAS_WORK).fetchall() == [(True,)]:
-            raise CannotWatch("this installation has work of its own. A mirror needs an empty database.")
+        require_no_work(connection)
         before = stored_names(connection)
         about = [table.name, table.absent, table.relation.hides_rows]
         connection.execute(_ATTACH, [json.dumps(names.stored), is_temporary, read_only, *about])

@@ -4,9 +4,12 @@ import unicodedata
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+import psycopg
 from django.contrib.auth import get_user_model
 
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.mirror.attachment import require_no_work
+from fencewatch.workitems.mirror.source import cause_of
 from fencewatch.workitems.mirror.table import Table
 from fencewatch.workitems.onboarding.project import database_setup, environment_file, first_user
 from fencewatch.workitems.onboarding.project.database_setup import CannotSetUp
@@ -48,10 +51,10 @@ def user_names(given: Sequence[str]) -> list[str]:
     return names
 
 
-def require_empty(admin_url: str, table: Table, *, is_set_up: bool) -> None:
+def require_empty(admin_url: str, table: Table, *, owner_url: str | None) -> None:
     """Raise FencewatchError unless the database of `admin_url` can become the mirror of `table`.
 
-    `is_set_up` tells that fencewatch.env has the passwords of Fencewatch's roles.
+    `owner_url` is the one in fencewatch.env, if `fencewatch setup` has prepared the database.
     """
     with database_setup.administrator(place_of(admin_url)) as connection:
         tables = connection.execute(_TABLES).fetchall()
@@ -62,8 +65,14 @@ def require_empty(admin_url: str, table: Table, *, is_set_up: bool) -> None:
         )
     if tables:
         raise FencewatchError(f"--admin-url must name an empty database, but this one has {tables[0][0]}.")
-    if has_roles and not is_set_up:
+    if has_roles and not owner_url:
         raise FencewatchError(_ROLES_EXIST)
+    if owner_url:
+        try:
+            with database_setup.connect(owner_url) as connection, database_setup.as_owner(connection):
+                require_no_work(connection)
+        except psycopg.Error as error:
+            raise FencewatchError(f"run `fencewatch setup` first: {cause_of(error)}.") from None
 
 
 @dataclass(frozen=True, kw_only=True)
