@@ -89,6 +89,7 @@ MIDDLEWARE = [
     "fencewatch.dashboard.middleware.second_factor.SecondFactorRequired",
     "fencewatch.dashboard.middleware.replicas.ReplicaPositions",
     "fencewatch.dashboard.middleware.shard_routing.RouteToShard",
+    "fencewatch.dashboard.middleware.mirror.NotOnMirror",
     "fencewatch.dashboard.middleware.SlowQueries",
     "fencewatch.dashboard.middleware.MethodNotAllowed",
 ]

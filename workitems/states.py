@@ -20,6 +20,17 @@ class State(StrEnum):
     QUARANTINED = "quarantined"
 
 
+class MirrorState(StrEnum):
+    """The state that only a mirrored item can have. No worker, action or filter knows it."""
+
+    GONE = "gone"  # its row was deleted, is hidden by row security, or has a state that is not mapped
+
+
+def state_of(stored: str) -> State | MirrorState:
+    """Return the state that the column `state` of an item holds."""
+    return MirrorState.GONE if stored == MirrorState.GONE else State(stored)
+
+
 ARROWS: tuple[tuple[State, str, State], ...] = (
     (State.QUEUED, "claim", State.CLAIMED),
     (State.QUEUED, "abandon", State.FAILED_TERMINAL),
@@ -142,11 +153,19 @@ DUPLICATE_RISK: dict[Target, str] = {
 """The protection against duplicate effects, by target type. None of the texts may promise "exactly once"."""
 
 
-def next_owner(state: State, *, owner: str, producer_team: str, system_owner: str) -> str:
-    """Return a label for who must act next on an item in `state`. The other arguments name its job type's teams."""
+NO_OWNERS = {"owner": "service owner", "producer_team": "producer team", "system_owner": "on-call"}
+"""What a foreign job type has in place of the teams that no file names."""
+
+
+def next_owner(state: State, *, owner: str, producer_team: str, system_owner: str, is_foreign: bool = False) -> str:
+    """Return a label for who must act next on an item in `state`. The other arguments describe its job type."""
     match state:
         case State.QUEUED | State.CLAIMED:
             return "Workers, automatically"
+        case State.FAILED_TERMINAL if is_foreign and owner == NO_OWNERS["owner"]:
+            return "No owner is declared"
+        case State.QUARANTINED if is_foreign and producer_team == NO_OWNERS["producer_team"]:
+            return "An approver"
         case State.FAILED_TERMINAL:
             return _with_role(owner, "service owner")
         case State.UNKNOWN:

@@ -11,8 +11,9 @@ from fencewatch.dashboard.api.endpoints import endpoint
 from fencewatch.dashboard.api.fields import Digest, Listing, Paging, Time
 from fencewatch.dashboard.api.paging import page_of
 from fencewatch.dashboard.api.problems import Problem
+from fencewatch.dashboard.api.shapes import OfMirror, mirror_as_json
 from fencewatch.dashboard.people.access import Person, TooSlow
-from fencewatch.workitems.queries import overview
+from fencewatch.workitems.queries import mirror, overview
 from fencewatch.workitems.queries.causes import Waiting
 from fencewatch.workitems.queries.cursors import Position
 
@@ -51,7 +52,7 @@ class Cause(TypedDict):
     assignments: list[Assignment]
 
 
-class CauseList(Listing):
+class CauseList(Listing, OfMirror):
     """A page of causes."""
 
     causes: list[Cause]
@@ -61,11 +62,17 @@ class CauseList(Listing):
 def list_causes(request: ApiRequest, query: Query[Paging]) -> CauseList:
     """List causes.
 
-    The most urgent come first. A cause belongs to one shard.
+    The most urgent come first. A cause belongs to one shard. For an attached table, an empty list means that all is well
+    only if `mirror.uncertain` is false.
     """
-    found, missing = _causes(request)
+    found, missing, status = _causes(request)
     page, onward = page_of(found, query, place=_place, of_list="causes")
-    return {"causes": [_as_json(cause) for cause in page], "next": onward, "missing_shards": missing}
+    return {
+        "causes": [_as_json(cause) for cause in page],
+        "next": onward,
+        "missing_shards": missing,
+        **mirror_as_json(status),
+    }
 
 
 @endpoint("GET", "causes/{cause}", name="cause", response=Cause, tag="causes")
@@ -74,7 +81,7 @@ def get_cause(request: ApiRequest, cause: CauseId) -> Cause:
 
     It exists for as long as it has items.
     """
-    found, missing = _causes(request)
+    found, missing, _ = _causes(request)
     for one in found:
         if _id(one) == cause:
             return _as_json(one)
@@ -83,15 +90,17 @@ def get_cause(request: ApiRequest, cause: CauseId) -> Cause:
     raise Problem(404, "no_such_cause", "No item that you may see has this cause.")
 
 
-def _causes(request: ApiRequest) -> tuple[list[Waiting], list[str]]:
-    def read(person: Person) -> tuple[Waiting, ...]:
+def _causes(request: ApiRequest) -> tuple[list[Waiting], list[str], mirror.Status | None]:
+    def read(person: Person) -> tuple[tuple[Waiting, ...], mirror.Status | None]:
         found = overview.overview(person.scope)
         if set(found.left_out) - _NOT_NEEDED:
             raise TooSlow
-        return found.causes
+        status = mirror.status_if_any()
+        return (status.corrected(found) if status else found).causes, status
 
     found, missing = query_each(request, read)
-    return [cause for causes in found.values() for cause in causes], missing
+    of_shards, statuses = zip(*found.values(), strict=True)  # a mirror has no shards
+    return [cause for causes in of_shards for cause in causes], missing, statuses[0]
 
 
 def _id(cause: Waiting) -> str:

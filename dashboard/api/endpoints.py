@@ -28,6 +28,8 @@ from fencewatch.dashboard.people.tokens import Token
 from fencewatch.dashboard.routing import converters  # noqa: F401
 from fencewatch.dashboard.sharding.request_state import shard_state_of
 from fencewatch.workitems.cluster.replicas.positions import Unfit
+from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.operations.messages import refusal_message
 
 PREFIX = "api/v1/"
 PERSONAL = PersonalToken()
@@ -40,6 +42,7 @@ class Endpoint:
     auth: Bearer
     acts: bool
     errors: tuple[int, ...]
+    on_mirror: bool
 
 
 class _Parsed(Parser):
@@ -61,6 +64,7 @@ def endpoint[View: Callable[..., Any]](
     tag: str,
     errors: Collection[int] = (),
     acts: bool | None = None,
+    on_mirror: bool = True,
     auth: Bearer = PERSONAL,
     operation_id: str = "",
     summary: str = "",
@@ -69,14 +73,17 @@ def endpoint[View: Callable[..., Any]](
     """Add the decorated function to the API, as django-ninja's `api_operation` does.
 
     `path` follows /api/v1/, and the route is named `api-<name>`; methods of one path share it. `errors` are the statuses
-    that the function raises itself. `acts` says that the token must be allowed to act, by default for a POST. The
-    operation's id, summary and description default to the function's name and docstring.
+    that the function raises itself. `acts` says that the token must be allowed to act, by default for a POST. Without
+    `on_mirror`, it is refused for an attached table. The operation's id,
+    summary and description default to the function's name and docstring.
     """
 
     def add(view: View) -> View:
         first, _, rest = (view.__doc__ or "").partition("\n")
         known_as = operation_id or view.__name__
-        ENDPOINTS[known_as] = Endpoint(auth=auth, acts=method != "GET" if acts is None else acts, errors=(*errors,))
+        ENDPOINTS[known_as] = Endpoint(
+            auth=auth, acts=method != "GET" if acts is None else acts, errors=(*errors,), on_mirror=on_mirror
+        )
         api.api_operation(
             [method],
             path,
@@ -146,6 +153,8 @@ def _run(request: Any, *, operation: Operation, parts: dict[str, Any]) -> HttpRe
     request.user = None  # cookies count for nothing
     request.auth = about.auth(request, acts=about.acts)
     request.token = request.auth if isinstance(request.auth, Token) else None
+    if not about.on_mirror and is_mirror():
+        raise Problem(422, "not_offered", refusal_message("not_offered"))
     _check_query(request, operation)
     if request.method == "POST":
         request.json = bodies.read(request)

@@ -70,7 +70,7 @@ class NewHold(Release):
     hours: int = Field(gt=-(2**31), lt=2**31, description="1 to 720, from now.", examples=[4])
 
 
-@endpoint("GET", "holds", name="holds", response=Holds, tag="holds")
+@endpoint("GET", "holds", name="holds", response=Holds, tag="holds", on_mirror=False)
 def list_holds(request: ApiRequest) -> Holds:
     """List the job types with their holds and schedules.
 
@@ -84,7 +84,14 @@ def list_holds(request: ApiRequest) -> Holds:
 
 
 @endpoint(
-    "POST", "holds", name="holds", response=HoldResult, tag="holds", errors=[409], description=VERBS["hold"].effect
+    "POST",
+    "holds",
+    name="holds",
+    response=HoldResult,
+    tag="holds",
+    on_mirror=False,
+    errors=[409],
+    description=VERBS["hold"].effect,
 )
 def hold(request: ApiRequest, body: NewHold, key: str | None = KEY) -> HoldResult:
     """Put a job type on hold."""
@@ -95,7 +102,7 @@ def hold(request: ApiRequest, body: NewHold, key: str | None = KEY) -> HoldResul
     return _synced(result)
 
 
-@endpoint("POST", "holds/release", name="hold-release", response=HoldResult, tag="holds", errors=[409])
+@endpoint("POST", "holds/release", name="hold-release", response=HoldResult, tag="holds", on_mirror=False, errors=[409])
 def release_hold(request: ApiRequest, body: Release, key: str | None = KEY) -> HoldResult:
     """End the hold of a job type."""
     with as_user(request, writes=True) as person:

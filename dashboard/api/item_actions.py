@@ -8,7 +8,7 @@ from pydantic import Field, create_model
 from fencewatch.dashboard.api.actions import KEY, Result, action_token, applied
 from fencewatch.dashboard.api.context import ApiRequest, as_user, on_shard_of_item
 from fencewatch.dashboard.api.endpoints import endpoint
-from fencewatch.dashboard.api.fields import Body, PathDigest, SeenFence, one_of
+from fencewatch.dashboard.api.fields import Body, Omitted, PathDigest, SeenFence, one_of
 from fencewatch.dashboard.api.problems import Problem
 from fencewatch.dashboard.pages.work.actions import payload_shown, why_not_applied
 from fencewatch.dashboard.people.access import Person
@@ -34,6 +34,9 @@ class Seen(Body):
 
     state: Literal[*(state.value for state in State)] = Field(description="The item's state as the caller saw it.")  # type: ignore[valid-type]
     fence: SeenFence = Field(description="The item's fence as the caller saw it.")
+    revision: Annotated[int, Field(ge=0, lt=10**18)] | Omitted = Field(
+        None, description="The item's `revision` as the caller saw it, if it has one."
+    )
 
 
 class Revealed(TypedDict):
@@ -63,7 +66,7 @@ def given_of(verb: Verb, body: Any) -> Given:
 def expected(person: Person, body: Any, key: str | None) -> ExpectedState:
     """Return what the caller saw, with the reason and the action token for the idempotency key."""
     reason, token = getattr(body, "reason", ""), action_token(person, key)
-    return ExpectedState(state=body.state, fence=body.fence, reason=reason, token=token)
+    return ExpectedState(state=body.state, fence=body.fence, reason=reason, token=token, revision=body.revision)
 
 
 def applied_to(person: Person, digest: bytes, answer: ActionResult, given: Given) -> Result:

@@ -12,7 +12,7 @@ from fencewatch.dashboard.api.context import ApiRequest, as_user, on_shard_of_it
 from fencewatch.dashboard.api.endpoints import endpoint
 from fencewatch.dashboard.api.fields import Body, Listing, Omitted, Paging, PathDigest, Time, one_of
 from fencewatch.dashboard.api.problems import Problem, invalid
-from fencewatch.dashboard.api.shapes import Item, ItemSummary, item_as_json, row_as_json
+from fencewatch.dashboard.api.shapes import Item, ItemSummary, OfMirror, item_as_json, mirror_as_json, row_as_json
 from fencewatch.dashboard.pages.work.filters import FIELDS, FilterForm
 from fencewatch.dashboard.pages.work.search import NOT_SEARCHED
 from fencewatch.dashboard.pages.work.views import items_in_time
@@ -21,7 +21,7 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.operations.search import Searched, search
-from fencewatch.workitems.queries import find, merging, overview
+from fencewatch.workitems.queries import find, merging, mirror, overview
 from fencewatch.workitems.queries.scope import EVENTS, SORTS, UNREGISTERED, WINDOWS
 from fencewatch.workitems.states import State, Target
 
@@ -78,7 +78,7 @@ class ItemQuery(Paging, ItemFilters):
     order: Literal["newest", "oldest"] | Omitted = Field(None, description="`oldest` is the same as `sort=-age`.")
 
 
-class ItemList(Listing):
+class ItemList(Listing, OfMirror):
     """A page of items."""
 
     items: list[ItemSummary]
@@ -109,14 +109,16 @@ def list_items(request: ApiRequest, query: Query[ItemQuery]) -> ItemList:
     """
     filters, cursor = query.filters(), query.cursor
 
-    def read(person: Person) -> overview.Page:
+    def read(person: Person) -> tuple[overview.Page, mirror.Status | None]:
         if found := items_in_time(person.scope, filters, cursor, size=query.limit):
-            return found
+            return found, mirror.status_if_any()
         raise TooSlow
 
     found, missing = query_each(request, read)
-    page = merging.pages(list(found.values()), cursor, size=query.limit)
+    pages, statuses = zip(*found.values(), strict=True)
+    page = merging.pages(list(pages), cursor, size=query.limit)
     return {
+        **mirror_as_json(statuses[0]),
         "items": [row_as_json(row) for row in page.rows],
         "at": page.at.isoformat(),
         "count": page.count,
@@ -173,4 +175,4 @@ def get_item(request: ApiRequest, digest: PathDigest, before: int | Omitted = BE
             raise absent("no_such_item")
         if item.left_out:
             raise TooSlow
-        return item_as_json(item, actions.offers(item.digest))
+        return item_as_json(item, actions.offers(item.digest), mirror.status_if_any())

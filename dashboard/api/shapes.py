@@ -4,16 +4,49 @@ The API turns each `Fence` into a string when it sends them. The command prints 
 """
 
 from collections.abc import Sequence
-from typing import Annotated, Any, TypedDict
+from typing import Annotated, Any, NotRequired, TypedDict
 
 from pydantic import Field
 
 from fencewatch.compat.commands import condition
 from fencewatch.dashboard.api.fields import Digest, Fence, Time
 from fencewatch.workitems.operations.actions import Offer
-from fencewatch.workitems.queries import overview
+from fencewatch.workitems.queries import mirror, overview
 from fencewatch.workitems.queries.approval_requests import Request
 from fencewatch.workitems.queries.history import EVENTS_SHOWN
+
+
+class Mirror(TypedDict):
+    """How current and complete Fencewatch's copy of an attached table is."""
+
+    read_at: Annotated[Time | None, Field(description="The time of the last scan, or null before the first.")]
+    uncertain: Annotated[bool, Field(description="True if items that need a person may be missing.")]
+    doubts: Annotated[list[str], Field(description=f"Why it is uncertain: {', '.join(mirror.DOUBTS)}.")]
+    read_only: Annotated[bool, Field(description="True if no action can be sent to the table.")]
+    unlisted: Annotated[dict[str, int], Field(description="The queued and failed rows that no list has, by state.")]
+    absent: Annotated[list[str], Field(description="Columns that the table lacks. Their values are placeholders.")]
+
+
+class OfMirror(TypedDict):
+    """The member that an answer has only for an attached table."""
+
+    mirror: NotRequired[Mirror]
+
+
+def mirror_as_json(status: mirror.Status | None) -> OfMirror:
+    """Return the member `mirror` of an answer, or no member if there is no mirror."""
+    if status is None:
+        return {}
+    return {
+        "mirror": {
+            "read_at": status.at.isoformat() if status.at else None,
+            "uncertain": status.is_uncertain,
+            "doubts": status.doubts,
+            "read_only": bool(status.read_only),
+            "unlisted": {count.state: count.items for count in status.counts if count.flaw == mirror.UNLISTED},
+            "absent": list(status.absent),
+        }
+    }
 
 
 class ItemSummary(TypedDict):
@@ -24,7 +57,7 @@ class ItemSummary(TypedDict):
     tenant: Annotated[str, Field(description="The tenant's label, or its short digest.")]
     tenant_digest: Digest
     job_type: str
-    state: str
+    state: Annotated[str, Field(description="Its state, or `gone` if its row has vanished from an attached table.")]
     condition: Annotated[str | None, Field(description="A qualifier of the state, such as `stalled`.")]
     priority: Annotated[int | None, Field(description="Higher runs first; the default is 0. Null once it is archived.")]
     fence: Fence
@@ -103,7 +136,7 @@ class Event(TypedDict):
     outcome_code: str | None
 
 
-class Item(ItemSummary):
+class Item(ItemSummary, OfMirror):
     """An item with its history, and with the actions that the caller may perform."""
 
     at: Time
@@ -111,7 +144,12 @@ class Item(ItemSummary):
     webhook_contradicts: bool
     double_effect_is_open: bool
     effects: Annotated[int | None, Field(description="If it happened more than once: how often.")]
-    first_seen: Time
+    first_seen: Annotated[
+        Time, Field(description="Of an attached table: the row's last change when a scan first met it.")
+    ]
+    revision: NotRequired[
+        Annotated[int, Field(description="Only of an attached table, where a row can change and keep its fence.")]
+    ]
     payload_hash: str
     effect_fence: Fence | None
     effect_at: Time | None
@@ -174,10 +212,11 @@ def request_as_json(request: Request) -> ApprovalRequest:
     }
 
 
-def item_as_json(item: overview.Item, offers: Sequence[Offer]) -> Item:
+def item_as_json(item: overview.Item, offers: Sequence[Offer], status: mirror.Status | None = None) -> Item:
     """Return an item as a JSON object, with its history and the actions that the user may perform."""
-    return {
+    found: Item = {
         **row_as_json(item),
+        **mirror_as_json(status),  # type: ignore[typeddict-item]  # mypy wants `revision` in it
         "at": item.at.isoformat(),
         "duplicate_risk": item.duplicate_risk,
         "webhook_contradicts": item.contradiction is not None,
@@ -229,3 +268,6 @@ def item_as_json(item: overview.Item, offers: Sequence[Offer]) -> Item:
         ],
         "older_events": item.events[-1].event_id if len(item.events) == EVENTS_SHOWN else None,
     }
+    if item.revision is not None:
+        found["revision"] = item.revision
+    return found

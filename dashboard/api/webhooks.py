@@ -92,7 +92,14 @@ class Settlement(TypedDict):
 
 
 @endpoint(
-    "POST", "webhooks/settle", name="settle", response=Settlement, tag="webhooks", errors=[409], auth=WebhookToken()
+    "POST",
+    "webhooks/settle",
+    name="settle",
+    response=Settlement,
+    tag="webhooks",
+    on_mirror=False,
+    errors=[409],
+    auth=WebhookToken(),
 )
 @sensitive_variables()
 def settle(request: ApiRequest, body: Report) -> Settlement:

@@ -5,21 +5,23 @@ from collections.abc import Sequence
 from fencewatch.dashboard.api.shapes import item_as_json as item_as_json
 from fencewatch.dashboard.api.shapes import request_as_json as request_as_json
 from fencewatch.dashboard.api.shapes import row_as_json as row_as_json
-from fencewatch.workitems.identifiers import show, show_fence
+from fencewatch.dashboard.templatetags.digests import fence_number
+from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.approval_requests import Request
+from fencewatch.workitems.queries.mirror import DOUBTS, UNLISTED, Status
 from fencewatch.workitems.queries.overview import Item, Row
 from fencewatch.workitems.queries.rows import spell
 from fencewatch.workitems.text.control_characters import one_line
 
 
-def row_as_line(row: Row) -> str:
+def row_as_line(row: Row, status: Status | None = None) -> str:
     """Format one row of an item list as a single line."""
     state = f"{row.state}{f' ({row.condition})' if row.condition else ''}"
+    fence = "" if status and "fence" in status.absent else f"fence {fence_number(row.fence)}  "
     return one_line(
-        f"{row.full}  {row.short}  {state:<18} fence {show_fence(row.fence)}  {spell(row.age_seconds):>10}"
-        f"  {row.job_type}  {row.tenant_label}"
+        f"{row.full}  {row.short}  {state:<18} {fence}{spell(row.age_seconds):>10}  {row.job_type}  {row.tenant_label}"
     )
 
 
@@ -28,16 +30,30 @@ def request_as_line(request: Request) -> str:
     note = "for you to decide" if request.is_yours_to_decide else refusal_message(request.refusal)
     return one_line(
         f"{request.request_id}  {request.verb} {request.full}  {show(bytes.fromhex(request.full))},"
-        f" fence {show_fence(request.fence)}: {request.why}  ({note})"
+        f" fence {fence_number(request.fence)}: {request.why}  ({note})"
     )
 
 
-def item_as_text(item: Item, offers: Sequence[Offer]) -> str:
+def mirror_as_lines(status: Status | None) -> list[str]:
+    """Return a warning for each reason why a mirror's items may be old or incomplete."""
+    if status is None:
+        return []
+    unlisted = [count for count in status.counts if count.flaw == UNLISTED]
+    return [
+        *(f"Warning: {DOUBTS[code]}. Items may be old or missing." for code in status.doubts),
+        *(f"{count.items:,} more {count.state} rows of the table are not listed." for count in unlisted),
+    ]
+
+
+def item_as_text(item: Item, offers: Sequence[Offer], status: Status | None = None) -> str:
     """Format an item as text: its state, the next step, and the actions that the user may perform."""
-    attempt = "" if item.is_pending else f", attempt {item.attempts} of {item.max_attempts}"
+    absent = status.absent if status else ()
+    fence = "" if "fence" in absent else f", fence {fence_number(item.fence)}"
+    limit = "" if "max_attempts" in absent else f" of {item.max_attempts}"
+    attempt = "" if item.is_pending or "attempts" in absent else f", attempt {item.attempts}{limit}"
     lines = [
         f"{item.full}  {item.short}  {item.job_type}  {item.tenant_label}",
-        f"{item.state}{' (pending)' if item.is_pending else ''}, fence {show_fence(item.fence)}{attempt}",
+        f"{item.state}{' (pending)' if item.is_pending else ''}{fence}{attempt}",
         item.reason,
         *([f"Priority: {item.priority}"] if item.priority else []),
         *([f"Cause: {item.cause}"] if item.cause else []),
@@ -50,6 +66,8 @@ def item_as_text(item: Item, offers: Sequence[Offer]) -> str:
     if item.newest_run:
         run = item.newest_run
         until = f", valid until {run.valid_until:%H:%M:%S} UTC" if run.valid_until else ""
-        lines.append(f"Reconcile with fence {show_fence(run.fence)}: {run.verdict or run.status}{until}")
-    lines += [f"  {offer.verb}: {refusal_message(offer.because) or 'available'}" for offer in offers]
+        lines.append(f"Reconcile with fence {fence_number(run.fence)}: {run.verdict or run.status}{until}")
+    possible = [offer for offer in offers if offer.because != "not_offered"]
+    lines += [f"  {offer.verb}: {refusal_message(offer.because) or 'available'}" for offer in possible]
+    lines += mirror_as_lines(status)
     return "\n".join(map(one_line, lines))

@@ -14,6 +14,7 @@ from django_htmx.middleware import HtmxMiddleware
 
 from fencewatch.dashboard.api.middleware import ApiRequests
 from fencewatch.dashboard.middleware import MethodNotAllowed, NoStore, SlowQueries
+from fencewatch.dashboard.middleware.mirror import NotOnMirror
 from fencewatch.dashboard.middleware.replicas import ReplicaPositions
 from fencewatch.dashboard.middleware.shard_routing import AccountsShard, RouteToShard
 from fencewatch.dashboard.mounted.middleware import AppendSlash, Csrf, HostUsers, Messages
@@ -35,6 +36,7 @@ MIDDLEWARE: tuple[Any, ...] = (
     HtmxMiddleware,
     ReplicaPositions,
     RouteToShard,
+    NotOnMirror,
     SlowQueries,
     MethodNotAllowed,
 )

@@ -43,6 +43,7 @@ OUTCOMES = {
     "open": "Queued or running",
     "quarantined": "Quarantined",
     "replaced": "Replaced",
+    "gone": "Row is gone",
     "removed": "No longer kept",
 }
 _COLOURS = {
@@ -81,6 +82,8 @@ _SENTENCES = {
     ("asking", None): "The reconcile is running",
     ("waiting", "did_not_happen"): "It did not happen, and has not run again",
     ("failed", "cannot_tell"): "The system could not tell",
+    ("failed", "gone"): "Its row is no longer seen in the table, so how it ended is not known",
+    ("failed", "undecidable"): "It was sent to the table, and nobody can tell whether it was applied",
     ("failed", "no_answer"): "The system did not answer",
     ("failed", "queued"): "It still waited for a worker or its provider after 5 minutes",
     ("failed", "claimed"): "A worker did not finish it within 5 minutes",

@@ -6,6 +6,7 @@ from django.utils.html import format_html_join
 from django.utils.safestring import SafeString
 
 from fencewatch.workitems import identifiers
+from fencewatch.workitems.conf.mirror import is_mirror
 
 register = template.Library()
 register.filter("whole", identifiers.full)
@@ -33,8 +34,8 @@ def fence_badge(fence: int) -> SafeString:
 
 @register.filter
 def fence_number(fence: int) -> str:
-    """Format a fencing token as `timeline:number`, such as `1:7` for 4294967303."""
-    return identifiers.show_fence(fence)
+    """Format a fencing token as `timeline:number`, such as `1:7` for 4294967303. A mirrored one has no timeline."""
+    return str(fence) if is_mirror() else identifiers.show_fence(fence)
 
 
 @register.filter

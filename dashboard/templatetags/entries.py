@@ -22,6 +22,12 @@ OUTCOMES = {
     "changed": ("stalled", "without_progress", "Not done: the item had changed"),
     "refused": ("failed_terminal", "failed_terminal", "Not done: not allowed"),
     "busy": ("queued", "queued", "Not done: another change was running"),
+    "undecidable": ("unknown", "unknown", "Sent to the table, but nobody can tell whether it was applied"),
+}
+_OF_SENT = {
+    "not_committed": "interrupted before the table committed it",
+    "commit_unknown": "the table’s server can no longer tell",
+    "unconfirmed": "an earlier change of the item was not confirmed yet",
 }
 _WEBHOOK_REFUSALS = {
     "contradicts": "contradicts how the item has ended",
@@ -113,7 +119,11 @@ def final_state(entry: Entry) -> str:
 def refused_because(entry: Entry) -> str:
     """Describe why the operator action that an audit entry records was not applied."""
     phrases = (
-        _WEBHOOK_REFUSALS if entry.verb == "webhook" else _PEOPLE_REFUSALS if entry.verb in _PEOPLE_CHANGES else {}
+        _WEBHOOK_REFUSALS
+        if entry.verb == "webhook"
+        else _PEOPLE_REFUSALS
+        if entry.verb in _PEOPLE_CHANGES
+        else _OF_SENT
     )
     return phrases.get(entry.outcome_reason or "") or word(entry.outcome_reason)
 

@@ -6,6 +6,8 @@ from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString, mark_safe
 
+from fencewatch.workitems.conf.mirror import is_mirror
+
 register = template.Library()
 
 WORDS = {
@@ -19,6 +21,13 @@ WORDS = {
     "without_progress": "Alive, no progress",
     "closed": "Closed",
     "pending": "Pending",
+    "gone": "Gone",
+}
+# A scan sees no progress, only how long a claim lasts.
+_MIRROR_WORDS = {"without_progress": "Claimed too long"}
+_MIRROR_MEANINGS = {
+    "stalled": "Claimed, but the lease ran out or the claim lasts too long",
+    "without_progress": "The lease is valid, but the claim lasts longer than its job type allows",
 }
 
 MEANINGS = {
@@ -32,6 +41,7 @@ MEANINGS = {
     "without_progress": "The worker extends its lease, but makes no progress",
     "closed": "Closed by a user: unresolved, rejected, replaced or abandoned",
     "pending": "Pending at the provider, which has taken it and has not finished it",
+    "gone": "Its row is no longer seen in the table",
     "unregistered": "No code has registered its job type, so no worker can claim it",
 }
 
@@ -40,6 +50,7 @@ SHAPES = {
     "queued": '<circle cx="8" cy="8" r="5.5" fill="none" stroke="currentColor" stroke-width="2"/>',
     "pending": '<path fill-rule="evenodd" d="M8 1.5a6.5 6.5 0 1 1 0 13 6.5 6.5 0 0 1 0-13m0 2a4.5 4.5 0 0 0 0 9z"/>',
     "claimed": '<circle cx="8" cy="8" r="6.5"/>',
+    "gone": '<circle cx="8" cy="8" r="5.5" fill="none" stroke="currentColor" stroke-width="2" stroke-dasharray="2.9"/>',
     "stalled": '<path d="M2.5 1.5h11v2L9.6 8l3.9 4.5v2h-11v-2L6.4 8 2.5 3.5z"/>',
     "without_progress": '<path fill-rule="evenodd" d="M8 1a7 7 0 1 1 0 14A7 7 0 0 1 8 1M3.5 7v2h9V7z"/>',
     "closed": '<path d="M2 2h12v12H2zM4.5 8h7" fill="none" stroke="currentColor" stroke-width="2"/>',
@@ -53,12 +64,16 @@ SHAPES = {
 @register.filter
 def state_word(state: str) -> str:
     """Return the label of a state or condition. An unknown code is capitalised."""
+    if state in _MIRROR_WORDS and is_mirror():
+        return _MIRROR_WORDS[state]
     return WORDS.get(state, state.replace("_", " ").capitalize())
 
 
 @register.filter
 def state_meaning(state: str) -> str:
     """Return the tooltip text of a state or condition."""
+    if state in _MIRROR_MEANINGS and is_mirror():
+        return _MIRROR_MEANINGS[state]
     return MEANINGS.get(state, "")
 
 
@@ -70,11 +85,15 @@ def state_mark(state: str) -> SafeString:
 
 
 @register.simple_tag
-@functools.lru_cache
 def state_badge(state: str, size: str = "") -> SafeString:
     """Render a state's badge, with colour, shape and label."""
+    return _badge(state, state_word(state), size)
+
+
+@functools.lru_cache
+def _badge(state: str, word: str, size: str) -> SafeString:
     size = f" {size}" if size else ""
-    return format_html('<span class="badge s-{}{}">{}{}</span>', state, size, state_mark(state), state_word(state))
+    return format_html('<span class="badge s-{}{}">{}{}</span>', state, size, state_mark(state), word)
 
 
 def shape_svg(shape: str, css_class: str = "mark") -> SafeString:

@@ -6,6 +6,7 @@ from typing import Any
 from django import template
 from django.utils.safestring import mark_safe
 
+from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries.approval_requests import Request, RequestDecision
 from fencewatch.workitems.queries.rows import Row
 from fencewatch.workitems.verbs import VERBS
@@ -70,6 +71,12 @@ def caution(item: Row, verb: str) -> str:
 def contradicts(answer: RequestDecision, request: Request) -> bool:
     """Return whether an automatic lookup at the target contradicts the verdict that awaits a second approver."""
     return answer.person is None and {answer.verdict, request.shown.get("verdict")} == {"happened", "did_not_happen"}
+
+
+@register.filter
+def what_was_done(answer: ActionResult) -> str:
+    """Return the headline for an action that was not answered with `applied`."""
+    return "it may have been applied" if answer.because == "unconfirmed" else "nothing was done"
 
 
 @register.filter

@@ -6,7 +6,6 @@ from importlib import import_module
 from typing import Any
 
 from django import forms
-from django.conf import settings
 from django.forms import renderers
 from django.http import HttpRequest, HttpResponse
 from django.template import Engine, Template
@@ -15,6 +14,7 @@ from django.template.context import make_context
 from django.utils.safestring import SafeString
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf.mirror import is_mirror, is_watching
 
 
 class Form(forms.Form):
@@ -23,21 +23,18 @@ class Form(forms.Form):
     default_renderer = renderers.DjangoTemplates()
 
 
-def is_watching() -> bool:
-    """Return whether this is the read-only dashboard of `fencewatch watch`."""
-    return options.is_own_project() and getattr(settings, "WATCHES", False)
-
-
 def mode(request: HttpRequest) -> dict[str, bool]:
-    """Context processor: `mounted` tells whether the pages run inside a host project."""
-    return {"mounted": not options.is_own_project()}
+    """Context processor: whether the pages run inside a host project (`mounted`), or in `fencewatch watch`."""
+    return {"mounted": not options.is_own_project(), "watch": is_watching()}
 
 
 @functools.cache
-def _engine(watches: bool) -> Engine:
+def _engine(mirrors: bool, watches: bool) -> Engine:
+    """Build the engine. A template of `watch` replaces one of any mirror, and that replaces the usual one."""
+    folders = ("templates/watch",) * watches + ("templates/mirror",) * mirrors + ("templates",)
     tags = import_module("fencewatch.dashboard.templatetags")
     return Engine(
-        dirs=[str(options.ROOT / folder) for folder in ("templates/watch",) * watches + ("templates",)],
+        dirs=[str(options.ROOT / folder) for folder in folders],
         context_processors=[
             "django.template.context_processors.request",
             "django.contrib.messages.context_processors.messages",
@@ -55,7 +52,7 @@ def _engine(watches: bool) -> Engine:
 
 def get_template(name: str) -> Template:
     """Return a template of the dashboard, or a partial such as `dashboard/tables/work.html#state`."""
-    return _engine(is_watching()).get_template(name)
+    return _engine(is_mirror(), is_watching()).get_template(name)
 
 
 def render_to_string(

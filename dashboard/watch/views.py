@@ -11,12 +11,11 @@ from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.middleware import Middleware
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
-from fencewatch.dashboard.pages.common.rendering import live, page, watch_status
+from fencewatch.dashboard.pages.common.rendering import live, mirror_status, page
 from fencewatch.dashboard.pages.common.tables import SORT
 from fencewatch.dashboard.pages.overview.signals import signals
 from fencewatch.dashboard.pages.overview.tables import WatchedCausesTable
 from fencewatch.dashboard.people.access import PersonRequest, operator_view
-from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.templating import render_to_string
 from fencewatch.workitems.queries import overview
 from fencewatch.workitems.queries.cause_labels import NO_CODE
@@ -32,16 +31,16 @@ READ_ONLY_ROUTES = {"overview", "work", "item", "find", "inbox", "group", "sign-
 @accepts_filters(SORT)
 def overview_page(request: PersonRequest) -> HttpResponse:
     """Show the overview of the watched table, without the usual warnings about missing workers and keepers."""
-    watch, scope = watch_status(request), request.person.scope
-    assert watch is not None
-    seen = watch.corrected(overview.overview(scope))
+    mirror, scope = mirror_status(request), request.person.scope
+    assert mirror is not None
+    seen = mirror.corrected(overview.overview(scope))
     context = {
-        "watch": watch,
+        "mirror": mirror,
         "overview": seen,
         "at": seen.at,
         "scope": scope,
         "warnings": [render_to_string("dashboard/_left_out.html", {"left_out": seen.left_out})] * bool(seen.left_out),
-        "is_partial": watch.is_uncertain or seen.left_out,
+        "is_partial": mirror.is_uncertain or seen.left_out,
         "request": request,
         "signals": signals(seen, None, {}),
         "table": WatchedCausesTable(seen.causes[:SHOWN], at=seen.at).sorted_for(request),
@@ -60,7 +59,7 @@ def group(request: HttpRequest) -> HttpResponse:
 
 @operator_view
 def how_to_act(request: PersonRequest) -> HttpResponse:
-    """Explain that the requested action or page needs an adopted table."""
+    """Explain that the requested action or page needs an attached table."""
     is_refused = request.method not in ("GET", "HEAD")
     return page(request, "how_to_act", {"is_refused": is_refused}, status=403 if is_refused else 200)
 
@@ -74,22 +73,7 @@ def health(request: HttpRequest) -> HttpResponse:
 
 
 class ReadOnlyRoutes(Middleware):
-    """Middleware for `fencewatch watch` that replaces unsupported pages and all actions with `how_to_act`.
-
-    It also appends the status of the watched table's local copy to each automatic page refresh.
-    """
-
-    def __call__(self, request: HttpRequest) -> HttpResponseBase:
-        response = self.get_response(request)
-        if (
-            is_poll(request)
-            and isinstance(response, HttpResponse)
-            and response.status_code == 200
-            and "ETag" in response
-        ):
-            context = {"watch": watch_status(request), "person": getattr(request, "person", None), "is_update": True}
-            response.write(render_to_string("dashboard/_watch.html", context, request))
-        return response
+    """Middleware for `fencewatch watch` that replaces unsupported pages and all actions with `how_to_act`."""
 
     def process_view(
         self, request: HttpRequest, view: Any, args: Any, kwargs: Mapping[str, Any]

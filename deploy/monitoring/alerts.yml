@@ -32,7 +32,8 @@ groups:
           description: >-
             {{ if eq $labels.why "other_database" }}It is a copy, or was restored or upgraded{{ else if eq $labels.why
             "by_hand" }}Somebody has suspended it{{ else if eq $labels.why "awaits_confirmation" }}Two users have to
-            record that nothing was lost{{ else }}It went back in time, as after a restore{{ end }}. Enqueues are
+            record that nothing was lost{{ else if eq $labels.why "table_restored" }}The attached table was restored, or
+            has failed over{{ else }}It went back in time, as after a restore{{ end }}. Enqueues are
             accepted and wait. Run fencewatch doctor, which names the next step.
           runbook_url: https://fencewatch.example/runbooks/database-restored/
 
@@ -53,6 +54,17 @@ groups:
           summary: A tenant's move was interrupted
           description: Its work may be paused. Other tenants continue. Run fencewatch doctor, which names the next step.
           runbook_url: https://fencewatch.example/runbooks/move-broken-off/
+
+      - alert: FencewatchTableNotRead
+        expr: max by (job, kind) (fencewatch_trouble{kind=~"table_unreadable|mirror_stale|change_unconfirmed"}) > 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: Fencewatch has lost touch with the attached table
+          description: >-
+            {{ if eq $labels.kind "change_unconfirmed" }}A change was sent to it, and may have been applied{{ else }}The
+            dashboard shows it as it was, and misses work that has got stuck since{{ end }}. Run fencewatch doctor.
+          runbook_url: https://fencewatch.example/runbooks/table-not-read/
 
       - alert: FencewatchNothingWakesWorkers
         expr: max by (job, kind) (fencewatch_trouble{kind=~"no_broker|no_beat"}) > 0

@@ -62,12 +62,12 @@ def test_the_pages_show_troubled_work_by_digests_and_say_how_to_act(team: Team, 
     items = [watching.item(f"canary-{state}-1") for state in ("claimed", "unknown", "quarantined", "queued")]
     for path in ("/", "/work/", "/inbox/", "/inbox/items/?type=legacy", "/batches/", "/workers/", *items):
         page = watching.client.get(path, follow=True)
-        assert "fencewatch adopt" in words(page)
+        assert "fencewatch attach" in words(page)
         assert not re.search("canary|ref-1|fencewatch (worker|keeper)|Start a worker|Ask an administrator", page.text)
         assert set(re.findall(r'method="post" action="[^"]*?([\w-]+)/"', page.text)) <= {"find", "sign-out", "reveal"}
     assert "2 items" in watching.text("/inbox/items/?type=legacy")
     assert "Last workernode-1" in watching.text(items[1])
-    assert "Ratesnot known" in watching.text()
+    assert "the quarantine rate are not known" in watching.text()
     assert watching.client.post("/work/find/", {"q": "canary-unknown-1"}).url == items[1]
 
 

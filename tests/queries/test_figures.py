@@ -223,7 +223,7 @@ def test_the_stamp_of_the_overview_changes_with_its_content(
     people: tuple[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     at = overview_of().at
-    monkeypatch.setattr(figures, "database_clock", lambda: at)
+    monkeypatch.setattr(figures, "items_clock", lambda: at)
     before = overview_of().stamp
     assert overview_of().stamp == before
     make_item(State.UNKNOWN, people[1])

@@ -267,8 +267,8 @@ def expected(filters: Filters, scope: Scope, at: datetime.datetime) -> int:
 def test_the_list_its_count_and_the_orm_agree_for_every_filter(monkeypatch: pytest.MonkeyPatch) -> None:
     for user_id in (EVERYBODY, NORTH, BOTH):
         with reading_as(user_id) as person:
-            at = lists.database_clock()
-            monkeypatch.setattr(lists, "database_clock", lambda at=at: at)
+            at = lists.items_clock()
+            monkeypatch.setattr(lists, "items_clock", lambda at=at: at)
             for name, filters in FILTERS.items():
                 page = items(person.scope, filters, size=3_000)
                 wanted = expected(filters, person.scope, at)
@@ -365,8 +365,8 @@ def test_the_stamp_of_a_list_changes_only_with_its_content(
 ) -> None:
     make_item(State.UNKNOWN, people[0])
     with reading_as(NORTH):
-        at = lists.database_clock()
-    monkeypatch.setattr(lists, "database_clock", lambda: at)
+        at = lists.items_clock()
+    monkeypatch.setattr(lists, "items_clock", lambda: at)
 
     def stamp() -> str:
         with reading_as(NORTH) as person:

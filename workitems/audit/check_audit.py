@@ -79,10 +79,11 @@ KINDS = {
     "verdicts": "Verdicts against the system",
     "rights": "Changes of rights",
     "doubles": "Double effects",
+    "undecidable": "Undecidable changes",  # has a column only if it occurs, so earlier summaries stay the same
 }
 VERBS_OF_KIND = {
     "reveals": "reveal export_ids search export_audit",
-    "overrides": "confirm_lossless end_resend_period lift_legal_hold",
+    "overrides": "confirm_lossless end_resend_period lift_legal_hold resume",
     "rights": "member_add member_remove member_change team_add team_remove team_change right_give right_take"
     " group_add group_remove identity_link identity_unlink"
     " member_until team_until"
@@ -478,7 +479,7 @@ def kind_of(entry):
     """Return the kind of exception that an audit entry is, or None for a routine entry."""
     verb = entry["verb"]
     if entry["outcome"] != "applied":
-        return "refusals" if entry["outcome"] == "refused" else None
+        return {"refused": "refusals", "undecidable": "undecidable"}.get(entry["outcome"])
     if verb in ("cut_over", "approve"):
         return "overrides" if ("missing" if verb == "cut_over" else "payload") in subject_of(entry) else None
     if verb == "verdict":
@@ -585,6 +586,7 @@ class Review:
             for line, facts in self.marks
         ]
         tenants = [None] if manifest["tenants"] == "every" else manifest["tenants"]
+        columns = [kind for kind in KINDS if kind != "undecidable" or self.kinds[kind]]
         title = html.escape(f"Audit review {self.period}")
         parts = [
             SUMMARY_HEAD,
@@ -604,7 +606,7 @@ class Review:
             "<h2>Sign-offs</h2>",
             *(signed or paragraphs("Not signed off.")),
             "<h2>Exceptions</h2>",
-            *table(KINDS.values(), [[self.kinds[kind] for kind in KINDS]]),
+            *table([KINDS[kind] for kind in columns], [[self.kinds[kind] for kind in columns]]),
             "<h2>By person and action</h2>",
             *table(("Who", "Action", "Entries", "Exceptions"), by_action),
             "<h2>Marks</h2>",

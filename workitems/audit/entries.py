@@ -20,7 +20,8 @@ from fencewatch.workitems.queries.scope import BadFilter, Scope
 OUTCOMES = ("applied", "changed", "refused", "busy", "undecidable")
 COMMAND = "command"  # the `actor` filter's value for entries written by a command instead of a user
 
-_SUMMARY = ("of", "role", "verb", "team", "format", "rows", "version", "failover")  # the subject's keys that lists show
+# The subject's keys that lists show.
+_SUMMARY = ("of", "role", "verb", "team", "format", "rows", "version", "failover", "table")
 _COLUMNS = (
     "e.entry_id, e.at, e.actor, e.actor_rights, e.os_user, e.db_role, e.verb, e.outcome, e.outcome_reason,"
     " e.tenant_digest, coalesce(tn.label, '') AS tenant_label, e.op_digest,"

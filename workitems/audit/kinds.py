@@ -5,6 +5,8 @@ An entry is of one kind at most. `check_audit.py` repeats these rules in `kind_o
 
 from dataclasses import dataclass
 
+from fencewatch.workitems.conf.mirror import is_mirror
+
 
 @dataclass(frozen=True, kw_only=True)
 class Kind:
@@ -14,6 +16,12 @@ class Kind:
     label: str
     meaning: str
     condition: str
+    needs_mirror: bool = False
+
+    @property
+    def can_occur(self) -> bool:
+        """True if this installation can have such entries, so that pages offer the kind."""
+        return not self.needs_mirror or is_mirror()
 
 
 def _applied(*verbs: str, also: str = "true") -> str:
@@ -34,7 +42,7 @@ _KINDS = (
         label="Overrides",
         meaning="Forced cut-overs, unread payloads approved, failovers declared lossless, safeguards lifted",
         condition=_applied(
-            *("cut_over", "approve", "confirm_lossless", "end_resend_period", "lift_legal_hold"),
+            *("cut_over", "approve", "confirm_lossless", "end_resend_period", "lift_legal_hold", "resume"),
             also="CASE e.verb WHEN 'cut_over' THEN e.subject ? 'missing' WHEN 'approve' THEN e.subject ? 'payload'"
             " ELSE true END",
         ),
@@ -71,6 +79,13 @@ _KINDS = (
         label="Double effects",
         meaning="Operations found to have happened twice, and their closing",
         condition=_applied("double_effect", "close_double"),
+    ),
+    Kind(
+        code="undecidable",
+        label="Undecidable changes",
+        meaning="Changes that were sent to the attached table, of which nobody can tell whether they were applied",
+        condition="(e.outcome = 'undecidable')",
+        needs_mirror=True,
     ),
 )
 KINDS = {kind.code: kind for kind in _KINDS}

@@ -36,7 +36,7 @@ _PRESETS = (
         meaning="Job types, their holds and cut-overs, and keys",
         condition=_any_of(
             *("job_type_put", "job_type_retire", "job_type_remove", "hold", "release_hold", "cut_over", "switch_back"),
-            *("rotate_key", "retire_key"),
+            *("rotate_key", "retire_key", "attach"),
         ),
     ),
 )

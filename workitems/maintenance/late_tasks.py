@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.maintenance.periodic_tasks import TASKS, PeriodicTask
 
@@ -50,7 +51,8 @@ def late_tasks(runs: Mapping[str, Run], *, at: datetime.datetime) -> tuple[LateT
     """Return the periodic tasks that are late or fail at database time `at`, grouped by cause."""
     if not runs:  # a new installation, or its processes are of a release that reports no runs
         return ()
-    return _by_cause(late for task in TASKS if (late := _late(task, runs, at=at)))
+    tasks = [task for task in TASKS if task.on_mirror or not is_mirror()]
+    return _by_cause(late for task in tasks if (late := _late(task, runs, at=at)))
 
 
 def cause_of_delay(name: str, runs: Mapping[str, Run], *, at: datetime.datetime) -> str:

@@ -54,14 +54,14 @@ _BECAUSE = {
     "tenant_closed": "This tenant is being erased, so none of its work can start.",
     "suspended": "No item can be changed while the database is suspended.",
     "not_offered": "This is not offered for an attached table, because your own programs decide about it.",
-    "read_only": "Fencewatch cannot write to this table. The note at the top of the page says why.",
+    "read_only": "Fencewatch cannot write to this table. The top of each page, and `fencewatch doctor`, say why.",
     "identity_shared": "Another row has the same tenant and operation id, so Fencewatch changes neither.",
-    "gone": "Its row is no longer in the table.",
+    "gone": "Its row is no longer seen in the table.",
     "unreachable": "The table could not be reached, so nothing was done. Try again in a few seconds.",
     "table_refused": "The table refused the change by a constraint, trigger or policy, so nothing was done. The"
     " dashboard's log names it.",
-    "unconfirmed": "A change was sent to the table, and its answer was lost. Fencewatch finds out whether it was applied,"
-    " and writes that to the audit log. Look again in a few seconds.",
+    "unconfirmed": "A change was sent to the table, and its answer was lost. It may have been applied. Fencewatch finds"
+    " that out, and writes it to the audit log. Look again in a few seconds.",
     "not_committed": "It was interrupted before the table committed it, so nothing was done.",
     "commit_unknown": "It was sent to the table, and the table's server can no longer tell whether it was committed.",
     "not_connected": "This process has no FENCEWATCH_ATTACHED_DATABASE_URL, so it cannot reach the table.",

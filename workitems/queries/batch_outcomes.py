@@ -11,8 +11,9 @@ from fencewatch.workitems.queries.batches import SHOWN
 SETTLED = ("once", "twice", "never")
 """`once`: it succeeded, and no second effect is known. `twice`: a double effect is known. `never`: it failed or was ended."""
 
-OUTCOMES = (*SETTLED, "unknown", "open", "quarantined", "replaced", "removed")
-"""Each item has exactly one. `open` is queued or claimed, and `removed` has left this database, as by retention."""
+OUTCOMES = (*SETTLED, "unknown", "open", "quarantined", "replaced", "gone", "removed")
+"""Each item has exactly one. `open` is queued or claimed, `gone` has vanished from a mirrored table, and `removed` has
+left this database, as by retention."""
 
 _COUNTS = """
 SELECT o.outcome, count(*),

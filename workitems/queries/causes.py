@@ -15,6 +15,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.queries.cause_history import (
@@ -255,6 +256,8 @@ def _waiting(
     since = min(tally.since for tally in tallies)
     if cause.state == STALLED and at - since < _SOON:
         urgency = _BY_ITSELF
+    if urgency == _BY_ITSELF and is_mirror():  # nobody knows whether the team's workers take over
+        urgency -= 1
     tenants = frozenset(tenant for tally in tallies for tenant in tally.tenants)
     valid, is_later = active_assignments(taken, tenants=tenants, since=since, at=at)
     return Waiting(

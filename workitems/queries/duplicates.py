@@ -10,7 +10,7 @@ from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
-from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.queries.reading import items_clock
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import CAP
 
@@ -67,7 +67,7 @@ def groups(tenants: Sequence[bytes], *, job_type: str = "") -> tuple[Group, ...]
     params = {"tenants": list(tenants), "job_type": job_type, "read": CAP, "shown": SHOWN, "named": NAMED}
     found = fetch_all(statements(_SQL)["groups"], params, using=DASHBOARD)
     digests = [bytes(digest) for *_, members in found for digest in members]
-    by_digest = {row.digest: row for row in rows_of(digests, at=database_clock())}
+    by_digest = {row.digest: row for row in rows_of(digests, at=items_clock())}
     made = []
     for _, count, members in found:
         rows = [by_digest[bytes(digest)] for digest in members if bytes(digest) in by_digest]
@@ -78,4 +78,4 @@ def groups(tenants: Sequence[bytes], *, job_type: str = "") -> tuple[Group, ...]
 
 def row_of(digest: bytes) -> Row | None:
     """Return the list row of the item with this digest, or None if the item no longer exists."""
-    return next(iter(rows_of([digest], at=database_clock())), None)
+    return next(iter(rows_of([digest], at=items_clock())), None)

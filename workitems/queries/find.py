@@ -8,7 +8,7 @@ from urllib.parse import unquote
 
 from fencewatch.workitems.models import FormerDigest, ItemKey
 from fencewatch.workitems.models.querysets import TenantQuerySet
-from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.queries.reading import items_clock
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.text.invisible import plain
@@ -95,7 +95,7 @@ def current(scope: Scope, digest: bytes) -> bytes | None:
 
 def listed(digests: Sequence[bytes], *, more: bool) -> Found:
     """Load the items with these digests as a search result."""
-    at = database_clock()
+    at = items_clock()
     return Found(rows=rows_of(digests, at=at), at=at, more=more)
 
 

@@ -36,9 +36,14 @@ class Event:
         return self.verb == "enqueue" or (self.verb == "quarantine" and self.state_before is None)
 
     @property
+    def is_seen(self) -> bool:
+        """True if this is what a scan found in a mirrored row. The row changed at some time after the scan before."""
+        return self.verb == "seen"
+
+    @property
     def names_former_holder(self) -> bool:
-        """True if `worker` held the item before this event: its claim ran until then, or an adoption found its name."""
-        return bool(self.worker) and (self.state_before == State.CLAIMED or self.verb == "adopt")
+        """True if `worker` held the item before this event: its claim ran until then, or its row had this name."""
+        return bool(self.worker) and (self.state_before == State.CLAIMED or self.verb in ("adopt", "seen"))
 
     @property
     def is_by_webhook(self) -> bool:

@@ -14,7 +14,7 @@ from fencewatch.workitems.queries.cause_labels import NO_CODE
 from fencewatch.workitems.queries.duplicates import Producer, producers
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.payload_checks import CheckRun, newest_checks
-from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
+from fencewatch.workitems.queries.reading import in_parts, items_clock, stamp_of
 from fencewatch.workitems.queries.refusals import NAMED, Conflict, Refused, Rejected, refused
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import CAP, Scope
@@ -121,7 +121,7 @@ class Members:
 
 def inbox(scope: Scope, teams: tuple[str, ...] = ()) -> Inbox:
     """Return the inbox of these producer teams, or of all teams. Users with the same `scope` get the same result."""
-    at = database_clock()
+    at = items_clock()
     tenants = tenants_of(scope)
     params = {"tenants": tenants, "hops": HOPS, "cap": CAP, "named": NAMED}
     params["tenants_or_none"] = [*tenants, b""] if scope.sees_all else tenants
@@ -161,7 +161,7 @@ def digests(scope: Scope, group: GroupName, *, take: int) -> list[bytes]:
 
 def members(scope: Scope, group: GroupName) -> Members:
     """Return the oldest `SHOWN` items of an inbox group, each with its latest payload check."""
-    at = database_clock()
+    at = items_clock()
     digests_found = digests(scope, group, take=SHOWN + 1)
     rows = rows_of(digests_found[:SHOWN], at=at)
     checks = newest_checks([row.stored for row in rows], at=at)
@@ -178,7 +178,10 @@ def members(scope: Scope, group: GroupName) -> Members:
 
 def refusals(verbs: Sequence[str], *, job_type: str) -> Mapping[str, str | None]:
     """Map each action in `verbs` to the code for why this user may not perform it. None if any tenant permits it."""
-    asked = "SELECT v, fencewatch.refused_everywhere(v, %(job_type)s) FROM unnest(%(verbs)s::text[]) v"
+    asked = (
+        "SELECT v, coalesce(fencewatch.refused_everywhere(v, %(job_type)s),"
+        " (SELECT 'read_only' FROM fencewatch.attachment a WHERE a.read_only <> '')) FROM unnest(%(verbs)s::text[]) v"
+    )
     return dict(fetch_all(asked, {"verbs": list(verbs), "job_type": job_type}, using=DASHBOARD))
 
 

@@ -7,7 +7,8 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, WorkItem
 from fencewatch.workitems.queries.approval_requests import Request, requests_of
@@ -32,7 +33,7 @@ from fencewatch.workitems.queries.lost_claims import (
 )
 from fencewatch.workitems.queries.payload_checks import CheckRun, newest_check, waits_for_producer
 from fencewatch.workitems.queries.queue_place import QueuePlace, queue_place
-from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
+from fencewatch.workitems.queries.reading import in_parts, items_clock, stamp_of
 from fencewatch.workitems.queries.reconcile_runs import Run, runs_of
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import Scope
@@ -83,6 +84,7 @@ class Item(Row):
     twin_of: Row | None = None  # for a suspected duplicate, the earlier item with the same payload
     batch: Batch | None = None  # a batch that has yet to process this item
     place: QueuePlace | None = None  # of a due item that Fencewatch's own workers run
+    revision: int | None = None  # of a mirrored item: it rises when others move the row, even if the fence stays
     has_errors: bool  # a handler's or reconciler's exception is stored and can be revealed
     began_before_history: bool  # the item predates the table's adoption, so its early history is missing
 
@@ -116,6 +118,8 @@ class Item(Row):
     @property
     def foreign_limits(self) -> tuple[str, ...]:
         """Caveats to display if a foreign worker has claimed, or may claim, this item."""
+        if is_mirror():  # every item is of other programs, and its page says what follows from that
+            return ()
         limits = []
         if self.foreign_claimed:
             limits.append(
@@ -159,7 +163,7 @@ class Item(Row):
         requested = [(request.request_id, request.status) for request in self.requests[:3]]
         more = (self.facts.held_until, self.next_ask, self.provider_references, self.batch, self.left_out)
         beside = (self.stored.paused_until, self.place, self.double, self.earlier_workers)
-        what = (self.digest, self.state, newest, self.effect_at, self.outcome_code, self.replaced_by)
+        what = (self.digest, self.state, newest, self.effect_at, self.outcome_code, self.replaced_by, self.revision)
         step = 5 if self._ages else 60
         return stamp_of(self.at, *what, asked, looked, requested, beside, *shown, *more, bucket_seconds=step)
 
@@ -199,7 +203,7 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
     `before_event` pages through the history: up to 100 events with a lower id, newest first. Repeated polls of a
     pending item are merged into one line only on the first page.
     """
-    at = database_clock()
+    at = items_clock()
     row = next(iter(rows_of([digest], at=at)), None)
     if row is None or scope.only(row.tenant_digest).is_empty:
         return None
@@ -218,6 +222,7 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
         **vars(row),
         **details or {},
         at=at,
+        revision=_revision(row.digest) if is_mirror() else None,
         left_out=parts.left_out,
         has_history=history is not None,
         has_details=details is not None,
@@ -239,6 +244,11 @@ def item(scope: Scope, digest: bytes, *, before_event: int | None = None) -> Ite
         and len(newest) <= EVENTS_READ
         and not (newest and newest[-1].is_first),
     )
+
+
+def _revision(digest: bytes) -> int | None:
+    found: int | None = fetch_value("SELECT fencewatch.revision_of(%s)", [digest], using=DASHBOARD)
+    return found
 
 
 def _bearing(late: Event | None, row: Row, events: Sequence[Event]) -> Event | None:

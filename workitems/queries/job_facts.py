@@ -5,11 +5,21 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries.limit_waits import Rule, rules_of
 from fencewatch.workitems.queries.reading import select
-from fencewatch.workitems.states import DUPLICATE_RISK, LEGACY, TARGET_NAME, State, Target, next_owner
+from fencewatch.workitems.states import (
+    DUPLICATE_RISK,
+    LEGACY,
+    NO_OWNERS,
+    TARGET_NAME,
+    SideEffect,
+    State,
+    Target,
+    next_owner,
+)
 
 _NO_CEILING = 2**31 - 1  # stored for a file-declared job type that has no attempts ceiling
 _UNREAD = (
@@ -19,6 +29,10 @@ _UNREAD = (
 _MAY_BE_ALIVE = (
     "A worker that lost its claim may still be alive, and nothing stops its call. Stop it first, then check the other"
     " system."
+)
+_KEY_OF_ANY_AGE = (
+    "The table does not say when it was first sent, so the provider may have forgotten its key. A worker that held it may"
+    " only be frozen: make sure that its process had ended before the other system was asked."
 )
 _EARLIER = (
     "It may have acted before it was quarantined. Look it up in the other system first. If it happened, reject it: it"
@@ -82,6 +96,40 @@ class JobFacts:
         return self.name == LEGACY or self.declared_at is not None
 
     @property
+    def is_undeclared(self) -> bool:
+        """True if neither code nor a file declares this job type. Its target and effect are then the worst case."""
+        return self.name == LEGACY or (self.declared_at is not None and self.operation_prefix is None)
+
+    @property
+    def owners(self) -> Mapping[str, str]:
+        """The `owner`, `producer_team` and `system_owner`, without those that are only placeholders."""
+        named = {role: getattr(self, role) for role in NO_OWNERS}
+        return {role: name for role, name in named.items() if not (self.is_foreign and name == NO_OWNERS[role])}
+
+    @property
+    def target_words(self) -> str:
+        """The target for display, such as `idempotent API, type C`."""
+        return "not declared" if self.is_undeclared else f"{self.target_name}, type {self.target}"
+
+    @property
+    def declared_effect(self) -> str:
+        """The side effect, or "" if the job type is not declared."""
+        return "" if self.is_undeclared else self.side_effect
+
+    @property
+    def effect_words(self) -> str:
+        """The side effect for display. A file that names none gets `irreversible`, so there it may be an assumption."""
+        if self.is_undeclared:
+            return "Fencewatch assumes the worst"
+        is_default = self.is_foreign and self.side_effect == SideEffect.IRREVERSIBLE
+        return "treated as irreversible" if is_default else f"{self.side_effect} effect"
+
+    @property
+    def forgets_keys(self) -> bool:
+        """True if a key that was sent counts as expired, because a mirrored row does not tell its age."""
+        return self.key_window_seconds is not None and is_mirror()
+
+    @property
     def has_unread_payloads(self) -> bool:
         """True if Fencewatch cannot read this job type's payloads, so approving one needs two users."""
         return self.is_foreign and not self.reads_payloads
@@ -110,6 +158,8 @@ class JobFacts:
         if verb == "approve":
             is_unsafe = self.is_foreign and self.target in (Target.C, Target.D) and begun
             return " ".join([_UNREAD] * self.has_unread_payloads + [_EARLIER] * is_unsafe)
+        if verb == "redrive" and begun and self.forgets_keys:
+            return _KEY_OF_ANY_AGE
         if not self.can_repeat or not claims:
             return ""
         if not self.is_foreign:
@@ -139,11 +189,15 @@ class JobFacts:
         """A sentence that says what, if anything, prevents a duplicate effect for this job type."""
         if not self.registered:
             return "Not known: no job type of this name is registered"
+        if self.is_undeclared:
+            return "Not declared. Assume that a worker may send it again after a lost lease"
         if self.target == Target.D and self.foreign_claims:
             return "A worker may send it again after a lost lease"
         if self.drops_repeats is False:
             return "The provider is not known to deduplicate. A retry may send it again"
         risk = DUPLICATE_RISK[Target(self.target)].format(window=self.key_window)
+        if self.forgets_keys:
+            return f"{risk}, as the file of job types says. The age of a key is not known, so it counts as expired"
         return f"{risk}, as the file of job types says" if self.is_foreign else risk
 
     @property
@@ -164,7 +218,15 @@ class JobFacts:
         """Return the party that must act next on an item in `state`, such as on-call or the producer team."""
         if not self.registered and state is not State.SUCCEEDED:
             return "On-call: no job type of this name is registered"
-        return next_owner(state, owner=self.owner, producer_team=self.producer_team, system_owner=self.system_owner)
+        if state in (State.QUEUED, State.CLAIMED) and is_mirror():
+            return "Your workers"
+        return next_owner(
+            state,
+            owner=self.owner,
+            producer_team=self.producer_team,
+            system_owner=self.system_owner,
+            is_foreign=self.is_foreign,
+        )
 
 
 def _window(seconds: int) -> str:

@@ -8,12 +8,13 @@ from pathlib import Path
 from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.begun import BEGUN
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, statements
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries import error_filter, past
 from fencewatch.workitems.queries.cursors import Position, seal, unseal
-from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
+from fencewatch.workitems.queries.reading import in_parts, items_clock, stamp_of
 from fencewatch.workitems.queries.rows import Row, rows_of
 from fencewatch.workitems.queries.scope import (
     ANY_TIME,
@@ -83,7 +84,7 @@ def items(scope: Scope, filters: Filters, cursor: str | None = None, size: int =
     """Return one page of the items in `scope` that match `filters`. Raise BadCursor for an invalid cursor."""
     allowed = scope.only(filters.tenant)
     position = None if cursor is None else unseal(cursor, of_list=filters.name)
-    at = database_clock()
+    at = items_clock()
     ranges, params = _ranges(allowed, filters, at=at)
     # Such a search is too slow to repeat, so the first page reads as far as its count would.
     reach = max(size, HISTORY_CAP) if position is None and _cap(filters) == HISTORY_CAP else size
@@ -116,7 +117,7 @@ def items(scope: Scope, filters: Filters, cursor: str | None = None, size: int =
 
 def digests(scope: Scope, filters: Filters, *, most: int, step: int) -> Iterator[list[bytes]]:
     """Yield the digests of up to `most` items that match `filters`, in the order of time and in chunks of `step`."""
-    at, filters = database_clock(), replace(filters, sort=None)
+    at, filters = items_clock(), replace(filters, sort=None)
     ranges, params = _ranges(scope.only(filters.tenant), filters, at=at)
     position, left = None, most
     while left > 0:
@@ -259,6 +260,8 @@ def _note(filters: Filters) -> str:
         return "Items that a person closed. They need no action."
     if filters.pending:
         return "Their provider has taken them, and has not finished them. They need no action."
+    if is_mirror() and (State.SUCCEEDED in filters.wanted or filters.looks_back):
+        return "Not all finished work is here: only what once needed a person, and the last few that scans saw finish."
     if State.SUCCEEDED in filters.wanted and filters.hours != ANY_TIME:
         return f"Finished items of the last {spell_window(filters.hours)}. Choose a longer time to see older ones."
     if filters.of_any_state:

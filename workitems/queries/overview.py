@@ -20,7 +20,7 @@ from fencewatch.workitems.queries.item import Item, item
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.lists import Page, count_arm, items, open_kinds
 from fencewatch.workitems.queries.rates import Rates, rates
-from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
+from fencewatch.workitems.queries.reading import in_parts, items_clock, stamp_of
 from fencewatch.workitems.queries.rows import Row, spell
 from fencewatch.workitems.queries.scope import (
     CAP,
@@ -150,7 +150,7 @@ type _Counted = tuple[list[Tile], list[Tally]]
 
 def overview(scope: Scope) -> Overview:
     """Return the overview page's data for the tenants in `scope`. `causes.for_person` adapts it to a user."""
-    at = database_clock()
+    at = items_clock()
     params = functools.cache(lambda: scope.params | {"at": at, "kinds": open_kinds() if scope.sees_all else []})
     # A generic plan does not know the tenants, and can be slow if they have many claims.
     with in_parts(generic_plans=scope.sees_all) as parts:

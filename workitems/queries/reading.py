@@ -12,6 +12,7 @@ from django.db import OperationalError, connections, models, router, transaction
 from psycopg.errors import LockNotAvailable, QueryCanceled
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 
 PART_MILLISECONDS = 1_000  # statement timeout within a page section; a section that exceeds it is omitted
@@ -43,6 +44,13 @@ def columns_of(model: type[models.Model]) -> str:
 
 def database_clock() -> datetime.datetime:
     """Return the database time, which a page reads once for all its queries. On a replica, it trails by the lag."""
+    if is_mirror():
+        return fetch_value("SELECT clock_timestamp()", using=DASHBOARD)  # type: ignore[no-any-return]
+    return items_clock()
+
+
+def items_clock() -> datetime.datetime:
+    """Return the time for a page of items. It is the database time, but in a mirror the time of the last scan."""
     return fetch_value("SELECT fencewatch.page_clock()", using=DASHBOARD)  # type: ignore[no-any-return]
 
 

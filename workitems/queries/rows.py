@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.queries import situations
@@ -12,7 +13,7 @@ from fencewatch.workitems.queries.cause_labels import went_wrong
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
 from fencewatch.workitems.queries.situations import spell as spell
 from fencewatch.workitems.queries.stored import stored_items
-from fencewatch.workitems.states import State, Target
+from fencewatch.workitems.states import MirrorState, State, Target, state_of
 
 _UNCHANGED = (  # the columns that a Row copies from the stored item
     *("job_type", "foreign_claimed", "failed_over", "effect_fence", "effect_at", "since"),
@@ -33,7 +34,7 @@ class Row:
     tenant_label: str
     job_type: str
     facts: JobFacts
-    state: State
+    state: State | MirrorState
     lapsed: bool
     without_progress: bool
     waiting: bool
@@ -101,7 +102,8 @@ class Row:
     @property
     def may_send_again(self) -> bool:
         """True if requeueing this item could repeat its effect, as the target is not known to deduplicate calls."""
-        return self.facts.target == Target.D or self.facts.drops_repeats is False or self.has_own_key
+        is_forgotten = self.has_own_key or (self.facts.forgets_keys and self.foreign_claimed)
+        return self.facts.target == Target.D or self.facts.drops_repeats is False or is_forgotten
 
     @property
     def duplicate_risk(self) -> str:
@@ -127,6 +129,11 @@ class Row:
         return situations.can_ask(self.stored, self.facts)
 
     @property
+    def has_no_lease(self) -> bool:
+        """True if this is a mirrored claim whose row has no lease."""
+        return situations.has_no_lease(self.stored)
+
+    @property
     def stalled(self) -> bool:
         """True if the item is claimed and its lease has expired or its worker makes no progress."""
         return self.lapsed or self.without_progress
@@ -139,7 +146,7 @@ class Row:
     @property
     def is_overdue(self) -> bool:
         """True if the item has been due for so long that a worker should have claimed it."""
-        if self.state is not State.QUEUED or self.is_pending or self.waits_for_limit:
+        if self.state is not State.QUEUED or self.is_pending or self.waits_for_limit or is_mirror():
             return False
         return situations.waited_for_worker(self.stored) >= situations.LONG_DUE
 
@@ -159,7 +166,7 @@ class Row:
     @property
     def begun(self) -> bool:
         """True if the item may have had an effect on its target. Approving it then needs two users."""
-        return bool(self.stored.begun)
+        return bool(self.stored.begun) or self.state is MirrorState.GONE
 
     @property
     def started(self) -> bool:
@@ -217,7 +224,7 @@ def rows_of(digests: Sequence[bytes], *, at: datetime.datetime) -> tuple[Row, ..
 
 
 def _fields(item: Any, facts: JobFacts) -> dict[str, Any]:
-    state = State(item.state)
+    state = state_of(item.state)
     lapsed = item.is_lapsed
     unspent = item.unspent_attempts
     asks = item.is_pending and state is State.CLAIMED  # such a claim counts only if it ends the item
@@ -248,9 +255,11 @@ def _fields(item: Any, facts: JobFacts) -> dict[str, Any]:
     }
 
 
-def _next_owner(item: Any, *, state: State, facts: JobFacts, lapsed: bool) -> str:
-    if item.closed:
+def _next_owner(item: Any, *, state: State | MirrorState, facts: JobFacts, lapsed: bool) -> str:
+    if item.closed or state is MirrorState.GONE:
         return "Nobody"
+    if (lapsed or item.is_without_progress) and is_mirror():
+        return "On-call"
     if item.start_when_approved is not None:
         return facts.next_owner(State.QUARANTINED)
     if facts.key_is_over(item.clock) and (lapsed or state is State.QUEUED):

@@ -1,17 +1,24 @@
 """Status text and status predicates for an item, as loaded by `stored.stored_items`."""
 
 import datetime
+import math
 from typing import Any
 
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
 from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.queries.job_facts import JobFacts, held_words
-from fencewatch.workitems.states import AWAY, RATE_LIMITED, State, Target
+from fencewatch.workitems.states import AWAY, RATE_LIMITED, MirrorState, State, Target
 from fencewatch.workitems.worker.provider_steps import REPEAT_PENDING_SECONDS
 
 LONG_DUE = 300  # seconds after which an unclaimed due item is shown as overdue
 _NEXT_CLAIM = 30  # seconds in which a worker is expected to fill a place that came free
 _TWIN = "It has the same payload as an earlier operation, so it was probably sent twice. It waits for approval."
+_GONE = (
+    "Its row is no longer seen: it was deleted, row security hides it, or its state is not mapped. How it ended is not"
+    " known."
+)
+_NO_LEASE = datetime.timedelta(milliseconds=1)  # the sync dates a missing lease this long before the row's last change
 _ENDED = {
     "rejected": "A person rejected it",
     "superseded": "A person replaced it with a new operation",
@@ -67,6 +74,8 @@ def acted(item: Any) -> str:
     """Return a clause that says whether an item may have had an effect, and since when."""
     if item.state == State.SUCCEEDED:
         return "it is done"
+    if item.state == MirrorState.GONE:
+        return "its row is gone, so it may have acted"
     if item.pending_since is not None and item.state != State.FAILED_TERMINAL:
         return f"the provider has called it pending since {_moment(item.pending_since)}"
     if item.effect_at is not None:
@@ -83,11 +92,17 @@ def acted(item: Any) -> str:
     return "it has not acted"
 
 
-def reason(item: Any, *, state: State, facts: JobFacts, lapsed: bool) -> str:
+def reason(item: Any, *, state: State | MirrorState, facts: JobFacts, lapsed: bool) -> str:
     """Return the text that explains an item's current state."""
     if item.is_pending:
         return _pending_reason(item, facts=facts)
     match state:
+        case MirrorState.GONE:
+            return _GONE
+        case State.QUEUED if is_mirror():
+            return f"Queued for your workers. Its row last changed {spell(item.age)} ago."
+        case State.CLAIMED if is_mirror():
+            return _mirrored_claim_reason(item, facts=facts)
         case State.CLAIMED:
             return _claimed_reason(item, facts=facts, lapsed=lapsed)
         case State.UNKNOWN if item.closed:
@@ -153,6 +168,22 @@ def _key_is_over(facts: JobFacts) -> str:
     )
 
 
+def has_no_lease(item: Any) -> bool:
+    """Return whether an item is a mirrored claim whose row has no lease. Such a claim counts as stalled."""
+    return item.lease_expires_at == item.available_at - _NO_LEASE and is_mirror()
+
+
+def _mirrored_claim_reason(item: Any, *, facts: JobFacts) -> str:
+    if has_no_lease(item):
+        return f"Its row is claimed, but has no lease; {acted(item)}."
+    if item.is_lapsed:
+        return f"Its lease ran out {spell(-item.lease_left)} ago; {acted(item)}."
+    if item.is_without_progress:
+        limit = spell(facts.progress_seconds or 0)
+        return f"Its lease is valid, but it seems to be claimed for longer than the limit of {limit}; {acted(item)}."
+    return f"Claimed by one of your workers. Its lease runs out in {spell(item.lease_left)}."
+
+
 def _claimed_reason(item: Any, *, facts: JobFacts, lapsed: bool) -> str:
     if lapsed:
         blocked = f" {held_words(facts)} No worker takes it over before that." if is_held(item) else ""
@@ -175,6 +206,8 @@ def _claimed_reason(item: Any, *, facts: JobFacts, lapsed: bool) -> str:
 
 def key_window_left(item: Any, facts: JobFacts) -> float | None:
     """Return the seconds until the provider forgets an item's idempotency key (negative once it has), or None."""
+    if facts.forgets_keys:  # as fencewatch.key_is_forgotten
+        return -math.inf if item.foreign_claimed else None
     if facts.is_foreign and facts.key_window_seconds is not None and item.foreign_claimed:
         return float(facts.key_window_seconds - (item.clock - item.enqueued_at).total_seconds())
     if facts.key_window_seconds is None or item.first_effect_at is None or item.effect_system == FOREIGN:

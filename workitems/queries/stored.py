@@ -6,6 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.begun import BEGUN, FAILED_OVER
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import JobType
@@ -92,4 +93,6 @@ def _stored(values: Sequence[Any], *, at: datetime.datetime) -> SimpleNamespace:
     if item.is_pending:
         item.since = item.pending_since
     item.age = (at - item.since).total_seconds()
+    if item.age < 0 and is_mirror():  # it changed after the scan began; no mirrored row has a due time
+        item.age = 0.0
     return item

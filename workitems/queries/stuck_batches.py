@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from uuid import UUID
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all
 
 _START_WORKER = "Start a worker that has its code. Workers of other programs need `fencewatch keeper --job-types FILE`."
@@ -32,6 +33,12 @@ CAUSES = _FOR_PERSON | {
     "differs": ("The workers' code of {job_type} differs from the table", "Run `fencewatch sync_job_types`."),
     "first_items": ("Its first items have not ended", "Look at the items under way. After 5 minutes they fail."),
 }
+_WITH_FILE = "See that `fencewatch attach` or the keeper runs with `--job-types FILE`, and read its log."
+_ON_MIRROR = {
+    "no_keeper": "See that `fencewatch attach` or the keeper runs and reaches the table, and read its log.",
+    "no_reconciler": _WITH_FILE,
+    "no_checker": _WITH_FILE,
+}
 
 
 @dataclass(frozen=True)
@@ -53,7 +60,7 @@ class StuckBatch:
     @property
     def next_step(self) -> str:
         """The advice for the operator, with commands in backticks."""
-        return CAUSES[self.because][1]
+        return (_ON_MIRROR if is_mirror() else {}).get(self.because, CAUSES[self.because][1])
 
     @property
     def needs_person(self) -> bool:

@@ -4,6 +4,7 @@ import datetime
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.models import Drill, JobType
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of
 from fencewatch.workitems.queries.rows import spell
@@ -42,16 +43,22 @@ class Listed:
 
 
 def inventory() -> tuple[Listed, ...]:
-    """Return the job types and their readiness, sorted by side effect and name. Omit those deleted from a TOML file."""
+    """Return the job types and their readiness, sorted by side effect and name. Omit those deleted from a TOML file.
+
+    A mirror lists them too, because a column of its table may name job types that no file declares.
+    """
+    rows = JobType.objects.order_by("name")
     known = {one.name: one for one in board()}
     drills = _last_drills()
     listed = [
         Listed(facts=facts_of(row.name, row), readiness=known.get(row.name), drill=drills.get(row.name))
-        for row in JobType.objects.exclude(declared_at__isnull=False, operation_prefix=None).order_by("name")
+        for row in (rows if is_mirror() else rows.exclude(declared_at__isnull=False, operation_prefix=None))
     ]
-    return tuple(
-        sorted(listed, key=lambda one: (one.readiness is None, ORDER.index(SideEffect(one.facts.side_effect))))
-    )
+    return tuple(sorted(listed, key=_place))
+
+
+def _place(one: Listed) -> tuple[bool, bool, int]:
+    return one.readiness is None, one.facts.is_undeclared, ORDER.index(SideEffect(one.facts.side_effect))
 
 
 def _last_drills() -> Mapping[str, LastDrill]:

@@ -16,11 +16,13 @@ from uuid import uuid4
 from django.core.management.base import CommandError, CommandParser
 
 from fencewatch.compat import commands as old
+from fencewatch.dashboard.api.shapes import mirror_as_json
 from fencewatch.dashboard.management import real_ids
 from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, SIGN_IN_HELP, Caller, has_item
 from fencewatch.dashboard.management.item_output import (
     item_as_json,
     item_as_text,
+    mirror_as_lines,
     request_as_json,
     request_as_line,
     row_as_json,
@@ -28,8 +30,9 @@ from fencewatch.dashboard.management.item_output import (
 )
 from fencewatch.dashboard.management.list_options import add_filter_flags, filters_of
 from fencewatch.dashboard.people.access import Person, TooSlow
+from fencewatch.dashboard.templatetags.digests import fence_number
 from fencewatch.workitems.audit.id_export import Selection
-from fencewatch.workitems.identifiers import full, show_fence
+from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, parse
 from fencewatch.workitems.jobs.payloads.json_errors import why_unparseable
 from fencewatch.workitems.management.arguments import pasted_uuid
@@ -49,6 +52,7 @@ from fencewatch.workitems.operations.perform import (
 from fencewatch.workitems.queries import find as finding
 from fencewatch.workitems.queries import merging, overview
 from fencewatch.workitems.queries.approval_requests import requests
+from fencewatch.workitems.queries.mirror import status_if_any
 from fencewatch.workitems.queries.overview import BadCursor, BadFilter
 from fencewatch.workitems.queries.scope import SORTS
 from fencewatch.workitems.states import State
@@ -143,8 +147,8 @@ class Command(PlainCommand):
             return self._write(options, NO_SUCH_ITEM, {"outcome": "no_such_item"}, refusal_message("no_such_item"))
         if found.left_out:
             raise CommandError(f"the database took too long for {'; '.join(found.left_out)}. Try again.")
-        offers = actions.offers(found.digest)
-        return self._write(options, 0, item_as_json(found, offers), item_as_text(found, offers))
+        offers, status = actions.offers(found.digest), status_if_any()
+        return self._write(options, 0, item_as_json(found, offers, status), item_as_text(found, offers, status))
 
     def _find(self, options: dict[str, Any], caller: Caller) -> None:
         found = real_ids.find_items(caller)
@@ -175,21 +179,25 @@ class Command(PlainCommand):
             raise CommandError("--limit must be from 1 to 200.")
         filters = filters_of(options).in_order(options["sort"] or ("-age" if options["oldest"] else "age"))
         cursor, size = options["cursor"], options["limit"]
-        found = caller.query_each(lambda person: overview.items(person.scope, filters, cursor, size=size))
-        page = merging.pages(list(found.values()), cursor, size=size)
+        found = caller.query_each(
+            lambda person: (overview.items(person.scope, filters, cursor, size=size), status_if_any())
+        )
+        page = merging.pages([one for one, _ in found.values()], cursor, size=size)
+        status = next((one for _, one in found.values()), None)  # a mirror has no shards
         output = {
+            **mirror_as_json(status),
             "at": page.at.isoformat(),
             "count": page.count,
             "count_capped": page.capped,
             "items": [row_as_json(row) for row in page.rows],
             "next": page.next_cursor,
         }
-        lines = [row_as_line(row) for row in page.rows]
+        lines = [row_as_line(row, status) for row in page.rows]
         lines.append(
             f"{len(page.rows)} of {page.count_text}"
             + (f"; next page: --cursor {page.next_cursor}" if page.next_cursor else "")
         )
-        self._write(options, 0, output, "\n".join(lines))
+        self._write(options, 0, output, "\n".join([*lines, *mirror_as_lines(status)]))
 
     def _act(self, options: dict[str, Any]) -> int:
         code, once = options["verb"], options["once"] or uuid4()
@@ -219,9 +227,10 @@ class Command(PlainCommand):
             "repeated": answer.repeated,
             **about,
         }
-        now = f" Now {answer.state_now}, fence {show_fence(answer.fence_now or 0)}." if answer.state_now else ""
+        now = f" Now {answer.state_now}, fence {fence_number(answer.fence_now or 0)}." if answer.state_now else ""
         sentence = f" {output['sentence']}" if output["sentence"] else ""
-        return self._write(options, code, output, f"{answer.outcome.capitalize()}.{sentence}{now}")
+        word = "Unconfirmed" if answer.because == "unconfirmed" else answer.outcome.capitalize()
+        return self._write(options, code, output, f"{word}.{sentence}{now}")
 
     def _write(self, options: dict[str, Any], code: int, output: Mapping[str, Any], text: str) -> int:
         if options["json"]:

@@ -30,7 +30,7 @@ ADMINISTRATION = (
     *("search", "tokens_end", "mark_entry", "sign_off", "double_effect", "export_ids"),
     *("second_factor_on", "second_factor_off", "second_factor_reset", "recovery_code_use", "recovery_codes_renew"),
     *("decisions_lost", "rights_limit", "adopt_again", "adopt_undo"),
-    *("suspend", "restored", "seals_lost", "end_resend_period"),
+    *("suspend", "restored", "seals_lost", "end_resend_period", "attach", "resume"),
     *("job_type_put", "job_type_retire", "propose_lossless", "confirm_lossless", "withdraw_lossless"),
     *("move_begin", "move_out", "move_in", "move_undo", "move_erase", "tenant_lost", "tenant_recover"),
     *("rotate_key", "redigest", "retire_key", "export_audit", "end_export", "drill_record"),

@@ -118,7 +118,9 @@ def log(request: PersonRequest, parts: Parts[_Read | None]) -> HttpResponse:
         "form": form,
         "verbs": SUGGESTED,
         "presets": [
-            (one, query(asked, kind=None if code == asked.get("kind") else code)) for code, one in PRESETS.items()
+            (one, query(asked, kind=None if code == asked.get("kind") else code))
+            for code, one in PRESETS.items()
+            if one.can_occur
         ],
         "people_link": query(asked, people=None if asked.get("people") else "yes"),
         "ids": [(one, query(asked, **{one.name: None})) for one in form.ids],

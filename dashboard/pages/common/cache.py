@@ -10,6 +10,7 @@ from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from typing import Any, cast
 
+from fencewatch.dashboard.pages.common.rendering import mirror_status
 from fencewatch.dashboard.people import sources
 from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.people.sessions import has_just_acted
@@ -31,6 +32,8 @@ def cached[Found](request: PersonRequest, name: Hashable, reads: Callable[[], Fo
         return reads()
     # A user who must not read a lagging replica must not get values that others read from it either.
     name = (name, sources.allows_lag(), request.person.source and request.person.source.unfit)
+    if mirror := mirror_status(request):  # a value must be from the scan that the page's banner describes
+        name = (name, mirror.stamp)
     own: Future[Any] = Future()
     with _lock:
         oldest = time.monotonic() - options.SHARED_SECONDS

@@ -11,10 +11,11 @@ from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.routing.actions import page_of_form
 from fencewatch.dashboard.sharding.request_state import shard_state_of
-from fencewatch.dashboard.templating import is_watching, render, render_to_string
+from fencewatch.dashboard.templating import render, render_to_string
 from fencewatch.version import __version__
 from fencewatch.workitems.alerting.notifications.descriptions import SUSPENDED
 from fencewatch.workitems.alerting.notifications.health import HealthProblem
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries import mirror
@@ -47,8 +48,10 @@ def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: s
     context = frame(request, name) | context | {"tag": _tag(request, stamp), "polls": True, "age": _age(request)}
     template = f"dashboard/_{name}.html" if is_poll(request) else f"dashboard/{name}.html"
     response = render(request, template, context)
-    if is_poll(request):  # the banner lies outside the region
+    if is_poll(request):  # the banners lie outside the region
         response.write(_banner(request) or '<div id="suspended" hx-swap-oob="outerMorph" hidden></div>')
+        if context["mirror"]:
+            response.write(render_to_string("dashboard/_mirror.html", context | {"is_update": True}, request))
     return _as_live(request, response, stamp)
 
 
@@ -71,26 +74,26 @@ def _banner(request: HttpRequest) -> str:
 def _tag(request: PersonRequest, stamp: str) -> str:
     """Build a page's ETag from its data version `stamp`, the user's roles, and the status shown in its banners."""
     # The roles matter because they decide which buttons the page shows.
-    sharding, watch = shard_state_of(request), watch_status(request)
-    more = (request.person.memberships, sharding and sharding.missing, watch and watch.stamp, _suspensions(request))
+    sharding, copy = shard_state_of(request), mirror_status(request)
+    more = (request.person.memberships, sharding and sharding.missing, copy and copy.stamp, _suspensions(request))
     return f'"{__version__}-{stamp}-{zlib.crc32(repr(more).encode()):x}"'
 
 
 def _age(request: PersonRequest) -> str:
-    """Return the age of the page's data in seconds, including the lag of a replica or of `fencewatch watch`."""
+    """Return the age of the page's data in seconds, including the lag of a replica or of a mirror."""
     lag = max((source.lag for source in list(request.sources.values())), default=0)
-    if watch := watch_status(request):
-        lag += watch.age_seconds
+    if copy := mirror_status(request):
+        lag += copy.age_seconds
     return f"{time.monotonic() - request.read_at + lag:.1f}"
 
 
-def watch_status(request: Any) -> mirror.Status | None:
-    """Return the status of `fencewatch watch`'s local copy of a work table; None in other modes or before sign-in."""
-    if not is_watching() or not hasattr(request, "person"):
+def mirror_status(request: Any) -> mirror.Status | None:
+    """Return the mirror's status, which is read once for a request. None without a mirror, or before sign-in."""
+    if not is_mirror() or not hasattr(request, "person"):
         return None
-    if not hasattr(request, "watch"):
-        request.watch = mirror.status()
-    found: mirror.Status = request.watch
+    if not hasattr(request, "mirror"):
+        request.mirror = mirror.status()
+    found: mirror.Status = request.mirror
     return found
 
 
@@ -124,7 +127,7 @@ def frame(request: HttpRequest, here: str) -> dict[str, Any]:
         "person": getattr(request, "person", None),
         "to_decide": lambda: _to_decide(request),
         "sharding": shard_state_of(request),
-        "watch": watch_status(request),
+        "mirror": mirror_status(request),
         "banner": _banner(request),
         "version": __version__,
         "here": here,

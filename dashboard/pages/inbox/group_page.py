@@ -6,6 +6,7 @@ from typing import Any
 
 from fencewatch.dashboard.pages.inbox.tables import DifferencesTable, MembersTable
 from fencewatch.dashboard.people.access import PersonRequest
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries import inbox
 from fencewatch.workitems.queries.diagnosis import Diagnosis, diagnose
@@ -46,7 +47,7 @@ def group_context(request: PersonRequest, group: Members) -> dict[str, Any]:
 def _reasons(group: Members, diagnosis: Diagnosis) -> dict[str, str]:
     """Map each action that applies to a group to the reason against it, which is empty if it can succeed."""
     facts, codes = group.facts, dict(inbox.refusals(_VERBS, job_type=group.facts.name))
-    if group.first_run or facts.declared_at:
+    if group.first_run or facts.declared_at or is_mirror():
         del codes["replace"]
     if not facts.registered:
         codes |= {verb: because or "unregistered" for verb, because in codes.items() if verb != "reject"}

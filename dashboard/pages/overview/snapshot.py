@@ -6,6 +6,7 @@ from typing import Any
 
 from fencewatch.dashboard.pages.overview.charts import Hour, cause_charts, last_hour
 from fencewatch.dashboard.people.names import names_of
+from fencewatch.workitems.alerting.notifications.descriptions import OF_SCANS
 from fencewatch.workitems.alerting.notifications.health import (
     health_problems,
     is_suspended,
@@ -15,7 +16,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.maintenance.late_tasks import cause_of_delay, late_tasks, recorded_runs
 from fencewatch.workitems.models import NoticeChannel
-from fencewatch.workitems.queries import merging, trends
+from fencewatch.workitems.queries import merging, mirror, trends
 from fencewatch.workitems.queries.cause_history import Key
 from fencewatch.workitems.queries.double_effects import open_doubles
 from fencewatch.workitems.queries.key_records import ending_keys
@@ -45,6 +46,8 @@ class Snapshot:
 def snapshot(scope: Scope) -> Snapshot:
     """Read the current shard's overview for the tenants in `scope`."""
     seen, database = overview(scope), shards.shown_name()
+    status = mirror.status_if_any()
+    seen = status.corrected(seen) if status else seen
     first_seen = {cause.identity: cause.since for cause in seen.causes}
     with in_parts() as parts:
         warnings = _warnings(scope, seen, parts)
@@ -56,6 +59,8 @@ def snapshot(scope: Scope) -> Snapshot:
         "tasks": late_tasks(runs, at=seen.at),
         "left_out": seen.left_out + parts.left_out,
     }
+    if status:  # its banner is on every page
+        warnings["problems"] = [one for one in warnings["problems"] or () if one.kind not in OF_SCANS]
     if is_suspended(warnings["problems"] or ()):  # a banner reports it; other warnings would mislead
         warnings |= {"is_suspended": True, "problems": (), "silent": [], "late": None, "tasks": (), "batches": ()}
         seen = replace(seen, causes=())  # nobody can act on them now; the tiles still count their items

@@ -11,7 +11,7 @@ from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
-from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, not_modified
+from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, mirror_status, not_modified
 from fencewatch.dashboard.pages.common.tables import SORT
 from fencewatch.dashboard.pages.overview.signals import signals
 from fencewatch.dashboard.pages.overview.snapshot import Snapshot, merged, snapshot
@@ -57,7 +57,8 @@ def _figures(request: PersonRequest, found: Snapshot) -> SafeString:
 
 
 def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], shows: dict[str, Any]) -> str:
-    seen = found.overview
+    seen, mirror = found.overview, mirror_status(request)  # the cache keeps a snapshot only for one status
+    is_partial = any(one["left_out"] or one.get("is_suspended") for one in found.warnings)
     context = {
         "request": request,  # only for the table's sort links
         "csrf": _CSRF,
@@ -65,7 +66,8 @@ def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], sh
         "at": seen.at,
         "names": found.names,
         "warnings": [render_to_string("dashboard/_warnings.html", one | {"at": seen.at}) for one in found.warnings],
-        "is_partial": shows["lacks"] or any(one["left_out"] or one.get("is_suspended") for one in found.warnings),
+        "is_partial": shows["lacks"] or is_partial or (mirror and mirror.is_uncertain),
+        "mirror": mirror,
         "has_problems": any(one["problems"] or one["tasks"] or one["batches"] for one in found.warnings),
         "has_doubles": any(one["doubles"] for one in found.warnings),
         "has_ended_key": any(key.is_over for one in found.warnings for key in one["ending_keys"]),

@@ -2,9 +2,11 @@
 
 import datetime
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from urllib.parse import urlencode
 
+from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.mirror.reader import LIMITS
 from fencewatch.workitems.queries.overview import THRESHOLDS
 from fencewatch.workitems.queries.rates import QUARANTINE_THRESHOLD, TAKEOVER_THRESHOLD
 from fencewatch.workitems.queries.trends import Point
@@ -100,6 +102,18 @@ CHARTS = (
         limit=THRESHOLDS["queued"],
     ),
 )
+
+
+def shown_charts() -> tuple[Chart, ...]:
+    """Return the charts of this installation. A mirror has those that are sampled, because scans miss events."""
+    if not is_mirror():
+        return CHARTS
+    listed = f"listed items, peak, up to {LIMITS['queued']:,}"
+    return tuple(
+        replace(one, selections=one.selections[-1:], meaning=listed if one.measure == "backlog" else one.meaning)
+        for one in CHARTS
+        if one.measure in ("stalled", "unknown_age", "backlog")
+    )
 
 
 @dataclass(frozen=True)

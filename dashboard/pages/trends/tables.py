@@ -7,7 +7,7 @@ import django_tables2 as tables
 from django.utils.html import format_html
 
 from fencewatch.dashboard.pages.common.tables import Table
-from fencewatch.dashboard.pages.trends.charts import CHARTS, Chart, WorkLinks
+from fencewatch.dashboard.pages.trends.charts import Chart, WorkLinks, shown_charts
 from fencewatch.dashboard.templatetags.charts import measure
 from fencewatch.workitems.queries.trends import Point, Trends
 
@@ -42,7 +42,7 @@ class TrendsTable(Table):
 
     def __init__(self, found: Trends, links: WorkLinks) -> None:
         self.links = links
-        figures = [(chart.measure, Figure(chart)) for chart in CHARTS]
+        figures = [(chart.measure, Figure(chart)) for chart in shown_charts()]
         changes = ("changes", tables.Column("Changes", orderable=False, empty_values=()))
         super().__init__(_rows(found), extra_columns=[*figures, changes], order_by="-since")
 
@@ -52,12 +52,12 @@ class TrendsTable(Table):
 
 
 def _rows(found: Trends) -> list[dict[str, Any]]:
-    rows = []
-    for points in zip(*(found.series(chart.measure) for chart in CHARTS), strict=True):
+    rows, charts = [], shown_charts()
+    for points in zip(*(found.series(chart.measure) for chart in charts), strict=True):
         since, until = points[0].since, points[0].until
         changes = ", ".join(marker.label for marker in found.markers if since <= marker.at < until)
         row: dict[str, Any] = {"since": since, "until": until, "changes": changes}
-        for chart, point in zip(CHARTS, points, strict=True):
+        for chart, point in zip(charts, points, strict=True):
             row |= {chart.measure: point.value, f"{chart.measure}_rank": -1 if point.value is None else point.value}
         rows.append(row)
     return rows

@@ -16,7 +16,7 @@ from django.views.decorators.http import require_safe
 from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.known_filters import UnknownFilter, accepts_filters
 from fencewatch.dashboard.pages.common.rendering import page
-from fencewatch.dashboard.pages.trends.charts import CHARTS, Chart, WorkLinks
+from fencewatch.dashboard.pages.trends.charts import Chart, WorkLinks, shown_charts
 from fencewatch.dashboard.pages.trends.tables import TrendsTable
 from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.routing.shards import shard_url
@@ -79,7 +79,7 @@ def trends_page(request: PersonRequest, parts: Parts[_Read | None]) -> HttpRespo
     if "show" in chosen:
         context["table"] = TrendsTable(found, links).sorted_for(request)
     else:
-        context |= {"charts": [_drawn(chart, found, links) for chart in CHARTS], "axis": _axis(found)}
+        context |= {"charts": [_drawn(chart, found, links) for chart in shown_charts()], "axis": _axis(found)}
     return page(request, "trends", context)
 
 

@@ -13,7 +13,8 @@ from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.templatetags.states import state_mark, state_meaning, state_word
-from fencewatch.dashboard.templating import Form, is_watching
+from fencewatch.dashboard.templating import Form
+from fencewatch.workitems.conf.mirror import is_mirror, is_watching
 from fencewatch.workitems.queries.job_facts import registered_targets
 from fencewatch.workitems.queries.lists import spell_window
 from fencewatch.workitems.queries.overview import UNREGISTERED, WINDOWS, BadFilter, Filters
@@ -190,6 +191,7 @@ class FilterBar:
         shown = {
             "type": len(query.getlist("type")) < 2,
             "tenant": self.many_tenants,
+            "event": not is_mirror(),  # scans record none of the workers' events
             "hours": State.SUCCEEDED.value in query.getlist("state") or bool(query.get("hours")),
         }
         names = ("type", "tenant", "worker", "since", "until", "error", "attempts", "event", "begun", "target", "hours")
@@ -244,7 +246,8 @@ def chips(data: QueryDict) -> SafeString:
     others = {name: values for name, values in _first_page(data).items() if name not in (*CAUSE, *CONDITIONS)}
     pairs = {name: urlencode({name: values}, doseq=True) for name, values in others.items()}
     found, url = [], reverse("work")
-    for key in [key for key in CHIPS if key not in _NOT_WATCHED] if is_watching() else CHIPS:
+    hidden = _NOT_WATCHED if is_watching() else ("pending",) * is_mirror()
+    for key in [key for key in CHIPS if key not in hidden]:
         chosen = data.get(key) == "yes" if key in CONDITIONS else key in states
         if key in CONDITIONS:
             own = {"state": [], key: [] if chosen else ["yes"]}

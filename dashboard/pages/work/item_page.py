@@ -12,6 +12,7 @@ from fencewatch.dashboard.pages.common.action_forms import (
     forms_of,
     inapplicable_actions,
 )
+from fencewatch.dashboard.pages.common.rendering import mirror_status
 from fencewatch.dashboard.pages.inbox.tables import DifferencesTable
 from fencewatch.dashboard.pages.work.history_table import HistoryTable
 from fencewatch.dashboard.pages.work.next_action import primary_action, refusals
@@ -19,7 +20,6 @@ from fencewatch.dashboard.people.access import PersonRequest
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.operations import actions, approvals
-from fencewatch.workitems.queries import mirror
 from fencewatch.workitems.queries.diagnosis import diagnose
 from fencewatch.workitems.queries.overview import Item
 from fencewatch.workitems.queries.reading import in_parts
@@ -27,6 +27,7 @@ from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.verbs import VERBS
 
 _OFFERS = "what you may do"
+_MAY_BE_ABSENT = {"at_fence": "fence", "claim": "attempts"}  # columns of the history, and of a mirrored table
 
 
 def item_context(
@@ -41,6 +42,9 @@ def item_context(
     """Build the context for item.html, including its action forms. Call this inside `operator_context`."""
     with in_parts() as parts:  # if the details timed out, the page offers no actions
         offers = (parts.read(_OFFERS, lambda: actions.offers(item.digest)) if item.has_details else None) or ()
+    offers = tuple(offer for offer in offers if offer.because != "not_offered")
+    status = mirror_status(request)
+    unknown = [name for name, column in _MAY_BE_ABSENT.items() if status and column in status.absent]
     before = request.GET.get("before", "")
     own = reverse("item", args=[item.full])
     user_id = request.person.user_id
@@ -53,12 +57,12 @@ def item_context(
         "item": item,
         "at": item.at,
         "forms": sorted(forms, key=lambda form: form.verb.code != primary),
-        "revision": mirror.revision(item.digest) if options.ATTACHED_URL else None,
+        "revision": item.revision,
         "primary": primary,
         "refusal": refusal,
         "diagnosis": diagnosis,
         "differences": lambda: DifferencesTable(diagnosis),
-        "history": lambda: HistoryTable(item.lines),
+        "history": lambda: HistoryTable(item.lines, exclude=unknown),
         "close_double": closing_form(item, user_id=user_id, tried=tried, fault=fault, wrong=wrong, given=given),
         "others": others,
         "left_out": item.left_out + (parts.left_out if item.has_details else (_OFFERS,)),
@@ -67,7 +71,7 @@ def item_context(
         "did": form_done(request, op_digest=item.digest, verb__in=VERBS),
         "batch": item.batch,
         "versions": approvals.known_versions(item.digest)
-        if item.facts.registered and "replace" in applicable_actions(item)
+        if item.facts.registered and "replace" in applicable_actions(item) and not status
         else (),
         "trace_id": trace_id,
         "trace_url": options.TRACE_URL.replace("{trace_id}", trace_id),

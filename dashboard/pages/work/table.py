@@ -3,7 +3,7 @@
 import copy
 import functools
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from html import escape
 from urllib.parse import quote_plus, urlencode
 
@@ -20,10 +20,12 @@ from fencewatch.dashboard.templatetags.durations import ago, left, moment, until
 from fencewatch.dashboard.templatetags.figures import shown_state
 from fencewatch.dashboard.templatetags.people import on_hold
 from fencewatch.dashboard.templatetags.states import state_badge
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.queries.overview import Page, Row
 from fencewatch.workitems.states import RATE_LIMITED, State
 
 _NO_ITEM = "0" * 64
+_MAY_BE_ABSENT = {"worker": "lease_owner", "attempts": "attempts", "fence": "fence"}
 _LONG_WORD = 20  # characters
 _quoted = functools.lru_cache(maxsize=256)(quote_plus)
 
@@ -72,13 +74,20 @@ class WorkTable(Table):
         template_name = "dashboard/tables/work.html"
         attrs = {"class": "work items"}
 
-    def __init__(self, page: Page, *, many_tenants: bool, can_pick: bool = False, query: str = "") -> None:
-        """`query` has the list's filters but `worker`, for the links that narrow it to one worker."""
+    def __init__(
+        self, page: Page, *, many_tenants: bool, can_pick: bool = False, query: str = "", absent: Collection[str] = ()
+    ) -> None:
+        """`query` has the list's filters but `worker`, for the links that narrow it to one worker.
+
+        `absent` names the columns that a mirrored table lacks.
+        """
+        self._has_limit = "max_attempts" not in absent
         self.at, self._workers, self._sorted_by = page.at, page.workers, page.filters.sorted_by
         self.names = names_of(row.facts.held_by for row in page.rows if row.held)
         self._url = reverse("item", args=[_NO_ITEM])
         self._of_worker = escape(f"{reverse('work')}?{query}{'&' if query else ''}worker=")
         hidden = {"tenant": not many_tenants, "pick": not can_pick}
+        hidden |= {name: column in absent for name, column in _MAY_BE_ABSENT.items()}
         exclude = [name for name, is_hidden in hidden.items() if is_hidden]
         super().__init__(_Sorted(page.rows), exclude=exclude, order_by=self._sorted_by)
 
@@ -131,6 +140,8 @@ class WorkTable(Table):
         return f'<a class="digest" href="{url}" data-row>{record.short}</a>'
 
     def render_type(self, record: Row) -> str:
+        if record.facts.is_undeclared:
+            return f'{_text(record.job_type)}<abbr class="target" title="target not declared">?</abbr>'
         target = record.facts.target
         title = escape(f"target {target or 'unknown'}: {record.facts.target_name}")
         return f'{_text(record.job_type)}<abbr class="target" title="{title}">{target or "?"}</abbr>'
@@ -157,6 +168,10 @@ class WorkTable(Table):
         return f"pending at the provider, {then}"
 
     def _claimed(self, record: Row) -> str:
+        if record.has_no_lease:
+            return "has no lease"
+        if record.without_progress and is_mirror():
+            return f"claimed for about {ago(record.since, self.at, '')}"
         if record.without_progress:
             return f"no progress for {ago(record.progress_at or record.since, self.at, '')}"
         if record.lapsed:
@@ -178,6 +193,8 @@ class WorkTable(Table):
             return _text(f"waiting for a limit: {full}") if full else "waiting for a limit"
         if record.outcome_code == RATE_LIMITED:
             return "runs again after the provider’s pause"
+        if is_mirror():  # when it is due, and whether it runs again, is for the team's workers to say
+            return "queued for your workers"
         if record.attempts:
             return f"<strong>tried {record.attempts} time{'' if record.attempts == 1 else 's'}</strong>, runs again"
         return "waiting for a worker" if record.due_in_seconds is None else "not due yet"
@@ -203,7 +220,8 @@ class WorkTable(Table):
         return f'<a href="{self._of_worker}{_quoted(name)}" hx-boost="true">{_text(name)}</a>'
 
     def render_attempts(self, record: Row) -> str:
-        return f'{record.attempts}<span class="quiet">/{record.max_attempts}</span>'
+        limit = f'<span class="quiet">/{record.max_attempts}</span>' if self._has_limit else ""
+        return f"{record.attempts}{limit}"
 
     def render_fence(self, record: Row) -> str:
         return fence_badge(record.fence)

@@ -10,7 +10,7 @@ from django.views.decorators.http import require_safe
 from fencewatch.dashboard.pages.common.action_forms import batch_actions
 from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
-from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, missing, not_modified, page
+from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, mirror_status, missing, not_modified, page
 from fencewatch.dashboard.pages.reports.views import file_for
 from fencewatch.dashboard.pages.work.filters import FIELDS, FilterBar, FilterForm, changed, chips, pairs_in
 from fencewatch.dashboard.pages.work.item_page import item_context
@@ -56,7 +56,7 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
         return not_modified(request, found.stamp, at=found.at)
     context = _filter_bar(request)
     form = context["form"]
-    able = batch_actions(found.filters.wanted)
+    able, mirror = batch_actions(found.filters.wanted), mirror_status(request)
     context |= {
         "able": able,
         "chosen": pairs_in(request.GET),
@@ -66,7 +66,11 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
         "at": found.at,
         "file_for": file_for(found.filters, form.targets),
         "table": WorkTable(
-            found, many_tenants=form.many_tenants, can_pick=bool(able), query=changed(request.GET, worker="")
+            found,
+            many_tenants=form.many_tenants,
+            can_pick=bool(able),
+            query=changed(request.GET, worker=""),
+            absent=mirror.absent if mirror else (),
         ),
         "onward": changed(request.GET, cursor=found.next_cursor) if found.next_cursor else "",
         "backward": changed(request.GET, cursor=found.previous_cursor) if found.previous_cursor else "",

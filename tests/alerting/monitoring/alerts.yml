@@ -275,6 +275,22 @@ tests:
                 Its work may be paused. Other tenants continue. Run fencewatch doctor, which names the next step.
               runbook_url: https://fencewatch.example/runbooks/move-broken-off/
 
+  - name: FencewatchTableNotRead
+    interval: 1m
+    input_series:
+      - {series: 'fencewatch_trouble{job="shop",kind="mirror_stale"}', values: 1x10}
+      - {series: 'fencewatch_trouble{job="test",kind="first_scan"}', values: 1x10}
+    alert_rule_test:
+      - alertname: FencewatchTableNotRead
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {job: shop, kind: mirror_stale, severity: page}
+            exp_annotations:
+              summary: Fencewatch has lost touch with the attached table
+              description: >-
+                The dashboard shows it as it was, and misses work that has got stuck since. Run fencewatch doctor.
+              runbook_url: https://fencewatch.example/runbooks/table-not-read/
+
   - name: FencewatchNothingWakesWorkers
     interval: 1m
     input_series:

@@ -63,7 +63,7 @@ def test_charts_are_kept_by_tenant_set_until_the_next_minute_is_rolled_up(
     (now,) = superuser.execute("SELECT date_trunc('minute', clock_timestamp())").fetchone()
 
     def stalled(client: Client, minutes: float) -> str:
-        monkeypatch.setattr(overview, "database_clock", lambda: now + minutes * MINUTE)
+        monkeypatch.setattr(overview, "items_clock", lambda: now + minutes * MINUTE)
         return re.findall(r'aria-label="Stalled, last hour: ([^;"]*)', client.get("/").text)[0]
 
     add_minute(superuser, now - MINUTE, tenants[0], stalled=7)

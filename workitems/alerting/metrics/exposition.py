@@ -12,6 +12,7 @@ from django.db import transaction
 from fencewatch.version import __version__
 from fencewatch.workitems.alerting.notifications.descriptions import EVERYWHERE, ONE_JOB_TYPE
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import execute, fetch_all
 
 UNREGISTERED = "unregistered"
@@ -50,7 +51,10 @@ _VERBS = (
 )
 _JOB_TYPE_PROBLEMS = tuple(kind for kind in ONE_JOB_TYPE if kind not in ("held", UNREGISTERED))
 METRICS = (
-    Metric(name="queued_items", about="Items that are due and wait for a worker, counted up to 10,000."),
+    Metric(
+        name="queued_items",
+        about="Items that are due and wait for a worker, counted up to 10,000, or 1,000 in a mirror.",
+    ),
     Metric(
         name="queue_age_seconds",
         about="How long the oldest due item has waited for a worker, not for a limit or its provider's pause.",
@@ -114,7 +118,7 @@ METRICS = (
         "suspended",
         "1 while the database is suspended for this reason, so that no work runs.",
         "why",
-        ("other_database", "went_back", "published_seal", "by_hand", "awaits_confirmation"),
+        ("other_database", "went_back", "published_seal", "by_hand", "awaits_confirmation", "table_restored"),
     ),
     _of_all("sweep_lag_seconds", "How long the oldest item that is due for the sweep has waited."),
     _of_all("seal_lag_seconds", "The age of the oldest audit entry without a seal."),
@@ -142,6 +146,12 @@ METRICS = (
     ),
     Metric(name="ran_seconds", about="The duration of claims that their own worker ended.", kind="histogram"),
 )
+# These are about Fencewatch's own workers and tasks, or count events, which scans miss. A zero would be false.
+NOT_ON_MIRROR = {
+    *("pending_items", "twins", "double_effects", "paused_seconds", "workers", "worker_slots", "worker_slots_held"),
+    *("job_trouble", "sweep_lag_seconds", "retention_overdue_seconds", "outbox_items", "outbox_age_seconds"),
+    *("events_total", "waited_seconds", "ran_seconds"),
+}
 
 
 def exposition() -> str:
@@ -151,7 +161,8 @@ def exposition() -> str:
         found.setdefault(name, {})[job_type, label] = number
     found["build_info"] = {("", __version__): 1}
     job_types = [job_type for job_type, _ in found["held"]]
-    return "".join(f"{line}\n" for metric in METRICS for line in _lines(metric, found, job_types))
+    known = [metric for metric in METRICS if not (metric.name in NOT_ON_MIRROR and is_mirror())]
+    return "".join(f"{line}\n" for metric in known for line in _lines(metric, found, job_types))
 
 
 def _read() -> list[tuple[str, str, str, float]]:

@@ -52,7 +52,40 @@ EVERYWHERE = {
         next_step="Run the same `fencewatch tenant move` again. `fencewatch doctor` names the tenant.",
         runbook="move-broken-off",
     ),
+    "table_unreadable": Description(
+        title="The attached table cannot be read",
+        meanwhile="The dashboard shows it as it was, and misses work that has got stuck since.",
+        next_step="The dashboard and `fencewatch doctor` name the cause.",
+        runbook="table-not-read",
+    ),
+    "first_scan": Description(
+        title="The first scan of the attached table has not ended",
+        meanwhile="Numbers and lists are not complete yet.",
+        next_step="Wait. If it does not advance, read the log of `fencewatch attach` or of the keeper.",
+        runbook="table-not-read",
+    ),
+    "mirror_stale": Description(
+        title="The data of the attached table is old",
+        meanwhile="The dashboard shows it as it was, and misses work that has got stuck since.",
+        next_step="See that `fencewatch attach` or the keeper runs, and read its log.",
+        runbook="table-not-read",
+    ),
+    "change_unconfirmed": Description(
+        title="A change of the attached table is unconfirmed",
+        meanwhile="It may have been applied, and has no audit entry yet. Its item is blocked; other items are not.",
+        next_step="See that `fencewatch attach` or the keeper runs, and that it reaches the table's primary.",
+        runbook="table-not-read",
+    ),
 }
+OF_SCANS = ("table_unreadable", "first_scan", "mirror_stale")  # the banner of a mirror shows these in more detail
+OF_MIRRORS = (*OF_SCANS, "change_unconfirmed")
+MIRROR_SUSPENDED = Description(
+    title="All actions are suspended",
+    meanwhile="Your own workers are not stopped, but no item can be changed here.",
+    next_step="Follow the runbook.",
+    runbook="database-restored",
+)
+TABLE_RESTORED = replace(MIRROR_SUSPENDED, runbook="table-restored")
 # Problems that affect one job type.
 ONE_JOB_TYPE = {
     "unregistered": Description(

@@ -19,6 +19,7 @@ from fencewatch.workitems.alerting.notifications.descriptions import (
     Description,
 )
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.restore.status import explain
 from fencewatch.workitems.queries.scope import CAP, Scope
 
@@ -74,7 +75,7 @@ class HealthProblem:
     @property
     def stops_work(self) -> bool:
         """True if this kind of problem blocks work by accident. A hold or a provider's pause, for example, does not."""
-        return self.kind not in {"held", "paused", "unserved", "old_snapshot", "undone", "resend"}
+        return self.kind not in {"held", "paused", "unserved", "old_snapshot", "undone", "resend", "first_scan"}
 
     @property
     def mark(self) -> str:
@@ -115,6 +116,10 @@ class HealthProblem:
     def _description(self) -> Description:
         if self.kind in _OVERVIEW_ONLY:
             return _OVERVIEW_ONLY[self.kind]
+        if self.because == "table_restored":
+            return descriptions.TABLE_RESTORED
+        if self.kind == SUSPENDED and is_mirror():
+            return descriptions.MIRROR_SUSPENDED
         if self.foreign_workers is not None:
             return descriptions.FOREIGN_BUSY if self.foreign_workers else descriptions.FOREIGN_GONE
         if self.is_pause:
@@ -174,7 +179,7 @@ def common_problems(*, using: str = DASHBOARD) -> tuple[HealthProblem, ...]:
     """Return the health problems that concern all tenants. This needs no signed-in user.
 
     If the database is suspended, that is the only problem returned. Otherwise the result has any problems with workers,
-    the broker, Celery beat and the sealing of the audit log.
+    the broker, Celery beat, a mirror and the sealing of the audit log.
     """
     return _read(_COMMON, [], using=using)
 

@@ -43,7 +43,7 @@ GRANT EXECUTE ON FUNCTION fencewatch.undone_at() TO fencewatch_web;
 -- Return true if foreign workers do all the work here, so that having no Fencewatch worker is not a problem.
 CREATE OR REPLACE FUNCTION fencewatch.has_only_foreign_workers() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT NOT EXISTS (SELECT FROM fencewatch.worker_presence)
+    SELECT EXISTS (SELECT FROM fencewatch.attachment) OR NOT EXISTS (SELECT FROM fencewatch.worker_presence)
            AND NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE NOT j.foreign_claims AND j.name NOT LIKE '% (drill)')
            AND (EXISTS (SELECT FROM fencewatch.adoption)
                 OR EXISTS (SELECT FROM fencewatch.job_type j WHERE j.declared_at IS NOT NULL)
@@ -95,12 +95,27 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     HAVING min(s.seen_at) < fencewatch.page_clock() - interval '2 minutes'
 $$;
 
+-- Return the problems of a mirror, each with its start. They count by this server's clock, because page_clock stands
+-- still while no scan ends. Zero rows: there is none, or this is no mirror.
+CREATE OR REPLACE FUNCTION fencewatch.mirror_troubles() RETURNS TABLE (kind text, since timestamptz)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN a.fault <> '' THEN 'table_unreadable' WHEN NOT a.is_complete THEN 'first_scan'
+                ELSE 'mirror_stale' END, a.scanned_at
+      FROM fencewatch.attachment a
+     WHERE a.fault <> '' OR NOT a.is_complete OR a.scanned_at < clock_timestamp() - interval '120 seconds'
+    UNION ALL
+    SELECT 'change_unconfirmed', min(i.at) FROM fencewatch.intent i
+    HAVING min(i.at) < clock_timestamp() - interval '2 minutes'
+$$;
+
 -- Return the problems of workers, broker, beat and sealing, each with its start (null: it never worked). A wake-up
 -- reaches only one worker, so wake-ups count as missing only if every worker misses them. Zero rows: no problem.
 CREATE OR REPLACE FUNCTION fencewatch.common_troubles() RETURNS TABLE (kind text, since timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH there AS MATERIALIZED (
         SELECT * FROM fencewatch.present_workers())
+    SELECT * FROM fencewatch.mirror_troubles()
+    UNION ALL
     SELECT 'no_worker', (SELECT max(p.seen_at) FROM fencewatch.worker_presence p)
      WHERE NOT EXISTS (SELECT FROM there) AND NOT fencewatch.has_only_foreign_workers()
        AND NOT EXISTS (SELECT FROM fencewatch.undone_at())
@@ -290,6 +305,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       LEFT JOIN fencewatch.unserved_types() s ON s.job_type = j.name
      WHERE j.held_until > (SELECT clock_timestamp())
            OR (d.kind IS NOT NULL OR s.job_type IS NOT NULL)
+              AND NOT (SELECT fencewatch.is_attached())   -- a mirrored row does not tell when it is due
               AND coalesce(j.name, d.kind) NOT LIKE '% (drill)'   -- the keeper removes what a killed drill left
               AND (j.key_expires_on <= ((SELECT clock_timestamp()) AT TIME ZONE 'UTC')::date) IS NOT TRUE
 $$;

@@ -28,12 +28,13 @@ from fencewatch.workitems.alerting.notifications.lines import (
 )
 from fencewatch.workitems.alerting.notifications.plain_text import plain_cause, plain_url
 from fencewatch.workitems.alerting.runbooks import for_waiting, runbook_url
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row
 from fencewatch.workitems.queries.cause_labels import went_wrong
 from fencewatch.workitems.queries.double_effects import open_doubles
 from fencewatch.workitems.queries.scope import CAP
-from fencewatch.workitems.states import State, Target, next_owner
+from fencewatch.workitems.states import LEGACY, State, Target, next_owner
 
 log = logging.getLogger(__name__)
 
@@ -117,7 +118,7 @@ def waiting_work(states: Sequence[str], tenants: Sequence[bytes] = (), *, using:
             newest_at=newest_at,
             oldest=tuple(bytes(digest) for digest in oldest),
             causes=_causes(state, causes, target=target),
-            owner=_owner(state, *owners),
+            owner=_owner(state, *owners, is_foreign=name == LEGACY or is_mirror()),
             checked_at=at,
             runbook=runbook
             or runbook_url(for_waiting(state, can_ask=target not in (Target.D, Target.F)), job_type=name),
@@ -207,7 +208,9 @@ def _close(channel: Channel, fence: int, lines: Sequence[AnyLine], sent: Sent, *
     execute("SELECT fencewatch.close_notice(%s, %s, %s, %s, %s::jsonb)", result, using=using)
 
 
-def _owner(state: str, owner: str | None, producer_team: str | None, system_owner: str | None) -> str:
+def _owner(
+    state: str, owner: str | None, producer_team: str | None, system_owner: str | None, *, is_foreign: bool = False
+) -> str:
     if owner is None or producer_team is None or system_owner is None:
         return _NO_OWNER
     if state == "stalled":
@@ -218,4 +221,6 @@ def _owner(state: str, owner: str | None, producer_team: str | None, system_owne
         return f"{producer_team} (producer team)"
     if state in ("key_record", ATTESTATION):
         return owner
-    return next_owner(State(state), owner=owner, producer_team=producer_team, system_owner=system_owner)
+    return next_owner(
+        State(state), owner=owner, producer_team=producer_team, system_owner=system_owner, is_foreign=is_foreign
+    )

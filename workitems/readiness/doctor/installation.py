@@ -16,6 +16,7 @@ from psycopg.conninfo import make_conninfo
 
 from fencewatch.workitems.alerting.notifications.descriptions import EVERYWHERE
 from fencewatch.workitems.conf import environment, options
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db import poolers
 from fencewatch.workitems.db.guards import drift, install, placeholder, preconditions, sql, versions
 from fencewatch.workitems.db.guards.safe_roles import READERS, VARIABLES, role_problem
@@ -26,6 +27,7 @@ from fencewatch.workitems.onboarding.project.table_grants import quoted
 from fencewatch.workitems.readiness.doctor.backups import backups
 from fencewatch.workitems.readiness.doctor.connections import connection_budget
 from fencewatch.workitems.readiness.doctor.findings import PLACE, Finding, Findings, ask, some
+from fencewatch.workitems.readiness.doctor.mirror import attached_table
 from fencewatch.workitems.readiness.doctor.restores import restore
 from fencewatch.workitems.readiness.doctor.workers import attestations, double_effects, job_types, key_records, workers
 from fencewatch.workitems.retention.rules import LATE, OTHER_KINDS, rules
@@ -240,7 +242,7 @@ def _users() -> Findings:
         " WHERE m.role <> 'administrator' AND fencewatch.in_force(m.ends_at)),"
         " ARRAY(SELECT k.inner_pad FROM fencewatch.context_key k WHERE k.retired_at IS NULL)"
     )
-    if not has_tenant:
+    if not has_tenant and not is_mirror():  # there, the table's rows bring the tenants
         yield Finding("WRONG", "there is no tenant, so nothing can be enqueued.", "fencewatch tenant add main")
     if not has_member:
         yield Finding(
@@ -259,12 +261,14 @@ class Check:
     """A check that `fencewatch doctor` runs.
 
     The message `ok` is printed if it finds nothing. If `is_needed` is set and it fails, the later checks are skipped.
+    With `on_mirror` true or false, it runs only for an attached table, or only without one.
     """
 
     name: str
     run: Callable[[], Findings]
     ok: str
     is_needed: bool = False
+    on_mirror: bool | None = None
 
 
 def _data() -> Findings:
@@ -286,21 +290,23 @@ CHECKS = (
     Check("tables", _tables, "up to date", is_needed=True),
     Check("restore", restore, "none detected, and a high-water mark is kept"),
     Check("rules", _rules, "match this version"),
-    Check("project", _project, "may enqueue, and its jobs may use its tables"),
+    Check("project", _project, "may enqueue, and its jobs may use its tables", on_mirror=False),
     Check("backup", backups, "pg_dump needs a superuser, or a role from `fencewatch backup allow`"),
-    Check("workers", workers, "run, and have the code of each job type"),
-    Check("job types", job_types, "each one that has items is in the code, or retired"),
-    Check("connections", connection_budget, "workers leave some for other programs"),
-    Check("double effects", double_effects, "none is open"),
-    Check("key records", key_records, "none expires within 30 days"),
-    Check("attestations", attestations, "none expires within 30 days"),
-    Check("old data", _data, "is removed in time, and has an owner"),
+    Check("workers", workers, "run, and have the code of each job type", on_mirror=False),
+    Check("attached table", attached_table, "is read in time, and takes actions", on_mirror=True),
+    Check("job types", job_types, "each one that has items is in the code, or retired", on_mirror=False),
+    Check("connections", connection_budget, "workers leave some for other programs", on_mirror=False),
+    Check("double effects", double_effects, "none is open", on_mirror=False),
+    Check("key records", key_records, "none expires within 30 days", on_mirror=False),
+    Check("attestations", attestations, "none expires within 30 days", on_mirror=False),
+    Check("old data", _data, "is removed in time, and has an owner", on_mirror=False),
     Check("users", _users, "there is a tenant, and a user with a role"),
 )
 
 
 def run_checks(checks: Sequence[Check] = CHECKS) -> Iterator[tuple[str, Finding]]:
     """Run these checks of `fencewatch doctor` in order, and yield (check name, result line) pairs. Never raises."""
+    checks = [check for check in checks if check.on_mirror in (None, is_mirror())]
     for number, check in enumerate(checks, start=1):
         try:
             found = list(check.run()) or [Finding("ok", check.ok)]

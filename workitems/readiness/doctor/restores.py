@@ -5,7 +5,8 @@ import os
 from django.core.management.base import CommandError
 from django.db import connections, transaction
 
-from fencewatch.workitems.alerting.notifications.descriptions import EVERYWHERE, SUSPENDED
+from fencewatch.workitems.alerting.notifications.descriptions import SUSPENDED
+from fencewatch.workitems.alerting.notifications.health import HealthProblem
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.restore import mark_file, marks, status
 from fencewatch.workitems.readiness.doctor.findings import Finding, Findings
@@ -21,7 +22,7 @@ def restore() -> Findings:
         cursor.execute("SET TRANSACTION READ ONLY")  # so that the doctor cannot suspend the database
         because = marks.check_in(using="owner", advance=False, force=True)
     if because:
-        problem = EVERYWHERE[SUSPENDED]
+        problem = HealthProblem(kind=SUSPENDED, since=None, because=because)
         says = f"{problem.title}. {status.explain(because)} Read this first:"
         yield Finding("WRONG", says, f"fencewatch runbook {problem.runbook}")
     if shards.current_shard() == shards.MAIN and (fault := _file_fault()):

@@ -5,6 +5,7 @@ from fencewatch.workitems.alerting.notifications.health import health_problems
 from fencewatch.workitems.db.shards import current_shard
 from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.orphans import Orphan, orphans
+from fencewatch.workitems.mirror.attachment import why_not_served
 from fencewatch.workitems.onboarding.project import host, orphaned_jobs
 from fencewatch.workitems.queries.double_effects import open_doubles
 from fencewatch.workitems.queries.key_records import ending_facts
@@ -15,6 +16,9 @@ from fencewatch.workitems.readiness.doctor.findings import Finding, Findings, as
 
 def workers() -> Findings:
     """Report foreign workers, and health problems such as missing workers or waiting items."""
+    if why := why_not_served(using="owner"):
+        yield Finding("WRONG", why)
+        return
     count, seen_at, are_all = ask(
         "SELECT count(*), max(seen_at), fencewatch.has_only_foreign_workers() FROM fencewatch.foreign_workers()"
     )
