@@ -26,7 +26,7 @@ CALM = {"/": "All clear", "/work/": "No unfinished work", "/inbox/": "Nothing to
 UNTRUE = re.compile(
     r"type D\b|target D\b|[Ii]rreversible effect|(?<!>)[Ss]ervice owner|Workers, automatically|[Ss]tart a worker|\bor a worker"
     r"|No worker is running|fencewatch (?:worker|adopt)|adopted table|\bsweep|will take it over|Alive, no progress|\b0 of 0\b"
-    r"|not due yet|Due in|[Pp]ut them on hold|Replace\b|Go or no-go|What is kept"
+    r"|not due yet|Due in|[Pp]ut them on hold|Replace\b|Unregistered|another program|Go or no-go|What is kept"
 )
 
 
@@ -161,6 +161,7 @@ def test_an_item_whose_row_is_gone_keeps_its_history_and_is_in_no_list(team: Tea
     assert re.search("Gone.*How it ended is not known.*seen ?Unknown → Gone.*first seen ?Unknown", text)
     assert "Changes between two scans are not recorded" in text
     assert "No unfinished work" in attached.text("/work/")
+    assert "unknown-1" in attached.send(attached.form("unknown-1", "reveal"), field="operation_id").text
     refused = attached.send(form, verdict="happened", evidence="seen")
     assert (refused.status_code, "NowGone" in words(refused)) == (409, True)
     assert attached.ada.get("/work/?state=gone").status_code == 400
@@ -220,6 +221,7 @@ def test_only_what_a_file_declares_is_stated(team: Team, attach) -> None:
     attached.declare(f'{FENCED}owner = "payments"\n')
     attached.scan()
     text = attached.text(attached.page("quarantined-1"))
+    assert "Treated as irreversible" in attached.text("/job-types/")
     assert re.search("type Btreated as irreversible.*Service ownerpayments Producer teamnot declared", text)
 
 

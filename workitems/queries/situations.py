@@ -81,7 +81,7 @@ def acted(item: Any) -> str:
     if item.effect_at is not None:
         return f"it may have acted since {_moment(item.effect_at)}"
     if item.foreign_claimed:
-        return "a worker of another program had it, so it may have acted"
+        return f"{'one of your workers' if is_mirror() else 'a worker of another program'} had it, so it may have acted"
     target = item.registered and item.registered.target
     if item.state == State.CLAIMED and not item.waiting_in_worker and target == Target.D:
         return "its handler has started, so it may have acted"

@@ -13,6 +13,7 @@ from django.utils.crypto import constant_time_compare
 from django.utils.dateparse import parse_datetime
 
 from fencewatch.dashboard.people.access import PersonRequest
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.models import ActionToken
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, Offer
 from fencewatch.workitems.operations.messages import refusal_message
@@ -20,7 +21,7 @@ from fencewatch.workitems.operations.perform import Given
 from fencewatch.workitems.queries import inbox
 from fencewatch.workitems.queries.double_effects import may_close_double
 from fencewatch.workitems.queries.overview import Item
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import MirrorState, State
 from fencewatch.workitems.verbs import CLOSE_DOUBLE, ON_ITEMS, VERBS
 from fencewatch.workitems.verbs.row import Input, Verb
 
@@ -41,10 +42,13 @@ _MANUAL_RECONCILE = replace(
         *VERBS["verdict"].consequences,
     ),
 )
+_MIRROR_REVEAL = replace(VERBS["reveal"], does="shows an identifier of its row, and logs that you saw it")
 
 
 def applicable_actions(item: Item) -> tuple[str, ...]:
     """Return the codes of the actions that apply to the item's state. The database checks permissions."""
+    if item.state is MirrorState.GONE:  # its id is needed to find out what became of the row
+        return ("reveal",)
     if item.awaits_approval:
         return tuple(verb.code for verb in ON_ITEMS if verb.before_first_run)
     return tuple(verb.code for verb in ON_ITEMS if item.state in verb.states)
@@ -112,7 +116,7 @@ def forms_of(
         subject = request_subject(item.full, offer.verb) if is_request else item.full
         caution = item.facts.caution(offer.verb, claims=item.attempts, begun=item.begun)
         return ActionForm(
-            verb=_MANUAL_RECONCILE if offer.verb == "verdict" and by_hand else VERBS[offer.verb],
+            verb=reworded.get(offer.verb) or VERBS[offer.verb],
             caution=caution if item.facts.is_foreign else "",
             why_not="" if is_request else _why_not(offer.because, item),
             until=offer.settles_at if offer.because in _SETTLING else None,
@@ -129,6 +133,7 @@ def forms_of(
         )
 
     applies, by_hand = applicable_actions(item), item.facts.is_reconciled_by_hand
+    reworded = {"verdict": _MANUAL_RECONCILE if by_hand else None, "reveal": _MIRROR_REVEAL if is_mirror() else None}
     forms = [form(offer) for offer in offers if offer.verb in applies and not (by_hand and offer.verb == "reconcile")]
     return tuple(sorted(forms, key=lambda one: one.verb is not _MANUAL_RECONCILE))
 
