@@ -257,13 +257,14 @@ def test_a_database_that_setup_has_prepared_is_taken_only_if_it_has_no_work(
     variables = {"FENCEWATCH_ATTACHED_DATABASE_URL": shop.url, "FENCEWATCH_BIND": f"127.0.0.1:{words[-1]}"}
     assert "mirrors no table" in folder.refusal("web", "--alone", **variables)
     assert "another installation" in folder.refusal("attach", *words)
+    (folder.path / "types.toml").write_text(FENCED)
+    folder.run("keeper", "--job-types", "types.toml", "--declare")
     with psycopg.connect(admin_url, autocommit=True) as superuser:
-        superuser.execute('SELECT fencewatch.put_job_type(\'{"name": "refund"}\')')
+        superuser.execute("SET session_replication_role = replica")  # without triggers
+        superuser.execute("UPDATE fencewatch.job_type SET declared_at = NULL")  # as if a worker had registered it
         assert "has work of its own" in folder.refusal("attach", *words, "--admin-url", admin_url)
         assert folder.file.read_text() == text
-        superuser.execute(
-            "SET session_replication_role = replica; DELETE FROM fencewatch.job_type WHERE name = 'refund'"
-        )
+        superuser.execute("DELETE FROM fencewatch.job_type WHERE name = 'payout'")
     assert folder.attach(*words, "--admin-url", admin_url).passwords == {}
     folder.page("stalled")
 
