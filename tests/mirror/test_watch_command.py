@@ -75,10 +75,10 @@ def test_one_command_leads_to_live_pages_and_leaves_nothing_behind(
     expect(of_ann.locator(".tile.s-unknown b")).to_have_text("1", timeout=WAIT_SECONDS * 1000)
 
     team.run("ALTER TABLE work_item RENAME TO elsewhere")
-    expect(page.locator("#watch")).to_contain_text("The table cannot be read", timeout=WAIT_SECONDS * 1000)
+    expect(page.locator("#mirror")).to_contain_text("The table cannot be read", timeout=WAIT_SECONDS * 1000)
     team.run("ALTER TABLE elsewhere RENAME TO work_item; UPDATE work_item SET state = 'succeeded'")
     expect(page.locator("main")).to_contain_text("All clear", timeout=WAIT_SECONDS * 1000)
-    expect(page.locator("#watch")).not_to_contain_text("cannot be read")
+    expect(page.locator("#mirror")).not_to_contain_text("cannot be read")
     page.close()
     of_ann.close()
 
