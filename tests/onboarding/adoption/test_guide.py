@@ -76,7 +76,7 @@ def test_the_guide_leads_to_one_effect_for_each_operation(team: Team, new_page: 
         visitor.page.goto(f"{url}/work/?state={state}")
         expect(visitor.page.locator("#work a[data-row]")).to_have_count(count, timeout=WAIT_MS)
     visitor.page.locator("#work a[data-row]").click()
-    shows(visitor.page.locator("main"), "fencewatch adopt")
+    shows(visitor.page.locator("main"), "fencewatch attach")
     assert strange not in visitor.page.content()
     visitor.page.close()
     servers.end(watch.process)
