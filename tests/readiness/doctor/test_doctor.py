@@ -59,7 +59,7 @@ def test_if_all_is_well_each_thing_has_one_line() -> None:
     code, text = told()
     assert (code, faults()) == (0, {})
     lines = [line.split(":")[0].split(maxsplit=1)[1] for line in text.splitlines() if not line.startswith(" ")]
-    assert lines == [check.name for check in installation.CHECKS]
+    assert lines == [check.name for check in installation.CHECKS if not check.on_mirror]
 
 
 def test_the_next_step_has_a_line_of_its_own(superuser: Any) -> None:
