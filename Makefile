@@ -1,5 +1,5 @@
 .DEFAULT_GOAL := help
-.PHONY: help venv wheel demo outage test test-system test-long test-endurance hosts soak bench bench-pages bench-watch mutate lint types style imports bytecode templates migrations
+.PHONY: help venv wheel demo outage test test-system test-long test-endurance hosts soak bench bench-pages bench-attach mutate lint types style imports bytecode templates migrations
 .PHONY: bench-reports bench-tests format manifest lock check sizing system-packages
 
 PYTHON := .venv/bin/python
@@ -63,8 +63,8 @@ bench-tests: venv ## run only the tests that measure a speed or a wait; ARGS=tes
 bench-pages: venv ## measure only the dashboard: 20 minutes, 30 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.pages $(ARGS)
 
-bench-watch: venv ## measure `fencewatch watch` on ten million rows: 7 minutes, 4 GB of disk; ARGS="--rows 200000 --rounds 2" is quicker
-	@exec $(PYTHON) -m tests.benchmarks.watch $(ARGS)
+bench-attach: venv ## measure `fencewatch attach` on ten million rows: 15 minutes, 4 GB of disk; ARGS="--rows 200000 --rounds 2" is quicker
+	@exec $(PYTHON) -m tests.benchmarks.attach $(ARGS)
 
 bench-reports: venv ## measure the reading of providers' reports in each format: three minutes; ARGS="--lines 50000" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.reports $(ARGS)

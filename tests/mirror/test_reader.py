@@ -10,7 +10,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from fencewatch.workitems.mirror import reader, sync
+from fencewatch.workitems.mirror import reader, server, sync
 from fencewatch.workitems.mirror.names import Names, names_of
 from fencewatch.workitems.mirror.reader import LIMITS, Group, Reader, Scan
 from fencewatch.workitems.mirror.server import identify
@@ -320,3 +320,13 @@ def test_a_replica_is_judged_by_its_clock_until_it_falls_behind(
             assert scanned(source)[1][0] == [("acme", "claimed-1")]
             pair.cut_off_standby()
             assert 0 < lag() < lag()
+
+
+def test_values_at_the_edges_do_not_stop_the_sync(team: Team, watch, monkeypatch) -> None:
+    monkeypatch.setattr(server, "_CLOCK", server._CLOCK.replace("stamp()", "stamp() + interval '1 hour'"))
+    team.add("unknown", 3)
+    wide = "(SELECT string_agg(chr(20000 + (n * n * 31) % 20000), '') FROM generate_series(1, 2000) n)"
+    for n, change in enumerate(["updated_at = 'epoch'", "lease_expires_at = 'infinity'", f"payload_ref = {wide}"]):
+        team.run(f"UPDATE work_item SET {change} WHERE operation_id = 'unknown-{n + 1}'")
+    watched = watch()
+    assert (watched.said, len(watched.items())) == ([], 3)

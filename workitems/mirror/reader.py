@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import psycopg
 
-from fencewatch.workitems.mirror.rows import BY_INDEX, OF_VIEW, Key, bounded_time
+from fencewatch.workitems.mirror.rows import BY_INDEX, OF_VIEW, Key
 from fencewatch.workitems.mirror.source import CannotWatch, Source
 from fencewatch.workitems.mirror.table import Table
 from fencewatch.workitems.states import State
@@ -178,7 +178,7 @@ class Reader:
             self._size = max(FIRST // 8, size // 2)
         for *named, items, oldest in counts or ():
             before, earlier = scan.counts.get(Group(*named), (0, None))
-            earliest = min(filter(None, (bounded_time(oldest), earlier)), default=None)
+            earliest = min((float(one) for one in (oldest, earlier) if one is not None), default=None)
             scan.counts[Group(*named)] = (before + items, earliest)
         if len({group.state for group in scan.counts}) > MAX_UNMAPPED:
             name = scan.table.columns["state"].name

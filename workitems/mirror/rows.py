@@ -1,7 +1,7 @@
 """Reads whole rows of the team's table by their identity."""
 
 from collections.abc import Collection, Mapping
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from fencewatch.workitems.mirror.source import Reads
 from fencewatch.workitems.mirror.table import Table
@@ -9,8 +9,6 @@ from fencewatch.workitems.mirror.table import Table
 BY_INDEX = {"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off"}
 _BY_KEY = {"enable_seqscan": "off", "enable_hashjoin": "off", "enable_mergejoin": "off"}
 OF_VIEW = {"statement_timeout": "30s"}  # it cannot be read in slices
-# JSON has no infinity, and Python no dates beyond the year 9999.
-_EARLIEST, _LATEST = 946_684_800.0, 221_845_219_200.0
 
 type Key = tuple[str, str]  # a tenant id and an operation id
 
@@ -58,13 +56,4 @@ def look_up(source: Reads, table: Table, keys: Collection[Key]) -> list[Row]:
     )
     settings: Mapping[str, str] = (OF_VIEW if table.is_view else _BY_KEY) | table.settings
     found = source.read(statement, [list(column) for column in zip(*keys, strict=True)], settings) if keys else []
-    return [_row(values) for values in found]
-
-
-def _row(values: tuple[Any, ...]) -> Row:
-    return Row._make((*values[:3], *map(bounded_time, values[3:5]), *values[5:]))
-
-
-def bounded_time(seconds: float | str | None) -> float | None:
-    """Return Unix seconds within the years that both PostgreSQL and Python can show."""
-    return None if seconds is None else min(max(float(seconds), _EARLIEST), _LATEST)
+    return [Row._make(values) for values in found]

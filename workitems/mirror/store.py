@@ -18,6 +18,8 @@ from fencewatch.workitems.mirror.server import Server
 from fencewatch.workitems.states import State
 
 _MOST_ATTEMPTS = 1_000_000_000
+_MOST_REFERENCE_BYTES = 2_500  # an index holds it
+_EARLIEST, _LATEST = 946_684_800.0, 221_845_219_200.0  # the years from 2000 to 8999, as in Fencewatch's work table
 
 
 class Missed(NamedTuple):
@@ -134,13 +136,15 @@ def _stored(row: Row, *, skew: float) -> dict[str, Any]:
         "updated_at": _moment(row.updated_at, skew),
         "outcome_code": row.outcome_code or None,
         "payload_hash": f"\\x{_hash(row.payload_hash).hex()}",
-        "payload_ref": row.payload_ref or "",
+        "payload_ref": (row.payload_ref or "").encode()[:_MOST_REFERENCE_BYTES].decode(errors="ignore"),
         "was_claimed": is_claimed or row.state == State.UNKNOWN or max(counters, default=1) > 0,
     }
 
 
 def _moment(seconds: float | None, skew: float = 0.0) -> str | None:
-    return None if seconds is None else datetime.datetime.fromtimestamp(seconds + skew, datetime.UTC).isoformat()
+    if seconds is None:
+        return None
+    return datetime.datetime.fromtimestamp(min(max(seconds + skew, _EARLIEST), _LATEST), datetime.UTC).isoformat()
 
 
 def _hash(text: str | None) -> bytes:

@@ -1,4 +1,4 @@
-"""The command behind `make bench-watch`: first page, memory, and the cost for the workers. See docs/migrate/watch.md."""
+"""The command behind `make bench-attach`: first page, delay, memory, and the workers' loss. See docs/migrate/attach.md."""
 
 import argparse
 import contextlib
@@ -6,10 +6,12 @@ import datetime
 import itertools
 import os
 import re
+import shutil
 import signal
 import statistics
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -25,11 +27,14 @@ from fencewatch.demo.descendants import descendants
 from tests.benchmarks.__main__ import FOLDER, SETTINGS, machine
 from tests.factories.plain_table import INDEX, KEY, TABLE
 
-HOME = FOLDER / "watch"
-FIRST_PAGE_SECONDS, MEGABYTES, SLOWDOWN = 60, 300, 0.05
-ROUND_SECONDS, UNBROKEN_SECONDS, PATIENCE_SECONDS = 5, 10, 300
+HOME = FOLDER / "attach"
+FIRST_PAGE_SECONDS, DELAY_SECONDS, MEGABYTES, SLOWDOWN = 60, 30, 400, 0.05
+ROUND_SECONDS, UNBROKEN_SECONDS, PATIENCE_SECONDS = 20, 60, 300
+PROBES, PROBE_EVERY_SECONDS = 12, 3.5
+POLL_SECONDS = 5  # of an open overview
 WORKERS, ITEMS_A_SECOND = 4, 200
-# The unfinished rows are spread over the whole table. The claims have no attempts left, so that they stay stalled.
+# One row in a hundred is stuck, and these are spread over the whole table. The claims have no attempts left, so
+# that they stay stalled.
 FILL = """
 INSERT INTO work_item
 SELECT 'tenant-' || n %% 97, 'refund-' || n, sha256(n::text::bytea), 'payloads/' || n, state, tried, owner,
@@ -37,14 +42,19 @@ SELECT 'tenant-' || n %% 97, 'refund-' || n, sha256(n::text::bytea), 'payloads/'
        CASE state WHEN 'succeeded' THEN 'ok' WHEN 'failed_terminal' THEN 'declined' END,
        now() - (%(rows)s - n) * interval '0.1 s'
   FROM generate_series(1, %(rows)s) n,
-       LATERAL (SELECT CASE WHEN n %% 100000 = 1 THEN 'claimed' WHEN n %% 20000 = 2 THEN 'unknown'
-                            WHEN n %% 50000 = 3 THEN 'quarantined' WHEN n %% 200 = 4 THEN 'failed_terminal'
-                            WHEN n %% 500 = 5 THEN 'queued' ELSE 'succeeded' END) s (state),
+       LATERAL (SELECT CASE WHEN n %% 500 = 1 THEN 'claimed' WHEN n %% 500 IN (101, 201, 301) THEN 'unknown'
+                            WHEN n %% 500 = 401 THEN 'quarantined' WHEN n %% 2000 = 4 THEN 'failed_terminal'
+                            WHEN n %% 5000 = 5 THEN 'queued' ELSE 'succeeded' END) s (state),
        LATERAL (SELECT CASE state WHEN 'queued' THEN 0 WHEN 'claimed' THEN 5 WHEN 'unknown' THEN 5 ELSE 1 END,
                        CASE WHEN state IN ('claimed', 'unknown') THEN 'worker-1' END) t (tried, owner)
 """
 # Without it, each claim would read the whole table.
-FOR_CLAIMS = "CREATE INDEX ON work_item (updated_at) WHERE state IN ('queued', 'claimed')"
+FOR_CLAIMS = "CREATE INDEX ON work_item (updated_at) WHERE state IN ('queued', 'claimed') AND attempts < max_attempts"
+# Half of the probes become unknown. The others stall without any write, as their lease runs out.
+PROBE = """
+INSERT INTO work_item VALUES ('tenant-' || %(n)s * 8, 'probe-' || %(n)s, '', '', 'claimed', 5, 'worker-3',
+                              now() + make_interval(secs => %(seconds)s), 5, 5, 'probe-' || %(n)s, now())
+"""
 MINE = "WHERE tenant_id = :tenant_id AND operation_id = :operation_id AND fence = :fence AND state = 'claimed';"
 ONE_ITEM = rf"""
 INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref)
@@ -66,22 +76,21 @@ UPDATE work_item SET state = 'succeeded', outcome_code = 'ok', lease_owner = NUL
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="make bench-watch")
+    parser = argparse.ArgumentParser(prog="make bench-attach")
     parser.add_argument("--rows", type=int, default=10_000_000)
-    parser.add_argument("--rounds", type=int, default=5, help="each has four runs: without, with, with, without watch")
+    parser.add_argument(
+        "--rounds", type=int, default=5, help="each has four runs: without, with, with, without Fencewatch"
+    )
     options = parser.parse_args()
     servers.erase_postgres(folder=HOME / "source")
-    # Commits do not wait for the disk, so that the workers need every processor that watch takes from them.
+    # Commits do not wait for the disk, so that the workers need every processor that Fencewatch takes from them.
     server = servers.start_postgres(folder=HOME / "source", settings=SETTINGS | {"synchronous_commit": "off"})
     missed: list[str] = []
     try:
         print(machine(server), flush=True)
         with psycopg.connect(server.url(), autocommit=True) as superuser:
             _fill(superuser, rows=options.rows)
-            missed += _measure("without the index", server, superuser, rounds=max(2, options.rounds))
-            superuser.execute(INDEX)
-            superuser.execute("VACUUM (INDEX_CLEANUP ON) work_item")  # dead entries of their index slow the claims
-            missed += _measure("with the index", server, superuser, rounds=max(2, options.rounds))
+            missed += _measure(server, superuser, rounds=max(2, options.rounds))
     finally:
         server.stop()
         servers.erase_postgres(folder=HOME / "source")
@@ -93,9 +102,9 @@ def _fill(superuser: psycopg.Connection[Any], *, rows: int) -> None:
     superuser.execute(TABLE)
     superuser.execute(FILL, {"rows": rows})
     superuser.execute("SET maintenance_work_mem = '1GB'")
-    for statement in (KEY, FOR_CLAIMS, "VACUUM ANALYZE work_item", "CHECKPOINT"):
+    for statement in (KEY, FOR_CLAIMS, INDEX, "VACUUM ANALYZE work_item", "CHECKPOINT"):
         superuser.execute(statement)
-    superuser.execute("CREATE ROLE reader LOGIN PASSWORD 'reader'; GRANT SELECT ON work_item TO reader")
+    superuser.execute("CREATE ROLE reader LOGIN PASSWORD 'reader'; GRANT SELECT, UPDATE ON work_item TO reader")
     superuser.execute("ALTER ROLE reader SET log_min_duration_statement = 0")
     superuser.execute("ALTER ROLE reader SET log_parameter_max_length = 0")
     (HOME / "item.sql").write_text(ONE_ITEM)
@@ -103,32 +112,61 @@ def _fill(superuser: psycopg.Connection[Any], *, rows: int) -> None:
     print(f"{rows:,} rows, {size}", flush=True)
 
 
-def _measure(title: str, server: servers.Postgres, superuser: psycopg.Connection[Any], *, rounds: int) -> list[str]:
-    with contextlib.closing(Watch(server)) as watch:
-        with _workers(server, "--rate", str(ITEMS_A_SECOND), "--time", str(PATIENCE_SECONDS)), watch.sampled():
-            first, whole = watch.start()
-        busy, longest = _statements(server, lambda: _speed(server, watch, seconds=UNBROKEN_SECONDS))
+def _measure(server: servers.Postgres, superuser: psycopg.Connection[Any], *, rounds: int) -> list[str]:
+    with contextlib.closing(Dashboard(server)) as dashboard:
+        with _workers(server, "--rate", str(ITEMS_A_SECOND), "--time", str(PATIENCE_SECONDS)), dashboard.sampled():
+            first, whole = dashboard.start()
+            delays = _delays(dashboard, superuser)
+        before = dashboard.processor_seconds()
+        busy, longest = _statements(server, lambda: _speed(server, dashboard, seconds=UNBROKEN_SECONDS))
+        share = (dashboard.processor_seconds() - before) / UNBROKEN_SECONDS / os.process_cpu_count()
         speeds: dict[bool, list[float]] = {True: [], False: []}
         for _ in range(rounds):
-            for watches in (False, True, True, False):  # in this order, a steady loss of speed cancels out
-                with contextlib.nullcontext() if watches else watch.suspended(superuser):
-                    speeds[watches].append(_speed(server, watch if watches else None, seconds=ROUND_SECONDS))
+            for is_running in (False, True, True, False):  # in this order, a steady loss of speed cancels out
+                with contextlib.nullcontext() if is_running else dashboard.suspended(superuser):
+                    speeds[is_running].append(_speed(server, dashboard if is_running else None, seconds=ROUND_SECONDS))
     of_rounds = zip(itertools.batched(speeds[True], 2), itertools.batched(speeds[False], 2), strict=True)
     losses = [1 - sum(one) / sum(other) for one, other in of_rounds]
     slowdown, error = 1 - sum(speeds[True]) / sum(speeds[False]), statistics.stdev(losses) / rounds**0.5
-    megabytes = watch.most_bytes / 1e6
+    megabytes = dashboard.most_bytes / 1e6
     print(
-        f"\n{title}:\n"
-        f"  first page             {first:.0f} s (limit {FIRST_PAGE_SECONDS}); the whole table after {whole:.0f} s\n"
+        f"\n  first page             {first:.0f} s (limit {FIRST_PAGE_SECONDS}); the whole table after {whole:.0f} s\n"
+        f"  a newly stuck row      {max(delays):.0f} s at most (limit {DELAY_SECONDS}); median {statistics.median(delays):.0f} s\n"
         f"  most memory            {megabytes:.0f} MB (limit {MEGABYTES})\n"
-        f"  items a second         {statistics.mean(speeds[False]):,.0f} without watch,"
+        f"  items a second         {statistics.mean(speeds[False]):,.0f} without Fencewatch,"
         f" {statistics.mean(speeds[True]):,.0f} with it\n"
         f"  slowdown               {slowdown:.1%} (limit {SLOWDOWN:.0%}); standard error {error:.1%}\n"
+        f"  its own processes take {share:.1%} of the machine's processor time\n"
         f"  its connection is busy {busy:.1%} of the time; the longest statement took {longest * 1000:.0f} ms",
         flush=True,
     )
-    over = {"first page": first > FIRST_PAGE_SECONDS, "memory": megabytes > MEGABYTES, "slowdown": slowdown > SLOWDOWN}
-    return [f"{name}, {title}" for name, is_over in over.items() if is_over]
+    over = {
+        "first page": first > FIRST_PAGE_SECONDS,
+        "a newly stuck row": max(delays) > DELAY_SECONDS,
+        "memory": megabytes > MEGABYTES,
+        "slowdown": slowdown > SLOWDOWN,
+    }
+    return [name for name, is_over in over.items() if is_over]
+
+
+def _delays(dashboard: "Dashboard", superuser: psycopg.Connection[Any]) -> list[float]:
+    """The seconds from each probe's getting stuck until a list shows that."""
+    began, delays = time.monotonic(), {}
+    due = {n: n * PROBE_EVERY_SECONDS for n in range(1, PROBES + 1)}
+    for n, seconds in due.items():
+        superuser.execute(PROBE, {"n": n, "seconds": seconds if n % 2 else 3600})
+    while len(delays) < PROBES and time.monotonic() - began < PATIENCE_SECONDS:
+        for n in [n for n in due if n not in delays and due[n] < time.monotonic() - began]:
+            if not n % 2:
+                superuser.execute(f"UPDATE work_item SET state = 'unknown' WHERE {_probe(n)} AND state = 'claimed'")
+            if dashboard.lists(f"{'stalled=yes' if n % 2 else 'state=unknown'}&because=probe-{n}"):
+                delays[n] = time.monotonic() - began - due[n]
+        time.sleep(0.5)
+    return [delays.get(n, PATIENCE_SECONDS) for n in due]
+
+
+def _probe(n: int) -> str:
+    return f"tenant_id = 'tenant-{n * 8}' AND operation_id = 'probe-{n}'"
 
 
 @contextlib.contextmanager
@@ -143,22 +181,21 @@ def _workers(server: servers.Postgres, *options: str) -> Iterator[subprocess.Pop
             process.terminate()
 
 
-def _speed(server: servers.Postgres, watch: "Watch | None", *, seconds: int) -> float:
-    """Items a second, as fast as the workers can. With watch, a person has its overview open."""
+def _speed(server: servers.Postgres, dashboard: "Dashboard | None", *, seconds: int) -> float:
+    """Items a second, as fast as the workers can. With Fencewatch, a person has its overview open."""
     with _workers(server, "--time", str(seconds)) as workers:
-        if watch:
-            time.sleep(1)
-            watch.overview()
+        for _ in range(seconds // POLL_SECONDS if dashboard else 0):
+            time.sleep(POLL_SECONDS - 1)
+            dashboard.overview()
+            dashboard.sample()
         output = workers.communicate()[0]
     if workers.returncode:
         sys.exit("The workers failed.")
-    if watch:
-        watch.sample()
     return float(re.findall(r"tps = ([\d.]+)", output)[0])
 
 
 def _statements(server: servers.Postgres, during: Callable[[], object]) -> tuple[float, float]:
-    """By the server's log: the share of the time that watch's statements take, and the longest one in seconds.
+    """By the server's log: the share of the time that Fencewatch's statements take, and the longest one in seconds.
 
     The time runs from the beginning of one transaction to that of another, so that each statement has its pause.
     """
@@ -174,26 +211,35 @@ def _statements(server: servers.Postgres, during: Callable[[], object]) -> tuple
     return sum(took[begins[0] : begins[-1]]) / (last - first).total_seconds(), max(took)
 
 
-class Watch:
+class Dashboard:
     """The command, and a person who is signed in."""
 
     def __init__(self, server: servers.Postgres) -> None:
         self.most_bytes = 0
-        self._log = HOME / "watch.log"
+        self._log = HOME / "attach.log"
         self._log.unlink(missing_ok=True)
         port = servers.free_port()
         self._client = httpx.Client(base_url=f"http://127.0.0.1:{port}", follow_redirects=True, timeout=30)
         self._began = time.monotonic()
-        command = ["watch", "--url", server.url(role="reader", password="reader"), "--port", str(port)]
+        self._folder = Path(tempfile.mkdtemp(dir=HOME))
+        command = [
+            "attach",
+            "--user",
+            "operator",
+            "--url",
+            server.url(role="reader", password="reader"),
+            "--port",
+            str(port),
+        ]
         self._process = servers.spawn(
-            [sys.executable, "-m", "fencewatch", *command], log=self._log, environment=os.environ | {"HOME": str(HOME)}
+            [sys.executable, "-m", "fencewatch", *command], log=self._log, folder=self._folder
         )
 
     def start(self) -> tuple[float, float]:
         """Sign in. Returns the seconds until the overview shows stalled work, and until it covers the whole table."""
-        self._await(lambda: "with the password" in self._log.read_text())
+        self._await(lambda: "The dashboard is at" in self._log.read_text())
         self._client.get("/sign-in/")
-        form = {"username": "operator", "password": re.findall(r"with the password (\S+)", self._log.read_text())[0]}
+        form = {"username": "operator", "password": re.findall(r"with the password (\S+)\.", self._log.read_text())[0]}
         (token,) = [value for name, value in self._client.cookies.items() if "csrf" in name]
         self._client.post("/sign-in/", data=form | {"csrfmiddlewaretoken": token}).raise_for_status()
         first = self._await(lambda: "stalled=yes&amp;type=legacy" in self.overview())
@@ -201,6 +247,19 @@ class Watch:
 
     def overview(self) -> str:
         return self._client.get("/").raise_for_status().text
+
+    def lists(self, query: str) -> bool:
+        return bool(
+            re.search(r'href="/work/[0-9a-f]{64}/', self._client.get(f"/work/?{query}").raise_for_status().text)
+        )
+
+    def processor_seconds(self) -> float:
+        """Of all its processes, with the children that have ended."""
+        ticks = 0
+        for pid in self._pids():
+            with contextlib.suppress(OSError):
+                ticks += sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15]))
+        return ticks / os.sysconf("SC_CLK_TCK")
 
     def sample(self) -> None:
         """Add up the memory of all its processes. A shared page is divided among those that share it."""
@@ -243,6 +302,8 @@ class Watch:
     def close(self) -> None:
         self._client.close()
         servers.end(self._process)
+        servers.erase_postgres(folder=self._folder / "fencewatch-data")
+        shutil.rmtree(self._folder)
 
     def _pids(self) -> list[int]:
         return [self._process.pid, *descendants(self._process.pid)]
@@ -251,7 +312,7 @@ class Watch:
         deadline = time.monotonic() + PATIENCE_SECONDS
         while not happened():
             if self._process.poll() is not None or time.monotonic() > deadline:
-                sys.exit(f"watch has ended, or does not go on. Its output is in {self._log}.")
+                sys.exit(f"Fencewatch has ended, or does not go on. Its output is in {self._log}.")
             time.sleep(every)
         return time.monotonic() - self._began
 
