@@ -19,7 +19,7 @@ WITHOUT_ROW_SECURITY = {
     *("archive_round", "retention_rule", "retention_round", "history_part", "history_round", "held_snapshot"),
     *("decided", "erased_tenant", "owed_erasure", "parcel_key", "shared_hold"),
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "epoch", "server_run"),
-    *("counted", "duration_total", "event_total", "rolled_up", "job_name"),
+    *("counted", "duration_total", "event_total", "rolled_up", "job_name", "attachment"),
 }
 OURS = "n.nspname IN ('public', 'fencewatch')"
 TABLES = f"FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE {OURS}"
@@ -147,7 +147,7 @@ def test_the_pages_read_few_tables_without_row_security(superuser: Any) -> None:
     assert {name for (name,) in read} == {
         *of_job_types,
         *of_celery,
-        *("verb_right", "retention_rule", "retention_round", "counted", "rolled_up", "epoch"),
+        *("verb_right", "retention_rule", "retention_round", "counted", "rolled_up", "epoch", "attachment"),
     }
 
 

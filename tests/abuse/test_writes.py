@@ -118,6 +118,7 @@ TIMELINES = {
 CHECK_IN = {"this_run", "check_in", "suspension"}
 MAY_CALL: dict[str, set[str]] = {
     "web": {
+        *("is_attached", "revision_of", "unsent_change", "close_intent"),
         *CHECK_IN,
         *("pauses", "seconds_waited", "assignees", "admitted_since", "limit_waits", "served_beside"),
         *READ_CONTEXT,
@@ -221,6 +222,7 @@ MAY_CALL: dict[str, set[str]] = {
         "begin_probe",  # nothing that it makes can be committed
     },
     "reconciler": {
+        *("unsent_change", "close_intent"),
         *CHECK_IN,
         "note_error",
         "refer",
@@ -235,6 +237,17 @@ MAY_CALL: dict[str, set[str]] = {
         "report_task",
     },
     "keeper": {
+        *("is_attached", "mirror_names", "mirrored_key", "mirrored_versions", "missed_rows", "revision_of"),
+        *(
+            "take_read_rows",
+            "take_scan",
+            "take_server",
+            "take_fault",
+            "take_read_only",
+            "drop_passed",
+            "analyze_mirror",
+        ),
+        *("unsent_change", "open_intent", "close_intent", "open_intents", "settle_intent", "note_failed_write"),
         *("lost_seals", "why_seal_is_missing", "enter_lost_seals"),
         *CHECK_IN,
         "suspend",

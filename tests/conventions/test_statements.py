@@ -74,6 +74,7 @@ def test_no_statement_uses_the_start_of_the_transaction_as_the_time() -> None:
         for number, line in enumerate(without_comments(path.read_text()).splitlines(), start=1)
         if re.search(r"\b(now|statement_timestamp|transaction_timestamp)\(\)|CURRENT_TIMESTAMP", line)
         and "require_recent(transaction_timestamp())" not in line  # how old the transaction is
+        and "timestamptz_send(transaction_timestamp())" not in line  # the seed of a random order
     ]
     assert found == []
 

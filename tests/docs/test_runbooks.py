@@ -38,7 +38,13 @@ def test_an_alert_has_a_severity_and_a_runbook_that_names_it(alert: dict[str, An
 
 
 def test_each_runbook_belongs_to_an_alert_and_has_the_same_parts_in_the_same_order() -> None:
-    assert set(runbooks()) == {INDEX, *map(name_of, ALERTS), "old-snapshot", "late-tasks", "table-restored"}  # two have no alert
+    assert set(runbooks()) == {
+        INDEX,
+        *map(name_of, ALERTS),
+        "old-snapshot",
+        "late-tasks",
+        "table-restored",
+    }  # two have no alert
     for name, text in runbooks().items():
         if name != INDEX:
             assert re.findall(r"^## (.+)$", text, re.MULTILINE) == HEADINGS, name

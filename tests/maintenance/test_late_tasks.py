@@ -49,7 +49,7 @@ def test_every_task_that_fails_is_named_with_the_class_of_its_error(
         return run(sql, *rest)
 
     monkeypatch.setattr(periodic_tasks, "_recorded", cache(RecordedTask))
-    tasks = [task for task in TASKS if not task.cross_shard]
+    tasks = [task for task in TASKS if not task.cross_shard and task.setting != "ATTACHED_URL"]
     with ExitStack() as stack, override_settings(NOTICES="-", MESSAGES="-", AUDIT_PUBLISH=str(tmp_path)):
         for role in ("keeper", "reconciler", "worker"):
             stack.enter_context(connections[role].execute_wrapper(fail_in_tasks))

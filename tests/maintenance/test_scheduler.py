@@ -23,9 +23,9 @@ def test_each_process_has_its_tasks_and_every_task_can_be_imported() -> None:
         return {task.name for task in TASKS if task not in tasks_of(process)}
 
     assert all(callable(task.load()) and task.interval() > 0 for task in TASKS)
-    assert skipped_by("worker") == set()
+    assert skipped_by("worker") == {"recover"}
     assert skipped_by("keeper") == {"reconcile", "check", "prove"}
-    assert skipped_by("embedded worker") == {"seal", "publish", "notify", "relay"}
+    assert skipped_by("embedded worker") == {"seal", "publish", "notify", "relay", "recover"}
 
 
 def test_the_election_has_the_name_that_earlier_releases_use() -> None:

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from fencewatch.workitems.mirror import server, sync
+from fencewatch.workitems.mirror import server, sync, their_row, writes
 from fencewatch.workitems.mirror.rows import look_up
 from fencewatch.workitems.mirror.writes import Unreachable
 from tests.factories import batches
@@ -288,3 +288,32 @@ def test_while_their_database_is_away_a_form_is_busy_and_a_batch_waits(team: Tea
     assert batches.results(attached.ours, batch) == [("waiting", None)]
     attached.run_batches()
     assert [outcome for _, outcome in attached.entries("unknown-1")] == ["applied", "busy", "applied"]
+
+
+def test_a_move_that_a_scan_stores_during_an_action_makes_its_form_stale(team: Team, attached, monkeypatch) -> None:
+    team.add("quarantined")
+    attached.scan()
+    form, inspect = attached.form("quarantined-1", "reject"), writes.inspect
+
+    def move_then_inspect(*arguments):
+        team.run("UPDATE work_item SET payload_hash = sha256('other')")
+        attached.scan()
+        return inspect(*arguments)
+
+    monkeypatch.setattr(writes, "inspect", move_then_inspect)
+    assert attached.send(form).status_code == 409
+
+
+def test_an_action_that_has_lost_its_lock_does_not_store_what_it_read(team: Team, attached, monkeypatch) -> None:
+    form = attached.form("unknown-1", "verdict")
+
+    def move_after_the_reading(*arguments):
+        rows = look_up(*arguments)
+        holder = f"SELECT pid FROM pg_stat_activity WHERE usename = '{team.role}' AND state = 'idle in transaction'"
+        team.run(f"SELECT pg_terminate_backend(pid, 5000) FROM ({holder}) h; UPDATE work_item SET fence = 9")
+        attached.scan()
+        return rows
+
+    monkeypatch.setattr(their_row, "look_up", move_after_the_reading)
+    assert attached.send(form, **DENIAL).status_code in (409, 503)
+    assert attached.ours.execute("SELECT fence, fencewatch.suspension() FROM work_item").fetchall() == [(9, None)]

@@ -14,7 +14,6 @@
  *   FAULTS       how often an action dies or loses a connection
  *   CRASH=1      their server crashes and restarts at some moment
  *   FAILOVER=1   a standby or a backup that may lack the last commits takes its place at some moment
- *   AS_BUILT=1   the run does without the two rules that the code lacks, and tolerates the faults that follow from that
  *   LEFT_OUT     the one rule that this run does without
  *   FIND         the one fault that this run looks for
  */
@@ -45,7 +44,7 @@
 #define THEIR_IDLE_TIMEOUT      23  /* their server ends the transaction of a process that is gone */
 #define OUR_IDLE_TIMEOUT        24  /* and so does ours */
 
-#define rule(name) (left_out != name && !(as_built && (name == REVISION_UNDER_LOCK || name == CLOCK_UNDER_LOCK)))
+#define rule(name) (left_out != name)
 
 /* What must never be. FIND looks for one of them alone. */
 #define NO_ENTRY                1   /* their row was changed, and the log never says so */
@@ -58,9 +57,7 @@
 #define FALSE_SUSPENSION        8   /* for a fence that only seems to have gone back */
 #define STUCK                   9   /* nobody can take a step, and an action has not ended or an intent is open */
 #define NEEDLESS_SUSPENSION    10   /* after a crash that lost no commit; accepted, so only FIND looks for it */
-#define tolerated(wrong) (wrong == NEEDLESS_SUSPENSION || \
-                          as_built && (wrong == STALE_VERDICT || wrong == MIRROR_GOES_BACK || wrong == FALSE_SUSPENSION))
-#define never(wrong, happened) assert(!((happened) && (find == 0 && !tolerated(wrong) || find == wrong)))
+#define never(wrong, happened) assert(!((happened) && (find == 0 && wrong != NEEDLESS_SUSPENSION || find == wrong)))
 
 /* The settings of a run. Each may be given to spin by -D; the checker takes all of them anew from the variable MODEL. */
 #ifndef ACTIONS
@@ -84,9 +81,6 @@
 #ifndef FAILOVER
 #define FAILOVER 0
 #endif
-#ifndef AS_BUILT
-#define AS_BUILT 0
-#endif
 #ifndef LEFT_OUT
 #define LEFT_OUT 0
 #endif
@@ -94,7 +88,7 @@
 #define FIND 0
 #endif
 byte actions = ACTIONS, keepers = KEEPERS, readings = READINGS, moves = MOVES, faults = FAULTS;
-byte crash = CRASH, failover = FAILOVER, as_built = AS_BUILT, left_out = LEFT_OUT, find = FIND;
+byte crash = CRASH, failover = FAILOVER, left_out = LEFT_OUT, find = FIND;
 
 mtype = { queued, claimed, succeeded, unknown };                    /* states */
 mtype = { running, committed, aborted, reusable };                  /* of an xid; a reusable one may be given out again */
@@ -435,9 +429,9 @@ init {
     atomic {
         c_code {
             char *given = getenv("MODEL");
-            if (given) sscanf(given, "%hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu",
+            if (given) sscanf(given, "%hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu %hhu",
                               &now.actions, &now.keepers, &now.readings, &now.moves, &now.faults,
-                              &now.crash, &now.failover, &now.as_built, &now.left_out, &now.find);
+                              &now.crash, &now.failover, &now.left_out, &now.find);
         };
         row.state = unknown; copy(mirror, row); verdict = true;
         run Act(0); run Sync(0); run Sync(1); run Keeper(); run Team(); run Events();

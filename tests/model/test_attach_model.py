@@ -21,7 +21,6 @@ SETTINGS = {
     "FAULTS": 1,
     "CRASH": 0,
     "FAILOVER": 0,
-    "AS_BUILT": 0,
     "LEFT_OUT": 0,
     "FIND": 0,
 }
@@ -86,11 +85,6 @@ def test_the_model_finds_a_fault_without_this_rule_and_none_with_it(checker: Pat
     assert "errors: 1" in output
     assert "assertion violated" in output
     count_states(check(checker, variant.where))
-
-
-@pytest.mark.parametrize("settings", [{"MOVES": 1, "CRASH": 1}, {"FAILOVER": 1}], ids=str)
-def test_the_two_rules_that_the_code_lacks_cost_no_other_property(checker: Path, settings: dict[str, object]) -> None:
-    count_states(check(checker, {**settings, "AS_BUILT": 1}))
 
 
 def test_a_crash_can_suspend_needlessly(checker: Path) -> None:

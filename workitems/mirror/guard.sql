@@ -123,4 +123,3 @@ END $$;
 GRANT EXECUTE ON FUNCTION fencewatch.is_attached
     TO fencewatch_web, fencewatch_keeper, fencewatch_keeping, fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.mirror_refusal, fencewatch.mirror_allows_schedule TO fencewatch_reconciling;
-GRANT EXECUTE ON FUNCTION fencewatch.unsent_item TO fencewatch_web, fencewatch_keeper, fencewatch_reconciler;

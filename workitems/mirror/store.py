@@ -75,10 +75,10 @@ class Mirror:
 
     def take_rows(
         self, rows: Sequence[Row], *, expected: Iterable[Key], read_at: float, skew: float, awaited: bytes | None = None
-    ) -> int:
+    ) -> None:
         """Store rows that were read after `read_at`. An item in `expected` that has no row among them is gone.
 
-        Return how many rows have moved without a new state or fence. With `awaited`, wait for that item's lock.
+        With `awaited`, wait for that item's lock.
         """
         found = {row.item_key: _stored(row, skew=skew) for row in rows if row.state}
         gone = [
@@ -86,7 +86,7 @@ class Mirror:
             for tenant, operation in set(expected) - found.keys()
         ]
         statement = "SELECT fencewatch.take_read_rows(%s::jsonb, to_timestamp(%s), %s::bytea)"
-        return int(self.call(statement, json.dumps([*found.values(), *gone]), read_at, awaited)[0][0])
+        self.call(statement, json.dumps([*found.values(), *gone]), read_at, awaited)
 
     def drop_passed(self, keys: Collection[Key]) -> None:
         """Remove these items, and finished ones, unless they have ever needed an operator."""

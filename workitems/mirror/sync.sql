@@ -41,12 +41,11 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND (session_user <> 'fencewatch_web' OR fencewatch.context_sees(w.tenant_digest))
 $$;
 
--- An item's key in the team's table, and whether it has another revision by now.
-CREATE OR REPLACE FUNCTION fencewatch.mirrored_key(of_item bytea, revision bigint)
-RETURNS TABLE (item_id bigint, tenant_id text, operation_id text, item_operation text, has_moved boolean)
+-- An item's key in the team's table, and its revision.
+CREATE OR REPLACE FUNCTION fencewatch.mirrored_key(of_item bytea)
+RETURNS TABLE (item_id bigint, tenant_id text, operation_id text, item_operation text, revision bigint)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT m.item_id, m.tenant_id, m.operation_id, w.operation_id,
-           coalesce(fencewatch.revision_of(of_item) <> revision, false)
+    SELECT m.item_id, m.tenant_id, m.operation_id, w.operation_id, fencewatch.revision_of(of_item)
       FROM fencewatch.work_item w
       JOIN fencewatch.mirrored_row m ON m.item_id = w.item_id
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
@@ -76,17 +75,15 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
              LIMIT greatest(0, 500 - (SELECT count(*) FROM fencewatch.job_type))) n
 $$;
 
--- Store rows of the team's table, and return how many of them had moved without a new state or fence. A locked
--- item, and one with an open intent, is left to the next scan. An action that holds the row's lock in the team's table
--- names its item in `awaited`, and so waits for the action before it.
-CREATE OR REPLACE FUNCTION fencewatch.take_read_rows(rows jsonb, read_at timestamptz, awaited bytea DEFAULT NULL) RETURNS int
+-- Store rows of the team's table. A locked item, and one with an open intent, is left to the next scan. An action that
+-- holds the row's lock in the team's table names its item in `awaited`, and so waits for the action before it.
+CREATE OR REPLACE FUNCTION fencewatch.take_read_rows(rows jsonb, read_at timestamptz, awaited bytea) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' SET jit = off
 SET enable_seqscan = off AS $$
 DECLARE
     a fencewatch.attachment := (SELECT t FROM fencewatch.attachment t);
     given fencewatch.read_row[] := ARRAY(SELECT r FROM jsonb_populate_recordset(NULL::fencewatch.read_row, rows) r);
     found record;
-    unmarked int := 0;
 BEGIN
     IF a.only_row IS NULL THEN
         RAISE EXCEPTION 'this database mirrors no table' USING ERRCODE = 'FW002';
@@ -102,11 +99,10 @@ BEGIN
                   CROSS JOIN LATERAL (SELECT i AS item FROM fencewatch.work_item i
                                        WHERE (i.tenant_id, i.operation_id) = (r.tenant_id, r.item_operation)
                                          FOR UPDATE SKIP LOCKED) w LOOP
-        unmarked := unmarked + fencewatch.take_known_row(found.r, found.was, read_at, a)::int;
+        PERFORM fencewatch.take_known_row(found.r, found.was, read_at, a);
     END LOOP;
     PERFORM fencewatch.take_new_rows(given, read_at, a);
     PERFORM set_config('fencewatch.syncs', '', true);
-    RETURN unmarked;
 END $$;
 
 -- The job type of a row: the one that its column names, or else the one with its prefixes.
@@ -184,10 +180,10 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
       FROM made m
 $$;
 
--- Bring a locked item up to date with its row. Return true if the row has moved without a new state or fence.
+-- Bring a locked item up to date with its row.
 CREATE OR REPLACE FUNCTION fencewatch.take_known_row(
     r fencewatch.read_row, was fencewatch.work_item, read_at timestamptz, a fencewatch.attachment)
-RETURNS boolean
+RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     m fencewatch.mirrored_row;
@@ -197,14 +193,15 @@ BEGIN
     SELECT * INTO m FROM fencewatch.mirrored_row o WHERE o.item_id = was.item_id;
     IF m.written_at >= read_at OR (m.version, m.is_shared) IS NOT DISTINCT FROM (r.version, r.is_shared)
        OR EXISTS (SELECT FROM fencewatch.intent i WHERE i.item_id = was.item_id) THEN
-        RETURN false;
+        RETURN;
     END IF;
     is_heartbeat := was.state = 'claimed'
                     AND (was.state, was.fence, was.attempts, was.lease_owner, was.payload_hash)
                         IS NOT DISTINCT FROM (r.state, r.fence, r.attempts, r.lease_owner, r.payload_hash);
     IF r.state = 'gone' THEN
         UPDATE fencewatch.work_item w SET state = 'gone', closed = false, lease_expires_at = NULL, updated_at = read_at
-         WHERE (w.tenant_id, w.operation_id) = (was.tenant_id, was.operation_id)
+         WHERE w.tenant_id = was.tenant_id AND w.operation_id = was.operation_id
+           AND w.state = was.state AND w.fence = was.fence
         RETURNING * INTO item;
     ELSE
         UPDATE fencewatch.work_item w
@@ -229,7 +226,8 @@ BEGIN
                unspent_attempts = least(was.unspent_attempts, r.attempts),
                enqueue_timeline = fencewatch.timeline(),
                timeline_shift = (r.fence >> 32) - fencewatch.timeline()
-         WHERE (w.tenant_id, w.operation_id) = (was.tenant_id, was.operation_id)
+         WHERE w.tenant_id = was.tenant_id AND w.operation_id = was.operation_id
+           AND w.state = was.state AND w.fence = was.fence
         RETURNING * INTO item;
     END IF;
     m.is_kept := m.is_kept
@@ -246,7 +244,7 @@ BEGIN
            moves = o.moves + (NOT is_heartbeat)::int, written_at = clock_timestamp()
      WHERE o.item_id = was.item_id;
     IF is_heartbeat THEN
-        RETURN false;
+        RETURN;
     END IF;
     IF m.is_kept THEN
         INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts,
@@ -258,7 +256,6 @@ BEGIN
     IF item.fence < was.fence AND was.state <> 'gone' AND NOT m.is_shared AND NOT r.is_shared THEN
         PERFORM fencewatch.suspend_mirror('the fence of a row went back');
     END IF;
-    RETURN (item.state, item.fence) = (was.state, was.fence);
 END $$;
 
 -- Remove the items that never needed an operator, and are no longer listed: those with these keys, and all finished
@@ -364,7 +361,7 @@ CREATE POLICY web_by_context ON mirror_count FOR SELECT TO fencewatch_web
     USING ((SELECT fencewatch.context_sees_all())
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
 GRANT SELECT ON mirror_count, attachment TO fencewatch_web;
-GRANT EXECUTE ON FUNCTION fencewatch.revision_of TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.revision_of TO fencewatch_web, fencewatch_keeper;
 GRANT SELECT (scanned_at) ON attachment TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION
     fencewatch.mirror_names, fencewatch.mirrored_versions, fencewatch.missed_rows, fencewatch.mirrored_key,

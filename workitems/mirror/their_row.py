@@ -41,13 +41,16 @@ class Transaction:
                 set_locally(self._connection, settings)
             return self._connection.execute(statement.encode(), values).fetchall()
 
-    def lock(self, table: Table, key: Key) -> list[Row]:
-        """Lock the rows with this identity, and return them as they are now. Raises TableRefused or psycopg.Error."""
+    def lock(self, table: Table, key: Key) -> None:
+        """Lock the rows with this identity. Raises psycopg.Error."""
         set_locally(self._connection, table.settings)
         same, values = _same_identity(table, key)
         further = ", ".join(f"t.{column.quoted}::text" for column in table.further_key)
         statement = f"SELECT {further} FROM {table.name} t WHERE {same} FOR NO KEY UPDATE"
         self._locked = self._connection.execute(statement.encode(), values).fetchall()
+
+    def locked_rows(self, table: Table, key: Key) -> list[Row]:
+        """Return the rows that `lock` has locked. Raises TableRefused or psycopg.Error."""
         rows = look_up(self, table, [key])
         if rows and not self._locked:
             raise TableRefused("row security lets the role read the row, but not update it")

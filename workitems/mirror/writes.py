@@ -84,6 +84,7 @@ def write_through[Result](
 class _Held:
     """A row that is locked in the team's table, and equal to its item."""
 
+    item: bytes
     item_id: int
     table: Table
     server: Server
@@ -95,6 +96,7 @@ class _Write:
 
     def __init__(self, stack: contextlib.ExitStack, *, can_wait: bool) -> None:
         self.obstacles: dict[int, str] = {}  # refusal codes, by item id
+        self._revisions: dict[bytes, int] = {}  # on which the decision about each item rests
         self._stack, self._can_wait = stack, can_wait
         self._ours: Mirror | None = None
         self._theirs: Transaction | None = None
@@ -109,27 +111,25 @@ class _Write:
     def lock(self, item: bytes, *, revision: int | None = None) -> None:
         """Lock the item's row and bring the mirror up to date with it, or note why that is not possible."""
         self._release()
-        found = self._mirror.call("SELECT * FROM fencewatch.mirrored_key(%s, %s)", item, revision)
+        found = self._mirror.call("SELECT * FROM fencewatch.mirrored_key(%s)", item)
         if not found or found[0][0] in self.obstacles:
             return
-        ((item_id, tenant_id, operation_id, item_operation, has_moved),) = found
+        ((item_id, tenant_id, operation_id, item_operation, revision_now),) = found
+        self._revisions.setdefault(item, revision_now if revision is None else revision)
         try:
             self._theirs = theirs = Transaction(parse_url(options.ATTACHED_URL))
             table = inspect(theirs, self._mirror.names())
             if table.read_only:
                 raise CannotWatch(table.read_only)
             server = identify(theirs, table, our_clock=self._mirror.clock)
-            rows = theirs.lock(table, (tenant_id, operation_id))
-            read_at = self._mirror.clock()  # under the lock, the rows are as new as this
             self._mirror.take_server(server)
-            key = (tenant_id, item_operation)
-            if (
-                self._mirror.take_rows(rows, expected=[key], read_at=read_at, skew=server.skew, awaited=item)
-                or has_moved
-            ):
-                self.obstacles[item_id] = "changed_meanwhile"
-            elif len(rows) == 1:
-                self._held = _Held(item_id=item_id, table=table, server=server, row=rows[0])
+            theirs.lock(table, (tenant_id, operation_id))
+            read_at = self._mirror.clock()
+            rows = theirs.locked_rows(table, (tenant_id, operation_id))
+            expected = [(tenant_id, item_operation)]
+            self._mirror.take_rows(rows, expected=expected, read_at=read_at, skew=server.skew, awaited=item)
+            if not self._has_moved(item_id, item) and len(rows) == 1:
+                self._held = _Held(item=item, item_id=item_id, table=table, server=server, row=rows[0])
         except (psycopg.Error, CannotWatch, TableRefused) as error:
             self._fail(item_id, item, error)
 
@@ -140,9 +140,11 @@ class _Write:
         if not held or not theirs or (held.item_id, held.row.version) != (parts["item"]["item_id"], parts["version"]):
             return False
         try:
+            if self._has_moved(held.item_id, held.item):  # the step has locked the item by now
+                return False
             xid, version = theirs.update(held.table, held.row, parts["item"])
         except (psycopg.Error, TableRefused) as error:
-            self._fail(held.item_id, bytes.fromhex(parts["entry"]["op_digest"].removeprefix("\\x")), error)
+            self._fail(held.item_id, held.item, error)
             return False
         server = json.dumps({"identity": held.server.identity, "run": held.server.run})
         try:
@@ -155,6 +157,11 @@ class _Write:
         except psycopg.Error as error:
             raise Unconfirmed(f"the answer to a commit was lost: {cause_of(error)}.") from None
         return True
+
+    def _has_moved(self, item_id: int, item: bytes) -> bool:
+        if self._mirror.call("SELECT fencewatch.revision_of(%s)", item) != [(self._revisions[item],)]:
+            self.obstacles[item_id] = "changed_meanwhile"
+        return item_id in self.obstacles
 
     def _fail(self, item_id: int, item: bytes, error: Exception) -> None:
         self._release()
