@@ -35,12 +35,16 @@ def renamed(**names: str) -> str:
         ),
         (
             "UPDATE work_item SET state = upper(state); ALTER TABLE work_item ALTER state SET DEFAULT 'QUEUED'",
-            "--state queued=QUEUED --state claimed=CLAIMED --state succeeded=SUCCEEDED --state unknown=UNKNOWN"
-            " --state quarantined=QUARANTINED",
+            (
+                "--state queued=QUEUED --state claimed=CLAIMED --state succeeded=SUCCEEDED --state unknown=UNKNOWN"
+                " --state quarantined=QUARANTINED"
+            ),
         ),
         (
-            "DELETE FROM work_item; ALTER TABLE work_item ALTER state DROP DEFAULT,"
-            " ADD CHECK (state IN ('pending', 'running', 'done'))",
+            (
+                "DELETE FROM work_item; ALTER TABLE work_item ALTER state DROP DEFAULT,"
+                " ADD CHECK (state IN ('pending', 'running', 'done'))"
+            ),
             "--state queued=pending --state claimed=running --state succeeded=done",
         ),
         (renamed(tenant_id="org_id", fence="epoch"), "--column tenant_id=org_id --column fence=epoch"),

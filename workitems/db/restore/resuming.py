@@ -9,7 +9,7 @@ from psycopg.errors import LockNotAvailable
 from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.restore import epochs, marks
 from fencewatch.workitems.db.restore.epochs import Epoch, Kind
-from fencewatch.workitems.db.statements import execute
+from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.errors import FencewatchError
 
 
@@ -30,8 +30,11 @@ def resume(
     if suspension == "table_restored":
         with audit_context(reason=reason):
             execute("SELECT fencewatch.resume_mirror()", using="owner")
-        say("Actions on the attached table go on. Verdicts, checks and requests from before are void.")
-    elif not is_lost and suspension == "awaits_confirmation":
+        if (suspension := marks.check_in(using="owner", advance=False, force=True)) is None:
+            say("Actions on the attached table go on. Verdicts, checks and requests from before are void.")
+            return
+    is_mirror = fetch_value("SELECT fencewatch.is_attached()", using="owner")
+    if not is_lost and suspension == "awaits_confirmation":
         say(_announcement(before))
     elif not is_lost and suspension is None and (nothing_lost or epochs.began_on_this_server()):
         say(f"Nothing to do: epoch {before.number} runs. With --lost, a new one starts anyway.")
@@ -41,7 +44,7 @@ def resume(
             epoch, lines = epochs.start(
                 kind=kind,
                 after=before.number,
-                resend_hours=resend_hours,
+                resend_hours=0 if is_mirror else resend_hours,  # no producer sends to a mirror
                 lost_since=since,
                 reason=" ".join([reason, *(f"(without {one})" for one in without)]).strip(),
                 without=without,
@@ -52,7 +55,7 @@ def resume(
             if not isinstance(error.__cause__, LockNotAvailable):
                 raise
             raise FencewatchError("an open transaction holds the work table. Nothing has changed. Try again.") from None
-        say(_announcement(epoch))
+        say(_of_mirror(epoch) if is_mirror and kind == "lossy" else _announcement(epoch))
         for line in lines:
             say(line)
 
@@ -85,6 +88,14 @@ def _announcement(epoch: Epoch) -> str:
             "If a job was added or changed since the backup, restart the workers."
         )
     return f"Epoch {epoch.number} has begun. {text}"
+
+
+def _of_mirror(epoch: Epoch) -> str:
+    return (
+        f"Epoch {epoch.number} has begun. Actions go on, and earlier verdicts are void.\n"
+        f"Audit entries from {_shown(epoch.lost_since)} to {_shown(epoch.lost_until)} may be lost. The attached table"
+        " keeps the changes that they recorded.\nUsers, permissions and tokens of the lost time must be redone."
+    )
 
 
 def _shown(moment: datetime | None) -> str:

@@ -58,6 +58,6 @@ class Command(PlainCommand):
         self.stdout.write(
             "Programs that get a database role later also need: GRANT beside_fencewatch TO their_role;"
             f"\n\nReady. The URLs and passwords are in {environment_file.path()}; keep it private.\n\n"
-            "  fencewatch worker   runs the jobs\n"
+            f"{'' if ATTACHED in variables else '  fencewatch worker   runs the jobs\n'}"
             f"  fencewatch web      serves the dashboard{f' at {url}' if url else ''}\n"
         )
