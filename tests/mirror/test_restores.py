@@ -128,3 +128,15 @@ def test_a_promoted_standby_that_lacks_a_payment_suspends(pair: OwnServers, atta
     )
     attached.source.close()
     resume_and_redrive(attached, team, "unknown-1")
+
+
+def test_a_restore_of_the_mirror_itself_voids_verdicts_and_says_what_is_lost(team: Team, attach) -> None:
+    team.add("unknown")
+    attached = attach()
+    attached.declare(SOON_SETTLED)
+    attached.deny("unknown-1")
+    call_command("restored", "--lost", stdout=(said := io.StringIO()))
+    assert "The attached table keeps the changes" in said.getvalue()
+    assert attached.form("unknown-1", "redrive") is None
+    attached.deny("unknown-1")
+    attached.act("unknown-1", "redrive")

@@ -146,25 +146,25 @@ def test_an_action_that_cannot_reach_their_table_does_not_commit(team: Team, att
     assert attached.ada
     settings.ATTACHED_URL = ""  # as in a process that lacks it, or one of an earlier release
 
-    def reject() -> actions.ActionResult:
+    def reject(*, claims_to_send: bool) -> actions.ActionResult:
         seen = ExpectedState(state="quarantined", fence=1, reason=WHY, token=uuid4())
-        return actions.submit_item_action("reject", attached.digest("quarantined-1"), seen, using="default")
-
-    with operator_context(attached.people["ada"].pk, writes=True):
-        assert reject().because == "not_connected"
-    with pytest.raises(django.db.DatabaseError, match="was not sent"):  # noqa: PT012
         with operator_context(attached.people["ada"].pk, writes=True):
-            execute("SELECT set_config('fencewatch.obstacles', '{}', true)", using="default")
-            assert reject().outcome == "applied"
+            execute("SELECT set_config('fencewatch.obstacles', %s, true)", ["{}" * claims_to_send], using="default")
+            return actions.submit_item_action("reject", attached.digest("quarantined-1"), seen, using="default")
+
+    assert reject(claims_to_send=False).because == "not_connected"
+    with pytest.raises(django.db.DatabaseError, match="was not sent"):
+        reject(claims_to_send=True)
     assert attached.entries("quarantined-1") == [("reject", "refused")]
 
 
 def test_the_keepers_role_cannot_make_up_an_intent(team: Team, attach) -> None:
     attached = attach()
-    with transaction.atomic(using="keeper"), pytest.raises(psycopg.Error, match="no action has made this change"):
+    with transaction.atomic(using="keeper"):
         xid = fetch_value("SELECT pg_current_xact_id()::text", using="keeper")
         change = f'{{"entry": {{"xid": "{xid}"}}, "item": {{"item_id": 1}}}}'
-        attached.mirror.call("SELECT fencewatch.open_intent(%s, '', '3', '{}', 0)", change)
+        with pytest.raises(psycopg.Error, match="no action has made this change"):
+            attached.mirror.call("SELECT fencewatch.open_intent(%s, '', '3', '{}', 0)", change)
 
 
 def test_it_stays_a_mirror_when_its_functions_are_installed_again(team: Team, attach) -> None:
@@ -175,3 +175,14 @@ def test_it_stays_a_mirror_when_its_functions_are_installed_again(team: Team, at
     attached.act("quarantined-1", "reject")
     attached.ours.execute("DROP TRIGGER guard_write ON work_item")
     assert [one.object for one in drift.differences()] == ["trigger guard_write on work_item"]
+
+
+def test_an_item_that_has_its_rows_version_and_another_state_changes_nothing(team: Team, attach) -> None:
+    team.add("failed_terminal", name="op")
+    attached = attach()
+    attached.ours.execute(
+        "ALTER TABLE work_item DISABLE TRIGGER guard_write; UPDATE work_item SET state = 'quarantined'"
+    )
+    attached.ours.execute("ALTER TABLE work_item ENABLE TRIGGER guard_write")
+    assert attached.send(attached.form("op-1", "reject")).status_code == 409
+    assert rows(team) == [("failed_terminal", 1)]

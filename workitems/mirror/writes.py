@@ -139,6 +139,9 @@ class _Write:
         held, theirs = self._held, self._theirs
         if not held or not theirs or (held.item_id, held.row.version) != (parts["item"]["item_id"], parts["version"]):
             return False
+        if (held.row.state, held.row.fence or 0) != (parts["entry"]["state_before"], parts["entry"]["fence_before"]):
+            self.obstacles[held.item_id] = "changed_meanwhile"
+            return False
         try:
             if self._has_moved(held.item_id, held.item):  # the step has locked the item by now
                 return False

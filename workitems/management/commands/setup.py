@@ -8,6 +8,7 @@ from fencewatch.workitems.management.arguments import new_name
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.project import environment_file
 from fencewatch.workitems.onboarding.setup import DEFAULT_TENANT, Setup
+from fencewatch.workitems.onboarding.setup_steps import ATTACHED
 from fencewatch.workitems.readiness.doctor.backups import backups
 
 
