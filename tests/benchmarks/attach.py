@@ -29,7 +29,7 @@ from tests.factories.plain_table import INDEX, KEY, TABLE
 
 HOME = FOLDER / "attach"
 FIRST_PAGE_SECONDS, DELAY_SECONDS, MEGABYTES, SLOWDOWN = 60, 30, 400, 0.05
-ROUND_SECONDS, UNBROKEN_SECONDS, PATIENCE_SECONDS = 20, 60, 300
+ROUND_SECONDS, UNBROKEN_SECONDS, PATIENCE_SECONDS = 30, 60, 300
 PROBES, PROBE_EVERY_SECONDS = 12, 3.5
 POLL_SECONDS = 5  # of an open overview
 WORKERS, ITEMS_A_SECOND = 4, 200
@@ -118,7 +118,8 @@ def _measure(server: servers.Postgres, superuser: psycopg.Connection[Any], *, ro
             first, whole = dashboard.start()
             delays = _delays(dashboard, superuser)
         before = dashboard.processor_seconds()
-        busy, longest = _statements(server, lambda: _speed(server, dashboard, seconds=UNBROKEN_SECONDS))
+        with dashboard.sampled():
+            busy, longest = _statements(server, lambda: _speed(server, dashboard, seconds=UNBROKEN_SECONDS))
         share = (dashboard.processor_seconds() - before) / UNBROKEN_SECONDS / os.process_cpu_count()
         speeds: dict[bool, list[float]] = {True: [], False: []}
         for _ in range(rounds):
@@ -161,7 +162,7 @@ def _delays(dashboard: "Dashboard", superuser: psycopg.Connection[Any]) -> list[
                 superuser.execute(f"UPDATE work_item SET state = 'unknown' WHERE {_probe(n)} AND state = 'claimed'")
             if dashboard.lists(f"{'stalled=yes' if n % 2 else 'state=unknown'}&because=probe-{n}"):
                 delays[n] = time.monotonic() - began - due[n]
-        time.sleep(0.5)
+        time.sleep(1)
     return [delays.get(n, PATIENCE_SECONDS) for n in due]
 
 
@@ -187,7 +188,6 @@ def _speed(server: servers.Postgres, dashboard: "Dashboard | None", *, seconds: 
         for _ in range(seconds // POLL_SECONDS if dashboard else 0):
             time.sleep(POLL_SECONDS - 1)
             dashboard.overview()
-            dashboard.sample()
         output = workers.communicate()[0]
     if workers.returncode:
         sys.exit("The workers failed.")

@@ -330,3 +330,19 @@ def test_values_at_the_edges_do_not_stop_the_sync(team: Team, watch, monkeypatch
         team.run(f"UPDATE work_item SET {change} WHERE operation_id = 'unknown-{n + 1}'")
     watched = watch()
     assert (watched.said, len(watched.items())) == ([], 3)
+
+
+def test_a_lease_that_ends_during_a_scan_is_read_again_and_judged_by_that_scan(team: Team, watch, monkeypatch) -> None:
+    team.add("claimed", 2, lease="1 hour")
+    watched = watch()
+    read = Reader.read
+
+    def read_slowly(self: Reader, scan: Scan) -> Any:
+        team.run("UPDATE work_item SET lease_expires_at = clock_timestamp(), updated_at = now()")
+        yield from read(self, scan)
+        team.run("UPDATE work_item SET lease_expires_at = now() + interval '1 hour' WHERE operation_id = 'claimed-2'")
+
+    monkeypatch.setattr(Reader, "read", read_slowly)
+    watched.scan()
+    lapsed = "SELECT operation_id FROM work_item WHERE lease_expires_at < fencewatch.page_clock()"
+    assert watched.ours.execute(lapsed).fetchall() == [("claimed-1",)]

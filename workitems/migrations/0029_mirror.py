@@ -24,7 +24,7 @@ CREATE TABLE IF NOT EXISTS attachment (
     hides_rows      boolean     NOT NULL DEFAULT false,
     has_index       boolean     NOT NULL DEFAULT true,
     index_statement text        NOT NULL DEFAULT '',
-    scanned_at      timestamptz,                        -- its beginning; on a replica that lags, the last commit
+    scanned_at      timestamptz,                        -- pages judge leases as of then
     lag_seconds     float8      NOT NULL DEFAULT 0,
     took_seconds    float8      NOT NULL DEFAULT 0,
     share           float8,                             -- of the table, during the first scan

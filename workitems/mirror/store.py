@@ -63,9 +63,10 @@ class Mirror:
         """Return the versions of the open items. Rows that share an identity are left out."""
         return set(self.call("SELECT fencewatch.mirrored_versions()")[0][0])
 
-    def missed(self, versions: Collection[int]) -> list[Missed]:
-        """Return the open items that still have one of these versions, and those that share an identity."""
-        found = self.call("SELECT * FROM fencewatch.missed_rows(%s::bigint[])", array_text(list(versions)))
+    def missed(self, versions: Collection[int], *, since: float, until: float) -> list[Missed]:
+        """Return the open items that have one of these versions, share an identity, or stall in this period."""
+        statement = "SELECT * FROM fencewatch.missed_rows(%s::bigint[], to_timestamp(%s), to_timestamp(%s))"
+        found = self.call(statement, array_text(list(versions)), since, until)
         return [Missed(*row) for row in found]
 
     def take_server(self, server: Server) -> None:
@@ -93,8 +94,8 @@ class Mirror:
         columns = [array_text([key[part] for key in keys]) for part in (0, 1)]
         self.call("SELECT fencewatch.drop_passed(%s::text[], %s::text[], clock_timestamp())", *columns)
 
-    def take_scan(self, scan: Scan, server: Server, *, is_complete: bool) -> None:
-        """Store the status and the counts of a scan that began when `server` was read."""
+    def take_scan(self, scan: Scan, server: Server, *, began_at: float, is_complete: bool) -> None:
+        """Store the status and the counts of a scan. Pages will judge leases as of the time at which `server` was read."""
         table = scan.table
         status = {
             "table_name": table.name,
@@ -105,7 +106,7 @@ class Mirror:
             "index_statement": table.index,
             "scanned_at": _moment(server.replayed_at),
             "lag_seconds": server.read_at - server.replayed_at,
-            "took_seconds": self.clock() - server.read_at,
+            "took_seconds": self.clock() - began_at,
             "share": scan.share,
             "is_complete": is_complete,
         }

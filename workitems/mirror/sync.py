@@ -81,15 +81,17 @@ class Sync:
             for keys in itertools.batched(listed.without(known), KEYS_AT_ONCE):
                 self._take(mirror, table, server, keys)
             if time.monotonic() - shown_at > REST_SECONDS:
-                mirror.take_scan(scan, server, is_complete=False)
+                mirror.take_scan(scan, server, began_at=server.read_at, is_complete=False)
                 shown_at = time.monotonic()
-        self._follow(mirror, scan, server, mirror.missed(unmet))
-        mirror.take_scan(scan, server, is_complete=True)
+        self._source.rest()
+        end = identify(self._source, table, our_clock=mirror.clock)
+        self._follow(mirror, scan, end, mirror.missed(unmet, since=server.replayed_at, until=end.replayed_at))
+        mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True)
 
     def _follow(self, mirror: Mirror, scan: Scan, server: Server, missed: list[Missed]) -> None:
-        """Look up items that the scan has not met.
+        """Look up the items that the scan has not met, and the claims that may have been renewed since it met them.
 
-        Such a row has succeeded, has vanished, is beyond the limit of its state, or has moved to a part of the table
+        A row that it has not met has succeeded, has vanished, is beyond the limit of its state, or has moved to a part of the table
         that was scanned already.
         """
         random.shuffle(missed)

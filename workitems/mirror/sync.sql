@@ -17,18 +17,28 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(array_agg(m.version), '{}') FROM fencewatch.mirrored_row m WHERE m.is_open AND NOT m.is_shared
 $$;
 
--- The rows to look up by key after a scan that has not met these versions. Rows that share an identity always are.
-CREATE OR REPLACE FUNCTION fencewatch.missed_rows(versions bigint[])
+-- When a claim counts as stalled, unless it is renewed.
+CREATE OR REPLACE FUNCTION fencewatch.stalls_at(w fencewatch.work_item) RETURNS timestamptz
+LANGUAGE sql STABLE
+RETURN least(w.lease_expires_at, w.claimed_at + (SELECT make_interval(secs => t.progress_seconds)
+                                                   FROM fencewatch.job_type t WHERE t.name = w.job_type));
+
+-- The rows to look up by key at the end of a scan: those with the versions that it has not met, those that share an
+-- identity, and the claims that would have stalled while it ran.
+CREATE OR REPLACE FUNCTION fencewatch.missed_rows(versions bigint[], since timestamptz, until timestamptz)
 RETURNS TABLE (tenant_id text, operation_id text, item_operation text, state text, is_kept boolean)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT m.tenant_id, m.operation_id, coalesce(m.item_operation, m.operation_id),
            (SELECT w.state FROM fencewatch.work_item w
              WHERE (w.tenant_id, w.operation_id) = (m.tenant_id, coalesce(m.item_operation, m.operation_id))),
            m.is_kept
-      FROM (SELECT o.* FROM fencewatch.mirrored_row o JOIN unnest(versions) v ON v = o.version
-             WHERE o.is_open AND NOT o.is_shared
-             UNION ALL
-            SELECT * FROM fencewatch.mirrored_row o WHERE o.is_open AND o.is_shared) m
+      FROM (SELECT o.* FROM fencewatch.mirrored_row o JOIN unnest(versions) v ON v = o.version WHERE o.is_open
+             UNION
+            SELECT * FROM fencewatch.mirrored_row o WHERE o.is_open AND o.is_shared
+             UNION
+            SELECT o.* FROM fencewatch.work_item w JOIN fencewatch.mirrored_row o USING (item_id)
+             WHERE w.state = 'claimed' AND w.attempts > 0
+               AND CASE WHEN w.lease_expires_at >= since THEN fencewatch.stalls_at(w) BETWEEN since AND until END) m
 $$;
 
 -- A number that rises when others move an item's row, and after a restore. Forms carry it, since the fence may stay.
@@ -113,13 +123,14 @@ RETURN CASE WHEN a.names -> 'columns' ->> 'job_type' <> ''
             ELSE fencewatch.type_of_row(r.operation_id, r.payload_ref) END;
 
 -- The earliest time at which a row's claim can have begun. A claim need not set updated_at, but one that the last scan
--- did not show began after that scan.
+-- did not show began after that scan did.
 CREATE OR REPLACE FUNCTION fencewatch.claim_of_read_row(
     r fencewatch.read_row, read_at timestamptz, a fencewatch.attachment)
 RETURNS timestamptz
-LANGUAGE sql IMMUTABLE
+LANGUAGE sql STABLE
 RETURN CASE WHEN r.state = 'claimed'
-            THEN greatest(least(r.updated_at, read_at), CASE WHEN a.is_complete THEN a.scanned_at END) END;
+            THEN greatest(least(r.updated_at, read_at),
+                          CASE WHEN a.is_complete THEN a.scanned_at - make_interval(secs => a.took_seconds) END) END;
 
 CREATE OR REPLACE FUNCTION fencewatch.needs_operator(state text, lease_until timestamptz, clock timestamptz)
 RETURNS boolean
@@ -233,11 +244,7 @@ BEGIN
     m.is_kept := m.is_kept
                  OR fencewatch.needs_operator(item.state, item.lease_expires_at, read_at)
                  -- The pages have shown it as stalled.
-                 OR was.state = 'claimed'
-                    AND least(was.lease_expires_at,
-                              was.claimed_at + (SELECT make_interval(secs => t.progress_seconds)
-                                                  FROM fencewatch.job_type t WHERE t.name = was.job_type))
-                        < coalesce(a.scanned_at, '-infinity');
+                 OR was.state = 'claimed' AND fencewatch.stalls_at(was) < coalesce(a.scanned_at, '-infinity');
     UPDATE fencewatch.mirrored_row o
        SET version = r.version, fence = item.fence, lease_until = coalesce(r.lease_expires_at, o.lease_until),
            is_open = r.state NOT IN ('succeeded', 'gone'), is_shared = r.is_shared, is_kept = m.is_kept,
