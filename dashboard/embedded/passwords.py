@@ -4,10 +4,10 @@ from fencewatch.workitems.accounts.passwords import OneAtATime
 
 
 class InLittleMemory(OneAtATime):
-    """Argon2 hasher that needs 32 MB instead of 100 MB, and makes up for it by three times as many passes."""
+    """Argon2 hasher that needs 20 MB instead of 100 MB, and makes up for it by five times as many passes."""
 
-    memory_cost = 32 * 1024
-    time_cost = 6
+    memory_cost = 20 * 1024
+    time_cost = 10
 
     def must_update(self, encoded: str) -> bool:
         """Keep the hash that a command has made with the usual hasher. A new one would revoke the user's tokens."""

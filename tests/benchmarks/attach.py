@@ -29,7 +29,7 @@ from tests.factories.plain_table import INDEX, KEY, TABLE
 
 HOME = FOLDER / "attach"
 FIRST_PAGE_SECONDS, DELAY_SECONDS, MEGABYTES, SLOWDOWN = 60, 30, 400, 0.05
-ROUND_SECONDS, UNBROKEN_SECONDS, PATIENCE_SECONDS = 30, 60, 300
+ROUND_SECONDS, UNBROKEN_SECONDS, PATIENCE_SECONDS = 20, 40, 300
 PROBES, PROBE_EVERY_SECONDS = 12, 3.5
 POLL_SECONDS = 5  # of an open overview
 WORKERS, ITEMS_A_SECOND = 4, 200
@@ -49,7 +49,9 @@ SELECT 'tenant-' || n %% 97, 'refund-' || n, sha256(n::text::bytea), 'payloads/'
                        CASE WHEN state IN ('claimed', 'unknown') THEN 'worker-1' END) t (tried, owner)
 """
 # Without it, each claim would read the whole table.
-FOR_CLAIMS = "CREATE INDEX ON work_item (updated_at) WHERE state IN ('queued', 'claimed') AND attempts < max_attempts"
+FOR_CLAIMS = (
+    "CREATE INDEX for_claims ON work_item (updated_at) WHERE state IN ('queued', 'claimed') AND attempts < max_attempts"
+)
 # Half of the probes become unknown. The others stall without any write, as their lease runs out.
 PROBE = """
 INSERT INTO work_item VALUES ('tenant-' || %(n)s * 8, 'probe-' || %(n)s, '', '', 'claimed', 5, 'worker-3',
@@ -124,8 +126,13 @@ def _measure(server: servers.Postgres, superuser: psycopg.Connection[Any], *, ro
         speeds: dict[bool, list[float]] = {True: [], False: []}
         for _ in range(rounds):
             for is_running in (False, True, True, False):  # in this order, a steady loss of speed cancels out
-                with contextlib.nullcontext() if is_running else dashboard.suspended(superuser):
-                    speeds[is_running].append(_speed(server, dashboard if is_running else None, seconds=ROUND_SECONDS))
+                with dashboard.suspended(superuser):
+                    superuser.execute("REINDEX INDEX for_claims")  # its dead entries slow each run more than the last
+                    if not is_running:
+                        speeds[False].append(_speed(server, None, seconds=ROUND_SECONDS))
+                if is_running:
+                    speeds[True].append(_speed(server, dashboard, seconds=ROUND_SECONDS))
+                print(f"{'with' if is_running else 'without':>9}: {speeds[is_running][-1]:,.0f} a second", flush=True)
     of_rounds = zip(itertools.batched(speeds[True], 2), itertools.batched(speeds[False], 2), strict=True)
     losses = [1 - sum(one) / sum(other) for one, other in of_rounds]
     slowdown, error = 1 - sum(speeds[True]) / sum(speeds[False]), statistics.stdev(losses) / rounds**0.5

@@ -70,16 +70,16 @@ class Sync:
             self._error = ""
 
     def _scan(self, mirror: Mirror) -> None:
-        known = mirror.versions()
-        self._source.is_in_a_hurry = not known  # nothing is shown yet
+        unmet = mirror.versions()
+        self._source.is_in_a_hurry = not unmet  # nothing is shown yet
         table = inspect(self._source, mirror.names())
         server = identify(self._source, table, our_clock=mirror.clock)
         mirror.take_server(server)
-        scan, unmet, shown_at = Scan(table=table), set(known), 0.0
+        scan, shown_at = Scan(table=table), 0.0
         for listed in self._reader.read(scan):
-            unmet.difference_update(listed.versions)
-            for keys in itertools.batched(listed.without(known), KEYS_AT_ONCE):
+            for keys in itertools.batched(listed.without(unmet), KEYS_AT_ONCE):
                 self._take(mirror, table, server, keys)
+            unmet.difference_update(listed.versions)
             if time.monotonic() - shown_at > REST_SECONDS:
                 mirror.take_scan(scan, server, began_at=server.read_at, is_complete=False)
                 shown_at = time.monotonic()
