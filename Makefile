@@ -63,7 +63,7 @@ bench-tests: venv ## run only the tests that measure a speed or a wait; ARGS=tes
 bench-pages: venv ## measure only the dashboard: 20 minutes, 30 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.pages $(ARGS)
 
-bench-attach: venv ## measure `fencewatch attach` on ten million rows: 15 minutes, 4 GB of disk; ARGS="--rows 200000 --rounds 2" is quicker
+bench-attach: venv ## measure `fencewatch attach` on ten million rows: 8 minutes, 4 GB of disk; ARGS="--rows 200000 --rounds 2" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.attach $(ARGS)
 
 bench-reports: venv ## measure the reading of providers' reports in each format: three minutes; ARGS="--lines 50000" is quicker

@@ -81,7 +81,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="make bench-attach")
     parser.add_argument("--rows", type=int, default=10_000_000)
     parser.add_argument(
-        "--rounds", type=int, default=5, help="each has four runs: without, with, with, without Fencewatch"
+        "--rounds", type=int, default=3, help="each has four runs: without, with, with, without Fencewatch"
     )
     options = parser.parse_args()
     servers.erase_postgres(folder=HOME / "source")
