@@ -154,7 +154,7 @@ DUPLICATE_RISK: dict[Target, str] = {
 
 
 NO_OWNERS = {"owner": "service owner", "producer_team": "producer team", "system_owner": "on-call"}
-"""What a foreign job type has in place of the teams that no file names."""
+"""The default team names of a foreign job type whose file names none."""
 
 
 def next_owner(state: State, *, owner: str, producer_team: str, system_owner: str, is_foreign: bool = False) -> str:

@@ -29,11 +29,16 @@ Reason = Annotated[
 ]
 
 
-class Seen(Body):
-    """The item as the caller saw it."""
+class StateAndFence(Body):
+    """An item's state and fence as the caller saw them."""
 
     state: Literal[*(state.value for state in State)] = Field(description="The item's state as the caller saw it.")  # type: ignore[valid-type]
     fence: SeenFence = Field(description="The item's fence as the caller saw it.")
+
+
+class Seen(StateAndFence):
+    """The item as the caller saw it."""
+
     revision: Annotated[int, Field(ge=0, lt=10**18)] | Omitted = Field(
         None, description="The item's `revision` as the caller saw it, if it has one."
     )

@@ -15,7 +15,7 @@ from fencewatch.dashboard.api.batch_shapes import BatchProgress, progress_as_jso
 from fencewatch.dashboard.api.context import ApiRequest, as_user, on_shard_of, query_each, shard_down
 from fencewatch.dashboard.api.endpoints import endpoint
 from fencewatch.dashboard.api.fields import Body, Omitted
-from fencewatch.dashboard.api.item_actions import Seen
+from fencewatch.dashboard.api.item_actions import StateAndFence
 from fencewatch.dashboard.api.items import ItemFilters
 from fencewatch.dashboard.api.problems import Problem, invalid
 from fencewatch.dashboard.pages.work.filters import pairs_in
@@ -33,7 +33,7 @@ from fencewatch.workitems.verbs import FOR_MANY
 CHANGES_SHOWN = 100
 
 
-class SeenItem(Seen):
+class SeenItem(StateAndFence):
     """An item as the caller saw it."""
 
     digest: str = Field(pattern="^[0-9a-f]{64}$")

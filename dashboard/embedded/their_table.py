@@ -50,7 +50,7 @@ def add_mapping_options(parser: ArgumentParser) -> None:
 
 @dataclass(frozen=True, kw_only=True)
 class Given:
-    """What a command line says about the team's table. `others` holds all its options but the mapping, as pairs."""
+    """The command-line options for the team's table. `others` holds all its options but the mapping, as pairs."""
 
     command: str
     names: Names

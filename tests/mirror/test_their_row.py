@@ -196,6 +196,16 @@ def test_a_vanished_row_is_gone_and_keeps_its_history(team: Team, attached: Atta
     assert history == [("seen", "unknown"), ("verdict", "unknown"), ("redrive", "queued"), ("seen", "gone")]
 
 
+def test_a_batch_does_not_count_an_item_that_left_no_trace_as_succeeded(attached: Attached, worker: LiveWorker) -> None:
+    worker.end()
+    attached.deny("unknown-1")
+    batch = attached.start_batch("redrive", ["unknown-1"])
+    attached.run_batches()
+    attached.ours.execute("DELETE FROM item_key")
+    attached.run_batches()
+    assert batches.results(attached.ours, batch) == [("failed", "gone")]
+
+
 def test_a_form_for_a_vanished_row_is_stale_and_a_row_that_returns_is_the_same_item(team, attached: Attached) -> None:
     digest, form = attached.digest("unknown-1"), attached.form("unknown-1", "verdict")
     team.run("DELETE FROM work_item")

@@ -1,4 +1,4 @@
-"""Whether this process serves the mirror of a team's table, as `fencewatch attach` and `fencewatch watch` do."""
+"""Tells whether this process serves the mirror of a team's table, as `fencewatch attach` and `fencewatch watch` do."""
 
 from django.conf import settings
 

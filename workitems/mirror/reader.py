@@ -70,7 +70,7 @@ class _Ranked(NamedTuple):
 
 @dataclass(kw_only=True)
 class Scan:
-    """What one scan of the table has counted so far."""
+    """The counts and the progress of one scan of the table."""
 
     table: Table
     has_index: bool = True

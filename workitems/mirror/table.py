@@ -74,7 +74,7 @@ class Column:
 
 
 class Relation(NamedTuple):
-    """What the catalog says about a table or a view."""
+    """The catalog's description of a table or a view."""
 
     name: str  # with its schema, quoted for SQL
     oid: int
