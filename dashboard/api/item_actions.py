@@ -40,7 +40,7 @@ class Seen(StateAndFence):
     """The item as the caller saw it."""
 
     revision: Annotated[int, Field(ge=0, lt=10**18)] | Omitted = Field(
-        None, description="The item's `revision` as the caller saw it, if it has one."
+        None, description="The item's `revision` as the caller saw it, if it has one. The default is 0."
     )
 
 

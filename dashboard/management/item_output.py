@@ -49,11 +49,12 @@ def item_as_text(item: Item, offers: Sequence[Offer], status: Status | None = No
     """Format an item as text: its state, the next step, and the actions that the user may perform."""
     absent = status.absent if status else ()
     fence = "" if "fence" in absent else f", fence {fence_number(item.fence)}"
+    revision = f", revision {item.revision}" if item.revision and item.state != "gone" else ""
     limit = "" if "max_attempts" in absent else f" of {item.max_attempts}"
     attempt = "" if item.is_pending or "attempts" in absent else f", attempt {item.attempts}{limit}"
     lines = [
         f"{item.full}  {item.short}  {item.job_type}  {item.tenant_label}",
-        f"{item.state}{' (pending)' if item.is_pending else ''}{fence}{attempt}",
+        f"{item.state}{' (pending)' if item.is_pending else ''}{fence}{revision}{attempt}",
         item.reason,
         *([f"Priority: {item.priority}"] if item.priority else []),
         *([f"Cause: {item.cause}"] if item.cause else []),

@@ -5,7 +5,7 @@ from typing import Any
 
 import psycopg
 import pytest
-from django.core.management import call_command
+from django.core.management import CommandError, call_command
 
 from fencewatch.workitems.mirror.their_row import Transaction
 from tests.factories.api_client import Api, api_of, problem
@@ -95,3 +95,27 @@ def test_the_command_shows_a_gone_item_without_placeholders_and_warns_of_old_dat
     shown = work("show", attached.digest("unknown-1").hex())
     assert ("gone, fence 1\n" in shown, "replace" in shown) == (True, False)
     assert all("Warning: The data is old" in text for text in (shown, work("list")))
+
+
+def test_the_command_acts_on_a_row_that_moved_only_with_its_revision(team: Team, attach, monkeypatch) -> None:
+    team.add("claimed")
+    attached = attach()
+    monkeypatch.setenv("FENCEWATCH_TOKEN", operator().token)
+    team.run("UPDATE work_item SET payload_hash = sha256('other')")
+    attached.scan()
+    digest = attached.digest("claimed-1").hex()
+    call_command("work", "show", digest, stdout=(out := io.StringIO()))
+    assert "fence 1, revision 1" in out.getvalue()
+    revoke = ("work", "revoke", digest, "--fence=1", f"--reason={WHY}")
+    with pytest.raises((CommandError, SystemExit)):
+        call_command(*revoke, stderr=io.StringIO())
+    call_command(*revoke, "--revision=1", stdout=io.StringIO())
+    assert attached.entries("claimed-1") == [("revoke", "changed"), ("revoke", "applied")]
+
+
+def test_no_retention_rule_for_their_rows_is_listed_or_taken(attach) -> None:
+    attach()
+    call_command("retention", "list", stdout=(out := io.StringIO()))
+    assert {line.split()[0] for line in out.getvalue().splitlines()} & {"work", "session"} == {"session"}
+    with pytest.raises(CommandError, match="your own programs decide"):
+        call_command("retention", "set", "work", "30", "--owner=payments", "--reason=policy")

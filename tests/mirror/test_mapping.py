@@ -170,3 +170,13 @@ def test_an_installation_with_work_of_its_own_is_no_mirror(team: Team, source: S
     add_job_type()
     with pytest.raises(CannotWatch, match="has work of its own"):
         store_attachment(superuser, check(source, Names(), acts=True))
+
+
+def test_acting_needs_the_zone_of_plain_timestamps_unless_the_session_has_utc(team: Team, source_at) -> None:
+    team.run("ALTER TABLE work_item ALTER lease_expires_at TYPE timestamp")
+    in_utc, in_tokyo = (source_at(f"{team.url}?options=-cTimeZone%3D{zone}") for zone in ("UTC", "Asia/Tokyo"))
+    assert check(in_utc, Names(), acts=True).read_only.startswith("the role")
+    with pytest.raises(NeedsMapping, match=r"lease_expires_at has no time zone.*--time-zone Asia/Tokyo") as refusal:
+        check(in_tokyo, Names(), acts=True)
+    assert refusal.value.proposed.options == ["--time-zone", "UTC"]
+    assert check(in_tokyo, refusal.value.proposed, acts=True).settings == {"TimeZone": "UTC"}

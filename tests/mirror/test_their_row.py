@@ -262,6 +262,9 @@ BEFORE = "TRIGGER veto BEFORE UPDATE ON work_item FOR EACH ROW"
 OBSTACLES = {
     "a constraint": "ALTER TABLE work_item ADD CHECK (fence < 2)",
     "a trigger that raises": VETO.format("RAISE 'not %', OLD.operation_id", BEFORE),
+    "a trigger that names another class of error": VETO.format(
+        "RAISE '%', OLD.operation_id USING ERRCODE = '28000'", BEFORE
+    ),
     "a trigger that skips": VETO.format("RETURN NULL", BEFORE),
     "a trigger that keeps the fence": VETO.format("NEW.fence := OLD.fence; RETURN NEW", BEFORE),
     "a deferred trigger": VETO.format(
@@ -327,3 +330,51 @@ def test_an_action_that_has_lost_its_lock_does_not_store_what_it_read(team: Team
     monkeypatch.setattr(their_row, "look_up", move_after_the_reading)
     assert attached.send(form, **DENIAL).status_code in (409, 503)
     assert attached.ours.execute("SELECT fence, fencewatch.suspension() FROM work_item").fetchall() == [(9, None)]
+
+
+@pytest.mark.parametrize(
+    ("change", "code", "stored"),
+    [
+        ("varchar(8)", "refund_found_at_bank", "refund_f"),
+        ("int USING 504", "200", "200"),
+        ("int USING 504", "ok", "504"),
+    ],
+)
+def test_the_item_has_the_outcome_code_that_its_row_could_take(team: Team, attach, change, code, stored) -> None:
+    team.add("unknown")
+    team.run(f"ALTER TABLE work_item ALTER outcome_code TYPE {change}; {LONG_AGO}")
+    attached = attach()
+    attached.act("unknown-1", "verdict", verdict="happened", outcome_code=code, evidence="on the statement")
+    assert row(team, "outcome_code::text") == attached.ours.execute("SELECT outcome_code FROM work_item").fetchone()
+    assert row(team, "outcome_code::text") == (stored,)
+
+
+def test_a_redrive_that_would_get_no_attempt_is_refused(team: Team, attach) -> None:
+    team.add("unknown")
+    team.run(f"{LONG_AGO}, attempts = 5; {VETO.format('NEW.max_attempts := OLD.max_attempts; RETURN NEW', BEFORE)}")
+    attached = attach()
+    attached.declare()
+    attached.deny("unknown-1")
+    assert (attached.send(attached.form("unknown-1", "redrive")).status_code, row(team)) == (422, ("unknown", 2))
+
+
+def test_a_key_that_an_inheriting_table_repeats_is_shared(team: Team, attached: Attached) -> None:
+    form = attached.form("unknown-1", "verdict")
+    team.run("CREATE TABLE old () INHERITS (work_item); INSERT INTO old SELECT * FROM ONLY work_item")
+    assert attached.send(form, **DENIAL).status_code == 409
+    assert (len(attached.items()), attached.form("unknown-1", "verdict")) == (2, None)
+
+
+def test_a_caller_that_names_no_revision_acts_only_on_a_row_that_its_fence_describes(team: Team, attach) -> None:
+    team.add("claimed", 2, name="op")
+    attached = attach()
+    for change in ("state = 'quarantined'", "payload_hash = sha256('other') WHERE operation_id = 'op-2'"):
+        team.run(f"UPDATE work_item SET {change}")
+        attached.scan()
+
+    def reject(operation: str, **more: str) -> int:
+        address, fields = attached.form(operation, "reject")
+        del fields["revision"]
+        return attached.send((address, fields), **more).status_code
+
+    assert [reject("op-1"), reject("op-2"), reject("op-2", revision="1")] == [303, 409, 303]

@@ -1,11 +1,13 @@
 """Every writer of a mirror reaches the team's table, or is refused."""
 
+import io
 from uuid import uuid4
 
 import django.db
 import psycopg
 import pytest
 from django.conf import settings
+from django.core.management import call_command
 from django.db import transaction
 
 from fencewatch.dashboard.people.access import operator_context
@@ -16,6 +18,7 @@ from fencewatch.workitems.onboarding.foreign import runner
 from fencewatch.workitems.onboarding.foreign.toml_file import BadFile
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.operations.actions import ExpectedState
+from fencewatch.workitems.retention import erasures
 from tests.factories import batches
 from tests.fixtures.processes import wait_until
 from tests.mirror.attached import WHY, Attached
@@ -134,7 +137,8 @@ def test_our_maintenance_leaves_their_rows_alone(team: Team, attach) -> None:
     team.add("claimed")
     team.run("UPDATE work_item SET attempts = max_attempts")
     attached = attach()
-    assert not {task.name for task in tasks_of("keeper") if task.is_configured()} & {"sweep", "retain", "archive"}
+    running = {task.name for task in tasks_of("keeper") if task.is_configured()}
+    assert not running & {"sweep", "retain", "archive", "find_twins"}
     with pytest.raises(django.db.DatabaseError, match="mirrors another"):
         execute("SELECT fencewatch.sweep(10)", using="keeper")
     assert (rows(team), attached.items()) == ([("claimed", 1)], {"claimed-1": "claimed"})
@@ -164,7 +168,7 @@ def test_the_keepers_role_cannot_make_up_an_intent(team: Team, attach) -> None:
         xid = fetch_value("SELECT pg_current_xact_id()::text", using="keeper")
         change = f'{{"entry": {{"xid": "{xid}"}}, "item": {{"item_id": 1}}}}'
         with pytest.raises(psycopg.Error, match="no action has made this change"):
-            attached.mirror.call("SELECT fencewatch.open_intent(%s, '', '3', '{}', 0)", change)
+            attached.mirror.call("SELECT fencewatch.open_intent(%s, '', '3', '{}', 0, '')", change)
 
 
 def test_it_stays_a_mirror_when_its_functions_are_installed_again(team: Team, attach) -> None:
@@ -186,3 +190,22 @@ def test_an_item_that_has_its_rows_version_and_another_state_changes_nothing(tea
     attached.ours.execute("ALTER TABLE work_item ENABLE TRIGGER guard_write")
     assert attached.send(attached.form("op-1", "reject")).status_code == 409
     assert rows(team) == [("failed_terminal", 1)]
+
+
+def test_an_erasure_is_refused(team: Team, attach) -> None:
+    team.add("failed_terminal")
+    attached = attach()
+    assert attached.ada
+    ((tenant,),) = attached.ours.execute("SELECT tenant_digest FROM work_item")
+    with operator_context(attached.people["ada"].pk, writes=True):
+        assert erasures.preview(tenant, None, key=settings.CONTEXT_KEY).outcome == "refused"
+
+
+def test_a_key_rotation_reaches_an_empty_operation_id(team: Team, attach) -> None:
+    team.add("unknown")
+    team.run("UPDATE work_item SET operation_id = ''")
+    attached = attach()
+    before = attached.digest("")
+    call_command("tenant", "rotate-key", "acme", "--reason=yearly", stdout=io.StringIO())
+    call_command("tenant", "redigest", "acme", "--reason=yearly", stdout=io.StringIO())
+    assert attached.digest("") != before

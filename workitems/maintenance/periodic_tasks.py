@@ -39,7 +39,7 @@ class PeriodicTask:
     role: Literal["keeper", "reconciler", "worker"] = "keeper"  # the connection that checks the high-water mark
     processes: tuple[Process, ...] = ("keeper", "worker", "embedded worker")
     setting: Literal["AUDIT_PUBLISH", "NOTICES", "MESSAGES", "ATTACHED_URL"] | None = None  # if empty, it is skipped
-    on_mirror: bool = True  # False if it changes or removes items, which in a mirror are the team's
+    on_mirror: bool = True  # False if it changes or removes items, or needs to see every one
     while_suspended: bool = False  # a task that sends data out of a suspended database must restrict that itself
     cross_shard: bool = False  # skipped without sharding; runs even if this process's shard is unreachable
 
@@ -134,7 +134,12 @@ TASKS = (
     PeriodicTask(
         "prove", "readiness.tasks.prove", lambda: options.PROVE_EVERY_SECONDS, role="worker", processes=_NEEDS_JOB_CODE
     ),
-    PeriodicTask("find_twins", "operations.duplicates.tasks.find_twins", lambda: options.FIND_TWINS_EVERY_SECONDS),
+    PeriodicTask(
+        "find_twins",
+        "operations.duplicates.tasks.find_twins",
+        lambda: options.FIND_TWINS_EVERY_SECONDS,
+        on_mirror=False,
+    ),
     PeriodicTask(
         "carry",
         "cluster.sharding.tasks.carry",

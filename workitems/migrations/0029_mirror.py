@@ -17,7 +17,6 @@ CREATE TABLE IF NOT EXISTS attachment (
     server_at       timestamptz NOT NULL DEFAULT '-infinity',
     restored_at     timestamptz,                        -- when a restore or a failover was last noticed
     resumed_at      timestamptz,                        -- verdicts from before this are void
-    resumes         int         NOT NULL DEFAULT 0,
     -- the last scan
     table_name      text        NOT NULL DEFAULT '',
     absent          text[]      NOT NULL DEFAULT '{}',  -- the usual columns that the table lacks
@@ -40,7 +39,7 @@ CREATE TABLE IF NOT EXISTS mirrored_row (
     item_operation text,                   -- the item's operation id, if another row's item has the row's own
     version        bigint,                 -- a hash of the mapped columns; null if the row has vanished
     fence          bigint      NOT NULL,   -- as last read, or last written
-    moves          int         NOT NULL DEFAULT 0,   -- how often others were seen to change it, but for heartbeats
+    moves          int         NOT NULL DEFAULT 0,   -- under this fence, besides heartbeats and a claim's end
     lease_until    timestamptz,            -- the last lease that the row was seen with
     is_open        boolean     NOT NULL,   -- it has neither succeeded nor vanished
     is_shared      boolean     NOT NULL,   -- another row has the same identity

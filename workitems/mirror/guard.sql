@@ -10,7 +10,7 @@ CREATE OR REPLACE FUNCTION fencewatch.is_not_offered(of_verb text) RETURNS boole
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.attachment a
                     WHERE of_verb IN ('hold', 'release_hold', 'replace', 'confirm', 'prove', 'cut_over', 'switch_back',
-                                      'reveal_payload')
+                                      'reveal_payload', 'erase')
                        OR a.is_temporary AND of_verb NOT IN ('search', 'reveal'))
 $$;
 

@@ -41,7 +41,7 @@ $$;
 -- Store an intent. This runs on a second connection, and commits before the team's transaction does. The action must
 -- still hold its item, so that no other action can have made the same change under the same transaction id.
 CREATE OR REPLACE FUNCTION fencewatch.open_intent(
-    change text, signature bytea, their_xid xid8, their_server jsonb, new_version bigint)
+    change text, signature bytea, their_xid xid8, their_server jsonb, new_version bigint, new_code text)
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' AS $$
 DECLARE
@@ -56,7 +56,8 @@ BEGIN
     END IF;
     UPDATE fencewatch.mirrored_row m SET is_kept = true WHERE m.item_id = of_item;
     INSERT INTO fencewatch.intent (item_id, change, our_xid, their_xid, server, version)
-    VALUES (of_item, change::jsonb, our_xid, their_xid, their_server, new_version);
+    VALUES (of_item, change::jsonb || jsonb_build_object('outcome_code', new_code), our_xid, their_xid, their_server,
+            new_version);
     IF pg_xact_status(our_xid) IS DISTINCT FROM 'in progress' THEN
         RAISE EXCEPTION 'the transaction of this action has ended' USING ERRCODE = 'FW002';
     END IF;
@@ -73,14 +74,26 @@ BEGIN
     PERFORM set_config('fencewatch.unsent', '', true);
 END $$;
 
--- Note the row's version after a change, so that no scan takes that change for a move of the row.
+-- Note the row as a change has left it, so that no scan takes that change for a move. The row's outcome code may differ
+-- from the action's, which its column may not hold.
 CREATE OR REPLACE FUNCTION fencewatch.take_own_write(i fencewatch.intent) RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    UPDATE fencewatch.mirrored_row m
-       SET version = i.version, fence = (i.change -> 'item' ->> 'fence')::bigint,
-           is_open = i.change -> 'item' ->> 'state' <> 'succeeded', failed_at = NULL, written_at = clock_timestamp()
-     WHERE m.item_id = i.item_id
-$$;
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    m fencewatch.mirrored_row;
+    new_state text := i.change -> 'item' ->> 'state';
+BEGIN
+    UPDATE fencewatch.mirrored_row o
+       SET version = i.version, fence = (i.change -> 'item' ->> 'fence')::bigint, moves = 0,
+           is_open = new_state <> 'succeeded', failed_at = NULL, written_at = clock_timestamp()
+     WHERE o.item_id = i.item_id
+    RETURNING * INTO m;
+    PERFORM set_config('fencewatch.syncs', 'on', true);
+    UPDATE fencewatch.work_item w
+       SET outcome_code = i.change ->> 'outcome_code', state = new_state   -- naming the state updates the counts
+     WHERE w.tenant_id = m.tenant_id AND w.operation_id = coalesce(m.item_operation, m.operation_id)
+       AND w.state = new_state AND w.fence = m.fence AND w.outcome_code IS DISTINCT FROM i.change ->> 'outcome_code';
+    PERFORM set_config('fencewatch.syncs', '', true);
+END $$;
 
 -- Note that the team's table has refused a change of this item, or could not be reached.
 CREATE OR REPLACE FUNCTION fencewatch.note_failed_write(of_item bigint) RETURNS void

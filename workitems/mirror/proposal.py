@@ -49,6 +49,7 @@ SELECT pg_get_constraintdef(k.oid) FROM pg_constraint k JOIN pg_attribute a ON a
 SELECT pg_get_expr(d.adbin, d.adrelid) FROM pg_attrdef d JOIN pg_attribute a ON (a.attrelid, a.attnum) = (d.adrelid, d.adnum)
  WHERE d.adrelid = $1::bigint::oid AND a.attname = $2
 """
+_IS_UTC = "SELECT '2030-01-01'::timestamptz = '2030-01-01Z' AND '2030-07-01'::timestamptz = '2030-07-01Z'"
 _SAMPLE_ROWS = 20_000
 
 
@@ -73,6 +74,13 @@ def check(source: Reads, names: Names, *, acts: bool) -> Table:
             raise NeedsMapping(str(refusal), proposed) from None
         raise
     proposed = _propose(source, names)
+    if acts and proposed and replace(proposed, time_zone="") == names:
+        ((zone,),) = source.read("SHOW TimeZone")
+        raise NeedsMapping(
+            f"the column {_without_zone(table)[0]} has no time zone. Most frameworks store UTC. If your workers store the"
+            f" session's time, as now() does, write --time-zone {zone} instead.",
+            proposed,
+        )
     if proposed and (acts or "succeeded" in set(proposed.states.values()) - set(names.states.values())):
         others = [name for usual, name in proposed.columns.items() if usual not in names.columns]
         others += [name for name in proposed.states if name not in names.states]
@@ -97,10 +105,15 @@ def _propose(source: Reads, names: Names) -> Names | None:
         proposed = replace(proposed, columns={**_columns(relation, names.columns), **names.columns})
         if state := relation.columns.get(proposed.columns.get("state", "state")):
             proposed = replace(proposed, states={**names.states, **_states(_values(source, relation, state), names)})
-        inspect(source, proposed)
+        if _without_zone(inspect(source, proposed)) and not names.time_zone and source.read(_IS_UTC) != [(True,)]:
+            proposed = replace(proposed, time_zone="UTC")
     except CannotWatch:
         return None
     return None if proposed == names else proposed
+
+
+def _without_zone(table: Table) -> list[str]:
+    return [column.name for column in table.columns.values() if column.type == "timestamp without time zone"]
 
 
 def _likeliest_table(source: Reads) -> str | None:

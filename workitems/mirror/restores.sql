@@ -58,7 +58,8 @@ BEGIN
     IF NOT FOUND THEN
         RETURN false;
     END IF;
-    UPDATE fencewatch.attachment a SET resumed_at = clock_timestamp(), resumes = a.resumes + 1;
+    UPDATE fencewatch.attachment a SET resumed_at = clock_timestamp();
+    UPDATE fencewatch.mirrored_row m SET moves = m.moves + 1 WHERE m.is_open;
     PERFORM fencewatch.void_mirror();   -- also what was committing when the suspension began
     PERFORM fencewatch.enter('resume', 'applied', of_subject => '{"because": "table_restored"}',
                              why => nullif(current_setting('fencewatch.reason', true), ''));

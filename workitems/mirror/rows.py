@@ -45,10 +45,9 @@ def look_up(source: Reads, table: Table, keys: Collection[Key]) -> list[Row]:
         f"t.{column.quoted} = wanted.{part}::{column.type}"
         for column, part in zip(reversed(table.identity), ("operation_id", "tenant_id"), strict=False)
     )
-    among = "1, false"
-    if table.further_key or table.is_view:
-        order = ", ".join(f"t.{column.quoted}" for column in table.further_key) or table.values["version"]
-        among = f"row_number() OVER (PARTITION BY wanted.n ORDER BY {order}), count(*) OVER (PARTITION BY wanted.n) > 1"
+    # Even a unique key may be repeated, by a table that inherits from this one.
+    order = ", ".join(f"t.{column.quoted}" for column in table.further_key) or table.values["version"]
+    among = f"row_number() OVER (PARTITION BY wanted.n ORDER BY {order}), count(*) OVER (PARTITION BY wanted.n) > 1"
     statement = (
         f"SELECT {', '.join(table.values[name] for name in Row._fields[:-2])}, {among}"
         "  FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS wanted (tenant_id, operation_id, n)"

@@ -91,8 +91,8 @@ class Sync:
     def _follow(self, mirror: Mirror, scan: Scan, server: Server, missed: list[Missed]) -> None:
         """Look up the items that the scan has not met, and the claims that may have been renewed since it met them.
 
-        A row that it has not met has succeeded, has vanished, is beyond the limit of its state, or has moved to a part of the table
-        that was scanned already.
+        A row that it has not met has succeeded, has vanished, is beyond the limit of its state, or has moved to a part
+        of the table that was scanned already.
         """
         random.shuffle(missed)
         limited = [item for item in missed if item.state in self._limits]

@@ -41,11 +41,12 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
                AND CASE WHEN w.lease_expires_at >= since THEN fencewatch.stalls_at(w) BETWEEN since AND until END) m
 $$;
 
--- A number that rises when others move an item's row, and after a restore. Forms carry it, since the fence may stay.
+-- The number of changes to an item's row that its state and fence do not show: the team's own UPDATE, or a restore. It
+-- is 0 again when the fence rises. An action names it, or means 0.
 CREATE OR REPLACE FUNCTION fencewatch.revision_of(of_item bytea) RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT m.moves::bigint + a.resumes
-      FROM fencewatch.attachment a, fencewatch.work_item w
+    SELECT m.moves::bigint
+      FROM fencewatch.work_item w
       JOIN fencewatch.mirrored_row m ON m.item_id = w.item_id
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
        AND (session_user <> 'fencewatch_web' OR fencewatch.context_sees(w.tenant_digest))
@@ -248,7 +249,12 @@ BEGIN
     UPDATE fencewatch.mirrored_row o
        SET version = r.version, fence = item.fence, lease_until = coalesce(r.lease_expires_at, o.lease_until),
            is_open = r.state NOT IN ('succeeded', 'gone'), is_shared = r.is_shared, is_kept = m.is_kept,
-           moves = o.moves + (NOT is_heartbeat)::int, written_at = clock_timestamp()
+           moves = CASE WHEN item.fence > was.fence THEN 0
+                        WHEN is_heartbeat
+                             OR was.state = 'claimed' AND item.state <> 'claimed' AND item.fence = was.fence
+                        THEN o.moves
+                        ELSE o.moves + 1 END,
+           written_at = clock_timestamp()
      WHERE o.item_id = was.item_id;
     IF is_heartbeat THEN
         RETURN;

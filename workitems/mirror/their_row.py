@@ -1,5 +1,6 @@
 """An action's short transaction in the team's database: it locks one row, updates it conditionally, and commits."""
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -56,8 +57,8 @@ class Transaction:
             raise TableRefused("row security lets the role read the row, but not update it")
         return rows
 
-    def update(self, table: Table, row: Row, item: Mapping[str, Any]) -> tuple[str, int]:
-        """Change the locked `row` as `item` was changed. Return this transaction's id and the row's new version.
+    def update(self, table: Table, row: Row, item: Mapping[str, Any]) -> tuple[str, Row]:
+        """Change the locked `row` as `item` was changed. Return this transaction's id and the row as it is then.
 
         Raises TableRefused or psycopg.Error.
         """
@@ -71,15 +72,17 @@ class Transaction:
             if name in table.columns or name == "version":
                 values.append(getattr(row, name))
                 conditions.append(f"{table.values[name]} IS NOT DISTINCT FROM ${len(values)}")
-        changes = [f"{table.written[name].quoted} = {value}" for name, value in _changes(table, row, item).items()]
+        new = _changes(table, row, item)
+        changes = [f"{table.written[name].quoted} = {value}" for name, value in new.items()]
         statement = f"UPDATE {table.name} t SET {', '.join(changes)} WHERE {' AND '.join(conditions)}"
         changed = self._connection.execute(statement.encode(), values).rowcount
         self._connection.execute("SET CONSTRAINTS ALL IMMEDIATE")  # so that the commit has nothing left to refuse
         after = look_up(self, table, [key])
-        if changed != 1 or [(one.state, one.fence) for one in after] != [(item["state"], item["fence"])]:
+        meant = {name: item[name] for name in ("state", "fence", *{"max_attempts"} & new.keys())}
+        if changed != 1 or [{name: getattr(one, name) for name in meant} for one in after] != [meant]:
             raise TableRefused("a trigger or a policy has undone or altered the change")
         ((xid,),) = self._connection.execute("SELECT pg_current_xact_id()::text").fetchall()
-        return xid, after[0].version
+        return xid, after[0]
 
     def commit(self) -> None:
         """Commit. After a psycopg.Error, the change may or may not be committed."""
@@ -117,6 +120,7 @@ def _text_or_empty(column: Column, text: str | None) -> str | None:
     """Return the SQL value nearest to `text` that the column takes, or None if it must keep its value."""
     if column.category == "S" and (text is not None or column.is_not_null):
         return f"{literal(text or '')}::{column.full_type}"  # the cast cuts it to the column's length
-    if text in column.labels:
-        return literal(text or "")
-    return None if column.is_not_null else "NULL"
+    if text is None:
+        return None if column.is_not_null else "NULL"
+    is_number = column.category == "N" and re.fullmatch("[0-9]{1,4}", text)  # a status code; any integer holds it
+    return literal(text) if is_number or text in column.labels else None

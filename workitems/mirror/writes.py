@@ -30,7 +30,6 @@ log = logging.getLogger(__name__)
 
 MOST_RUNS = 60  # of one step. Each further run follows from another item, and a step of a batch has up to 25.
 _BUSY = (psycopg.errors.LockNotAvailable, psycopg.errors.DeadlockDetected, psycopg.errors.QueryCanceled)
-_AWAY = ("08", "25P03", "28", "3D", "53", "57")  # SQLSTATE prefixes; client-side errors have no SQLSTATE
 
 
 class Unconfirmed(FencewatchError):
@@ -145,14 +144,15 @@ class _Write:
         try:
             if self._has_moved(held.item_id, held.item):  # the step has locked the item by now
                 return False
-            xid, version = theirs.update(held.table, held.row, parts["item"])
+            xid, after = theirs.update(held.table, held.row, parts["item"])
         except (psycopg.Error, TableRefused) as error:
             self._fail(held.item_id, held.item, error)
             return False
         server = json.dumps({"identity": held.server.identity, "run": held.server.run})
         try:
-            statement = "SELECT fencewatch.open_intent(%s, %s, %s::xid8, %s::jsonb, %s)"
-            self._mirror.call(statement, change, signature, xid, server, version)
+            statement = "SELECT fencewatch.open_intent(%s, %s, %s::xid8, %s::jsonb, %s, %s)"
+            code = after.outcome_code if "outcome_code" in held.table.columns else parts["item"]["outcome_code"]
+            self._mirror.call(statement, change, signature, xid, server, after.version, code or None)
         except psycopg.Error as error:  # if the intent is stored all the same, the keeper finds that nothing was sent
             raise django.db.OperationalError(cause_of(error)) from error
         try:
@@ -190,7 +190,7 @@ def _obstacle(error: Exception) -> tuple[str, str]:
         return "read_only" if isinstance(error, CannotWatch) else "table_refused", cause_of(error)
     if isinstance(error, _BUSY):
         return "locked", "its row is locked"
-    if (error.sqlstate or "08").startswith(_AWAY):
+    if error.sqlstate is None or error.diag.severity_nonlocalized != "ERROR":  # it is about the connection
         return "unreachable", cause_of(error)
     name = error.diag.constraint_name or error.diag.column_name
     return "table_refused", f"the table answered {type(error).__name__}{f' ({name})' if name else ''}"

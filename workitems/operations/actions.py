@@ -154,7 +154,7 @@ def submit_action(
                 partial(_act, values, using=using),
                 using=using,
                 item=item if verb in _ON_ROW else None,
-                revision=revision,
+                revision=None if verb == "check" else revision or 0,  # a check decides nothing
             )
         except Unconfirmed:
             answer = ActionResult(outcome="busy", because="unconfirmed")

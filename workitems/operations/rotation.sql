@@ -54,7 +54,8 @@ BEGIN
     -- Items with the newest key count too. Otherwise each call might search one of the two tables to its end.
     operations := ARRAY(SELECT w.operation_id
                           FROM fencewatch.items() w
-                         WHERE w.tenant_id = of_tenant AND w.operation_id > coalesce(since, '')
+                         WHERE w.tenant_id = of_tenant AND w.operation_id >= coalesce(since, '')
+                           AND w.operation_id IS DISTINCT FROM since
                          ORDER BY w.operation_id
                          LIMIT max_rows);
     last := operations[max_rows];

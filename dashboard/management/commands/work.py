@@ -205,7 +205,13 @@ class Command(PlainCommand):
             answer = decide_request(options["request"], code, reason=options["reason"], token=once)
             return self._answer(options, answer, {"request": str(options["request"]), "verb": code, "once": str(once)})
         digest, given = _digest(options["digest"]), _given(COMMANDS[code], options)
-        seen = ExpectedState(state=options["state"], fence=options["fence"], reason=options["reason"], token=once)
+        seen = ExpectedState(
+            state=options["state"],
+            fence=options["fence"],
+            reason=options["reason"],
+            token=once,
+            revision=options.get("revision"),
+        )
         answer = (request_agreement if options.get("request") else perform_action)(code, digest, seen, given)
         about = {"digest": full(digest), "verb": code, "once": str(once)}
         if answer.outcome != "applied":
@@ -263,6 +269,7 @@ def _add_options(parser: ArgumentParser, verb: Verb) -> None:
     states = [str(state) for state in (*verb.states, *([State.QUEUED] if verb.before_first_run else []))]
     parser.add_argument("digest", help="all 64 digits of the digest, as `list` prints them")
     parser.add_argument("--fence", type=_fence, required=True, help="the expected fencing token, as 1:7 or 4294967303")
+    parser.add_argument("--revision", type=int, help="for an attached table, if `show` prints one")
     parser.add_argument(
         "--state",
         choices=[*states, *old.STATES.get(verb.code, ())],

@@ -6,11 +6,14 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management.arguments import required_reason
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 from fencewatch.workitems.retention.rules import FOREVER, KINDS, Rule, drop_rule, is_registered, rules, set_rule
 from fencewatch.workitems.text.times import duration_in
+
+OF_ROWS = ("work", "payload", "work_table")  # the kinds of rules that a mirror does not apply
 
 
 class Command(MainShardCommand):
@@ -47,6 +50,8 @@ class Command(MainShardCommand):
                 )
             self.stdout.write("done")
             return
+        if is_mirror() and options["kind"] in OF_ROWS:
+            raise CommandError("your own programs decide how long the rows of an attached table are kept.")
         rule = Rule(**about, keep_days=_days(options["days"]), owner=options["owner"].strip())
         done = "done" if set_rule(rule, reason=reason) else "nothing to change"
         if rule.job_type and not is_registered(rule.job_type):
@@ -54,7 +59,7 @@ class Command(MainShardCommand):
         self.stdout.write(done)
 
     def _list(self) -> None:
-        for rule in rules():
+        for rule in [rule for rule in rules() if not (is_mirror() and rule.kind in OF_ROWS)]:
             about = " ".join(part for part in (rule.kind, rule.job_type, rule.state) if part)
             self.stdout.write(f"{about:<44} {_kept(rule):<15} {rule.owner or '-'}")
 
