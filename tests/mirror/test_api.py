@@ -118,4 +118,4 @@ def test_no_retention_rule_for_their_rows_is_listed_or_taken(attach) -> None:
     call_command("retention", "list", stdout=(out := io.StringIO()))
     assert {line.split()[0] for line in out.getvalue().splitlines()} & {"work", "session"} == {"session"}
     with pytest.raises(CommandError, match="your own programs decide"):
-        call_command("retention", "set", "work", "30", "--owner=payments", "--reason=policy")
+        call_command("retention", "set", "work", "--days=30", "--owner=payments", "--reason=policy")
