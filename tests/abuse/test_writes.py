@@ -158,6 +158,7 @@ MAY_CALL: dict[str, set[str]] = {
         "take_parcel",
     },
     "worker": {
+        "is_attached",
         *CHECK_IN,
         *("restored_timeline", "may_have_run"),
         *TIMELINES,

@@ -50,7 +50,9 @@ def test_the_history_verifies_and_last_month_is_ready_for_its_review(
     assert [*times, now] == sorted([*times, now])
     assert all(reason.startswith("Generated: ") and is_published for _, _, reason, is_published in rows)
     oldest, overdue, last = (Period(Period.month_of(now).first - back) for back in (3, 2, 1))
-    assert {kind for at, kind, *_ in rows if Period.month_of(at) == last} == {None, *KINDS}
+    assert {kind for at, kind, *_ in rows if Period.month_of(at) == last} == {None, *KINDS} - {
+        "undecidable"
+    }  # of a mirror
     with operator_context(users["udo"]):
         calendar = sign_offs.Calendar(audit_scope(), now)
         assert [calendar.standing(month).status for month in (oldest, overdue)] == ["signed", "overdue"]

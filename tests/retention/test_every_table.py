@@ -46,6 +46,7 @@ NOT_OF_TENANTS = {
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "epoch", "server_run", "job_name"),
     *("twin_search", "shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
     *("check_round", "control_check", "drill", "probe", "statement"),
+    *("attachment", "intent", "mirror_count", "mirrored_row"),  # only a mirror fills them, and it refuses erasures
 }
 # The product itself writes the rows of these.
 OF_THE_PRODUCT = {

@@ -121,5 +121,5 @@ BEGIN
 END $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.is_attached
-    TO fencewatch_web, fencewatch_keeper, fencewatch_keeping, fencewatch_reconciling;
+    TO fencewatch_web, fencewatch_worker, fencewatch_keeper, fencewatch_keeping, fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.mirror_refusal, fencewatch.mirror_allows_schedule TO fencewatch_reconciling;

@@ -57,8 +57,8 @@ def inventory() -> tuple[Listed, ...]:
     return tuple(sorted(listed, key=_place))
 
 
-def _place(one: Listed) -> tuple[bool, bool, int]:
-    return one.readiness is None, one.facts.is_undeclared, ORDER.index(SideEffect(one.facts.side_effect))
+def _place(one: Listed) -> tuple[bool, int]:
+    return one.readiness is None, ORDER.index(SideEffect(one.facts.side_effect))
 
 
 def _last_drills() -> Mapping[str, LastDrill]:

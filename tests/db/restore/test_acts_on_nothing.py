@@ -68,7 +68,7 @@ def test_only_the_duties_that_stay_inside_or_tell_of_it_run(
     suspend(superuser)
     assert run_all() == {"seal", "count", "publish", "notify"}
     restore()
-    assert run_all() == {task.name for task in TASKS} - {"carry"}  # there is one database
+    assert run_all() == {task.name for task in TASKS} - {"carry", "recover"}  # there is one database, and no mirror
 
 
 @pytest.fixture

@@ -116,7 +116,7 @@ def test_health_doctor_and_metrics_give_the_reason_and_no_other(because: str, ad
 def test_the_metric_and_the_runbook_know_each_reason(ada: Client) -> None:
     (metric,) = (one for one in METRICS if one.name == "suspended")
     runbook = ada.get("/runbooks/database-restored/").text
-    assert len({explain(because) for because in metric.values}) == 5
+    assert len({explain(because) for because in metric.values}) == 6
     assert all(because in runbook for because in metric.values)
 
 

@@ -75,9 +75,10 @@ STAYING = (
     *("audit_entry", "audit_text", "batch", "batch_item", "erasure", "erasure_item", "action_token", "taken_cause"),
     *("report", "report_part", "report_item", "minute_total", "tenant_move", "set_aside", "owed_erasure"),
     *("rollup", "rollup_delta", "cause_rollup", "marker", "worker_release", "one_time_link", "limit_start"),
+    *("intent", "mirror_count", "mirrored_row"),  # only a mirror fills them, and it has no shards
 )
 OF_NO_TENANT = (
-    *("attachment", "intent", "mirror_count", "mirrored_row"),  # a mirror has no shards
+    "attachment",
     *("account_tie", "oidc_identity", "second_factor"),
     *("adoption", "archive_round", "audit_leaf", "audit_publication", "audit_seal", "audit_unsealed", "auth_group"),
     *("auth_group_permissions", "auth_permission", "auth_user", "auth_user_groups", "auth_user_user_permissions"),
