@@ -18,7 +18,7 @@ RAW = {
     "outbox": {"tenant_id", "operation_id"},
     "handler_error": {"text"},
     "task_attempt": {"returned", "traceback"},
-    "provider_reference": {"operation_id", "reference"},
+    "provider_reference": {"operation_id", "reference", "call"},
 }
 
 

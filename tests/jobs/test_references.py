@@ -60,7 +60,7 @@ def test_a_bad_reference_harms_no_effect(
 def test_a_database_that_refuses_the_reference_harms_no_effect(
     tenants: tuple[str, str], superuser: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
-    superuser.execute("REVOKE EXECUTE ON FUNCTION fencewatch.refer FROM fencewatch_worker")
+    superuser.execute("REVOKE EXECUTE ON FUNCTION fencewatch.refer_with_call FROM fencewatch_worker")
     for tenant, handler in zip(tenants, (pay, pay_async), strict=True):
         enqueue(tenant, job=(job := define_and_sync(Target.C, handler, name=handler.__name__)))  # type: ignore[arg-type]
         assert run_once(job) == ClaimOutcome.COMPLETED

@@ -27,6 +27,7 @@ SCHEMAS = {
     9: "8a148e1d",
     10: "7f772159",
     11: FORMATS[3],
+    12: "96f07bc2",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

@@ -17,6 +17,7 @@ class ApiCall:
     is_asked: bool = False  # the handler has called `post`
     is_made: bool = False  # and has awaited it, if it is `async def`
     is_unseen: bool = False  # the handler may have acted without our idempotency key
+    takes_key: bool = True  # False: a preset does not know that the provider deduplicates this call
     stamps: int = 0  # number of `begin` calls
     outcome: Outcome | None = None  # the classifier's verdict on the response
     is_returned: bool = False  # the handler received the response

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from django.db import DatabaseError, InterfaceError
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import FencewatchError, OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.protocol import Claim, Verb, Write
@@ -28,6 +29,7 @@ class References:
     def __init__(self, claim: Claim) -> None:
         self._claim = claim
         self.known: set[str] = set()  # the ids seen so far, which logs must mask
+        self.calls: dict[str, str] = {}  # by id, how to look it up, as JSON; `write` records it with the id
 
     def read(self, *, using: str) -> tuple[str, ...]:
         """Return the provider's ids for the item's effects, from all its claims, newest first."""
@@ -37,6 +39,12 @@ class References:
         self.known.update(found)
         return found
 
+    def read_call(self, *, using: str) -> str | None:
+        """Return, as JSON, how to look up the item's newest effect, or None if no preset has recorded that."""
+        of_item = [self._claim.tenant_id, self._claim.operation_id]
+        found: str | None = fetch_value("SELECT fencewatch.call_of(%s, %s)::text", of_item, using=using)
+        return found
+
     def write(self, reference: object) -> Write:
         """Return the database write that records the provider's id for an effect. Raise NoReference if invalid."""
         if self._claim.target == Target.A:
@@ -44,7 +52,7 @@ class References:
         if not (isinstance(reference, str) and reference.isprintable() and 0 < len(reference) <= CHARS):
             raise NoReference(f"a reference is text of 1 to {CHARS} printable characters.")
         self.known.add(reference)
-        return Write(Verb.REFER, self._claim, reference=reference)
+        return Write(Verb.REFER, self._claim, reference=reference, call=self.calls.get(reference))
 
     @contextmanager
     def only_logged(self) -> Iterator[None]:

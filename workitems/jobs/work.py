@@ -209,7 +209,7 @@ class Work(BaseWork):
         elif self.call.is_unseen:  # from here on the job uses our key, unless the analysis says otherwise
             reach = self.job.reach
             self.call.is_unseen = reach.has_client_before_call if self.call.is_made else not reach.names_key
-        return Write(Verb.BEGIN, self.claim, is_unseen=self.call.is_unseen)
+        return Write(Verb.BEGIN, self.claim, is_unseen=self.call.is_unseen or not self.call.takes_key)
 
     def check_begin(self) -> None:
         """Raise the error that `begin` would raise if this claim may not start an effect now. Write nothing."""

@@ -155,9 +155,9 @@ END $$;
 
 -- Record the provider's id for an item's effect, and return the item's state. This also works after the claim is lost,
 -- when operators need the reference most, but the caller must have held that claim or reconcile run. An item keeps its
--- first ten references. No row: nothing was stored.
-CREATE OR REPLACE FUNCTION fencewatch.refer(
-    of_tenant text, of_operation text, my_fence bigint, my_name text, noted text)
+-- first ten references. `of_call` says how to look this one up, and may be null. No row: nothing was stored.
+CREATE OR REPLACE FUNCTION fencewatch.refer_with_call(
+    of_tenant text, of_operation text, my_fence bigint, my_name text, noted text, of_call jsonb)
 RETURNS SETOF text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off ROWS 1 AS $$
 DECLARE
@@ -187,13 +187,34 @@ BEGIN
             RETURN;
         END IF;
     END IF;
-    INSERT INTO fencewatch.provider_reference (item_id, operation_id, reference, fence)
-    SELECT of_item, of_operation, noted, my_fence
+    INSERT INTO fencewatch.provider_reference AS old (item_id, operation_id, reference, fence, call)
+    SELECT of_item, of_operation, noted, my_fence, of_call
      WHERE (SELECT count(*) FROM fencewatch.provider_reference p WHERE p.item_id = of_item) < 10
-    ON CONFLICT DO NOTHING;
+    ON CONFLICT (item_id, reference) DO UPDATE SET call = excluded.call WHERE old.call IS NULL AND of_call IS NOT NULL;
     RETURN QUERY
     SELECT item_state FROM fencewatch.provider_reference p WHERE p.item_id = of_item AND p.reference = noted;
 END $$;
+
+CREATE OR REPLACE FUNCTION fencewatch.refer(
+    of_tenant text, of_operation text, my_fence bigint, my_name text, noted text)
+RETURNS SETOF text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp ROWS 1 AS $$
+    SELECT fencewatch.refer_with_call(of_tenant, of_operation, my_fence, my_name, noted, NULL)
+$$;
+
+-- Return how to look up the newest reference that was recorded with its call, or null.
+CREATE OR REPLACE FUNCTION fencewatch.call_of(of_tenant text, of_operation text) RETURNS jsonb
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT p.call
+      FROM fencewatch.work_item w
+      JOIN fencewatch.provider_reference p USING (item_id)
+     WHERE w.tenant_id = of_tenant
+       AND w.operation_id = of_operation
+       AND p.call IS NOT NULL
+       AND fencewatch.worker_may(of_tenant)
+     ORDER BY p.at DESC
+     LIMIT 1
+$$;
 
 -- List an item's provider references, newest first, for a reconciler to look up.
 CREATE OR REPLACE FUNCTION fencewatch.references_of(of_tenant text, of_operation text) RETURNS SETOF text

@@ -375,10 +375,10 @@ RETURNING mine.place, w.state;
 -- the result if nothing was stored.
 SELECT mine.place, noted.state
   FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
-              %(references)s::text[])
-       WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, reference, place)
- CROSS JOIN LATERAL fencewatch.refer(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner, mine.reference)
-       AS noted (state);
+              %(references)s::text[], %(calls)s::text[])
+       WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, reference, call, place)
+ CROSS JOIN LATERAL fencewatch.refer_with_call(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner,
+                                               mine.reference, mine.call::jsonb) AS noted (state);
 
 -- name: withdraw
 -- Withdraw the effect stamps of claims that certainly did nothing (providers.sql).

@@ -55,6 +55,7 @@ class Write:
     reference: str = ""  # refer
     seconds: float = 0  # defer: until the item is due again; extend: until the lease ends
     is_unseen: bool = False  # begin: the handler may act without our idempotency key
+    call: str | None = None  # refer: how to look the reference up, as JSON
 
 
 def send(writes: Sequence[Write], *, using: str, waits: bool = True) -> list[State | None]:
@@ -152,5 +153,8 @@ _MORE: dict[str, Callable[[Sequence[Write]], dict[str, list[Any]]]] = {
         "waiting": [write.waiting for write in group],
         "away": [write.away for write in group],
     },
-    "refer": lambda group: {"references": [write.reference for write in group]},
+    "refer": lambda group: {
+        "references": [write.reference for write in group],
+        "calls": [write.call for write in group],
+    },
 }

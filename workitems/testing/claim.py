@@ -64,6 +64,7 @@ class InlineWork(Work):
                 item.effect_attempt, item.effect_system, item.first_effect_at = self._stamp_before
             case Verb.REFER if write.reference not in item.references:
                 item.references.insert(0, write.reference)
+                item.call = write.call or item.call
             case Verb.DEFER:
                 item.state, item.outcome_code = State.QUEUED, write.outcome_code
                 item.pending_since = item.pending_since or (clock() if write.outcome_code == PENDING else None)
@@ -161,6 +162,8 @@ class _Connection:
                 pass
             case ["note_error"]:
                 self._item.errors.append(list(parameters[4:6]))
+            case ["call_of"]:
+                self._rows = [(self._item.call,)]
             case ["was_redriven"] | ["known_effects"]:
                 self._rows = []
             case ["apply_early_webhook"]:

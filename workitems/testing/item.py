@@ -66,6 +66,7 @@ class Item:
     first_effect_at: float | None = None
     pending_since: float | None = None
     references: list[str] = field(default_factory=list)  # newest first
+    call: str | None = None  # how to look up the newest of them
     errors: list[list[str]] = field(default_factory=list)  # the kind and the text of each
 
     @classmethod

@@ -5,16 +5,17 @@ from contextlib import suppress
 from enum import StrEnum
 from time import sleep
 
-from django.db import InterfaceError, OperationalError, connections
+from django.db import DatabaseError, InterfaceError, OperationalError, connections
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.statements import is_cut_off
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.work import Work
-from fencewatch.workitems.protocol import Verb, Write
+from fencewatch.workitems.protocol import Verb, Write, providers
+from fencewatch.workitems.states import PENDING
 from fencewatch.workitems.telemetry import traces
-from fencewatch.workitems.worker import failures, late_reports, provider_steps
+from fencewatch.workitems.worker import failures, late_reports
 
 log = logging.getLogger(__name__)
 
@@ -64,9 +65,21 @@ def write(work: Work, last: Write) -> ClaimOutcome:
             sleep(pause)
         else:
             failures.report(work, last, state)
-            provider_steps.apply_early_webhook(last, work)
+            apply_early_webhook(last, work)
             return ends_as(last)
     return ClaimOutcome.LEFT
+
+
+def apply_early_webhook(last: Write, work: Work) -> None:
+    """If the write `last` left the item pending or unknown, apply any stored webhook that is waiting for the item."""
+    if work.job.api is None and not work.noted.known:
+        return
+    # A webhook is stored if it arrives before the provider's id for its item is known.
+    if last.verb == Verb.PARK or last.outcome_code == PENDING:
+        try:
+            providers.apply_early_webhook(work.claim, using=work.using)
+        except (DatabaseError, InterfaceError) as error:  # the next poll tries again
+            log.warning("could not check for an early webhook of %s", show(work.claim.op_digest), exc_info=error)
 
 
 def write_late(work: Work) -> None:

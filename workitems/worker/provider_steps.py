@@ -10,7 +10,7 @@ from fencewatch.workitems.jobs import pauses
 from fencewatch.workitems.jobs.definition import PENDING_FOR
 from fencewatch.workitems.jobs.reconcile import Answer, earlier_effect_possible, may_send_again
 from fencewatch.workitems.jobs.work import Work, is_code
-from fencewatch.workitems.protocol import Verb, Write, providers
+from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import PENDING, RATE_LIMITED, Target
 
 log = logging.getLogger(__name__)
@@ -133,15 +133,3 @@ def pending(work: Work) -> Write:
 def rate_limited(work: Work) -> Write:
     """Return the write that defers the item for as long as the provider asked, without costing an attempt."""
     return Write(Verb.DEFER, work.claim, RATE_LIMITED, seconds=work.call.retry_after or 0)
-
-
-def apply_early_webhook(last: Write, work: Work) -> None:
-    """If the write `last` left the item pending or unknown, apply any stored webhook that is waiting for the item."""
-    if work.job.api is None and not work.noted.known:
-        return
-    # A webhook is stored if it arrives before the provider's id for its item is known.
-    if last.verb == Verb.PARK or last.outcome_code == PENDING:
-        try:
-            providers.apply_early_webhook(work.claim, using=work.using)
-        except (DatabaseError, InterfaceError) as error:  # the next poll tries again
-            log.warning("could not check for an early webhook of %s", show(work.claim.op_digest), exc_info=error)

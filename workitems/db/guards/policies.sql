@@ -169,7 +169,8 @@ GRANT EXECUTE ON FUNCTION fencewatch.enqueue(text, text, bytea, text, text, time
     fencewatch.note(text, text, bigint, text, text, text, jsonb), fencewatch.tombstone_of(text, text),
     fencewatch.note_rejected(text, text, bigint, text, text, text) TO fencewatch_worker;
 GRANT EXECUTE ON FUNCTION fencewatch.note_error(text, text, bigint, text, text, text),
-    fencewatch.refer(text, text, bigint, text, text), fencewatch.references_of(text, text)
+    fencewatch.refer(text, text, bigint, text, text), fencewatch.references_of(text, text),
+    fencewatch.refer_with_call(text, text, bigint, text, text, jsonb), fencewatch.call_of(text, text)
     TO fencewatch_worker, fencewatch_reconciler;
 
 GRANT SELECT ON work_item, job_type TO fencewatch_keeping;

@@ -2,8 +2,8 @@
 
 import inspect
 import re
-from collections.abc import Awaitable, Callable, Collection, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Collection
+from contextlib import suppress
 from datetime import timedelta
 from functools import cached_property, partial
 from typing import Any
@@ -16,13 +16,13 @@ from fencewatch.workitems.jobs.classification import classifier
 from fencewatch.workitems.jobs.classification.outcome import Classifier, Outcome
 from fencewatch.workitems.jobs.classification.sdk import reply_of_error, reply_of_result
 from fencewatch.workitems.jobs.definition import PENDING_FOR, KeyRecord
-from fencewatch.workitems.jobs.http_request import MAX_REPLY_BYTES, Exchange, error_of, judge, request_of, with_key
-from fencewatch.workitems.jobs.providers.api_lookup import LookUp, Path, Reader, reference_of
+from fencewatch.workitems.jobs.http_request import MAX_REPLY_BYTES, Exchange, judge, request_of, with_key
+from fencewatch.workitems.jobs.providers.api_lookup import LookUp, Path, Reader
+from fencewatch.workitems.jobs.providers.call_result import named_reference
+from fencewatch.workitems.jobs.providers.single_call import Got, once, once_async
 from fencewatch.workitems.jobs.targets.idempotent_api import FINAL, KEY_HEADER, async_http, http, refuse_final
 from fencewatch.workitems.jobs.targets.sent_once import refuse_repeats
 from fencewatch.workitems.jobs.work import Work
-
-type _Got = tuple[httpx.Response, Exception | None]  # a response, and the SDK exception that carried it
 
 
 class Api:
@@ -101,7 +101,7 @@ class Api:
         finish.
         """
 
-        def call() -> _Got:
+        def call() -> Got:
             exchange = self._exchange(work, self.client, method, url, {"json": json, **options})
             with work.effect(), exchange.noting_unsent(work):
                 reply = exchange.send(self.client)
@@ -110,12 +110,12 @@ class Api:
                     reply = self._created(work, reply, self.get(created))
             return reply, None
 
-        return _once(work, call)
+        return once(work, call)
 
     async def send_async(self, work: Any, method: str, url: str, json: Any, **options: Any) -> httpx.Response:
         """Send the request of `work.post` for an `async def` handler. See `send`."""
 
-        async def call() -> _Got:
+        async def call() -> Got:
             client = self.async_client
             exchange = self._exchange(work.sync, client, method, url, {"json": json, **options})
             async with work.effect():
@@ -127,12 +127,12 @@ class Api:
                     reply = self._created(work.sync, reply, await fetch.send_async(client))
             return reply, None
 
-        return await _once_async(work, call)
+        return await once_async(work, call)
 
     def call_sdk(self, work: Work, function: Callable[[str], Any]) -> httpx.Response:
         """Run the `function` that a handler gave to `work.call_sdk`, and return the provider's response. See `send`."""
 
-        def call() -> _Got:
+        def call() -> Got:
             self._refuse_keyless(function)
             with work.effect():
                 try:
@@ -141,12 +141,12 @@ class Api:
                     return self._of_sdk(work, None, error), error
                 return self._of_sdk(work, result, None), None
 
-        return _once(work, call)
+        return once(work, call)
 
     async def call_sdk_async(self, work: Any, function: Callable[[str], Any]) -> httpx.Response:
         """Run the `function` that an `async def` handler gave to `work.call_sdk`. See `call_sdk`."""
 
-        async def call() -> _Got:
+        async def call() -> Got:
             self._refuse_keyless(function)
             async with work.effect():
                 try:
@@ -156,7 +156,7 @@ class Api:
                     return self._of_sdk(work.sync, None, error), error
                 return self._of_sdk(work.sync, result, None), None
 
-        return await _once_async(work, call)
+        return await once_async(work, call)
 
     def _exchange(self, work: Work, client: Any, method: str, url: str, options: dict[str, Any]) -> Exchange:
         """Build and validate a handler's HTTP request without sending it, so that mistakes surface before `begin`."""
@@ -204,73 +204,10 @@ class Api:
 
     def _created(self, work: Work, reply: httpx.Response, fetched: httpx.Response) -> httpx.Response:
         outcome = judge(fetched, self.classify, work)
-        if not fetched.is_success or outcome.kind == "doubt" or outcome.reference != _reference(work, reply):
+        if not fetched.is_success or outcome.kind == "doubt" or outcome.reference != named_reference(work, reply):
             return reply
         work.call.outcome = outcome
         return fetched
-
-
-def _once(work: Work, call: Callable[[], _Got]) -> httpx.Response:
-    """Send a job's API request by running `call`, unless a lookup found its effect. Return the successful response."""
-    with _only_call(work) as reply:
-        if reply is None:
-            reply, cause = call()
-            if reference := _reference(work, reply):
-                work.refer_to(reference)
-            _raise_unless_success(work, reply, cause)
-        work.call.is_returned = True
-        if work.job.reach.clients:  # the rest of the handler may act without our idempotency key
-            work.begin()
-        return reply
-
-
-async def _once_async(work: Any, call: Callable[[], Awaitable[_Got]]) -> httpx.Response:
-    with _only_call(work.sync) as reply:
-        if reply is None:
-            reply, cause = await call()
-            if reference := _reference(work.sync, reply):
-                await work.refer_to(reference)
-            _raise_unless_success(work.sync, reply, cause)
-        work.sync.call.is_returned = True
-        if work.sync.job.reach.clients:
-            await work.begin()
-        return reply
-
-
-def _raise_unless_success(work: Work, reply: httpx.Response, cause: Exception | None) -> None:
-    """Raise Terminal or InDoubt unless the provider's response is a success.
-
-    Some handlers inspect the response and raise Terminal themselves. For such a handler, a 2xx response that reports a
-    failure raises nothing here. The error is raised after the handler returns.
-    """
-    call = work.call
-    assert call.outcome is not None
-    if _knows_status(work, reply, call.outcome):
-        call.outcome = Outcome.succeeded(reference=call.outcome.reference)
-    call.error = error_of(call.outcome)
-    if call.error is None:
-        return
-    is_readable = reply.is_success and call.outcome.kind != "pending" and classifier.json_of(reply) is not None
-    if not (is_readable and work.job.reach.judges_reply):
-        raise call.error from cause
-
-
-def _knows_status(work: Work, reply: httpx.Response, outcome: Outcome) -> bool:
-    """Return whether the handler interprets this response's `status` itself, so that the default classifier is ignored.
-
-    This is assumed if the handler's code contains that status as a string and can raise Terminal after its API call.
-    """
-    reach = work.job.reach
-    if not reach.judges_reply or "classify" in work.job.api.usage or outcome.kind in ("succeeded", "refused"):
-        return False
-    body = classifier.json_of(reply) if reply.is_success else None
-    word = str(classifier.at(body, "status") or classifier.at(body, "state")).lower()
-    return word in reach.words and (outcome.code == "unknown_status" or word in ("approved", "created", "open"))
-
-
-def _reference(work: Work, reply: httpx.Response) -> str | None:
-    named = work.call.outcome.reference if work.call.outcome else None
-    return reference_of(reply) if named is None else named  # an empty reference means: record none
 
 
 def _check(base_url: str, *, look_up: object, classify: object, pending_for: object, max_reply_bytes: object) -> None:
@@ -292,23 +229,3 @@ def _name(given: Any) -> str | None:
         return given
     function = getattr(given, "func", given)
     return str(getattr(function, "__name__", type(function).__name__))
-
-
-@contextmanager
-def _only_call(work: Work) -> Iterator[httpx.Response | None]:
-    """Wrap the job's single API call, and record any error so that the handler cannot swallow it.
-
-    Yield the response of a lookup that found the call already done, or None. Raise BadHandler on a second call.
-    """
-    call = work.call
-    try:
-        if call.is_made:
-            raise BadHandler(
-                "a job calls its API once, because the API would drop a second call with the same key. Enqueue another"
-                " job for it."
-            )
-        call.is_made = True
-        yield call.found
-    except Exception as error:
-        call.error = error
-        raise
