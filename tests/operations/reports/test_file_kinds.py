@@ -93,6 +93,7 @@ def test_a_line_in_windows_1252_may_come_late(first: str) -> None:
         "a YAML file": b"payouts:\n  - key: op-1\n    status: paid\n",
         "a YAML or TOML file": b'[payout]\nkey = "op-1"\nstatus = "paid"\n',
         "JSON with other text before it": b'// payouts\n{"key": "op-1"}\n{"key": "op-2"}\n',
+        "JSON with other text": b'```json\n{\n  "data": [\n    {\n      "key": "op-1"\n    }\n  ]\n}\n```\n',
         "a Markdown table": b"| key | status |\n|---|:---:|\n| op-1 | paid |\n",
         "a table as psql": b" key  | status\n------+-------\n op-1 | paid\n(1 row)\n",
         "columns of fixed width": b"Key     Amount\nop-1     1,00\nop-2    12,00\n",

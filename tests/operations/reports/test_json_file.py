@@ -39,11 +39,51 @@ def fields(table: Table) -> list[list[str]]:
         [{"payments": [ONE, TWO], "cursor": "c1"}, {}],
         [{"id": "batch-7", "columns": ["id", "status"], "refunds": [], "items": [ONE, TWO]}],
         [{"status": "success", "request_id": "r1", "data": [ONE]}, {"request_id": "r2", "data": [TWO]}],
+        [{"Data": {"Transaction": [ONE, TWO]}, "Links": {"Self": "/transactions"}, "Meta": {"TotalPages": 1}}],
+        [{"notes": [], "report": {"period": {"days": 1}, "day": {"payments": [ONE, TWO]}}}],
+        [{"account": {"owners": [{"name": "Ada"}]}, "data": [ONE, TWO]}],
     ],
 )
 def test_each_shape_of_a_whole_list_gives_the_same_table(values: list[Any], indent: int | None) -> None:
     table = opened(*values, indent=indent)
     assert (table.headings, fields(table), table.notes.partial) == (["id", "status"], BOTH, "")
+
+
+BOOKED, PENDING = [{"id": "a"}, {"id": "b"}], [{"id": "c"}]
+LISTS = {"booked": BOOKED, "pending": PENDING}
+
+
+@pytest.mark.parametrize("limit", [json_values.MAX_VALUE_CHARS, 60])
+@pytest.mark.parametrize(
+    "values",
+    [
+        [LISTS],
+        [{"transactions": LISTS}],
+        [{"transactions": {"pending": PENDING, "information": [], "booked": BOOKED, "_links": {"account": "/1"}}}],
+        [{"notes": [], "account": {"iban": "DE11"}, "transactions": LISTS}],
+        [{"balances": [{"balanceType": "expected"}], "cardTransactions": LISTS}],
+        [{"result": {"accountReport": {"transactions": LISTS}}}],
+        [{"transactions": {"booked": [], "pending": PENDING}}, {"transactions": {"booked": BOOKED, "pending": []}}],
+        [[{"id": "1", "transactions": {"booked": BOOKED}}, {"id": "2", "transactions": {"pending": PENDING}}]],
+        [{"accounts": [{"id": "1", "transactions": {"booked": []}}, {"id": "2", "transactions": LISTS}]}],
+    ],
+)
+def test_each_line_of_a_banks_lists_is_a_row_with_the_lists_name_as_its_status(
+    monkeypatch: pytest.MonkeyPatch, values: list[Any], limit: int
+) -> None:
+    monkeypatch.setattr(json_values, "MAX_VALUE_CHARS", limit)
+    table = opened(*values)
+    assert (table.headings, table.notes.partial) == (["id", "status"], "")
+    assert sorted(fields(table)) == [["a", "booked"], ["b", "booked"], ["c", "pending"]]
+
+
+def test_only_a_booked_line_keeps_a_status_of_its_own() -> None:
+    table = opened({"transactions": {"booked": [TWO], "pending": [ONE]}})
+    assert fields(table) == [["tr_2", "failed"], ["tr_1", "pending"]]
+
+
+def test_a_link_beside_a_banks_lists_shows_that_more_follow() -> None:
+    assert "more follow" in opened({"transactions": {**LISTS, "_links": {"next": {"href": "/2"}}}}).notes.partial
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
@@ -157,6 +197,8 @@ def test_of_too_many_columns_the_innermost_are_left_out() -> None:
         ('[["id"], ["tr_1"]]', "a value that is no object"),
         ('{"data": [{"id": 1}, null]}', "a value that is no object"),
         ('{"data": [], "has_more": false}', "its list is empty"),
+        ('{"transactions": {"booked": [], "pending": []}}', "its list is empty"),
+        ('{"payments": [{"id": 1}], "transactions": {"booked": [{"id": 2}]}}', "more than one list"),
         ('{"payments": [{"id": 1}],\n"refunds": [{"id": 2}]}', "“payments”, and “refunds” in line 2"),
         ('{"data": [{"id": 1}]}\n{"id": 2}', "line 2 has no list"),
         pytest.param('{"a":' * 21 + "1" + "}" * 21, "more than 20 levels", id="deep"),

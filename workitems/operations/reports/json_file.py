@@ -19,16 +19,18 @@ from fencewatch.workitems.operations.reports.json_values import (
 from fencewatch.workitems.operations.reports.table import MAX_COLUMNS, MAX_LINES, BadFile, Notes, Row, Table
 
 MAX_PAGE_FIELDS = 200_000  # fields outside the row lists, across all pages
+SEARCH_DEPTH = 6  # levels searched for a list by looking ahead, each of which decodes the text once more
 
 # These match names in lower case and without `_` and `-`, unless they say otherwise.
-_BESIDE = re.compile(r"links|linked|included|errors|warnings|meta|metadata")  # never the payments
+_BESIDE = re.compile(r"links|linked|included|errors|warnings|meta|metadata|balances")  # never the payments
 _WRAPPER = re.compile(r"embedded|data|results?|response|body|payload")
+_BY_STATUS = ("booked", "pending", "information")  # open banking divides one list into these
 _PAGING = re.compile(r"hasmore|hasnext\w*|next(page\w*|cursor|token|link)?|cursor|total(pages|items|count)|pagination")
 _ID = re.compile(
     r"(?i:(?!request|debug|trace)(.*[_ -])?(s?id|uuid|key|ref|reference))|(?!request).*[a-z](Id|Key|Reference)"
 )
 _NEXT = re.compile(
-    r"(.*\.)?(hasmore|hasnext\w*|more|cursor|after|continuationtoken"
+    r"(.*\.)?(hasmore|hasnext\w*|more|cursor|after|continuation(token|key)"
     r"|next(page\w*|cursor|token|link|url|uri)?(\.href|\.url|\.after)?)"
 )
 _PREVIOUS = re.compile(r"(.*\.)?(hasprev\w*|cursors\.before|prev(ious)?(page\w*|cursor|link|url|uri)?(\.href|\.url)?)")
@@ -86,26 +88,54 @@ def _plain(name: str) -> str:
     return name.lower().replace("_", "").replace("-", "")
 
 
-def _holds_list(members: Object) -> bool:
-    return any(
-        (isinstance(value, list) and not _BESIDE.fullmatch(_plain(name)) and (not value or isinstance(value[0], tuple)))
-        or (isinstance(value, tuple) and _WRAPPER.fullmatch(_plain(name)) and _holds_list(value))
-        for name, value in members
-    )
+def _lists_in(members: Object, *, anywhere: bool, depth: int = 1) -> Iterator[tuple[str, list[Value]]]:
+    """Yield the plain name and the content of each list in an object that may hold rows, also of empty ones.
+
+    Inner objects are searched if they have a wrapper's name, such as `data`, or with `anywhere`.
+    """
+    for name, value in members:
+        if type(value) is str or _BESIDE.fullmatch(plain := _plain(name)):
+            continue
+        if isinstance(value, list) and (not value or isinstance(value[0], tuple)):
+            yield plain, value
+        elif isinstance(value, tuple) and depth <= MAX_DEPTH and (anywhere or _WRAPPER.fullmatch(plain)):
+            yield from _lists_in(value, anywhere=anywhere, depth=depth + 1)
+
+
+def _has_rows(value: Value, *, anywhere: bool) -> bool:
+    return isinstance(value, tuple) and any(rows for _, rows in _lists_in(value, anywhere=anywhere))
+
+
+def _has_bookings(value: Value) -> bool:
+    """Return whether a JSON value is a bank's account with its `booked` or `pending` lines, at any depth."""
+    if not isinstance(value, tuple) or any(_plain(name) == "amount" for name, _ in value):
+        return False
+    return any(name in ("booked", "pending") for name, _ in _lists_in(value, anywhere=True))
 
 
 def _is_page(value: Value, *, is_alone: bool) -> bool:
     """Return whether a JSON object is a page of a paginated API response, rather than a single payment.
 
     Both may contain a list, such as a payment's refunds. Without pagination fields, the object is a payment if it has
-    an amount, or if it has an id and is not the file's only object (`is_alone`).
+    an amount, or if it has an id and is not the file's only object (`is_alone`) with that list near its top.
     """
-    if not isinstance(value, tuple) or not _holds_list(value):
+    if not isinstance(value, tuple):
         return False
-    names = [name for name, _ in value]
-    if any(_PAGING.fullmatch(_plain(name)) for name in names):
+    if _has_bookings(value):
         return True
-    return "amount" not in map(_plain, names) and (is_alone or not any(map(_ID.fullmatch, names)))
+    names = [name for name, _ in value]
+    has_amount, has_id = "amount" in map(_plain, names), any(map(_ID.fullmatch, names))
+    if not any(_lists_in(value, anywhere=False)):
+        return is_alone and not has_amount and not has_id and _has_rows(value, anywhere=True)
+    return any(_PAGING.fullmatch(_plain(name)) for name in names) or (not has_amount and (is_alone or not has_id))
+
+
+def _with_status(rows: _Rows, status: str) -> _Rows:
+    """Give the lines of a bank's list its name as their status. Only a booked line keeps a status of its own."""
+    for fields in rows[1]:
+        if status != "booked" or not fields.get("status"):
+            fields["status"] = status
+    return rows
 
 
 class _Reader:
@@ -120,6 +150,7 @@ class _Reader:
         self._first: dict[str, str] = {}  # the first page's fields outside its list
         self._last: dict[str, str] = {}
         self._has_error = False
+        self._is_deep = False  # true if the first page has no rows at its top or in a wrapper
 
     def rows(self) -> Iterator[_Rows]:
         values, has_pages = self._values, None
@@ -154,6 +185,7 @@ class _Reader:
     def _begins_with_page(self, *, in_list: bool) -> bool:
         try:
             value, is_last = self._values.look()
+            self._is_deep = not _has_rows(value, anywhere=False)
             return _is_page(value, is_alone=is_last and not in_list)
         except TooLarge:
             return True
@@ -198,18 +230,41 @@ class _Reader:
         for key in values.members():
             name, first = above + key, values.peek()
             self._count_page_field()
-            if first == "{" and _WRAPPER.fullmatch(_plain(key)):
+            is_beside = _BESIDE.fullmatch(_plain(key))
+            if first == "{" and not is_beside and (_WRAPPER.fullmatch(_plain(key)) or self._may_hold_rows(depth)):
                 yield from self._lists(f"{name}.", beside, depth + 1)
-            elif first == "[" and not _BESIDE.fullmatch(_plain(key)):
-                for each in values.each("]"):
-                    if each == "{" or name == self._list:
-                        self._choose(name)
-                        yield self._take(in_list=True)
-                    else:
-                        self._count_page_field()
-                        values.take()
+            elif first == "[" and not is_beside:
+                yield from self._list_at(above, key, beside, depth)
             else:  # flatten at once, since many large objects would exhaust memory
                 beside += self._of_pages.fields(((name, values.take()),), values.line()).items()
+
+    def _list_at(self, above: str, key: str, beside: list[tuple[str, Value]], depth: int) -> Iterator[_Rows]:
+        """Yield report rows from the next JSON list. If it lists accounts, the rows are the lines of each."""
+        values, status = self._values, _plain(key) if _plain(key) in _BY_STATUS else ""
+        name, has_accounts = above + ("booked" if status else key), None
+        for each in values.each("]"):
+            if has_accounts is None:
+                has_accounts = each == "{" and not status and depth <= SEARCH_DEPTH and _has_bookings(values.look()[0])
+            if has_accounts and each == "{":
+                self._count_page_field()
+                yield from self._lists(f"{name}.", beside, depth + 1)
+            elif each == "{" or name == self._list:
+                self._choose(name)
+                rows = self._take(in_list=True)
+                yield _with_status(rows, status) if status else rows
+            else:
+                self._count_page_field()
+                values.take()
+
+    def _may_hold_rows(self, depth: int) -> bool:
+        """Return whether to search the next JSON object for the list, although its name is not a wrapper's."""
+        if depth > SEARCH_DEPTH:
+            return False
+        try:
+            value, _ = self._values.look()
+        except TooLarge:
+            return True
+        return _has_bookings(value) or (self._is_deep and _has_rows(value, anywhere=True))
 
     def _choose(self, name: str) -> None:
         if self._list not in ("", name):

@@ -37,7 +37,7 @@ _TEXT = {
     r"^[+ ]?-{2,}+\+[-+]++$|^[┌╭┏╔][─━═]|\A-\[ RECORD 1 \]": "a table as psql or another program prints it",
     r"\A(?:#.*\n|\n)*+(?:%YAML|(?:---\n)?(?:[\w\"-]++:\n *+)?- ++[\w\"]++:\s"
     r"|---\n\w++:\s|\w++:\n ++\w++:\s)": "a YAML file",
-    r'^\{ ?"[^"\n]++" ?:.*+\n(?:\{ ?"|\Z|```)': "JSON with other text before it",
+    r'^\{ ?"[^"\n]++" ?:.*+\n(?:\{ ?"|\Z|```)|^ *+\{\n ++"[^"\n]++" ?:': "JSON with other text before it",
     r"\A(?:--.*\n|\n)*+(?:INSERT INTO|CREATE TABLE|SET \w++ =) ": "an SQL dump",
 }
 _CONTROL = re.compile(r"[\0-\x08\x0e-\x19\x1c-\x1f]")
