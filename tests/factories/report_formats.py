@@ -103,6 +103,15 @@ def transaction(end_to_end_id: str, more: str = "") -> str:
     return f"<TxDtls><Refs><EndToEndId>{escape(end_to_end_id)}</EndToEndId></Refs>{more}</TxDtls>"
 
 
+def iso_code(family: str, sub_family: str) -> str:
+    codes = f"<Cd>PMNT</Cd><Fmly><Cd>{family}</Cd><SubFmlyCd>{sub_family}</SubFmlyCd></Fmly>"
+    return f"<BkTxCd><Domn>{codes}</Domn></BkTxCd>"
+
+
+def own_code(code: str) -> str:
+    return f"<BkTxCd><Prtry><Cd>{code}</Cd><Issr>DK</Issr></Prtry></BkTxCd>"
+
+
 def entry(
     *transactions: str,
     amount: str = "18.40",

@@ -11,7 +11,13 @@ from django.core.management.base import CommandError
 
 from fencewatch.dashboard.management.caller import AUTH_HELP, FILE_HELP, Caller, tenant_digest
 from fencewatch.dashboard.pages.reports.findings import findings_of
-from fencewatch.dashboard.pages.reports.preview import first_lines, reading_of, skipped_of, why_not_absent
+from fencewatch.dashboard.pages.reports.preview import (
+    first_lines,
+    reading_of,
+    skipped_of,
+    why_not_absent,
+    why_not_understood,
+)
 from fencewatch.dashboard.people.access import TooSlow
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.models import Report
@@ -61,6 +67,8 @@ class Command(PlainCommand):
                     report = comparison.keep(
                         file, described, job_type=options["job_type"], tenant=tenant, rows=spooled(spool)
                     )
+                    if report is not None:  # the stored description has what was learned from the items
+                        described = comparison.description_of(report) or described
                     columns = comparison.remembered(options["job_type"], described)
                 if report is None:
                     raise CommandError(refusal_message("not_permitted"))
@@ -81,6 +89,9 @@ class Command(PlainCommand):
             raise CommandError("this file is no longer kept. Run the command again.")
         self._print_reading(kept, described)
         self.stdout.write("\n".join(f"{one.count:>8,}  {one.title}. {one.meaning}" for one in found))
+        if any(one.code == "no_meaning" for one in found):
+            for doubt in why_not_understood(kept, described):
+                self.stdout.write(f"{'':10}{doubt} {settings.URL}/reports/{report}/?columns=change")
         if any(one.code == "not_covered" for one in found):
             self.stdout.write(
                 "\n".join(f"{'':10}{doubt}" for doubt in why_not_absent(kept, described, flag="--complete"))

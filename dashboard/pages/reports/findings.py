@@ -63,7 +63,7 @@ FINDINGS = (
     ),
     Finding(
         code="no_meaning",
-        title="A status that proves nothing",
+        title="A status, type or sign that proves nothing",
         meaning="Such as “pending”, a fee, or a status that is new in this file. No verdict.",
         colour="unknown",
     ),

@@ -11,7 +11,13 @@ from fencewatch.dashboard.pages.audit.forms import MomentField
 from fencewatch.dashboard.pages.reports.preview import KIND_WORDS, MEANING_WORDS
 from fencewatch.dashboard.people.access import Tenant
 from fencewatch.dashboard.templating import Form
-from fencewatch.workitems.operations.reports.columns import Columns, guessed, guessed_kinds, hash_of_value
+from fencewatch.workitems.operations.reports.columns import (
+    Columns,
+    guessed,
+    guessed_kinds,
+    hash_of_value,
+    learned_kinds,
+)
 from fencewatch.workitems.operations.reports.lines import Covered
 from fencewatch.workitems.operations.reports.provider_file import ENCODINGS, Described
 from fencewatch.workitems.operations.reports.timestamps import YEARS, moment_of
@@ -19,6 +25,7 @@ from fencewatch.workitems.operations.reports.words import meaning_of
 
 NUMBERED = ("key", "status", "kind", "amount", "side", "time")
 NOT_CHOSEN = "-1"  # the status field's value until the user picks a column or "None"
+LEARNED = "as succeeded items have"
 ORDER_NEEDED = "Day and month could be swapped in this file. Say which comes first."
 
 
@@ -112,8 +119,10 @@ class ColumnsForm(Form):
             first_choice = columns.meanings.get(hash_of_value(value)) or meaning_of(value, self.status_name)
             self._ask(name, value, {"": "Choose …", **MEANING_WORDS}, first_choice)
         kinds = {} if columns.kind is None else {**guessed_kinds(described, columns.kind), **columns.kinds}
+        learned = {} if columns.kind is None else learned_kinds(described, columns.kind)
         for name, value in self._kinds.items():
             self._ask(name, value, KIND_WORDS, kinds[hash_of_value(value)])
+            fields[name].hint = LEARNED if hash_of_value(value) in learned else ""
 
     @property
     def status_name(self) -> str:

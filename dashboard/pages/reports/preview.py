@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from fencewatch.workitems.models import Report
 from fencewatch.workitems.operations.reports.amounts import MINUS, ZERO
-from fencewatch.workitems.operations.reports.columns import Columns, hash_of_value, lines_of
+from fencewatch.workitems.operations.reports.columns import Columns, hash_of_value, kind_in, lines_of
 from fencewatch.workitems.operations.reports.provider_file import Described
 from fencewatch.workitems.operations.reports.timestamps import DAY, in_time
 
@@ -27,6 +27,11 @@ _SIGN_WORDS = {
     MINUS: "A payment has a minus, or is a debit.",
     ZERO: "It is not certain whether a payment has a minus here: choose the sign of a payment, or correct it.",
 }
+SIGN_NEEDED = (
+    "The items that succeeded do not confirm whether a payment is a debit or a credit in this file, so a line may be"
+    " money that came back. Choose the sign under “Debit, credit and minus”."
+)
+TYPE_NEEDED = "A line of unknown type may be a return or a fee. Look up these types, and say what each means:"
 _NOT_COVERED = (
     "Their last try is not well inside the time that the file covers, the file lists no payment of their tenant, or the"
     " try may be missing from a complete file too, for example because it is pending."
@@ -105,6 +110,17 @@ def skipped_of(described: Described) -> str:
     listed = [f"{_lines(numbers)} ({why})" if numbers != ["0"] else why for why, numbers in by_reason.items()]
     more = described.skipped_count - len(described.skipped)
     return f"Skipped: {'; '.join(listed)}{f'; and {more:,} more' if more else ''}."
+
+
+def why_not_understood(report: Report, described: Described) -> list[str]:
+    """Return what the user must declare about a provider's report before all its lines can give verdicts."""
+    columns, doubts = Columns(**(report.chosen or {})), []
+    values = () if columns.kind is None else described.values[columns.kind] or ()
+    if unknown := [one or "(empty)" for one in values if kind_in(described, columns, one) == "not_known"]:
+        doubts.append(f"{TYPE_NEEDED} {', '.join(unknown)}.")
+    if (report.basis or {}).get("sign") == ZERO:
+        doubts.append(SIGN_NEEDED)
+    return doubts
 
 
 def why_not_absent(report: Report, described: Described, *, flag: str = "") -> list[str]:

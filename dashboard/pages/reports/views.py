@@ -19,7 +19,13 @@ from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
 from fencewatch.dashboard.pages.reports.findings import FINDINGS, findings_of, list_of
 from fencewatch.dashboard.pages.reports.forms import ORDER_NEEDED, ColumnsForm, FileForm, sent_form
-from fencewatch.dashboard.pages.reports.preview import first_lines, reading_of, skipped_of, why_not_absent
+from fencewatch.dashboard.pages.reports.preview import (
+    first_lines,
+    reading_of,
+    skipped_of,
+    why_not_absent,
+    why_not_understood,
+)
 from fencewatch.dashboard.pages.reports.tables import SampleTable, UnderstoodTable
 from fencewatch.dashboard.people.access import Person, PersonRequest, operator_context, operator_view
 from fencewatch.dashboard.people.signed_out import signed_out
@@ -130,6 +136,8 @@ def _send(request: HttpRequest) -> HttpResponseBase:
             return _files(request, form, str(refused), status=422)
         with _context(request, writes=True):
             report = comparison.keep(sent, described, job_type=asked["type"], tenant=tenant, rows=spooled(spool))
+            if report is not None:  # the stored description has what was learned from the items
+                described = comparison.description_of(report) or described
             columns = comparison.remembered(asked["type"], described)
         if report is None:
             return _files(request, form, NOT_PERMITTED, status=403)
@@ -156,7 +164,7 @@ def _choose(request: HttpRequest, report: UUID) -> HttpResponseBase:
             comparison.copy_to(copy, report)
         try:
             lines = read(copy, described, form.chosen)
-        except BadFile:  # the stored file expired while it was being copied
+        except BadFile:  # the stored file expired while it was being copied, or dates from before an upgrade
             return _file(request, report, form=form, fault=GONE, status=409)
         if len(lines.date_orders) > 1:
             form.add_error("date_order", ORDER_NEEDED)
@@ -192,6 +200,7 @@ def _file(
         found_so = findings_of(report)
         context |= {"findings": found_so, "proven": sum(one.proven for one in found_so)}
         context |= {"reading": reading_of(found, described), "table": UnderstoodTable(first_lines(found, described))}
+        context["not_understood"] = why_not_understood(found, described)
         return page(request, "report", context | {"doubts": why_not_absent(found, described)}, status=status)
     if form is None:
         columns = comparison.remembered(found.job_type, described)

@@ -145,7 +145,7 @@ def test_the_first_lines_and_the_skipped_ones_are_shown_before_a_verdict(
         "1767272400;re_123456789;-25;paid\nsoon;re_987654321;25;<i>odd\n;Total;1.234,50;\n"
     )
     asked = send(ada, content.encode())
-    page = answer(ada, asked)
+    page = answer(ada, asked, sign="plus")
     shown = " ".join(text(page).split())
     assert f"4 It happened {keys['op-1'][:3]}… 1 Jan 2026, 12:00 UTC 1.234,50 paid" in shown
     assert "5 A refund or reversal re_… 1 Jan 2026, 13:00 UTC -25 paid 6 Neither re_… not understood 25" in shown

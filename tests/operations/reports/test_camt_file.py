@@ -6,11 +6,12 @@ import re
 import pytest
 
 from fencewatch.workitems.operations.reports import camt_file, charsets
+from fencewatch.workitems.operations.reports.provider_file import MAX_VALUE_CHARS, MAX_VALUES
 from fencewatch.workitems.operations.reports.table import BadFile, Table
-from tests.factories.report_formats import entry, statement, transaction
+from tests.factories.report_formats import entry, iso_code, own_code, statement, transaction
 
 PAID = entry(transaction("PO-31"))
-ROW = ["2026-05-11", "PO-31", "", "", "", "", "", "18.40", "EUR", "DBIT", "BOOK", "payment"]
+ROW = ["2026-05-11", "PO-31", "", "", "", "", "", "18.40", "EUR", "DBIT", "BOOK", "payment", *[""] * 11]
 
 
 def opened(content: bytes, encoding: str = "utf-8") -> Table:
@@ -26,10 +27,6 @@ def partial(content: bytes) -> str:
     table = opened(content)
     list(table.rows)
     return table.notes.partial
-
-
-def code(sub_family: str) -> str:
-    return f"<BkTxCd><Domn><Cd>PMNT</Cd><Fmly><Cd>ICDT</Cd><SubFmlyCd>{sub_family}</SubFmlyCd></Fmly></Domn></BkTxCd>"
 
 
 @pytest.mark.parametrize(
@@ -67,6 +64,29 @@ def test_each_reference_has_its_column() -> None:
     assert row[1:10] == ["", "I-1", "T-1", "B-2", "RF18", "Rent May", "18.40", "EUR", "DBIT"]
 
 
+def test_every_member_of_the_references_has_a_column() -> None:
+    names = [
+        "MsgId",
+        "AcctSvcrRef",
+        "PmtInfId",
+        "InstrId",
+        "EndToEndId",
+        "UETR",
+        "TxId",
+        "MndtId",
+        "ChqNb",
+        "ClrSysRef",
+        "AcctOwnrTxId",
+        "AcctSvcrTxId",
+        "MktInfrstrctrTxId",
+        "PrcgId",
+    ]
+    own = "".join(f"<Prtry><Tp>kind</Tp><Ref>{text}</Ref></Prtry>" for text in "ab")
+    details = f"<TxDtls><Refs>{''.join(f'<{name}>{name}</{name}>' for name in names)}{own}</Refs></TxDtls>"
+    (references,) = columns(statement(entry(details)), *camt_file.REFERENCES)
+    assert sorted(filter(None, references)) == sorted([*names, "a b"])
+
+
 def test_each_transaction_of_a_batch_has_its_own_amount_and_never_the_sum() -> None:
     batch = entry(
         transaction("a", '<Amt Ccy="EUR">1.00</Amt><CdtDbtInd>CRDT</CdtDbtInd>'),
@@ -100,17 +120,42 @@ def test_a_pending_entry_has_its_value_date() -> None:
 @pytest.mark.parametrize(
     ("of_entry", "of_transaction", "kind"),
     [
-        ("<RvslInd>false</RvslInd>" + code("ESCT"), "", "payment"),
+        ("<RvslInd>false</RvslInd>" + iso_code("ICDT", "ESCT"), "", "payment"),
         ("<RvslInd>true</RvslInd>", "", "reversal"),
         ("", "<RtrInf><Rsn><Cd>AC04</Cd></Rsn></RtrInf>", "return"),
-        (code("RRTN"), "", "return"),
-        (code("ESDD"), code("UPDD"), "return"),
-        (code("CHRG"), "", "fee"),
+        (iso_code("ICDT", "RRTN"), "", "return"),
+        (iso_code("ICDT", "ESDD"), iso_code("ICDT", "UPDD"), "return"),
+        (iso_code("ICDT", "CHRG"), "", "fee"),
     ],
 )
 def test_returns_reversals_and_fees_are_no_payments(of_entry: str, of_transaction: str, kind: str) -> None:
     content = statement(entry(transaction("a", of_transaction), more=of_entry), PAID)
     assert columns(content, "Type") == [(kind,), ("payment",)]
+
+
+@pytest.mark.parametrize(
+    ("direction", "code", "kind"),
+    [
+        ("DBIT", iso_code("ICDT", "ESCT"), "payment"),
+        ("CRDT", iso_code("IDDT", "ESDD"), "payment"),
+        ("DBIT", "", "payment"),
+        ("CRDT", iso_code("ICDT", "OTHR"), "ICDT/OTHR"),
+        ("DBIT", iso_code("IDDT", "OTHR"), "IDDT/OTHR"),
+        ("CRDT", iso_code("RCDT", "ESCT"), "RCDT/ESCT"),
+        ("CRDT", own_code("NRTI+159+00931"), "NRTI+159"),
+        ("DBIT", own_code("NRTI+109"), "NRTI+109"),
+        ("DBIT", own_code("payment"), "other code"),
+        ("CRDT", "", "no code"),
+    ],
+)
+def test_a_line_that_is_not_plainly_a_payment_has_its_code_as_its_type(direction: str, code: str, kind: str) -> None:
+    assert columns(statement(entry(transaction("a"), direction=direction, more=code)), "Type") == [(kind,)]
+
+
+def test_the_types_stay_few_enough_for_the_form() -> None:
+    kinds = columns(statement(*(entry(more=own_code(f"{n}{'x' * 80}")) for n in range(200))), "Type")
+    assert len(set(kinds)) < MAX_VALUES
+    assert max(len(kind) for (kind,) in kinds) <= MAX_VALUE_CHARS
 
 
 def test_a_statement_that_names_what_it_lacks_is_partial() -> None:

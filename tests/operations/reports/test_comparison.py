@@ -10,7 +10,8 @@ from django.db import connections
 from fencewatch.dashboard.people.access import TooSlow, operator_context
 from fencewatch.workitems.models import Report
 from fencewatch.workitems.operations.reports import comparison
-from fencewatch.workitems.operations.reports.columns import Columns, guessed, hash_of_key, read
+from fencewatch.workitems.operations.reports.columns import Columns, guessed, read
+from fencewatch.workitems.operations.reports.keys import hash_of_key
 from fencewatch.workitems.operations.reports.lines import Covered
 from fencewatch.workitems.operations.reports.provider_file import describe
 from fencewatch.workitems.retention import tasks
@@ -77,7 +78,7 @@ def test_each_item_gets_what_its_lines_say_together(ada: Any, superuser: Any, te
     }
     keys = unknown_payments(superuser, tenants[0], *said)
     lines = [(at, keys[name], amount, status) for name, some in said.items() for at, _, amount, status in some]
-    assert findings(superuser, compare(ada, covering(*lines))) == {
+    assert findings(superuser, compare(ada, covering(*lines), sign="plus")) == {
         **{name: name for name in ("twice", "happened", "did_not_happen", "contradictory", "negative", "absent")},
         "refunded": "contradictory",
         "retried": "contradictory",

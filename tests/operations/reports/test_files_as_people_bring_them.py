@@ -103,7 +103,7 @@ def test_a_reference_that_a_spreadsheet_took_for_a_number_proves_no_absence(worl
 
 def test_a_line_whose_key_is_empty_or_cut_off_proves_no_absence(world):
     key = world.keys["lost"]
-    for damaged in ("", key[:35], key.replace("-", "")):
+    for damaged in ("", key[:35], key.replace("-", "")[:31]):
         assert world.with_lines(line(damaged)) == "not_covered"
         assert "No item was found for line 4" in text(world.page)
     assert world.with_lines(line(f" \u200b{key.upper()}\u00a0")) == "happened"
@@ -228,7 +228,7 @@ def test_a_sign_or_a_lacking_status_is_remembered_only_while_the_file_agrees(wor
     payouts = world.rows(lambda key, at, name: (at.isoformat(), key, "12.50" if name == "lost" else "-12.50", "paid"))
     assert "choose the sign of a payment, or correct it" in text(send(world.client, csv_of(payouts)))
     headings = ("Created", "Key", "Amount", "Type")
-    assert world.finding(csv_of([line(world.keys["lost"], "payment")], headings), status="") == "happened"
+    assert world.finding(csv_of([line(world.keys["lost"], "payment")], headings), status="", sign="plus") == "happened"
     assert "What the file proves" in text(send(world.client, csv_of([line("a", "payment")], headings)))
     assert form_of(send(world.client, csv_of([line("a", "declined")], headings)))["status"] == "3"
 

@@ -1,6 +1,7 @@
 """A provider's file is read as it is, or refused with the line and the next step."""
 
 import io
+from dataclasses import replace
 
 import pytest
 from hypothesis import example, given
@@ -92,6 +93,12 @@ def test_the_columns_are_guessed_from_headings_and_values() -> None:
     guess = guessed(describe(provider_file(lines, headings=("Transaction ID", "Gross", "Result", "Day"))))
     assert (guess.key, guess.amount, guess.status, guess.time) == (0, 1, 2, 3)
     assert guess.meanings == {hash_of_value("DECLINED"): "did_not_happen"}
+
+
+def test_a_file_that_an_earlier_release_described_with_other_columns_is_not_read_by_them() -> None:
+    file = io.BytesIO(b'{"booked": [{"id": "a", "value": "1.00"}]}')
+    with pytest.raises(BadFile, match="Send it again"):
+        read(file, replace(describe(file), headings=["id", "value"]), Columns(key=0, amount=1))
 
 
 def test_keys_and_names_are_shortened_in_the_sample() -> None:

@@ -4,18 +4,36 @@ It need not know the file's schema version: where versions put an element at dif
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from typing import IO, Any
 from xml.parsers import expat
 
+from fencewatch.workitems.operations.reports.camt_types import Types
 from fencewatch.workitems.operations.reports.charsets import text_parts
 from fencewatch.workitems.operations.reports.table import MAX_LINES, BadFile, Notes, Row, Table
 
-HEADINGS = (
+FIRST_HEADINGS = (
     *("Booking date", "End-to-end id", "Instruction id", "Transaction id", "Bank's reference", "Creditor's reference"),
     *("Remittance information", "Amount", "Currency", "Debit or credit", "Status", "Type"),
 )
+"""The columns of earlier releases. They keep their places, because saved mappings name columns by number."""
+_MORE_REFERENCES = {
+    "MsgId": "Message id",
+    "PmtInfId": "Payment information id",
+    "UETR": "UETR",
+    "MndtId": "Mandate id",
+    "ChqNb": "Cheque number",
+    "ClrSysRef": "Clearing system's reference",
+    "AcctOwnrTxId": "Account owner's transaction id",
+    "AcctSvcrTxId": "Bank's transaction id",
+    "MktInfrstrctrTxId": "Market infrastructure's transaction id",
+    "PrcgId": "Processing id",
+    "Prtry/Ref": "Proprietary reference",
+}
+HEADINGS = (*FIRST_HEADINGS, *_MORE_REFERENCES.values())
+REFERENCES = (*FIRST_HEADINGS[1:6], *_MORE_REFERENCES.values())
+TYPE_COLUMN = HEADINGS.index("Type")
 MAX_DEPTH = 50
 MAX_NAMES = 5_000  # distinct element and attribute names, which the parser interns
 MAX_TEXT_CHARS = 1_000_000  # per text, tag or comment
@@ -28,7 +46,13 @@ _MESSAGES = {
 }
 _OTHER_ROOTS = {"html": "a web page (HTML)", "ofx": "an OFX file", "workbook": "an Excel 2003 workbook (XML)"}
 _HTML = re.compile(r"<(!doctype html|html|head|meta|body|table)\b", re.IGNORECASE)  # it need not be XML
-_OF_BOTH = {"Amt": "amount", "CdtDbtInd": "direction", "BkTxCd/Domn/Fmly/SubFmlyCd": "code"}
+_OF_BOTH = {
+    "Amt": "amount",
+    "CdtDbtInd": "direction",
+    "BkTxCd/Domn/Fmly/Cd": "family",
+    "BkTxCd/Domn/Fmly/SubFmlyCd": "sub-family",
+    "BkTxCd/Prtry/Cd": "own code",
+}
 _OF_ENTRY = _OF_BOTH | {
     "BookgDt/Dt": "date",
     "BookgDt/DtTm": "date",
@@ -47,6 +71,7 @@ _OF_TRANSACTION = _OF_BOTH | {
     "Refs/InstrId": "instruction",
     "Refs/TxId": "transaction",
     "Refs/AcctSvcrRef": "bank",
+    **{f"Refs/{path}": path for path in _MORE_REFERENCES},
     "AmtDtls/TxAmt/Amt": "booked amount",
     "AmtDtls/InstdAmt/Amt": "instructed amount",
     "RmtInf/Ustrd": "remittance",
@@ -56,11 +81,6 @@ _OF_TRANSACTION = _OF_BOTH | {
 _AMOUNTS = ("amount", "booked amount", "instructed amount")
 _CURRENCIES = {field: f"currency of {field}" for field in _AMOUNTS}
 _AT_START = {"<entry>", "<transaction>", *_AMOUNTS}
-_TYPES = {  # by the sub-family of the bank transaction code
-    **dict.fromkeys(("RRTN", "UPDD", "UPCQ", "UPCT", "ARET"), "return"),
-    **dict.fromkeys(("RPCR", "PRDD", "RCDD", "CQRV", "AREV"), "reversal"),
-    **dict.fromkeys(("CHRG", "COME", "COMM", "COMT", "FEES", "INTR"), "fee"),
-}
 
 type _Node = tuple[dict[str, _Node], str]
 """A node of the element tree: the children to read, and the field that the element fills."""
@@ -109,6 +129,7 @@ class _Reader:
         from defusedxml.ElementTree import DefusedXMLParser
 
         self.format, self.notes = "", Notes()
+        self._types = Types()
         self._outside: _Node = ({}, "<outside>")
         self._open = [self._outside]
         self._texts: list[str] = []
@@ -241,7 +262,7 @@ class _Reader:
         is_alone = len(transactions) < 2 and not (is_short and transactions)
         for line, transaction in transactions or [(self._entry_line, {})]:
             self._number = max(line, self._number + 1)  # keeps numbers distinct in a file without line breaks
-            self._rows.append((self._number, _fields(entry, transaction, is_alone=is_alone)))
+            self._rows.append((self._number, _fields(entry, transaction, self._types, is_alone=is_alone)))
 
     def _close_statement(self) -> None:
         statement = self._statement
@@ -261,10 +282,11 @@ def _sum(numbers: str) -> int:
     return sum(map(int, re.findall(r"\d{1,15}", numbers)))
 
 
-def _fields(entry: dict[str, str], transaction: dict[str, str], *, is_alone: bool) -> list[str]:
+def _fields(entry: dict[str, str], transaction: dict[str, str], types: Types, *, is_alone: bool) -> list[str]:
     """Build a row for one transaction of a bank statement `entry`. `is_alone` means that the entry has no others."""
     # A transaction without an amount inherits the entry's only if it is the entry's sole transaction.
-    get = (entry | transaction).get
+    fields = entry | transaction
+    get = fields.get
     amount = currency = ""
     for field in _AMOUNTS:
         if field in transaction:
@@ -272,15 +294,18 @@ def _fields(entry: dict[str, str], transaction: dict[str, str], *, is_alone: boo
             break
     if is_alone and not amount:
         amount, currency = entry.get("amount", ""), entry.get("currency of amount", "")
-    kind = "return" if "returned" in transaction else _TYPES.get(get("code", ""), "payment")
-    ids = get("end to end", ""), get("instruction", ""), get("transaction", ""), get("bank", ""), get("creditor", "")
     return [
         get("date") or get("value date", ""),
-        *["" if not text or text.upper() in ("NOTPROVIDED", "NONREF") else text for text in ids],
+        *_references(fields, ("end to end", "instruction", "transaction", "bank", "creditor")),
         get("remittance", ""),
         amount,
         currency,
         get("direction", ""),
         get("status", ""),
-        "reversal" if get("reversal") in ("true", "1") else kind,
+        types.of(fields),
+        *_references(fields, _MORE_REFERENCES),
     ]
+
+
+def _references(fields: dict[str, str], names: Iterable[str]) -> list[str]:
+    return ["" if not text or text.upper() in ("NOTPROVIDED", "NONREF") else text for text in map(fields.get, names)]

@@ -3,16 +3,18 @@
 import hashlib
 import re
 from array import array
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from functools import lru_cache, partial
 from itertools import batched
 from typing import IO, Any
 
+from fencewatch.workitems.operations.reports import camt_file, camt_types
 from fencewatch.workitems.operations.reports.amounts import MINUS, NO_AMOUNT, PLUS, ZERO, side_of, sign_of
+from fencewatch.workitems.operations.reports.keys import hash_of_key, hashes_within, literal_hashes
 from fencewatch.workitems.operations.reports.lines import Lines
-from fencewatch.workitems.operations.reports.provider_file import Described, open_table
-from fencewatch.workitems.operations.reports.table import BATCH_ROWS, Row
+from fencewatch.workitems.operations.reports.provider_file import Described, open_table, shown_headings
+from fencewatch.workitems.operations.reports.table import BATCH_ROWS, BadFile, Row
 from fencewatch.workitems.operations.reports.timestamps import moments_in, moments_of
 from fencewatch.workitems.operations.reports.words import kind_of, meaning_of, plain
 from fencewatch.workitems.text.invisible import visible
@@ -28,18 +30,22 @@ _HEADINGS = {  # regular expressions over `plain` headings, best first
         "^(transaction |record |event |entry |line )?(type|typ|tipo)$",
         "event code|umsatzart|buchungstext|reporting category|^(operation|vorgang|art)$",
     ),
-    "amount": ("^(amount|gross)$", "amount|gross|betrag|umsatz|montant|import[eo]|bedrag|value|total|sum|net"),
+    "amount": (
+        "^(amount|gross|(transaction ?)?amount amount)$",
+        "amount|gross|betrag|umsatz|montant|import[eo]|bedrag|value|total|sum|net",
+    ),
     "side": ("debit.*credit|credit.*debit|soll.*haben|af bij|umsatztyp|^(dr cr|cr dr|d c|c d|s h|direction)$",),
     "credit": ("^(?!.*(debit|card|soll)).*(credit|haben|(paid|money) in|deposit)",),
     "debit": ("^(?!.*(credit|card|haben)).*(debit|soll|(paid|money) out|withdraw)",),
     "time": ("creat|initiat", "booking|buchung", "time", "dat[eaou]|fecha", " (at|on)$", "day|tag$"),
 }
 # Never the status or time.
-_OF_OTHER_THINGS = re.compile("customer|account|address|card|cv[cv]|avs|3d|refund|dispute|ship")
+_OF_OTHER_THINGS = re.compile("customer|account|address|card|cv[cv]|avs|3d|refund|dispute|ship|failure reason")
 _OTHER_AMOUNTS = re.compile("(?<!after )fee|refund|balance|saldo|solde|tax|rate")
 _DECIMALS = re.compile(r"\D{0,5}(0|[1-9][\d.,' ]{0,11})[.,]\d\d\D{0,5}")
 _FEW_WORDS = re.compile(r"[a-z]+( [a-z]+){0,2}|t\d{4}")
-_KEY = re.compile(r"[0-9A-F]{64}|[0-9A-F]{8}(-[0-9A-F]{4}){3}-[0-9A-F]{12}")
+_OBJECT = "object"  # the field in which each of Stripe's objects states its type
+_PLAIN_PAYMENTS = {"charge", "payment", "payout"}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -71,28 +77,34 @@ class Columns:
 
 def read(file: IO[bytes], described: Described, columns: Columns) -> Lines:
     """Read a provider report's file, and interpret each line by the mapping `columns`. Raise BadFile if unreadable."""
-    return lines_of(open_table(file, encoding=described.encoding).rows, described, columns)
+    table = open_table(file, encoding=described.encoding)
+    if shown_headings(table)[: len(described.headings)] != list(described.headings):
+        raise BadFile("An earlier release found other columns in this file. Send it again.")
+    return lines_of(table.rows, described, columns)
 
 
 def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lines:
     """Interpret a report's raw rows by the column mapping, giving each line's hashed id, meaning, sign and time."""
     numbers, signs, moments = array("i"), array("b"), array("d")
     keys: list[bytes] = []
+    other_keys: list[tuple[int, bytes]] = []
     meanings: list[str] = []
-    is_prose = columns.kind is not None and _headed(described, "kind", [columns.kind]) is None
-    meaning = lru_cache(maxsize=4096)(partial(_meaning, columns, is_prose))
+    meaning = lru_cache(maxsize=4096)(partial(_meaning, described, columns))
+    sided = partial(_sided, columns.side is not None and _names_sides(described, columns.side))
     in_utc = columns.time is not None and "utc" in plain(described.headings[columns.time]).split()
     for some in batched(rows, BATCH_ROWS):  # column by column, which takes half the time
         some_numbers, lines = zip(*some, strict=True)
         numbers.extend(some_numbers)
+        other_keys += [(len(keys) + place, key) for place, key in _other_keys(lines, described, columns.key)]
         keys += map(hash_of_key, _cells(lines, columns.key))
         meanings += map(meaning, _cells(lines, columns.status), _cells(lines, columns.kind))
         amounts = map(sign_of, _cells(lines, columns.amount, otherwise="1"))
-        signs.extend(amounts if columns.side is None else map(_sided, amounts, _cells(lines, columns.side)))
+        signs.extend(amounts if columns.side is None else map(sided, amounts, _cells(lines, columns.side)))
         moments.fromlist(moments_in(_cells(lines, columns.time), in_utc))
     return Lines(
         numbers=numbers,
         keys=keys,
+        other_keys=other_keys,
         meanings=meanings,
         signs=signs,
         moments=moments,
@@ -101,13 +113,13 @@ def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lin
     )
 
 
-def hash_of_key(text: str) -> bytes:
-    """Hash a payment's id from a report, to match it with items. Return empty bytes for an empty cell."""
-    # Upper-case UUIDs and SHA-256 hashes are converted to lower case first.
-    text = text.strip() if text.isascii() else visible(text)
-    if len(text) in (36, 64) and _KEY.fullmatch(text):
-        text = text.lower()
-    return hashlib.sha256(text.encode()).digest() if text else b""
+def kind_in(described: Described, columns: Columns, value: str) -> str:
+    """Return what a value of the type column means by the mapping. Only unmapped free text is judged by its words."""
+    if columns.kind is None:
+        return "payment"
+    if mapped := columns.kinds.get(hash_of_value(value)):
+        return mapped
+    return kind_of(value) if _is_free_text(described, columns.kind) else "not_known"
 
 
 def hash_of_value(text: str) -> str:
@@ -157,10 +169,37 @@ def guessed(described: Described) -> Columns:
 
 def guessed_kinds(described: Described, column: int) -> dict[str, str]:
     """Guess whether each distinct value of a column means a payment, a refund or a fee. Keys are the values' hashes."""
-    # An unrecognised value means a payment, except in a column headed "type" (or similar) that has several values.
     values = described.values[column] or ()
-    is_strict = len(values) > 1 and _headed(described, "kind", [column]) is not None
-    return {hash_of_value(value): kind_of(value, "not_known" if is_strict else "payment") for value in values}
+    by_words = {hash_of_value(value): _kind_by_words(described, column, value) for value in values}
+    return by_words | learned_kinds(described, column)
+
+
+def learned_kinds(described: Described, column: int) -> dict[str, str]:
+    """Return the part of `guessed_kinds` that rests on the lines of succeeded items."""
+    return dict.fromkeys(described.learned.get(described.headings[column], ()), "payment")
+
+
+def may_learn(described: Described, column: int, value: str) -> bool:
+    """Return whether succeeded items can show that a value of the type column means a payment."""
+    if _is_camt_type(described, column):
+        return value not in camt_types.NEVER_LEARNED
+    # A list of fees has one line for each succeeded item too, and at the same time.
+    return kind_of(value) != "fee" or _is_free_text(described, column)
+
+
+def _kind_by_words(described: Described, column: int, value: str) -> str:
+    # An unrecognised value means a payment only in free text, such as a description.
+    kind = kind_of(value, "payment" if _is_free_text(described, column) else "not_known")
+    is_banks_code = _is_camt_type(described, column) and value != camt_types.PAYMENT
+    return "not_known" if is_banks_code and kind == "payment" else kind
+
+
+def _is_free_text(described: Described, column: int) -> bool:
+    return described.headings[column] != _OBJECT and _headed(described, "kind", [column]) is None
+
+
+def _is_camt_type(described: Described, column: int) -> bool:
+    return described.is_camt and column == camt_file.TYPE_COLUMN
 
 
 def _status(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
@@ -182,22 +221,24 @@ def _status(described: Described, few: Mapping[int, Sequence[str]]) -> int | Non
 
 def _kind(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
     """Find the column that tells payments from refunds and fees, among `few`, the columns with few distinct values."""
+    if described.is_camt:
+        return camt_file.TYPE_COLUMN
     telling = [
         number
         for number, values in few.items()
         if any(_FEW_WORDS.fullmatch(plain(value)) and kind_of(value) in ("refund", "fee") for value in values)
         and _headed(described, "status", [number]) is None
     ]
-    return _first(_headed(described, "kind", telling), *telling, _headed(described, "kind", list(few)))
+    # Free text such as "Late fee" counts only if no column states the type.
+    objects = [number for number in few if telling and described.headings[number] == _OBJECT]
+    stating = [number for number, values in few.items() if _PLAIN_PAYMENTS.intersection(map(plain, values))]
+    stated = _first(_headed(described, "kind", telling), _headed(described, "kind", stating), *objects)
+    return _first(stated, *telling, _headed(described, "kind", list(few)))
 
 
-def _meaning(columns: Columns, is_prose: bool, status: str, kind: str) -> str:
-    """Return what a report line means, such as `happened`, from the texts in its status and type (`kind`) columns.
-
-    `is_prose` means that the type column holds free text, so an unmapped value is classified by its words.
-    """
-    new_kind = kind_of(kind) if is_prose else "not_known"
-    of_kind = "payment" if columns.kind is None else columns.kinds.get(hash_of_value(kind), new_kind)
+def _meaning(described: Described, columns: Columns, status: str, kind: str) -> str:
+    """Return what a report line means, such as `happened`, from the texts in its status and type (`kind`) columns."""
+    of_kind = kind_in(described, columns, kind)
     if of_kind != "payment":
         return "reversal" if of_kind == "refund" else of_kind
     return "happened" if columns.status is None else columns.meanings.get(hash_of_value(status), "not_known")
@@ -207,9 +248,22 @@ def _cells(lines: Sequence[Sequence[str]], column: int | None, otherwise: str = 
     return [otherwise] * len(lines) if column is None else [fields[column] for fields in lines]
 
 
-def _sided(sign: int, side: str) -> int:
+def _other_keys(lines: Sequence[Sequence[str]], described: Described, key: int) -> Iterator[tuple[int, bytes]]:
+    """Yield index and hash of the further ids that may name these lines' items, beside those in the column `key`."""
+    yield from literal_hashes(_cells(lines, key))
+    if described.is_camt:  # in other files, another column may be about another payment
+        for column, heading in enumerate(described.headings):
+            if heading in camt_file.REFERENCES and described.values[column] != [""]:
+                yield from hashes_within(_cells(lines, column))
+
+
+def _names_sides(described: Described, column: int) -> bool:
+    return any(side_of(value) != NO_AMOUNT for value in described.values[column] or ())
+
+
+def _sided(has_words: bool, sign: int, side: str) -> int:
     """Combine an amount's `sign` with its line's debit/credit cell, `side`. That holds a word (`DR`) or an amount."""
-    if (named := side_of(side)) != NO_AMOUNT:
+    if (named := side_of(side)) != NO_AMOUNT or has_words:
         return named if sign == PLUS else sign
     if side and sign_of(side) != ZERO:
         return MINUS if sign in (ZERO, NO_AMOUNT) and sign_of(side) != NO_AMOUNT else NO_AMOUNT

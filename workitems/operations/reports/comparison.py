@@ -19,14 +19,17 @@ from django.db.models import Count
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.models import Report, ReportColumns, ReportItem, ReportPart, WorkItem
 from fencewatch.workitems.operations import batches
+from fencewatch.workitems.operations.reports import camt_file
 from fencewatch.workitems.operations.reports.calls import call
-from fencewatch.workitems.operations.reports.columns import Columns, guessed
+from fencewatch.workitems.operations.reports.columns import Columns, guessed, learned_kinds
 from fencewatch.workitems.operations.reports.known_items import (
     corrected_period,
     hits_among_payments,
     key_column,
     sign_of_payments,
+    with_known_keys,
 )
+from fencewatch.workitems.operations.reports.learned_types import learned_types
 from fencewatch.workitems.operations.reports.lines import Covered, Lines
 from fencewatch.workitems.operations.reports.provider_file import Described, describe, open_table
 from fencewatch.workitems.operations.reports.sealed_file import parts_of, seal, unseal
@@ -34,6 +37,7 @@ from fencewatch.workitems.operations.reports.table import BadFile, Row
 from fencewatch.workitems.states import State
 
 KEY_LINES = 500  # lines searched to detect the key column
+TYPE_LINES, TYPE_CELLS = 20_000, 500_000  # the most that is read to learn the types of payments
 COMPARE_MILLISECONDS = 25_000  # shorter than a signed context's lifetime
 VERDICTS: Mapping[str, Mapping[str, str]] = {
     "happened": {"verdict": "happened", "outcome_code": "in_provider_report"},
@@ -59,13 +63,20 @@ def keep(
     report = call("SELECT fencewatch.open_report(%s, %s, %s, %s, %s)", values)
     if report is None:
         return None
-    first = list(islice(rows or open_table(file, encoding=described.encoding).rows, KEY_LINES))
-    key = key_column(first, described, job_type=job_type, tenant=tenant)
-    description = json.dumps(asdict(replace(described, key=key))).encode()
+    rows = rows or open_table(file, encoding=described.encoding).rows
+    description = json.dumps(asdict(_with_evidence(described, rows, job_type=job_type, tenant=tenant))).encode()
     for number, part in enumerate((description, *parts_of(file))):
         sealed = seal(part, report=report, number=number)
         call("SELECT fencewatch.keep_report_part(%s, %s, %b)", [report, number, sealed])
     return UUID(str(report))
+
+
+def _with_evidence(described: Described, rows: Iterable[Row], *, job_type: str, tenant: bytes | None) -> Described:
+    """Add what the items in a report's first rows show: the column of their keys, and the types of payments."""
+    first = list(islice(rows, min(TYPE_LINES, TYPE_CELLS // len(described.headings))))
+    described = replace(described, key=key_column(first[:KEY_LINES], described, job_type=job_type, tenant=tenant))
+    columns = remembered(job_type, described) or guessed(described)
+    return replace(described, learned=learned_types(first, described, columns, job_type=job_type, tenant=tenant))
 
 
 def find(report: UUID) -> Report | None:
@@ -100,15 +111,22 @@ def remembered(job_type: str, described: Described) -> Columns | None:
     """Return the column mapping that was saved for this job type's last report with the same headings, or None.
 
     A mapping saved by an earlier release is ignored. So is a mapping that would miss a status or type column which is
-    recognisable in this file, but was not in the last report.
+    recognisable in this file, but was not in the last report. Types that it lacks are added if they were learned.
     """
-    found = ReportColumns.objects.filter(job_type=job_type, headings=_kind_of_file(described)).first()
+    found = _saved(job_type, described)
+    if found is None and described.is_camt:
+        found = _saved(job_type, replace(described, headings=camt_file.FIRST_HEADINGS))
     if found is None or "kinds" not in found.chosen:
         return None
     columns, guess = Columns(**found.chosen), guessed(described)
     each = zip((columns.status, columns.kind), (guess.status, guess.kind), columns.proposed, strict=True)
     has_more = any(chosen is None and now not in (None, then, columns.status) for chosen, now, then in each)
-    return None if has_more else columns
+    learned = {} if columns.kind is None else learned_kinds(described, columns.kind)
+    return None if has_more else replace(columns, kinds={**learned, **columns.kinds})
+
+
+def _saved(job_type: str, described: Described) -> ReportColumns | None:
+    return ReportColumns.objects.filter(job_type=job_type, headings=_kind_of_file(described)).first()
 
 
 def compare(
@@ -123,8 +141,10 @@ def compare(
     if found is None or described is None:
         return False
     call("SELECT set_config('statement_timeout', %s, true)", [str(COMPARE_MILLISECONDS)])
-    hits = hits_among_payments(found, lines)
-    if (sign := sign_of_payments(lines, hits, columns, is_camt=described.format.startswith("camt"))) != lines.sign:
+    tenant = None if found.tenant_digest is None else bytes(found.tenant_digest)
+    lines = with_known_keys(lines, job_type=found.job_type, tenant=tenant)
+    hits = hits_among_payments(lines, job_type=found.job_type, tenant=tenant)
+    if (sign := sign_of_payments(lines, hits, described, columns)) != lines.sign:
         lines = replace(lines, sign=sign)
     since, until = corrected_period(covers or lines.covers, lines, hits) or (None, None)
     basis = {

@@ -7,17 +7,20 @@ import datetime
 import math
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 from itertools import islice
 from typing import NamedTuple
 
-from fencewatch.workitems.models import Report
+from fencewatch.workitems.operations.reports import camt_file, camt_types
 from fencewatch.workitems.operations.reports.amounts import MINUS, PLUS, ZERO
 from fencewatch.workitems.operations.reports.calls import rows_of
-from fencewatch.workitems.operations.reports.columns import SIGNS, Columns, guessed, hash_of_key, lines_of
+from fencewatch.workitems.operations.reports.columns import SIGNS, Columns, guessed, hash_of_value, lines_of
+from fencewatch.workitems.operations.reports.keys import hash_of_key, literal_hashes
 from fencewatch.workitems.operations.reports.lines import Covered, Lines
 from fencewatch.workitems.operations.reports.provider_file import Described
 from fencewatch.workitems.operations.reports.table import Row
 from fencewatch.workitems.operations.reports.timestamps import DAY, in_time
+from fencewatch.workitems.operations.reports.words import is_booked
 
 SAMPLE_LINES = 20_000
 
@@ -36,6 +39,7 @@ def key_column(rows: Sequence[Row], described: Described, *, job_type: str, tena
     """Guess which report column identifies payments: the one whose cells match the most items. None if none match."""
     # A match by idempotency key counts three times as much as a match by the provider's own reference.
     cells = [(hash_of_key(text), column) for _, fields in rows for column, text in enumerate(fields) if text]
+    cells += [(key, column) for _, fields in rows for column, key in literal_hashes(fields)]
     lines = lines_of(rows, described, guessed(described))
     votes: Counter[int] = Counter()
     for hit in _hits([key for key, _ in cells], lines, range(len(rows)), job_type=job_type, tenant=tenant):
@@ -43,32 +47,69 @@ def key_column(rows: Sequence[Row], described: Described, *, job_type: str, tena
     return max(votes, key=lambda column: (votes[column], -column), default=None)
 
 
-def hits_among_payments(report: Report, lines: Lines) -> list[Hit]:
-    """Match a sample of a report's successful payments to items. Ids listed as both debit and credit are skipped."""
-    places = _payments(lines)
-    tenant = None if report.tenant_digest is None else bytes(report.tenant_digest)
-    hits = _hits([lines.keys[place] for place in places], lines, places, job_type=report.job_type, tenant=tenant)
+def with_known_keys(lines: Lines, *, job_type: str, tenant: bytes | None) -> Lines:
+    """Give each line that has several ids the one that names an item. An idempotency key goes before a reference."""
+    if not lines.other_keys:
+        return lines
+    places = sorted({place for place, _ in lines.other_keys})
+    ids = list(dict.fromkeys([*((place, lines.keys[place]) for place in places), *lines.other_keys]))
+    hits = _hits([key for _, key in ids], lines, places, job_type=job_type, tenant=tenant)
+    keys = list(lines.keys)
+    for hit in sorted(hits, key=lambda hit: (hit.is_reference, hit.place), reverse=True):  # the best one is set last
+        place, key = ids[hit.place]
+        keys[place] = key
+    return replace(lines, keys=keys, other_keys=())
+
+
+def hits_among(lines: Lines, places: Sequence[int], *, job_type: str, tenant: bytes | None) -> list[Hit]:
+    """Match the report lines with these indexes to items."""
+    hits = _hits([lines.keys[place] for place in places], lines, places, job_type=job_type, tenant=tenant)
     return [hit._replace(place=places[hit.place]) for hit in hits]
 
 
-def sign_of_payments(lines: Lines, hits: Sequence[Hit], columns: Columns, *, is_camt: bool) -> int:
+def hits_among_payments(lines: Lines, *, job_type: str, tenant: bytes | None) -> list[Hit]:
+    """Match a sample of a report's successful payments to items. Ids listed as both debit and credit are skipped."""
+    return hits_among(lines, _payments(lines), job_type=job_type, tenant=tenant)
+
+
+def sign_of_payments(lines: Lines, hits: Sequence[Hit], described: Described, columns: Columns) -> int:
     """Return the sign, PLUS or MINUS, that a report gives to payments. The sign tells payments from refunds.
 
-    The lines that match succeeded items vote. Without a majority, the result is the user's choice, or else PLUS.
-    ZERO means that the sign is unknown, so the report proves no verdict. It is returned if the vote contradicts the
-    user, or if most amounts are negative and neither an item nor the user confirms that these are payments.
+    The lines of succeeded items vote. Without a majority, the result is the user's choice, or else what the file itself
+    settles. ZERO means that the sign is unknown, or that vote and user disagree, so the report proves no verdict.
     """
-    chosen = SIGNS.get(columns.sign)
-    voters = [hit.place for hit in hits if hit.has_succeeded]
-    if not voters and chosen:
+    chosen = SIGNS.get(columns.sign, ZERO)
+    if voted := _majority(lines, [hit for hit in hits if hit.has_succeeded]):
+        return voted if chosen in (ZERO, voted) else ZERO
+    if chosen:
         return chosen
-    if not voters and is_camt:  # camt marks returns explicitly, so the other lines are payments
-        voters = [hit.place for hit in hits]
-    votes = Counter(lines.signs[place] for place in voters or _payments(lines))
-    if votes[MINUS] == votes[PLUS]:
-        return chosen or PLUS
-    shown = PLUS if votes[PLUS] > votes[MINUS] else MINUS if voters else ZERO
-    return shown if chosen in (None, shown) else ZERO
+    if _has_only_marked_payments(described, columns):
+        return _majority(lines, hits)
+    return ZERO if _has_directions(lines, described, columns) else PLUS
+
+
+def _majority(lines: Lines, hits: Sequence[Hit]) -> int:
+    votes = Counter(lines.signs[hit.place] for hit in hits)
+    return ZERO if votes[PLUS] == votes[MINUS] else PLUS if votes[PLUS] > votes[MINUS] else MINUS
+
+
+def _has_only_marked_payments(described: Described, columns: Columns) -> bool:
+    """Return whether only those lines count as payments that a camt statement itself gives that type."""
+    payments = {value for value, kind in columns.kinds.items() if kind == "payment"}
+    is_typed = described.is_camt and columns.kind == camt_file.TYPE_COLUMN
+    return is_typed and payments <= {hash_of_value(camt_types.PAYMENT)}
+
+
+def _has_directions(lines: Lines, described: Described, columns: Columns) -> bool:
+    """Return whether a report may list an account's movements, where a credit can be a payout that came back.
+
+    The other kind of report lists operations, each with its outcome and an amount that has no direction.
+    """
+    if columns.side is not None or MINUS in lines.signs:
+        return True
+    if columns.status is None:
+        return columns.amount is not None
+    return any(map(is_booked, described.values[columns.status] or ()))
 
 
 def corrected_period(covers: Covered | None, lines: Lines, hits: Sequence[Hit]) -> Covered | None:

@@ -26,6 +26,7 @@ class Lines:
 
     numbers: Sequence[int]
     keys: list[bytes]  # hashes; empty if the line has no key
+    other_keys: Sequence[tuple[int, bytes]] = ()  # the index of a line, and a further hash that may name its item
     meanings: list[str]  # from the status, or from the type (reversal, fee, not_known)
     signs: Sequence[int]
     moments: "array[float]"  # four numbers per line: its `Moment`
@@ -95,7 +96,7 @@ def _says(meaning: str, sign: int, *, of_payments: int) -> str:
     if meaning == "fee":
         return meaning
     # Regardless of status, since a failed refund is not a failed payment.
-    if meaning in ("refund", "reversal") or sign == -(of_payments or PLUS):
+    if meaning in ("refund", "reversal") or sign * of_payments == MINUS:
         return "negative"
     if of_payments == ZERO:
         return "not_known"

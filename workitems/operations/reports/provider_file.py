@@ -3,8 +3,8 @@
 import hashlib
 import marshal
 import re
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from io import SEEK_END
 from itertools import batched, chain, islice
@@ -64,6 +64,12 @@ class Described:
     skipped: Sequence[tuple[int, str]] = ()
     skipped_count: int = 0
     partial: str = ""
+    learned: Mapping[str, Sequence[str]] = field(default_factory=dict)  # see learned_types.py
+
+    @property
+    def is_camt(self) -> bool:
+        """True for an ISO 20022 bank statement, whose columns are those of `camt_file.HEADINGS`."""
+        return self.format.startswith("camt")
 
     @property
     def headings_hash(self) -> bytes:
@@ -99,7 +105,7 @@ def describe(file: IO[bytes], *, encoding: str = "", spool: IO[bytes] | None = N
     return Described(
         encoding=table.encoding,
         separator=table.separator,
-        headings=[heading.strip()[:MAX_HEADING_CHARS] for heading in headings],
+        headings=shown_headings(table),
         lines=count,
         sha256=_sha256(file),
         sample=[list(map(_shortened, fields, headings, map(repeats, few))) for _, fields in sample],
@@ -110,6 +116,11 @@ def describe(file: IO[bytes], *, encoding: str = "", spool: IO[bytes] | None = N
         skipped_count=table.notes.skipped_count,
         partial=table.notes.partial,
     )
+
+
+def shown_headings(table: Table) -> list[str]:
+    """Return a table's headings as a `Described` has them."""
+    return [heading.strip()[:MAX_HEADING_CHARS] for heading in table.headings]
 
 
 def spooled(spool: IO[bytes]) -> Iterator[Row]:

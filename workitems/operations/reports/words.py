@@ -16,14 +16,15 @@ _KINDS = {
     "payment": "pay|charge|sale|purchase|capture|settled|transfer|disburs|debit|credit|zahlung|uberweisung|lastschrift"
     "|gutschrift|virement|paiement|pago|betaling|message|sms|mail|^t00\\d\\d$",
 }
+_BOOKED = "book(ed)?|posted|(umsatz )?gebucht"
 _STATUS = {
-    "happened": "paid( out)?|settled|succeeded|success|successful|completed?|delivered|captured|executed|book(ed)?"
-    "|done|ok|posted|bezahlt|(umsatz )?gebucht|erfolgreich|abgeschlossen|ausgefuhrt|payee?|reussie?"
+    "happened": f"paid( out)?|settled|succeeded|success|successful|completed?|delivered|captured|executed|{_BOOKED}"
+    "|done|ok|bezahlt|erfolgreich|abgeschlossen|ausgefuhrt|payee?|reussie?"
     "|pagad[oa]|pagat[oa]|betaald",
     "did_not_happen": "failed|failure|rejected|refused|declined|denied|cancell?ed|error|undelivered|bounced|expired"
     "|fehlgeschlagen|abgelehnt|echouee?|refusee?|fallid[oa]|rechazad[oa]|fallit[oa]|mislukt",
     "neither": "pending|pdng|processing|created|queued|open|scheduled|in transit|submitted|accepted|authori[sz]ed"
-    "|received|sentforsettle|(umsatz )?vorgemerkt|ausstehend|en attente|pendiente",
+    "|requires action|received|sentforsettle|(umsatz )?vorgemerkt|ausstehend|en attente|pendiente",
     "refund": f"(partially )?({_REFUND})[a-z]*",
     "fee": f"[a-z ]*({_FEE})",
 }
@@ -40,6 +41,11 @@ def meaning_of(value: str, heading: str = "") -> str:
     if (plain(heading), plain(value)) == ("reporting category", "charge"):  # Stripe's balance lists only what is booked
         return "happened"
     return next((meaning for meaning, words in _STATUS.items() if re.fullmatch(words, plain(value))), "")
+
+
+def is_booked(value: str) -> bool:
+    """Return whether a status only says that a bank has booked the line, as it also does with money that came back."""
+    return re.fullmatch(_BOOKED, plain(value)) is not None
 
 
 def kind_of(value: str, otherwise: str = "payment") -> str:
