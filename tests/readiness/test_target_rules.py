@@ -109,7 +109,8 @@ def test_mail_and_other_usual_ways_out_of_the_database_are_named() -> None:
         send_mail("Refunded", "", None, ["ann@shop.example"])
         return str(urllib.request.urlopen("https://shop.example"))
 
-    assert "uses an Api, django.core.mail, urllib.request." in checked(Target.A, handler=refund)["target_refuses"].says
+    says = checked(Target.A, handler=refund)["target_refuses"].says
+    assert "uses an Api, django.core.mail, httpx, urllib.request." in says
     assert passed(Target.A, name="b", handler=lambda work: urllib.parse.quote(work.operation_id))[0]
 
 

@@ -20,6 +20,8 @@ class ApiCall:
     takes_key: bool = True  # False: a preset does not know that the provider deduplicates this call
     stamps: int = 0  # number of `begin` calls
     outcome: Outcome | None = None  # the classifier's verdict on the response
+    is_read: bool = False  # the provider has answered the call with a 2xx status
+    record: Any = None  # a preset's CallRecord of the call, which an earlier claim may have made
     is_returned: bool = False  # the handler received the response
     error: Exception | None = None  # the exception that the call raised
     retry_after: float | None = None  # seconds for which the provider asked us to pause
@@ -27,6 +29,8 @@ class ApiCall:
     is_unanswered: bool = False  # the lookup failed, and is retried later
     is_lookup_limited: bool = False  # the lookup got a 429
     found_nothing: bool = False  # the lookup said nothing about this operation
+    found_doubt: str = ""  # the code of a doubt that the lookup found, and that no later one will remove
+    only_shows: bool = False  # the handler of a pending item may run up to its call, which is recorded and not sent
     only_asks: bool = False  # this is a reconcile run, which cannot repeat the call
 
 

@@ -127,7 +127,7 @@ class JobType:
         if self.api is None:
             return Reach()
         found = reach_of(getattr(self.handler, "function", self.handler))
-        return Reach(judges_reply=found.judges_reply, words=found.words) if self.only_through_work else found
+        return Reach(judges_reply=found.judges_reply, functions=found.functions) if self.only_through_work else found
 
     @property
     def is_former_name(self) -> bool:

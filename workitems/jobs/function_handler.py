@@ -7,7 +7,7 @@ from typing import Any, cast
 
 from fencewatch.workitems.errors import InDoubt
 from fencewatch.workitems.jobs.arguments import arguments_of
-from fencewatch.workitems.jobs.classification.classifier import classify
+from fencewatch.workitems.jobs.classification.classifier import classify_quietly
 from fencewatch.workitems.jobs.classification.sdk import http_reply, reply_of_result
 from fencewatch.workitems.jobs.http_request import error_of, is_plainly_no_success, judge
 from fencewatch.workitems.jobs.lazy_results import finishing, is_async
@@ -69,10 +69,10 @@ def _refuse_error_reply(work: Any, returned: object) -> None:
     reply = http_reply(returned) if api is None else reply_of_result(returned)
     if reply is None:
         return
-    outcome = judge(reply, classify if api is None else api.classify, work)
+    outcome = judge(reply, classify_quietly if api is None else api.classify, work)
     if not is_plainly_no_success(reply, outcome):
         return
     if api is None:  # the function may have done more than this call, so a refusal is no proof either
         raise InDoubt(f"http_{reply.status_code}" if not reply.is_success else outcome.code or outcome.kind)
     work.call.outcome = outcome
-    raise error_of(outcome) or InDoubt(outcome.code)
+    raise error_of(outcome, reply) or InDoubt(outcome.code)

@@ -11,12 +11,15 @@ from typing import Any
 import httpx
 
 from fencewatch.workitems.errors import BadHandler, InDoubt, Terminal
+from fencewatch.workitems.jobs.classification.advice import classify_for, with_status
+from fencewatch.workitems.jobs.classification.classifier import status_in
 from fencewatch.workitems.jobs.classification.outcome import Classifier, Outcome
 from fencewatch.workitems.jobs.work import Work
 
 log = logging.getLogger(__name__)
 
 MAX_REPLY_BYTES = 1024 * 1024
+_TOO_LARGE = "reply_too_large"
 LONGEST_PAUSE = 3600.0  # seconds; the database has the same limit
 
 
@@ -91,10 +94,20 @@ class Exchange:
 
     @contextmanager
     def noting_unsent(self, work: Work) -> Iterator[None]:
-        """Wrap the block that sends this request. If connecting fails, note on `work` that the provider did nothing."""
+        """Wrap the block that sends this request. If connecting fails, note on `work` that the provider did nothing.
+
+        Raises: InDoubt, before the block, if an earlier claim may have sent it and the provider would act again.
+        """
         work.call.outcome = None
+        if work.claim.must_reconcile and not work.call.takes_key:  # as after a release that took the key for granted
+            work.call.outcome = Outcome.doubt("takes_no_key", repeat=False)
+            raise InDoubt(work.call.outcome.code)
         try:
             yield
+        except InDoubt as doubt:
+            if doubt.kind == _TOO_LARGE:
+                work.call.outcome = Outcome.doubt(doubt.kind, repeat=False)
+            raise
         except (httpx.ConnectError, httpx.ConnectTimeout) as error:
             if self._once.never_connected:
                 work.call.outcome = Outcome.try_later(type(error).__name__, pauses=False)
@@ -102,7 +115,7 @@ class Exchange:
 
     def _add(self, part: bytes) -> None:
         if len(self._body) + len(part) > self._limit:
-            raise InDoubt("reply_too_large")
+            raise InDoubt(_TOO_LARGE)
         self._body += part
 
     def _whole(self, reply: httpx.Response) -> httpx.Response:
@@ -116,9 +129,9 @@ def judge(reply: httpx.Response, classify: Classifier, work: Work) -> Outcome:
         outcome: object = classify(reply)
     except Exception as error:  # noqa: BLE001 - it is foreign code, and the response may be anything
         log.warning("the classifier of %s raised %s", work.job.name, type(error).__name__)
-        outcome = Outcome.doubt(f"classifier_{type(error).__name__}")
+        outcome = Outcome.doubt(f"classifier_{type(error).__name__}", repeat=not reply.is_success)
     if not isinstance(outcome, Outcome):
-        outcome = Outcome.doubt("classifier_returned_no_outcome")
+        outcome = Outcome.doubt("classifier_returned_no_outcome", repeat=not reply.is_success)
     asked = None if reply.is_success or outcome.kind == "refused" else retry_after(reply.headers)
     if asked is not None or outcome.pauses:
         work.call.retry_after = min(max(work.job.backoff if asked is None else asked, 1), LONGEST_PAUSE)
@@ -136,11 +149,26 @@ def retry_after(headers: Mapping[str, str]) -> float | None:
     return None
 
 
-def error_of(outcome: Outcome) -> Exception | None:
+def error_of(outcome: Outcome, reply: httpx.Response) -> Exception | None:
     """Return the exception that an API call raises for a classified response: Terminal, InDoubt, or None on success."""
     if outcome.kind == "refused":
         return Terminal(refusal_code(outcome))
-    return None if outcome.kind == "succeeded" else InDoubt(outcome.code or outcome.kind)
+    if outcome.kind == "succeeded":
+        return None
+    code = doubt_code(outcome, reply)
+    error = InDoubt(code)
+    if option := classify_for(code):
+        error.args = (f"{error}. If such a reply means success, declare that in this job's Api: {option}",)
+    return error
+
+
+def doubt_code(outcome: Outcome, reply: httpx.Response) -> str:
+    """Return the code for a response that is no success, with its status if no classifier knows that."""
+    return (
+        with_status(outcome.code, status_in(reply))
+        if outcome.code == "unknown_status"
+        else outcome.code or outcome.kind
+    )
 
 
 def refusal_code(outcome: Outcome) -> str:

@@ -18,6 +18,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_all, statements
+from fencewatch.workitems.jobs.classification.advice import classify_for
 from fencewatch.workitems.queries.cause_history import (
     Assignment,
     Key,
@@ -64,6 +65,11 @@ class Cause:
         if self.state == State.UNKNOWN and not self.because:
             return "it is not known whether they took effect"
         return went_wrong(self.state, self.because, self.fault, target=self.facts.target)
+
+    @property
+    def settled_by(self) -> str:
+        """The `classify=` that would make the reply of these unknown items a success. Empty if there is none."""
+        return classify_for(self.because) if self.state == State.UNKNOWN else ""
 
     @property
     def verb(self) -> str:

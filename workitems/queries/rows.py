@@ -7,6 +7,7 @@ from typing import Any
 
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.identifiers import full, show
+from fencewatch.workitems.jobs.classification.advice import classify_for
 from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.queries import situations
 from fencewatch.workitems.queries.cause_labels import went_wrong
@@ -90,6 +91,11 @@ class Row:
         return self.went_wrong if is_wrong and has_words else ""
 
     @property
+    def settled_by(self) -> str:
+        """The `classify=` that would make an unknown item's reply a success. Empty if there is none."""
+        return classify_for(self.outcome_code or "") if self.state is State.UNKNOWN else ""
+
+    @property
     def key_window_left_seconds(self) -> float | None:
         """The seconds until the provider forgets this item's idempotency key: negative once it has, None if no key."""
         return situations.key_window_left(self.stored, self.facts)
@@ -109,7 +115,7 @@ class Row:
     def duplicate_risk(self) -> str:
         """A sentence that says what, if anything, prevents a duplicate effect for this item."""
         if self.has_own_key:
-            return "It may have acted under a key of its own. A retry may send it again"
+            return "It may have acted without a key that the provider knows. A retry may send it again"
         if (self.key_window_left_seconds or 1) <= 0:
             return "The provider may have forgotten its key. A retry may send it again"
         return self.facts.duplicate_risk

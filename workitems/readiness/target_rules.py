@@ -5,20 +5,16 @@ The handler is never run. Only the reconciler is called, about an operation that
 not be deleted, because the store must never forget a token. lookups.py also checks real effects.
 """
 
-import dis
 import hashlib
-import inspect
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from datetime import datetime
-from typing import Any
 from uuid import UUID
 
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.identifiers import uuid_key
-from fencewatch.workitems.jobs.analysis.call_graph import CLIENTS
+from fencewatch.workitems.jobs.analysis.call_graph import reach_of
 from fencewatch.workitems.jobs.api_checks import gaps, sends_no_key
 from fencewatch.workitems.jobs.definition import JobType, KeyRecord
-from fencewatch.workitems.jobs.providers.api import Api
 from fencewatch.workitems.jobs.providers.preset import Preset
 from fencewatch.workitems.jobs.reconcile import Answer
 from fencewatch.workitems.jobs.stores import PostgresPayloads
@@ -64,48 +60,10 @@ def _same_database(job: JobType) -> Result:
     alone = "It is registered for this database alone, but"
     if job.api is not None:
         return fails(f"{alone} it names an API. An effect there would stay if the transaction is undone.")
-    found = sorted(set(_reached(job.handler)))
+    found = sorted(reach_of(getattr(job.handler, "function", job.handler)).systems)
     if found:  # static analysis only, so not proof
         return unclear(f"{alone} its handler uses {', '.join(found)}. An effect there would stay after a rollback.")
     return holds("Effect and completion are one commit, and a late worker cannot get the lock of the item.")
-
-
-def _reached(function: Any, seen: set[Any] | None = None) -> Iterator[str]:
-    """Yield the network client modules that a function refers to, directly or through functions of its module."""
-    function, seen = inspect.unwrap(function), set() if seen is None else seen
-    if not inspect.isfunction(function) or function in seen:
-        return
-    seen.add(function)
-    for step in dis.get_instructions(function):
-        if step.opname == "IMPORT_NAME":
-            yield from _reaching_out(step.argval)
-    for value in _referenced_values(function):
-        if inspect.isfunction(value) and value.__module__ == function.__module__:
-            yield from _reached(value, seen)
-        elif isinstance(value, Api):
-            yield "an Api"
-        else:
-            yield from _reaching_out(_home(value))
-            if inspect.ismodule(value):  # a submodule, as in `urllib.request.urlopen(…)`
-                yield from CLIENTS & {f"{value.__name__}.{name}" for name in function.__code__.co_names}
-
-
-def _reaching_out(module: str) -> set[str]:
-    return {name for name in CLIENTS if f"{module}.".startswith(f"{name}.")}
-
-
-def _referenced_values(function: Any) -> Iterator[Any]:
-    for step in dis.get_instructions(function):
-        if step.opname == "LOAD_GLOBAL" and step.argval in function.__globals__:
-            yield function.__globals__[step.argval]
-    yield from inspect.getclosurevars(function).nonlocals.values()
-
-
-def _home(value: Any) -> str:
-    """Return the name of the module that defines a value or its class. For a module, return its own name."""
-    if inspect.ismodule(value):
-        return value.__name__
-    return str(getattr(value, "__module__", None) or type(value).__module__)
 
 
 def _key_record(job: JobType, clock: datetime) -> Result:

@@ -100,6 +100,8 @@ def reconcile_first(work: Work) -> ClaimOutcome | None:
         if work.call.found is not None:
             return None
         return write(work, Write(Verb.COMPLETE, work.claim, answer.outcome_code))
+    if provider_steps.runs_to_show_call(work):
+        return None
     if step := provider_steps.after_answer(answer, work):
         return write(work, step)
     if answer.verdict == Verdict.DID_NOT_HAPPEN or (work.call.found_nothing and may_send_again(work)):
@@ -283,7 +285,9 @@ def _in_doubt(error: Exception, work: Work) -> ClaimOutcome:
     if work.job.api is None:
         return ClaimOutcome.LEFT if answer.verdict == Verdict.DID_NOT_HAPPEN else write(work, doubt)
     is_missing = answer.verdict == Verdict.DID_NOT_HAPPEN or work.call.found_nothing
-    can_retry = work.call.is_unanswered or (is_missing and provider_steps.may_repeat(work))
+    # The next claim would repeat a call whose reply was read, if its own lookup found nothing.
+    was_read = work.call.is_read and not provider_steps.may_repeat(work)
+    can_retry = (work.call.is_unanswered and not was_read) or (is_missing and provider_steps.may_repeat(work))
     return ClaimOutcome.LEFT if can_retry else write(work, doubt)
 
 

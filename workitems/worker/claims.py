@@ -188,4 +188,6 @@ def _only_worker_knows(work: Work) -> bool:
     if work.unwritten is None or work.unwritten.verb not in (Verb.COMPLETE, Verb.FAIL, Verb.PARK):
         return False
     api = work.job.api
-    return work.job.target in (Target.D, Target.F) or (api is not None and not api.drops_repeats)
+    return work.job.target in (Target.D, Target.F) or (
+        api is not None and not (api.drops_repeats and work.call.takes_key)
+    )

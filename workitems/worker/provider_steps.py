@@ -31,6 +31,8 @@ def after_answer(answer: Answer, work: Work) -> Write | None:
     pauses.begin(work.claim, work.call, using=work.using)
     if answer.is_refusal:
         return Write(Verb.FAIL, work.claim, answer.outcome_code)
+    if work.call.found_doubt:
+        return Write(Verb.PARK, work.claim, f"ambiguous:{work.call.found_doubt}"[:100])
     if answer.is_pending or was_pending(work):
         return pending(work)
     return rate_limited(work) if work.call.is_lookup_limited else None
@@ -45,6 +47,10 @@ def after_error(error: Exception, work: Work) -> Write | None:
     kind = call.outcome.kind if call.outcome else None
     if isinstance(error, pauses.Paused):
         return pending(work) if was_pending(work) else rate_limited(work)
+    if call.only_shows:
+        for reference in work.noted.calls:
+            work.refer_to(reference)
+        return pending(work)
     pauses.begin(work.claim, work.call, using=work.using)
     if kind == "try_later" and call.stamps == 1 and not call.is_unseen:
         _withdraw_stamp(work)
@@ -55,6 +61,14 @@ def after_error(error: Exception, work: Work) -> Write | None:
     if call.retry_after is not None and not isinstance(error, Terminal) and (not work.has_begun or may_repeat(work)):
         return rate_limited(work)
     return None
+
+
+def runs_to_show_call(work: Work) -> bool:
+    """Return whether a pending item's handler is to run up to its call, because its lookup lacks that call's account."""
+    work.call.only_shows &= work.job.reach.is_only_work and was_pending(work)
+    if work.call.only_shows:
+        work.act_before = 0.0  # no effect may begin
+    return work.call.only_shows
 
 
 def before_quarantine(work: Work) -> None:
@@ -107,7 +121,8 @@ def asks_by_repeat(work: Work) -> bool:
 def may_repeat(work: Work) -> bool:
     """Return whether the next attempt may resend this API call. This does not check the idempotency key's expiry."""
     api, call = work.job.api, work.call
-    return api is not None and api.drops_repeats and not call.is_unseen and (not call.outcome or call.outcome.repeat)
+    has_key = api is not None and api.drops_repeats and call.takes_key and not call.is_unseen
+    return has_key and (not call.outcome or call.outcome.repeat)
 
 
 def is_asked_to_wait(work: Work) -> bool:
@@ -124,7 +139,7 @@ def was_pending(work: Work) -> bool:
 def pending(work: Work) -> Write:
     """Return the write that schedules a pending item's next poll, with backoff, or makes it unknown at its deadline."""
     age = work.claim.pending_seconds or 0.0
-    left = (PENDING_FOR if work.job.api is None else work.job.api.pending_for).total_seconds() - age
+    left = (PENDING_FOR if work.job.api is None else work.job.api._pending_limit(work)).total_seconds() - age
     if left <= 0:
         return Write(Verb.PARK, work.claim, PENDING_TOO_LONG)
     return Write(Verb.DEFER, work.claim, PENDING, seconds=min(max(age, work.job.backoff, 1), left))

@@ -255,5 +255,5 @@ def test_no_page_promises_dropped_repeats_for_an_item_with_a_key_of_its_own(shop
     with guard_off(shop.superuser):
         shop.superuser.execute("UPDATE work_item SET effect_system = '?'")
     page = words(client, address(shop))
-    assert "It may have acted under a key of its own" in page
+    assert "It may have acted without a key that the provider knows" in page
     assert not re.search(r"drops repeats|Key window|another program", page)

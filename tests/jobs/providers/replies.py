@@ -20,6 +20,7 @@ class Means(Enum):
     NOT_SIGNED_IN = auto()
     CREATED_BEFORE = auto()  # it names what an earlier request has made
     DOUBT = auto()  # it may have acted, and a lookup or a repeat under the key tells
+    UNJUDGED = auto()  # a 2xx reply that says nothing certain: it is never repeated
     LASTING_DOUBT = auto()  # it may have acted, and a repeat would get the same reply
 
 
@@ -30,6 +31,7 @@ class Row:
     means: Means
     source: str
     by_default: Means | None = None  # what the default classifier makes of it, if that differs
+    is_of_call: bool = True  # False: the provider gives it to another call than that of the guide's job
 
 
 @dataclass(frozen=True)
@@ -48,14 +50,15 @@ class Provider:
 
 
 def by_status(make: Callable[[str], Reply], source: str, what: str = "", **words: str) -> Iterator[Row]:
+    """`what` names another kind of object than the guide's job makes."""
     for means, statuses in words.items():
         for status in statuses.split():
-            yield Row(f"{what} {status}".strip(), make(status), Means[means.upper()], source)
+            yield Row(f"{what} {status}".strip(), make(status), Means[means.upper()], source, is_of_call=not what)
 
 
 IN_HEADER = r"(?im)^Idempotency-Key: (\S+)"
 OF_ANY_PROXY = (
-    Row("a page", Reply(200, "<html>Sign in</html>", {"Content-Type": "text/html"}), Means.DOUBT, "RFC 6585, 6"),
+    Row("a page", Reply(200, "<html>Sign in</html>", {"Content-Type": "text/html"}), Means.UNJUDGED, "RFC 6585, 6"),
     Row("502", Reply(502, "<html>Bad gateway</html>", {"Content-Type": "text/html"}), Means.DOUBT, "RFC 9110, 15.6.3"),
 )
 
@@ -75,7 +78,7 @@ _RETRIES = "stripe 17.2, _http_client.py"
 _KEYS = "docs.stripe.com/api/idempotent_requests"
 STRIPE = Provider(
     job="pay_back",
-    arguments={"charge": "ch_NUMBER", "cents": 250},
+    arguments={"charge": "ch_NUMBER", "amount": 250},
     call="/v1/refunds",
     look_up="/v1/refunds/re_NUMBER",
     key=IN_HEADER,
@@ -96,12 +99,15 @@ STRIPE = Provider(
             succeeded="requires_capture",
             pending="processing requires_confirmation requires_payment_method",
         ),
-        *by_status(stripe_object("payout", "po"), "stripe 17.2, _payout.py", succeeded="paid", pending="in_transit"),
+        *by_status(
+            stripe_object("payout", "po"), "stripe 17.2, _payout.py", "payout", succeeded="paid", pending="in_transit"
+        ),
         Row(
             "payment declined later",
             stripe_object("payment_intent", "pi", last_payment_error={"type": "card_error"})("requires_payment_method"),
-            Means.REFUSED,
+            Means.PENDING,
             "stripe 17.2, _payment_intent.py",
+            is_of_call=False,
         ),
         Row("400", stripe_error(400, "invalid_request_error", "charge_already_refunded"), Means.REFUSED, _ERRORS),
         Row("400 key", stripe_error(400, "idempotency_error"), Means.LASTING_DOUBT, _ERRORS),
@@ -138,16 +144,17 @@ ADYEN = Provider(
     call="/payments/PAYNUMBER/refunds",
     look_up=None,
     key=IN_HEADER,
-    succeeded=adyen_payment("Authorised"),
+    succeeded=Reply(201, {"pspReference": "PSPNUMBER", "status": "succeeded"}),  # Adyen itself says so by webhook
     pending=_RECEIVED,
     rows=(
         *by_status(
             adyen_payment,
             "docs.adyen.com/online-payments/build-your-integration/payment-result-codes",
+            "payment",
             succeeded="Authorised",
             pending="Pending Received RedirectShopper ChallengeShopper IdentifyShopper PresentToShopper",
             refused="Refused Cancelled Error",
-            doubt="PartiallyAuthorised",
+            unjudged="PartiallyAuthorised",
         ),
         Row("refund received", _RECEIVED, Means.PENDING, "Checkout API, PaymentRefundResponse"),
         Row(
@@ -155,6 +162,7 @@ ADYEN = Provider(
             Reply(200, {"pspReference": "PSPNUMBER", "response": "[refund-received]"}),
             Means.PENDING,
             "docs.adyen.com/online-payments/classic-integrations/modify-payments/refund",
+            is_of_call=False,
         ),
         Row("400", adyen_error(400, "702", "The JSON is malformed"), Means.REFUSED, _ERRORS),
         Row("401", adyen_error(401, "000", "Unauthorized"), Means.NOT_SIGNED_IN, _ERRORS),
@@ -163,7 +171,7 @@ ADYEN = Provider(
         Row("409 704", adyen_error(409, "704", _UNDER_WAY, transient=True), Means.DOUBT, _KEYS),
         Row("422 704", adyen_error(422, "704", _UNDER_WAY, transient=True), Means.DOUBT, _KEYS),
         Row("429", adyen_error(429, "705", "Too many requests"), Means.RATE_LIMIT, "RFC 6585, 4"),
-        Row("500", adyen_error(500, "905", "Not configured"), Means.DOUBT, _ERRORS),
+        Row("500", adyen_error(500, "905", "Not configured"), Means.LASTING_DOUBT, _KEYS, Means.DOUBT),
         Row("503 703", adyen_error(503, "703", "A resource is unavailable", transient=True), Means.DOUBT, _KEYS),
     ),
 )
@@ -205,7 +213,11 @@ PAYPAL = Provider(
             refused="FAILED CANCELLED",
         ),
         *by_status(
-            paypal_payment, f"{_MODELS}capture_status.py", succeeded="PARTIALLY_REFUNDED REFUNDED", refused="DECLINED"
+            paypal_payment,
+            f"{_MODELS}capture_status.py",
+            "capture",
+            succeeded="PARTIALLY_REFUNDED REFUNDED",
+            refused="DECLINED",
         ),
         *by_status(
             paypal_payment,
@@ -372,7 +384,7 @@ GOCARDLESS = Provider(
             succeeded="confirmed paid_out",
             pending="pending_customer_approval pending_submission submitted",
             refused="cancelled customer_approval_denied failed",
-            doubt="charged_back",
+            unjudged="charged_back",
         ),
         *by_status(
             gocardless_object,
@@ -414,7 +426,7 @@ WISE = Provider(
             succeeded="outgoing_payment_sent",
             pending="incoming_payment_initiated processing funds_converted bounced_back",
             refused="cancelled funds_refunded",
-            doubt="charged_back",
+            unjudged="charged_back",
         ),
         Row(
             "403", Reply(403, {"errors": [{"code": "transfer.not-accessible-for-user"}]}), Means.NOT_SIGNED_IN, _ERRORS
@@ -452,7 +464,7 @@ TWILIO = Provider(
             succeeded="sent delivered read",
             pending="accepted scheduled queued sending",
             refused="failed undelivered canceled",
-            doubt="partially_delivered",
+            unjudged="partially_delivered",
         ),
         Row("400", twilio_error(400, 21211), Means.REFUSED, _ERRORS),
         Row("401", twilio_error(401, 20003), Means.NOT_SIGNED_IN, _ERRORS),

@@ -23,6 +23,7 @@ SETTINGS = {
     **dict.fromkeys(("STRIPE_KEY", "ADYEN_KEY", "MOLLIE_KEY", "PAYPAL_SECRET", "STRIPE_WEBHOOK_SECRET"), "open-sesame"),
     **dict.fromkeys(("SQUARE_TOKEN", "GOCARDLESS_TOKEN", "WISE_TOKEN", "TWILIO_TOKEN"), "open-sesame"),
     "ADYEN_PREFIX": "1797a841fbb37ca7-Shop",
+    "ADYEN_HMAC_KEY": "0123456789ABCDEF" * 4,
     "PAYPAL_CLIENT_ID": "shop",
     "SEATS_LOGIN": ("shop", "open-sesame"),
     "TWILIO_ACCOUNT": "AC1",
@@ -100,7 +101,7 @@ def serving() -> Iterator[Server]:
             self.end_headers()
             self.wfile.write(content)
 
-        do_GET = do_POST = answer  # noqa: N815
+        do_GET = do_POST = do_PUT = do_PATCH = do_DELETE = answer  # noqa: N815
 
         def log_message(self, *_: object) -> None:
             """Log nothing."""

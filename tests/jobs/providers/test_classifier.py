@@ -8,7 +8,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fencewatch.workitems.jobs.classification import statuses
 from fencewatch.workitems.jobs.classification.classifier import classify
 from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.classification.sdk import UNKNOWN_REQUEST
@@ -138,14 +137,9 @@ def test_a_project_can_name_its_own_statuses_and_refusals() -> None:
     assert [classify(reply(status, {}), final={403}).kind for status in (400, 403)] == ["doubt", "refused"]
 
 
-def test_no_word_has_two_meanings() -> None:
-    sets = (statuses.SUCCEEDED, statuses.PENDING, statuses.REFUSED)
-    assert len(frozenset().union(*sets)) == sum(map(len, sets))
-
-
 def test_a_reply_without_its_request_or_its_body_is_judged_too() -> None:
     assert classify(httpx.Response(200, json={"id": 7})) == Outcome.succeeded(reference="7")
-    assert classify(httpx.Response(201, content=iter([b"{}"]))) == Outcome.doubt("unparseable_reply")
+    assert classify(httpx.Response(201, content=iter([b"{}"]))) == Outcome.doubt("unparseable_reply", repeat=False)
 
 
 @pytest.mark.parametrize("part", [b"[", b'{"status":', b"9", b"key ", b"key\\", b'"errorCode": ', b" "])

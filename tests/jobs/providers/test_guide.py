@@ -149,7 +149,7 @@ def test_the_webhook_settles_an_item_only_if_stripe_has_signed_it(
     page: Page, reply: Reply, status: str, end: str
 ) -> None:
     page.server.plan(reply)
-    before = page.start("pay_back", charge="ch_1", cents=250)
+    before = page.start("pay_back", charge="ch_1", amount=250)
     key = page.server.calls[0].body.partition("metadata%5Bkey%5D=")[2]
     refund = {**STRIPE.pending.body, "status": status, "metadata": {"key": key}}
     others = [
@@ -171,7 +171,7 @@ def test_the_gateway_reports_over_http_only_what_stripe_has_signed(page: Page, m
     monkeypatch.setattr(httpx, "post", post)
     page.view = "stripe_gateway"
     page.server.plan(STRIPE.pending)
-    before = page.start("pay_back", charge="ch_1", cents=250)
+    before = page.start("pay_back", charge="ch_1", amount=250)
     key = page.server.calls[0].body.partition("metadata%5Bkey%5D=")[2]
     refund = {**STRIPE.pending.body, "status": "succeeded", "metadata": {"key": key}}
     token = webhook_tokens.add(tenant_ids=[page.tenant], job_types=["billing.pay_back"], label="Stripe", days=1)

@@ -8,7 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from http import HTTPStatus
-from types import SimpleNamespace
 from typing import Any
 from urllib.parse import parse_qsl
 
@@ -20,7 +19,6 @@ from fencewatch.providers import Adyen, Outcome, PayPal, Stripe
 from fencewatch.workitems.errors import BadHandler, BadJobType
 from fencewatch.workitems.jobs.http_request import Exchange
 from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.providers.stripe import by_stripe_id
 from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import let_leases_run_out, row
@@ -47,12 +45,14 @@ class Shop:
     def __init__(self, tenant: str, superuser: Any) -> None:
         self.tenant, self.superuser = tenant, superuser
 
-    def call(self, api: Api, *, is_async: bool = False, **options: Any) -> tuple[str, str | None]:
+    def call(
+        self, api: Api, path: str = "/refunds", *, is_async: bool = False, **options: Any
+    ) -> tuple[str, str | None]:
         def refund(work: Any) -> None:
-            work.post("/refunds", **options)
+            work.post(path, **options)
 
         async def refund_async(work: Any) -> None:
-            await work.post("/refunds", **options)
+            await work.post(path, **options)
 
         make = job(api=api, name="billing.refund", owner="billing", only_through_work=True)
         self.job = make(refund_async if is_async else refund)
@@ -72,8 +72,8 @@ def shop(own_job_types: None, tenants: tuple[str, str], superuser: Any) -> Shop:
     return Shop(tenants[0], superuser)
 
 
-def judged(api: Api, reply: Reply, method: str = "POST") -> Outcome:
-    request = httpx.Request(method, "https://payments.example/refunds")
+def judged(api: Api, reply: Reply, path: str = "/refunds", method: str = "POST") -> Outcome:
+    request = api.client.build_request(method, path)
     return api.classify(httpx.Response(reply.status, text=reply.text, headers=dict(reply.headers), request=request))
 
 
@@ -152,21 +152,6 @@ def test_a_body_that_makes_no_steady_form_is_not_sent_to_stripe(options: dict[st
 
 
 @pytest.mark.parametrize(
-    ("references", "path"),
-    [
-        (["pyr_1"], "/v1/refunds/pyr_1"),
-        (["order 7", "cs_test_1"], "/v1/checkout/sessions/cs_test_1"),
-        (["unheard_1"], None),
-        (["re_1/../../customers"], None),
-        ([], None),
-    ],
-)
-def test_stripe_is_asked_by_the_prefix_of_the_id(references: list[str], path: str | None) -> None:
-    work: Any = SimpleNamespace(references=references)
-    assert by_stripe_id(work) == path
-
-
-@pytest.mark.parametrize(
     ("second", "end"),
     [
         (stripe_error(402, "card_error", "card_declined"), ("failed_terminal", "refused_card_declined")),
@@ -184,21 +169,26 @@ def test_after_a_lost_reply_only_a_refusal_that_stripe_has_saved_fails_the_item(
 
 def test_presets_know_the_objects_and_error_codes_of_their_providers() -> None:
     stripe, adyen, paypal = Stripe(SECRET), Adyen(SECRET), PayPal("shop", SECRET)
-    assert judged(stripe, Reply(200, {"id": "tr_1", "object": "transfer"}), "GET").kind == "succeeded"
-    assert judged(stripe, Reply(200, {"id": "sub_1", "status": "active"})).kind == "succeeded"
-    assert judged(stripe, Reply(200, {"id": "sub_1", "status": "incomplete"})).kind == "pending"
+    assert (
+        judged(stripe, Reply(200, {"id": "tr_1", "object": "transfer"}), "/v1/transfers/tr_1", "GET").kind
+        == "succeeded"
+    )
+    assert judged(stripe, Reply(200, {"id": "sub_1", "status": "active"}), "/v1/subscriptions").kind == "succeeded"
+    assert judged(stripe, Reply(200, {"id": "sub_1", "status": "incomplete"}), "/v1/subscriptions").kind == "pending"
     assert judged(stripe, stripe_error(400, "invalid_request_error", "Ada Lovelace may not")).code == "400"
     assert judged(adyen, adyen_error(422, "137", "The amount is invalid")).code == "adyen_137"
-    assert judged(adyen, Reply(201, {"id": "PL1", "status": "active"})).kind == "succeeded"
+    assert judged(adyen, Reply(201, {"id": "PL1", "status": "active"}), "/paymentLinks").kind == "succeeded"
     assert (
         judged(paypal, paypal_error(422, "UNPROCESSABLE_ENTITY", "INSTRUMENT_DECLINED")).code == "instrument_declined"
     )
-    assert judged(paypal, Reply(201, {"id": "A1", "status": "CREATED", "links": [{"rel": "void"}]})).kind == "succeeded"
+    created = Reply(201, {"id": "A1", "status": "CREATED"})
+    assert judged(paypal, created, "/v2/payments/authorizations/A0/reauthorize").kind == "succeeded"
 
 
 def test_adyen_gets_its_key_and_json(shop: Shop, server: Server) -> None:
     server.plan(Reply(201, {"pspReference": "PSP1", "status": "received"}))
-    assert shop.call(Adyen(SECRET, base_url=server.url), json={"amount": {"value": 250}}) == ("queued", "pending")
+    api = Adyen(SECRET, base_url=server.url)
+    assert shop.call(api, "/payments/PAY1/refunds", json={"amount": {"value": 250}}) == ("queued", "pending")
     (sent,) = server.seen
     assert (sent.headers["X-API-Key"], json.loads(sent.body)) == (SECRET, {"amount": {"value": 250}})
 
@@ -213,7 +203,7 @@ def test_a_payout_at_paypal_gets_the_key_as_its_batch_id_and_is_judged_by_its_it
     for statuses, kind in {"SUCCESS": "succeeded", "UNCLAIMED": "pending", "SUCCESS FAILED": "doubt"}.items():
         items = [{"transaction_status": status} for status in statuses.split()]
         batch = {"batch_header": {"payout_batch_id": "B1", "batch_status": "SUCCESS"}, "items": items}
-        assert judged(api, Reply(200, batch)).kind == kind
+        assert judged(api, Reply(200, batch), "/v1/payments/payouts/B1", "GET").kind == kind
 
 
 def issue_tokens(server: Server, *, seconds: int = 32_400) -> list[str]:
@@ -252,7 +242,10 @@ def test_after_a_401_paypal_gets_a_new_token_and_the_same_call(shop: Shop, serve
     api, tokens = PayPal("shop", "s", base_url=server.url), issue_tokens(server)
     api.get("/a")
     tokens.append("that of another process")
-    assert shop.call(api, is_async=is_async, json={"note": "sorry"}) == ("succeeded", "done")
+    assert shop.call(api, "/v2/payments/captures/C1/refund", is_async=is_async, json={"note": "sorry"}) == (
+        "succeeded",
+        "done",
+    )
     first, second = ((sent.headers["PayPal-Request-Id"], sent.headers["Prefer"], sent.body) for sent in server.calls)
     assert first == second
     assert first[:2] == (str(shop.item["idempotency_key"]), "return=representation")

@@ -32,6 +32,7 @@ AS_A_CALL: dict[Means, tuple[Stand, Stand]] = {
     Means.NOT_SIGNED_IN: (("queued", 0), ("succeeded", 1)),
     Means.CREATED_BEFORE: (("pending", 1), ("succeeded", 1)),
     Means.DOUBT: (("claimed", 1), ("succeeded", 1)),
+    Means.UNJUDGED: (("unknown", 1), ("unknown", 1)),
     Means.LASTING_DOUBT: (("unknown", 1), ("unknown", 1)),
 }
 # For an item that is pending. An error is about the lookup, and says nothing of the operation.
@@ -67,15 +68,10 @@ class Counterpart:
         number = NUMBER.findall(seen.path + seen.body)[0]
         item = self.items[number]
         path = self.provider.look_up if seen.method == "GET" else self.provider.call
-        if not self.is_bare and not self._is_at(seen.path, str(path).replace("NUMBER", number)):
+        if not self.is_bare and seen.path != str(path).replace("NUMBER", number):
             self.strays.append(seen.path)
         reply = self._look_up(item) if seen.method == "GET" else self._call(item, seen)
         return Reply(reply.status, reply.text.replace("NUMBER", number).replace('KEY"', f'{item.key}"'), reply.headers)
-
-    def _is_at(self, path: str, documented: str) -> bool:
-        """Stripe has a path for each kind of object."""
-        other_kind = re.sub(r"payment_intents/pi_|payouts/po_", "refunds/re_", path)
-        return documented in (path, other_kind)
 
     def _call(self, item: Item, seen: Seen) -> Reply:
         pattern = self.provider.key and (IN_HEADER if self.is_bare else self.provider.key)
@@ -128,6 +124,11 @@ class Bench:
         items = self.counterpart.items
         return {items[number].row.name: (stand, len(items[number].operations)) for number, stand in stands}
 
+    @property
+    def rows(self) -> list[Row]:
+        """A preset or a recipe declares the statuses of its own call. The default classifier gets them all."""
+        return [row for row in self.counterpart.provider.rows if row.is_of_call or self.counterpart.is_bare]
+
     def means(self, row: Row) -> Means:
         return (self.counterpart.is_bare and row.by_default) or row.means
 
@@ -165,19 +166,19 @@ def as_a_call(bench: Bench, row: Row) -> tuple[Stand, Stand]:
 
 def test_each_reply_of_a_call_gives_the_true_state_and_at_most_one_effect(bench: Bench) -> None:
     provider = bench.counterpart.provider
-    items = [Item(row, row.reply, None, acts=row.means not in DOES_NOTHING) for row in provider.rows]
+    items = [Item(row, row.reply, None, acts=row.means not in DOES_NOTHING) for row in bench.rows]
     bench.enqueue(items)
-    assert bench.run_each_once() == {row.name: as_a_call(bench, row)[0] for row in provider.rows}
+    assert bench.run_each_once() == {row.name: as_a_call(bench, row)[0] for row in bench.rows}
 
     for item in items:
         item.to_call, item.to_look_up, item.acts = provider.succeeded, provider.succeeded if item.acts else None, True
-    assert bench.run_each_once() == {row.name: as_a_call(bench, row)[1] for row in provider.rows}
+    assert bench.run_each_once() == {row.name: as_a_call(bench, row)[1] for row in bench.rows}
 
 
 def test_each_reply_of_a_look_up_gives_the_true_state_and_no_second_effect(bench: Bench) -> None:
     provider = bench.counterpart.provider
     has_look_up = bench.counterpart.is_bare or provider.look_up is not None  # otherwise a repeat of the call asks
-    rows = [row for row in provider.rows if has_look_up or row.reply.status < 300]
+    rows = [row for row in bench.rows if has_look_up or row.reply.status < 300]
     items = [Item(row, provider.pending, None, acts=True) for row in rows]
     bench.enqueue(items)
     assert set(bench.run_each_once().values()) == {("pending", 1)}

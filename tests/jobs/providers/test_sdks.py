@@ -204,7 +204,7 @@ def test_the_results_and_errors_of_boto3_are_judged(server: Server) -> None:
     cases = [
         (Reply(200, {"MessageId": "m-1"}, AWS_HEADERS), Outcome.succeeded(reference="m-1")),
         (Reply(200, {}, AWS_HEADERS), Outcome.succeeded()),
-        (Reply(200, "<html>Sign in</html>"), Outcome.doubt("no_status")),
+        (Reply(200, "<html>Sign in</html>"), Outcome.doubt("no_status", repeat=False)),
         (Reply(400, {"__type": "InvalidMessageContents"}, AWS_HEADERS), Outcome.refused("400")),
         (Reply(400, {"__type": "RequestThrottled"}, AWS_HEADERS), Outcome.try_later("http_429")),
         (Reply(500, {"__type": "InternalError"}, AWS_HEADERS), Outcome.doubt("http_500")),
@@ -218,7 +218,7 @@ def test_the_results_and_errors_of_boto3_are_judged(server: Server) -> None:
     server.plan(Reply(200, {"Successful": [], "Failed": [{"Id": "1", "SenderFault": True}]}, AWS_HEADERS))
     entries = [{"Id": "1", "MessageBody": "Hello"}]
     outcome = judged(lambda key: client.send_message_batch(QueueUrl="mail", Entries=entries))
-    assert outcome == Outcome.doubt("error_in_reply")
+    assert outcome == Outcome.doubt("error_in_reply", repeat=False)
 
 
 def test_boto3_repeats_a_request_by_default_so_its_last_refusal_proves_nothing(server: Server) -> None:

@@ -34,13 +34,14 @@ from fencewatch.workitems.jobs.analysis.bytecode import (
     uses_result,
 )
 
-# Modules that can call a provider. CLIENTS adds those that reach other external systems.
+# Modules that can call a provider. _CLIENTS adds those that reach other external systems.
 _HTTP = (
     *("aiohttp", "grpc", "http.client", "httpx", "requests", "socket", "urllib.request", "urllib3"),
     *("boto3", "botocore"),
     *("Adyen", "braintree", "gocardless_pro", "mollie", "paypalserversdk", "sendgrid", "square", "stripe", "twilio"),
 )
-CLIENTS = frozenset((*_HTTP, "django.core.mail", "ftplib", "paramiko", "pika", "redis", "smtplib", "websockets"))
+_APIS = ("fencewatch.workitems.jobs.providers",)
+_CLIENTS = frozenset((*_HTTP, "django.core.mail", "ftplib", "paramiko", "pika", "redis", "smtplib", "websockets"))
 _HARMLESS = (
     *("base64", "binascii", "collections", "contextlib", "copy", "dataclasses", "datetime", "decimal", "enum"),
     *("fractions", "hashlib", "_hashlib", "hmac", "io", "_io", "itertools", "json", "logging", "math", "pathlib", "re"),
@@ -69,7 +70,8 @@ class Reach:
     has_client_before_call: bool = False
     names_key: bool = False  # it reads `work.identity_key`
     judges_reply: bool = False  # it uses the response to its call, and may then raise Terminal
-    words: set[str] = field(default_factory=set)  # its string constants, in lower case
+    functions: set[FunctionType] = field(default_factory=set)  # the project's own that it reaches, and itself
+    systems: set[str] = field(default_factory=set)  # every client of an external system that it names, mail included
 
     @property
     def is_only_work(self) -> bool:
@@ -140,6 +142,7 @@ class Walk:
             self._models()
         elif isinstance(value, FunctionType) and self.is_of_project(value):
             self.value((value.__defaults__, value.__kwdefaults__), name)
+            self.found.functions.add(value)
             self._code(value.__code__, value)
         elif (parts := self._parts(value, kind)) is not None:
             for part in parts:
@@ -150,6 +153,8 @@ class Walk:
                 self.value(getattr(value, "__wrapped__", None), name)
 
     def _library(self, path: str, name: str) -> None:
+        if system := "an Api" if within(path, _APIS) else within(path, _CLIENTS):
+            self.found.systems.add(system)
         if within(path, _HARMLESS):
             return
         if client := within(path, _HTTP):
@@ -210,9 +215,6 @@ class Walk:
                 continue
             elif isinstance(name, CodeType):
                 self._code(name, function, variables)
-            elif step.opname == "LOAD_CONST":
-                words = name if isinstance(name, tuple | frozenset) else (name,)
-                self.found.words |= {word.lower() for word in words if isinstance(word, str)}
             elif step.opname in ("LOAD_ATTR", "LOAD_SUPER_ATTR"):
                 self.named.add(name)
                 self.found.names_key |= name == "identity_key"

@@ -15,6 +15,7 @@ UNKNOWN_REQUEST = httpx.Request("POST", "https://sdk.invalid/")
 
 # These headers describe the bytes on the wire, which the SDK has already decoded.
 _OF_THE_WIRE = frozenset({"content-encoding", "content-length", "transfer-encoding"})
+_OF_THE_ACCOUNT = frozenset({"paypal-auth-assertion", "stripe-account", "stripe-context"})
 # AWS reports most rate limits with the HTTP status 400.
 _THROTTLED = ("Throttl", "TooManyRequests", "RequestLimitExceeded", "ProvisionedThroughputExceeded", "SlowDown")
 
@@ -64,12 +65,14 @@ def _reply(status: Any, body: Any, headers: Any = None, request: Any = None) -> 
 
 
 def _request(sent: Any) -> httpx.Request:
-    """Return an httpx.Request with only the method and path of an SDK's request, because the rest may hold a secret."""
+    """Return an httpx.Request with the method, path and account of an SDK's request. The rest may hold a secret."""
     method = getattr(sent, "method", None) or getattr(sent, "http_method", None)
     url = getattr(sent, "url", None) or getattr(sent, "query_url", None)
     if not (isinstance(method, str) and url):
         return UNKNOWN_REQUEST
-    return httpx.Request(method, UNKNOWN_REQUEST.url.copy_with(path=httpx.URL(str(url)).path))
+    headers = getattr(sent, "headers", None) or {}
+    kept = {name: value for name, value in headers.items() if str(name).lower() in _OF_THE_ACCOUNT and value}
+    return httpx.Request(method, UNKNOWN_REQUEST.url.copy_with(path=httpx.URL(str(url)).path), headers=kept)
 
 
 def _of_client(reply: Any) -> httpx.Response | None:
@@ -100,7 +103,10 @@ def _of_data(result: Any) -> httpx.Response | None:
 
 
 def _of_stripe(result: Any) -> httpx.Response | None:
-    return _reply(result.last_response.code, result.last_response.body, result.last_response.headers)
+    account = {"Stripe-Account": result.stripe_account} if result.stripe_account else {}
+    sent = result.last_response
+    headers = {name: value for name, value in sent.headers.items() if name.lower() != "stripe-account"}
+    return _reply(sent.code, sent.body, headers | account)
 
 
 def _of_gocardless(result: Any) -> httpx.Response | None:

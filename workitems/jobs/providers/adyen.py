@@ -1,17 +1,18 @@
 """The preset for Adyen's Checkout API."""
 
 import re
-from collections.abc import Collection
 from datetime import timedelta
-from typing import Any
+from typing import Any, ClassVar
 
 import httpx
 
 from fencewatch.workitems.errors import BadJobType
-from fencewatch.workitems.jobs.classification.classifier import REFUSALS, at, classify, json_of
+from fencewatch.workitems.jobs.classification.json_replies import at, json_of
 from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.definition import KeyRecord
-from fencewatch.workitems.jobs.providers.preset import Preset, SecretHeader, with_code
+from fencewatch.workitems.jobs.providers import adyen_operations as known
+from fencewatch.workitems.jobs.providers.operations import Body, Resource
+from fencewatch.workitems.jobs.providers.preset import Preset, SecretHeader, is_error_code, with_code
 
 
 class Adyen(Preset):
@@ -28,6 +29,10 @@ class Adyen(Preset):
     )
     source = f"{promise.source}, stored copy read on 2026-12-25"
 
+    _table = known.OPERATIONS
+    _usage: ClassVar = {"classify": "classify_adyen"}
+    _usual_pending_for = timedelta(days=21)  # a shopper may pay by bank transfer or voucher
+
     def __init__(
         self,
         api_key: str,
@@ -42,11 +47,24 @@ class Adyen(Preset):
         live = f"https://{live_prefix}-checkout-live.adyenpayments.com/checkout"
         address = f"{live if live_prefix else 'https://checkout-test.adyen.com'}/v{version}"
         auth = SecretHeader("X-API-Key", self._secret("api_key", api_key))
-        super().__init__(base_url or address, classify_adyen, **{"auth": auth, **options})
+        super().__init__(base_url or address, **{"auth": auth, **options})
 
+    def _path(self, request: httpx.Request) -> str:
+        return re.sub(r"^.*?/v\d+(?=/)", "", super()._path(request))
 
-def classify_adyen(response: httpx.Response, *, final: Collection[int] = REFUSALS) -> Outcome:
-    """Classify a response from Adyen, taking its error codes into account. An `active` payment link is a success."""
-    outcome = classify(response, final=final, succeeded=("active",))
-    code = at(json_of(response), "errorCode")
-    return with_code(outcome, f"adyen_{code}" if isinstance(code, str) else None)  # some look like an HTTP status
+    def _of_error(self, response: httpx.Response, outcome: Outcome) -> Outcome:
+        code = at(json_of(response), "errorCode")
+        if code is None:  # the answer of a proxy, not Adyen's
+            return outcome
+        named = f"adyen_{code}"  # some look like an HTTP status
+        if outcome.kind != "doubt" or response.headers.get("Transient-Error") == "true":
+            return with_code(outcome, named)
+        why = f"not_transient:{named}" if is_error_code(named) else "not_transient"
+        return Outcome.doubt(outcome.code if outcome.code == "key_was_used" else why, repeat=False)
+
+    def _resource_of(self, body: Body) -> Resource | None:
+        if "resultCode" in body:
+            return known.PAYMENT
+        if "pspReference" in body:
+            return known.CLASSIC_MODIFICATION if "response" in body else known.MODIFICATION
+        return known.DONATION if "payment" in body else known.LINK if "url" in body else None

@@ -2,7 +2,7 @@
 
 import inspect
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from functools import cached_property, partial
@@ -91,8 +91,7 @@ class Api:
 
     def get(self, url: str) -> httpx.Response:
         """Send one GET request. Raise InDoubt if the response is too large, httpx.HTTPError if there is none."""
-        refuse_repeats(self.client)
-        return Exchange(request_of(self.client, "GET", url), limit=self._limit).send(self.client)
+        return self._get(url, {})
 
     def send(self, work: Work, method: str, url: str, json: Any, **options: Any) -> httpx.Response:
         """Send the HTTP request that a handler made with `work.post`, and return the successful response.
@@ -134,6 +133,7 @@ class Api:
 
         def call() -> Got:
             self._refuse_keyless(function)
+            self._before_call(work, None)
             with work.effect():
                 try:
                     result = function(work.identity_key)
@@ -148,6 +148,7 @@ class Api:
 
         async def call() -> Got:
             self._refuse_keyless(function)
+            self._before_call(work.sync, None)
             async with work.effect():
                 try:
                     result = function(work.identity_key)
@@ -157,6 +158,21 @@ class Api:
                 return self._of_sdk(work.sync, result, None), None
 
         return await once_async(work, call)
+
+    def _get(self, url: str, headers: Mapping[str, str]) -> httpx.Response:
+        refuse_repeats(self.client)
+        return Exchange(request_of(self.client, "GET", url, headers=headers), limit=self._limit).send(self.client)
+
+    def _takes_key(self, request: httpx.Request) -> bool:
+        """Return whether what is declared about idempotency keys holds for this request."""
+        return True
+
+    def _before_call(self, work: Work, request: httpx.Request | None) -> None:
+        """Take note of a call that is about to be sent. `request` is None if an SDK builds it."""
+
+    def _pending_limit(self, work: Work) -> timedelta:
+        """Return how long this item may stay pending."""
+        return self.pending_for
 
     def _exchange(self, work: Work, client: Any, method: str, url: str, options: dict[str, Any]) -> Exchange:
         """Build and validate a handler's HTTP request without sending it, so that mistakes surface before `begin`."""
@@ -174,7 +190,10 @@ class Api:
             headers = with_key(headers, self._key_header, key)
         elif self.drops_repeats and key not in f"{url} {options} {list(headers.values())}":
             raise BadHandler("this Api has no key_header, so the request itself must hold work.identity_key.")
-        return Exchange(request_of(client, method, url, headers=headers, **options), limit=self._limit, auth=auth)
+        request = request_of(client, method, url, headers=headers, **options)
+        self._before_call(work, request)
+        work.call.takes_key = not self.drops_repeats or self._takes_key(request)
+        return Exchange(request, limit=self._limit, auth=auth)
 
     def _refuse_keyless(self, call: Callable[[str], Any]) -> None:
         if not callable(call):
@@ -198,6 +217,7 @@ class Api:
         A URL is returned only for an error response that names an object created by an earlier call.
         """
         outcome = work.call.outcome = judge(reply, self.classify, work)
+        work.call.is_read = reply.is_success
         if reply.is_success or outcome.kind != "pending" or not re.fullmatch(r"[\w-]+", outcome.reference or ""):
             return None
         return str(reply.request.url.copy_with(query=None)).rstrip("/") + f"/{outcome.reference}"

@@ -1,27 +1,30 @@
-"""The preset for PayPal's Orders and Payments APIs, version 2."""
+"""The preset for PayPal's REST APIs."""
 
 import base64
+import re
 import time
-from collections.abc import AsyncGenerator, Callable, Collection, Generator, Mapping
+from collections.abc import AsyncGenerator, Callable, Generator, Mapping
 from datetime import timedelta
-from typing import Any
+from typing import Any, ClassVar
 
 import httpx
 
-from fencewatch.workitems.jobs.classification.classifier import REFUSALS, at, classify, json_of
+from fencewatch.workitems.jobs.classification.json_replies import at, json_of, list_at
 from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.definition import KeyRecord
+from fencewatch.workitems.jobs.providers import paypal_operations as known
+from fencewatch.workitems.jobs.providers.operations import Body, Resource
 from fencewatch.workitems.jobs.providers.preset import Preset, with_code
 
 _RENEWED_EARLY = 60  # seconds before a token expires
 _TRY_LATER = (401, 403, 429)
+_LIKELY = (known.REFUND, known.CAPTURE, known.ORDER)
 
 
 class PayPal(Preset):
     """The `Api` preset for PayPal, which authenticates with an app's credentials.
 
-    Its lookup finds refunds; pass `look_up` for other objects. The other options are those of `Api`. See
-    docs/guides/providers.md, "Presets".
+    The other options are those of `Api`. See docs/guides/providers.md, "Presets".
     """
 
     promise = KeyRecord(
@@ -29,6 +32,11 @@ class PayPal(Preset):
         source="https://developer.paypal.com/api/rest/reference/idempotency",
     )
     source = f"{promise.source}, stored copy read on 2026-12-25; the window is from paypal-server-sdk 2.4"
+
+    _table = known.OPERATIONS
+    _usage: ClassVar = {"classify": "classify_paypal", "look_up": "/v2/payments/refunds/{reference}"}
+    _usual_pending_for = timedelta(days=21)  # an eCheck may take two weeks to clear
+    _account_headers = ("PayPal-Auth-Assertion",)
 
     def __init__(
         self, client_id: str, secret: str, *, sandbox: bool = False, base_url: str | None = None, **options: Any
@@ -38,9 +46,8 @@ class PayPal(Preset):
         own = {
             "auth": _Token(f"{base_url.rstrip('/')}/v1/oauth2/token", login),
             "key_header": "PayPal-Request-Id",
-            "look_up": "/v2/payments/refunds/{reference}",
         }
-        super().__init__(base_url, classify_paypal, **{**own, **options})
+        super().__init__(base_url, **{**own, **options})
 
     def prepare(self, options: dict[str, Any], key: str) -> dict[str, Any]:
         """Add the header `Prefer: return=representation`, because PayPal's default response hides declined payments."""
@@ -52,14 +59,23 @@ class PayPal(Preset):
             prepared["json"] = {**options["json"], "sender_batch_header": {"sender_batch_id": key, **batch}}
         return prepared
 
+    def _of_error(self, response: httpx.Response, outcome: Outcome) -> Outcome:
+        return with_code(outcome, at(json_of(response), "details", 0, "issue"))
 
-def classify_paypal(response: httpx.Response, *, final: Collection[int] = REFUSALS) -> Outcome:
-    """Classify a response from PayPal, taking its error codes into account. A CREATED authorization is a success."""
-    body = json_of(response)
-    links = at(body, "links") if isinstance(at(body, "links"), list) else []
-    is_authorization = any(at(link, "rel") == "void" for link in links)
-    outcome = classify(response, final=final, succeeded=("created",) if is_authorization else ())
-    return with_code(outcome, at(body, "details", 0, "issue"))
+    def _resource_of(self, body: Body) -> Resource | None:
+        if "batch_header" in body:
+            return known.BATCH
+        if "purchase_units" in body or "intent" in body:
+            return known.ORDER
+        own = next((at(link, "href") for link in list_at(body, "links") if at(link, "rel") == "self"), None)
+        by_link = self._table.resource_at(re.sub(r"^https://[^/]*|\?.*", "", str(own)))
+        if by_link or known.has_link(body, "void"):
+            return by_link or known.AUTHORIZATION
+        # The statuses that these share mean the same in each.
+        return next((one for one in _LIKELY if body.get("status") in one.statuses.split()), None)
+
+    def _paths_for(self, reference: str) -> list[str]:
+        return [str(one.path) for one in (*_LIKELY, known.AUTHORIZATION, known.BATCH)]  # an id does not tell its kind
 
 
 class _Token(httpx.Auth):

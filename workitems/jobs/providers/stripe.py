@@ -1,41 +1,21 @@
 """The preset for Stripe's API v1."""
 
-import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from datetime import datetime, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Any
+from typing import Any, ClassVar
 
 import httpx
 
 from fencewatch.workitems.errors import BadHandler
-from fencewatch.workitems.jobs.classification.classifier import REFUSALS, at, classify, json_of
+from fencewatch.workitems.jobs.classification.json_replies import at, json_of
 from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.definition import KeyRecord
+from fencewatch.workitems.jobs.providers.operations import Body, Resource
 from fencewatch.workitems.jobs.providers.preset import Preset, SecretHeader, with_code
-from fencewatch.workitems.jobs.work import Work
-
-# The API path of an object, by the prefix of its id.
-_PATHS = {
-    "ch": "charges",
-    "cn": "credit_notes",
-    "cs": "checkout/sessions",
-    "cus": "customers",
-    "ii": "invoiceitems",
-    "in": "invoices",
-    "pi": "payment_intents",
-    "po": "payouts",
-    "py": "charges",
-    "pyr": "refunds",
-    "re": "refunds",
-    "seti": "setup_intents",
-    "sub": "subscriptions",
-    "tr": "transfers",
-    "tu": "topups",
-}
-_MADE = ("active", "draft", "issued", "past_due", "paused", "trialing", "uncollectible", "void")
+from fencewatch.workitems.jobs.providers.stripe_operations import OPERATIONS
 
 
 class Stripe(Preset):
@@ -49,9 +29,14 @@ class Stripe(Preset):
     )
     source = f"{promise.source}, stored copy read on 2026-12-25"
 
+    _table = OPERATIONS
+    _usage: ClassVar = {"classify": "classify_stripe", "look_up": "by_stripe_id"}
+    _usual_pending_for = timedelta(days=21)  # a bank debit may take 14 business days
+    _account_headers = ("Stripe-Account", "Stripe-Context", "Stripe-Version")
+
     def __init__(self, api_key: str, *, base_url: str = "https://api.stripe.com", **options: Any) -> None:
         auth = SecretHeader("Authorization", f"Bearer {self._secret('api_key', api_key)}")
-        super().__init__(base_url, classify_stripe, **{"auth": auth, "look_up": by_stripe_id, **options})
+        super().__init__(base_url, **{"auth": auth, **options})
 
     def prepare(self, options: dict[str, Any], key: str) -> dict[str, Any]:
         """Encode `json`, `data` and `params` in Stripe's nested form, such as `metadata[order]=7`."""
@@ -65,32 +50,33 @@ class Stripe(Preset):
             prepared["params"] = dict(_form(prepared["params"]))
         return prepared
 
+    def _takes_key(self, request: httpx.Request) -> bool:
+        return request.method == "POST" or (request.method == "DELETE" and self._path(request).startswith("/v2/"))
 
-def classify_stripe(response: httpx.Response, *, final: Collection[int] = REFUSALS) -> Outcome:
-    """Classify a response from Stripe, considering its error codes and its invoice and subscription statuses."""
-    body = json_of(response)
-    is_offer = at(body, "object") in ("checkout.session", "invoice")  # creating it is the effect; payment comes later
-    outcome = classify(
-        response,
-        final=final,
-        succeeded=(*_MADE, "open") if is_offer else _MADE,
-        pending=("incomplete",),
-        refused=("incomplete_expired",),
-    )
-    if outcome.code == "no_status" and outcome.reference and at(body, "object"):
-        return Outcome.succeeded(reference=outcome.reference)  # such as a transfer, which exists only if it was made
-    if outcome.kind == "refused" and response.status_code == 402 and at(body, "error", "type") == "card_error":
+    def _classify(self, response: httpx.Response) -> Outcome:
+        body = json_of(response)
+        return with_code(
+            super()._classify(response), at(body, "error", "code") or at(body, "last_payment_error", "code")
+        )
+
+    def _of_error(self, response: httpx.Response, outcome: Outcome) -> Outcome:
         # Stripe saves a decline under the key, so an earlier call was declined too, or will be when it arrives.
-        outcome = replace(outcome, conclusive=True)
-    return with_code(outcome, at(body, "error", "code") or at(body, "last_payment_error", "code"))
+        is_decline = response.status_code == 402 and at(json_of(response), "error", "type") == "card_error"
+        return replace(outcome, conclusive=True) if is_decline and outcome.kind == "refused" else outcome
+
+    def _resource_of(self, body: Body) -> Resource | None:
+        name = body.get("object")
+        return OPERATIONS.resources.get(name) if isinstance(name, str) else _with_id(str(body.get("id")))
+
+    def _paths_for(self, reference: str) -> list[str]:
+        resource = _with_id(reference)
+        return [resource.path] if resource and resource.path else []
 
 
-def by_stripe_id(work: Work) -> str | None:
-    """Return the lookup path of the Stripe object that the job created, or None if its id was never recorded."""
-    for reference in work.references:  # Stripe has no search by idempotency key
-        if (found := re.fullmatch(r"([a-z]+)_\w+", reference, re.ASCII)) and found[1] in _PATHS:
-            return f"/v1/{_PATHS[found[1]]}/{reference}"
-    return None
+def _with_id(reference: str) -> Resource | None:
+    """Return the kind of object that one of Stripe's ids names, by its longest known prefix, or None."""
+    by_prefix = {prefix: one for one in OPERATIONS.resources.values() for prefix in one.prefixes}
+    return by_prefix.get(max(filter(reference.startswith, by_prefix), key=len, default=""))
 
 
 def _form(value: Any, name: str = "") -> Iterator[tuple[str, str]]:

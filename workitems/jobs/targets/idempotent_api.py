@@ -96,8 +96,9 @@ def _exchange(
 
 
 def _judged(work: Work, reply: httpx.Response, final: Collection[int], classify: Classifier | None) -> httpx.Response:
-    outcome = work.call.outcome = judge(reply, classify or partial(classifier.classify, final={*final, 402}), work)
-    error = error_of(outcome)
+    default = partial(classifier.classify_quietly, final={*final, 402})  # the handler judges what this cannot
+    outcome = work.call.outcome = judge(reply, classify or default, work)
+    error = error_of(outcome, reply)
     if error is not None and not reply.is_success:
         raise error
     if classify is not None or is_plainly_no_success(reply, outcome):

@@ -10,16 +10,10 @@ from typing import Any, Self
 
 import httpx
 
-from fencewatch.workitems.jobs.classification.classifier import (
-    OF_ENVELOPES,
-    at,
-    classify,
-    json_of,
-    names_an_error,
-    reference_in,
-)
+from fencewatch.compat.statuses import CANCELLED
+from fencewatch.workitems.jobs.classification.classifier import OF_ENVELOPES, classify_quietly
+from fencewatch.workitems.jobs.classification.json_replies import at, json_of, names_an_error, reference_in
 from fencewatch.workitems.jobs.classification.outcome import Outcome
-from fencewatch.workitems.jobs.classification.statuses import CANCELLED
 from fencewatch.workitems.jobs.http_request import LONGEST_PAUSE, MAX_REPLY_BYTES, retry_after
 from fencewatch.workitems.jobs.providers.api_lookup import FOUND
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell, did_not_happen, happened
@@ -194,7 +188,7 @@ class LookUp:
         return cannot_tell(answer=_DOUBTS.get(outcome.code, outcome.code))
 
     def _classify(self, record: Any) -> Outcome:
-        return classify(httpx.Response(200, text=json.dumps(record), request=_REQUEST), **self.words)
+        return classify_quietly(httpx.Response(200, text=json.dumps(record), request=_REQUEST), **self.words)
 
 
 def _words(table: Table) -> dict[str, set[str]]:
@@ -210,7 +204,7 @@ def _words(table: Table) -> dict[str, set[str]]:
 
 
 def _of_status(reply: httpx.Response) -> Answer:
-    outcome, asked = classify(reply), retry_after(reply.headers)
+    outcome, asked = classify_quietly(reply), retry_after(reply.headers)
     evidence: dict[str, Any] = {"error": f"HTTP {reply.status_code}"}
     if reply.is_redirect:
         evidence["error"] += ", and no redirect is followed"

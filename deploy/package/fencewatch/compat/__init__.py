@@ -23,10 +23,14 @@ class OldSpellingWarning(FutureWarning):
 
 def warn(old: str, new: str, *, in_code: bool = False) -> None:
     """Warn once per process that `old` is now `new`. With `in_code`, attribute the warning to the calling line."""
-    if old in _warned:
+    warn_once(f"{old} is an old spelling. Use {new}.", key=old, in_code=in_code)
+
+
+def warn_once(message: str, *, key: str = "", in_code: bool = False) -> None:
+    """Warn once per process and `key`, which defaults to the message. See `warn`."""
+    if (key or message) in _warned:
         return
-    _warned.add(old)
-    message = f"{old} is an old spelling. Use {new}."
+    _warned.add(key or message)
     if in_code:
         warnings.warn(message, OldSpellingWarning, skip_file_prefixes=_OWN_FILES, stacklevel=2)
     else:

@@ -1,0 +1,231 @@
+"""A preset ends each call as what it asked for has ended, with one effect. See stories.py."""
+
+import random
+import runpy
+from collections.abc import Iterator
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any
+
+import pytest
+
+from fencewatch import job
+from fencewatch.providers import PayPal, Stripe
+from fencewatch.workitems import protocol
+from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.jobs.providers.paypal_operations import OPERATIONS
+from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.worker.runner import run_one
+from tests.factories.items import claim_one, guard_off, let_leases_run_out
+from tests.factories.jobs import make_due
+from tests.fixtures.processes import wait_until
+from tests.jobs.providers import stories
+from tests.jobs.providers.replies_server import Reply, Server, serving
+from tests.jobs.providers.stories import DONE, LOST, STORIES, Story, Teller, at_stripe, batch, ok, payouts
+
+JOBS = "tests.jobs.providers.preset_jobs"
+PENDING = ("queued", "pending")
+
+
+@dataclass
+class Stage:
+    server: Server
+    jobs: dict[str, Any]
+    tenant: str
+    superuser: Any
+
+    def enqueue(self, told: dict[str, Story]) -> Teller:
+        self.teller = Teller(told)
+        self.server.answer = self.teller.answer
+        sync(job_types())
+        for name, story in told.items():
+            self.jobs[story.provider].enqueue(tenant=self.tenant, key=name, **self.teller.arguments(name))
+        return self.teller
+
+    def run(self, rounds: int = 6) -> dict[str, Any]:
+        for _ in range(rounds):
+            let_leases_run_out(self.superuser)
+            make_due(self.superuser)
+            for made in self.jobs.values():
+                while run_one(made.definition):
+                    pass
+        return self.teller.results(self.superuser)
+
+    def end_of(self, story: Story, rounds: int = 6) -> Any:
+        self.enqueue({"it": story})
+        return self.run(rounds)["it"][0]
+
+    def pending_since(self, age: timedelta) -> Any:
+        with guard_off(self.superuser):
+            self.superuser.execute("UPDATE work_item SET pending_since = now() - %s", [age])
+        return self.run(1)["it"][0]
+
+
+@pytest.fixture
+def stage(own_job_types, tenants, superuser, monkeypatch) -> Iterator[Stage]:
+    with serving() as server:
+        monkeypatch.setenv("PROVIDER_URL", server.url)
+        yield Stage(server, runpy.run_module(JOBS)["JOBS"], tenants[0], superuser)
+
+
+def test_each_story_has_its_true_end_and_one_effect(stage):
+    teller = stage.enqueue(STORIES)
+    assert stage.run() == teller.expected()
+
+
+def test_a_worker_process_tells_each_story_the_same(stage, start_process):
+    teller = stage.enqueue(STORIES)
+    worker, _ = start_process("manage.py", "worker", FENCEWATCH_JOB_MODULES=JOBS, PROVIDER_URL=stage.server.url)
+
+    def have_ended() -> bool:
+        with guard_off(stage.superuser):  # a claim that has noted its error waits for the end of its lease
+            stage.superuser.execute(
+                "UPDATE work_item w SET lease_expires_at = now() WHERE state = 'claimed' AND attempts = 1"
+                " AND split_part(operation_id, '/', 2) = ANY (%s)"
+                " AND EXISTS (SELECT FROM handler_error e WHERE e.item_id = w.item_id)",
+                [[name for name, story in STORIES.items() if story.calls > 1]],
+            )
+        return not stage.superuser.execute("SELECT FROM work_item WHERE state IN ('queued', 'claimed')").rowcount
+
+    wait_until(have_ended, what="each story has ended", process=worker)
+    assert teller.results(stage.superuser) == teller.expected()
+
+
+def test_a_call_without_a_key_is_not_sent_again_after_its_worker_died(stage):
+    def die(*_):
+        raise SystemExit
+
+    stage.enqueue({"it": STORIES["a refund is recorded on an invoice"]})
+    api = stage.jobs["paypal"].definition.api
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(api, "_judge", die)
+        with pytest.raises(SystemExit):
+            run_one(stage.jobs["paypal"].definition)
+    assert stage.run()["it"][:3] == (("unknown", "cannot_tell"), 1, 1)
+    assert stage.superuser.execute("SELECT takes_two('redrive', w) FROM work_item w").fetchone() == (True,)
+
+
+def test_a_call_without_a_key_is_not_sent_after_a_claim_that_took_the_key_for_granted(stage):
+    stage.enqueue({"it": STORIES["a refund is recorded on an invoice"]})
+    protocol.begin(claim_one(job_type="presets.paypal"))
+    assert stage.run()["it"][:2] == (("unknown", "ambiguous:takes_no_key"), 0)
+
+
+@pytest.mark.parametrize(
+    ("story", "days"),
+    [
+        (at_stripe(stories.PAY, *stories.INVOICE, "open", "open"), 21),
+        (at_stripe("POST /v1/subscriptions", *stories.SUBSCRIPTION, "incomplete", "incomplete"), 2),
+        (payouts(batch("SUCCESS", "UNCLAIMED"), end=DONE), 35),
+        (Story("adyen", "POST /payments/P/refunds", [ok(pspReference="PSP", status="received")], DONE), 3),
+    ],
+)
+def test_each_operation_stays_pending_for_its_own_time(stage, story, days):
+    assert stage.end_of(story, rounds=1) == PENDING
+    assert stage.pending_since(timedelta(days=days, hours=-1)) == PENDING
+    assert stage.pending_since(timedelta(days=days, hours=1)) == ("unknown", "pending_too_long")
+
+
+def own_job(stage, provider, api):
+    calls = stage.jobs[provider].definition.handler.function
+    stage.jobs = {provider: job(api=api, name="presets.own", owner="billing")(calls)}
+
+
+def test_the_projects_own_time_replaces_that_of_the_operation(stage):
+    own_job(stage, "paypal", PayPal("a", "b", base_url=stage.server.url, pending_for=timedelta(days=1)))
+    assert stage.end_of(payouts(batch("PROCESSING"), end=DONE), rounds=1) == PENDING
+    assert stage.pending_since(timedelta(days=2)) == ("unknown", "pending_too_long")
+
+
+def test_the_projects_own_lookup_gets_all_pages_of_a_batch(stage):
+    own_job(stage, "paypal", PayPal("a", "b", base_url=stage.server.url, look_up="/v1/payments/payouts/{reference}"))
+    assert stage.end_of(STORIES["a payout on the last page fails"]) == ("unknown", "ambiguous:parts_differ")
+
+
+@pytest.mark.parametrize("change", [{"total_items": 3}, {"total_pages": 3, "total_items": None}])
+def test_a_batch_stays_pending_while_a_payout_is_not_listed(stage, change):
+    first, second = ({**page, **change} for page in batch("SUCCESS", "SUCCESS", "SUCCESS"))
+    assert stage.end_of(payouts([first, second, second], end=DONE)) == PENDING
+
+
+def test_a_change_that_waits_for_a_payment_is_no_success_when_it_has_expired(stage):
+    waits = ("active", {"pending_update": {"expires_at": 1}})
+    assert stage.end_of(at_stripe("POST /v1/subscriptions/sub_#", *stories.SUBSCRIPTION, waits, "active")) == PENDING
+
+
+@pytest.mark.parametrize(("behaviour", "end"), [("pending_if_incomplete", PENDING), ("allow_incomplete", DONE)])
+def test_a_parameter_can_make_a_call_ask_for_more(stage, behaviour, end):
+    story = Story(
+        "stripe", "POST /v1/subscription_items/si_1", [ok(id="si_1")], end, form={"payment_behavior": behaviour}
+    )
+    assert stage.end_of(story) == end
+
+
+def test_a_lookup_that_is_down_causes_no_repeat_of_a_call_whose_reply_was_read(stage):
+    own_job(stage, "stripe", Stripe("sk", base_url=stage.server.url, look_up="/found/{key}"))
+    teller = stage.enqueue({"it": STORIES["no status outside the table"]})
+    down = [Reply(503, {})]
+    stage.server.answer = lambda seen: down.pop() if seen.method == "GET" and down else teller.answer(seen)
+    assert stage.run()["it"][:2] == (("unknown", "ambiguous:no_status"), 1)
+
+
+@pytest.mark.parametrize("name", ["a seller's payout is paid", "two payouts are paid", "a second card pays"])
+def test_a_pending_item_whose_call_is_not_on_record_ends_rightly_without_another(stage, name):
+    teller = stage.enqueue({name: STORIES[name]})
+    assert stage.run(1)[name][0] == PENDING
+    stage.superuser.execute("UPDATE provider_reference SET call = NULL")
+    assert stage.run() == teller.expected()
+
+
+@pytest.mark.programs  # Stripe's SDK runs uname
+@pytest.mark.parametrize(
+    ("statuses", "end"),
+    [
+        ([("open", {"attempted": True}), "paid"], DONE),
+        ([("open", {"attempted": True}), "void"], ("unknown", "ambiguous:unclear_status:void")),
+        ([("open", {"attempted": False})], DONE),
+        (["void"], DONE),
+    ],
+)
+def test_a_call_through_the_sdk_is_judged_by_its_object_and_looked_up_for_its_account(stage, statuses, end):
+    import stripe
+
+    client = stripe.StripeClient("sk", base_addresses={"api": stage.server.url}, max_network_retries=0)
+
+    @job(api=Stripe("sk", base_url=stage.server.url), name="presets.sdk", owner="billing")
+    def by_sdk(work, request, options):
+        given = {"stripe_account": "acct_seller", "headers": {"Story": "it"}}
+        work.call_sdk(lambda key: client.v1.invoices.pay("in_0", {}, {"idempotency_key": key, **given}))
+        return DONE[1]
+
+    stage.jobs = {"stripe": by_sdk}
+    teller = stage.enqueue({"it": at_stripe(stories.PAY, *stories.INVOICE, *statuses, end=end, account=stories.SELLER)})
+    assert stage.run() == teller.expected()
+
+
+KEYLESS = [
+    *(request for row in OPERATIONS.operations if not row.takes_key for request in row.each_request),
+    *("POST /v9/gifts", "PUT /v2/payments/captures/{id}/refund"),
+]
+ANSWERS = [
+    LOST,
+    *(
+        Reply(status, body)
+        for status in (200, 201, 202, 400, 408, 409, 422, 500, 503)
+        for body in ("", "<html>", {}, {"id": "X#"}, {"id": "X#", "status": "PENDING"}, {"id": "X#", "state": "new"})
+    ),
+]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_no_endpoint_without_a_key_gets_a_second_request(stage, seed):
+    choose = random.Random(seed).choice
+    told = {
+        f"{place}": Story(
+            "paypal", request.replace("{id}", "X#"), [choose([LOST, choose(ANSWERS)])], DONE, takes_key=False
+        )
+        for place, request in enumerate(KEYLESS)
+    }
+    teller = stage.enqueue(told)
+    stage.run(3)
+    assert teller.calls == dict.fromkeys(told, 1)

@@ -1,0 +1,63 @@
+"""Adyen's operations, from the OpenAPI specification of its Checkout API, version 72."""
+
+from datetime import timedelta
+from typing import Any
+
+from fencewatch.workitems.jobs.providers.operations import ID_ONLY, Body, Operation, Resource, Table
+
+
+def _result_code(body: Body) -> list[Any]:
+    return [body["resultCode"]] if "resultCode" in body else []
+
+
+def _of_donation(body: Body) -> list[Any]:
+    """Return the result of a donation's payment, because its own status says only that the request was handled."""
+    payment = body.get("payment")
+    return (_result_code(payment) if isinstance(payment, dict) else []) or [body.get("status")]
+
+
+def _of_classic(body: Body) -> list[Any]:
+    said = body.get("response")  # such as "[refund-received]"
+    return ["received" if isinstance(said, str) and said.endswith("-received]") else said]
+
+
+_WAITS = "Pending Received RedirectShopper IdentifyShopper ChallengeShopper PresentToShopper"
+_REFUSED = "Refused Cancelled Error"
+_RESULTS = (
+    f"Authorised {_WAITS} {_REFUSED} PartiallyAuthorised AuthenticationFinished AuthenticationNotRequired Success"
+)
+
+PAYMENT = Resource(name="payment", statuses=_RESULTS, read=_result_code)
+DONATION = Resource(name="donation", statuses=f"{_RESULTS} completed", read=_of_donation)
+MODIFICATION = Resource(name="modification", statuses="received authorised refused")
+CLASSIC_MODIFICATION = Resource(name="classic modification", statuses="received", read=_of_classic)
+LINK = Resource(name="payment link", statuses="active paymentPending paid completed expired")
+ORDER = Resource(name="order", statuses="Success Received", read=_result_code)
+SAVED = Resource(name="session or stored method")
+
+_THREE_DAYS = timedelta(days=3)  # the webhook of a modification does not wait for a bank
+
+OPERATIONS = Table(
+    Operation("POST /payments /payments/details /authorise", PAYMENT, "Authorised Success", _WAITS, _REFUSED),
+    Operation("POST /donations", DONATION, "Authorised Success completed", _WAITS, _REFUSED),
+    Operation(
+        "POST /payments/{id}/amountUpdates", MODIFICATION, "authorised", "received", "refused", pending_for=_THREE_DAYS
+    ),
+    Operation(
+        "POST /payments/{id}/refunds /payments/{id}/captures /payments/{id}/cancels /payments/{id}/reversals /cancels",
+        MODIFICATION,
+        pending="received",
+        pending_for=_THREE_DAYS,
+    ),
+    Operation(
+        "POST /refund /capture /cancel /cancelOrRefund",
+        CLASSIC_MODIFICATION,
+        pending="received",
+        pending_for=_THREE_DAYS,
+    ),
+    Operation("POST /orders", ORDER, "Success"),
+    Operation("POST /orders/cancel", ORDER, pending="Received", pending_for=_THREE_DAYS),
+    Operation("POST /paymentLinks", LINK, LINK.statuses),
+    Operation("PATCH /paymentLinks/{id}", LINK, "expired", takes_key=False),
+    Operation("POST /sessions /storedPaymentMethods", SAVED, ID_ONLY),
+)
