@@ -1,5 +1,6 @@
 """The pages for pending items, rate limits, webhooks, and APIs without `remembers_keys`."""
 
+import html
 import re
 from collections.abc import Iterator
 from datetime import timedelta
@@ -229,13 +230,24 @@ def test_a_webhook_and_its_contradiction_show_in_history_and_audit_log(shop: Sho
 def test_a_refusal_that_a_reconcile_finds_is_a_failure_and_not_closed(shop: Shop, client: Client) -> None:
     shop.define(look_up=LOOK_UP)
     odd = answer(200, {"id": "re_1", "status": "odd"})
-    assert shop.run(odd, odd) == ("unknown", "ambiguous:unknown_status")
+    assert shop.run(odd, odd) == ("unknown", "ambiguous:unknown_status:odd")
     assert "a status that the classifier does not know" in words(client, address(shop))
     shop.reconcile(answer(200, {"id": "re_1", "status": "failed"}))
     page = words(client, address(shop))
     assert "The provider has refused it" in page
     assert "reconcile Unknown → Failed" in page
     assert "Unknown → Failed" in words(client, "/audit/?verb=reconcile")
+
+
+def test_the_item_and_its_cause_show_the_option_that_would_settle_an_undeclared_status(
+    shop: Shop, client: Client
+) -> None:
+    shop.define(remembers_keys=DAY)
+    assert shop.run(answer(200, {"id": "1", "status": "booked"}))[0] == "unknown"
+    for page in (address(shop), "/causes/?state=unknown&type=shop.pay"):
+        shown = html.unescape(words(client, page))
+        assert "had the status “booked”" in shown
+        assert 'classify=lambda reply: classify(reply, succeeded={"booked"})' in shown
 
 
 def test_no_page_promises_dropped_repeats_that_nobody_has_declared(shop: Shop, client: Client) -> None:

@@ -1,5 +1,6 @@
 """The code of docs/guides/providers.md runs as it stands there. test_replies.py gives its recipes every reply."""
 
+import base64
 import hmac
 import json
 import re
@@ -12,7 +13,7 @@ import httpx
 import pytest
 from django.test import Client, RequestFactory, override_settings
 
-from fencewatch import Job
+from fencewatch import Job, compat
 from fencewatch.providers import Adyen, PayPal, Stripe
 from fencewatch.workitems.jobs import webhook_tokens
 from fencewatch.workitems.jobs.classification.classifier import REFUSALS
@@ -22,7 +23,16 @@ from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import make_due
-from tests.jobs.providers.replies import CONFLICT, GOCARDLESS, MOLLIE, PROVIDERS, STRIPE, mollie_list, stripe_error
+from tests.jobs.providers.replies import (
+    ADYEN,
+    CONFLICT,
+    GOCARDLESS,
+    MOLLIE,
+    PROVIDERS,
+    STRIPE,
+    mollie_list,
+    stripe_error,
+)
 from tests.jobs.providers.replies_server import GUIDE, SETTINGS, Reply, Seen, Server, guide, serving
 
 with_sdk = pytest.mark.programs  # Stripe's SDK runs uname
@@ -183,6 +193,64 @@ def test_the_gateway_reports_over_http_only_what_stripe_has_signed(page: Page, m
         webhook_tokens.revoke(token.token_id)
         with pytest.raises(httpx.HTTPStatusError, match="401"):
             tell(page, "refund.updated", refund)
+
+
+def tell_as_adyen(page: Page, code: str, success: str, *, secret: Any = SETTINGS["ADYEN_HMAC_KEY"], **more: str) -> int:
+    key = str(page.item["idempotency_key"])
+    event = {
+        "pspReference": "PSPNUMBER",
+        "originalReference": "PAY",
+        "merchantAccountCode": "Shop",
+        "merchantReference": key,
+    }
+    event |= more
+    signed = ":".join([*event.values(), "250", "EUR", code, success])
+    signature = base64.b64encode(hmac.digest(bytes.fromhex(secret), signed.encode(), "sha256")).decode()
+    rest = {"amount": {"currency": "EUR", "value": 250}, "additionalData": {"hmacSignature": signature}}
+    items = [{"NotificationRequestItem": {**event, **rest, "eventCode": code, "success": success}}]
+    request = RequestFactory().post("/", {"live": "false", "notificationItems": items}, content_type="application/json")
+    with tenant_is(page.tenant):
+        return int(page.names["adyen_webhook"](request).status_code)
+
+
+@pytest.mark.parametrize("named", [{}, {"merchantReference": "order 7"}], ids=["by our key", "by the payment's name"])
+@pytest.mark.parametrize(
+    ("events", "end", "contradictions"),
+    [
+        (["REFUND true"], "succeeded", 0),
+        (["REFUND false"], "failed_terminal", 0),
+        (["REFUND_FAILED true"], "failed_terminal", 0),
+        (["REFUND true", "REFUND_FAILED true"], "succeeded", 1),
+        (["REFUND true", "REFUNDED_REVERSED true"], "succeeded", 1),
+        (["AUTHORISATION true"], "queued", 0),
+    ],
+)
+def test_adyens_view_takes_no_later_failure_for_a_success(
+    page: Page, events: list[str], end: str, contradictions: int, named: dict[str, str]
+) -> None:
+    page.server.plan(ADYEN.pending)
+    page.start(ADYEN.job, **ADYEN.arguments)
+    assert (tell_as_adyen(page, "REFUND", "true", secret="00"), page.stands) == (401, "queued pending")
+    assert {tell_as_adyen(page, *event.split(), **named) for event in events} == {202}
+    late = page.superuser.execute("SELECT FROM work_event WHERE verb = 'late_outcome' AND detail ? 'webhook'")
+    assert (page.item["state"], late.rowcount) == (end, contradictions)
+
+
+def test_adyens_view_finds_a_refund_whose_response_was_lost(page: Page) -> None:
+    page.server.plan(Reply(500, {"errorCode": "905"}))
+    assert page.start(ADYEN.job, **ADYEN.arguments).startswith("unknown")
+    assert (tell_as_adyen(page, "REFUND", "true"), page.stands) == (202, "succeeded settled_by_webhook")
+
+
+@pytest.mark.parametrize("name", PROVIDERS)
+def test_no_example_needs_an_undeclared_status(page: Page, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(compat, "_warned", set())
+    provider = PROVIDERS[name]
+    api = page.names[provider.job].definition.api
+    request = api.client.build_request("POST", provider.call)
+    for reply in (one.reply for one in provider.rows if one.is_of_call):
+        api.classify(httpx.Response(reply.status, text=reply.text.replace("NUMBER", "7"), request=request))
+    assert compat._warned == set()
 
 
 @pytest.mark.parametrize(

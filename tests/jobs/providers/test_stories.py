@@ -75,19 +75,23 @@ def test_each_story_has_its_true_end_and_one_effect(stage):
 
 def test_a_worker_process_tells_each_story_the_same(stage, start_process):
     teller = stage.enqueue(STORIES)
-    worker, _ = start_process("manage.py", "worker", FENCEWATCH_JOB_MODULES=JOBS, PROVIDER_URL=stage.server.url)
+    repeated = {name for name, story in STORIES.items() if story.calls > 1}
 
-    def have_ended() -> bool:
-        with guard_off(stage.superuser):  # a claim that has noted its error waits for the end of its lease
-            stage.superuser.execute(
-                "UPDATE work_item w SET lease_expires_at = now() WHERE state = 'claimed' AND attempts = 1"
-                " AND split_part(operation_id, '/', 2) = ANY (%s)"
-                " AND EXISTS (SELECT FROM handler_error e WHERE e.item_id = w.item_id)",
-                [[name for name, story in STORIES.items() if story.calls > 1]],
-            )
-        return not stage.superuser.execute("SELECT FROM work_item WHERE state IN ('queued', 'claimed')").rowcount
+    def work_until(*, left: set[str]) -> None:
+        def has_ended() -> bool:
+            results = teller.results(stage.superuser).items()
+            return left == {
+                name for name, ((state, _), calls, *_) in results if state in ("queued", "claimed") or not calls
+            }
 
-    wait_until(have_ended, what="each story has ended", process=worker)
+        worker, _ = start_process("manage.py", "worker", FENCEWATCH_JOB_MODULES=JOBS, PROVIDER_URL=stage.server.url)
+        wait_until(has_ended, what="the stories have ended", process=worker)
+        worker.terminate()
+        assert worker.wait(120) == 0
+
+    work_until(left=repeated)  # these wait for the end of their lease
+    let_leases_run_out(stage.superuser)
+    work_until(left=set())
     assert teller.results(stage.superuser) == teller.expected()
 
 
