@@ -10,12 +10,12 @@ from django.core.management import call_command
 
 from fencewatch.demo import servers
 from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
+from tests.factories import provider_stories as stories
 from tests.factories.jobs import make_due
+from tests.factories.provider_stories import STORIES, Teller, at_stripe
+from tests.factories.replies_server import serving
 from tests.fixtures.cluster import TENANTS
 from tests.fixtures.processes import wait_until
-from tests.jobs.providers import stories
-from tests.jobs.providers.replies_server import serving
-from tests.jobs.providers.stories import STORIES, Teller, at_stripe
 from tests.upgrades.hosts import Hosts
 from tests.upgrades.releases import LAST_FORMAT, code_of
 

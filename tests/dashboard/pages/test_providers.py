@@ -231,7 +231,7 @@ def test_a_refusal_that_a_reconcile_finds_is_a_failure_and_not_closed(shop: Shop
     shop.define(look_up=LOOK_UP)
     odd = answer(200, {"id": "re_1", "status": "odd"})
     assert shop.run(odd, odd) == ("unknown", "ambiguous:unknown_status:odd")
-    assert "a status that the classifier does not know" in words(client, address(shop))
+    assert "the status “odd”, which nobody has declared" in words(client, address(shop))
     shop.reconcile(answer(200, {"id": "re_1", "status": "failed"}))
     page = words(client, address(shop))
     assert "The provider has refused it" in page

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any
 
-from tests.jobs.providers.replies_server import Reply
+from tests.factories.replies_server import Reply
 
 
 class Means(Enum):

@@ -22,8 +22,8 @@ from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import let_leases_run_out, row
+from tests.factories.replies_server import TOKEN, Reply, Server, serving
 from tests.jobs.providers.replies import PAYPAL, STRIPE, adyen_error, paypal_error, stripe_error
-from tests.jobs.providers.replies_server import TOKEN, Reply, Server, serving
 
 SECRET = "open-sesame"
 PRESETS = [

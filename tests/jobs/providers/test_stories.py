@@ -1,10 +1,11 @@
-"""A preset ends each call as what it asked for has ended, with one effect. See stories.py."""
+"""A preset ends each call as what it asked for has ended, with one effect. See provider_stories.py."""
 
 import random
 import runpy
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import timedelta
+from importlib.util import find_spec
 from typing import Any
 
 import pytest
@@ -16,14 +17,16 @@ from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.providers.paypal_operations import OPERATIONS
 from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
+from tests.factories import provider_stories as stories
+from tests.factories.api_jobs import Shop
 from tests.factories.items import claim_one, guard_off, let_leases_run_out
 from tests.factories.jobs import make_due
+from tests.factories.payment_provider import Provider
+from tests.factories.provider_stories import DONE, LOST, STORIES, Story, Teller, at_stripe, batch, ok, payouts
+from tests.factories.replies_server import Reply, Server, serving
 from tests.fixtures.processes import wait_until
-from tests.jobs.providers import stories
-from tests.jobs.providers.replies_server import Reply, Server, serving
-from tests.jobs.providers.stories import DONE, LOST, STORIES, Story, Teller, at_stripe, batch, ok, payouts
 
-JOBS = "tests.jobs.providers.preset_jobs"
+JOBS = "tests.factories.preset_jobs"
 PENDING = ("queued", "pending")
 
 
@@ -65,7 +68,7 @@ class Stage:
 def stage(own_job_types, tenants, superuser, monkeypatch) -> Iterator[Stage]:
     with serving() as server:
         monkeypatch.setenv("PROVIDER_URL", server.url)
-        yield Stage(server, runpy.run_module(JOBS)["JOBS"], tenants[0], superuser)
+        yield Stage(server, runpy.run_path(find_spec(JOBS).origin)["JOBS"], tenants[0], superuser)
 
 
 def test_each_story_has_its_true_end_and_one_effect(stage):
@@ -128,6 +131,12 @@ def test_each_operation_stays_pending_for_its_own_time(stage, story, days):
     assert stage.end_of(story, rounds=1) == PENDING
     assert stage.pending_since(timedelta(days=days, hours=-1)) == PENDING
     assert stage.pending_since(timedelta(days=days, hours=1)) == ("unknown", "pending_too_long")
+
+
+def test_a_reconcile_of_an_unknown_item_asks_for_the_account_of_its_call(stage):
+    assert stage.end_of(STORIES["a seller's payout is paid"], rounds=1) == PENDING
+    assert stage.pending_since(timedelta(days=30)) == ("unknown", "pending_too_long")
+    assert Shop(Provider(), stage.superuser, stage.tenant, stage.jobs["stripe"]).reconcile() == ["happened"]
 
 
 def own_job(stage, provider, api):

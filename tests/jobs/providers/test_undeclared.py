@@ -12,7 +12,7 @@ from fencewatch.providers import classify
 from fencewatch.workitems.jobs.classification.advice import classify_for
 from tests.factories.api_jobs import DAY, Shop
 from tests.factories.payment_provider import answer, provider
-from tests.jobs.providers.stories import batch
+from tests.factories.provider_stories import batch
 
 DONE, PENDING = ("succeeded", "done"), ("queued", "pending")
 

@@ -7,6 +7,9 @@ from typing import Self
 
 from fencewatch.workitems.jobs.providers.operations import UNSEEN
 
+OF_LOOKUP = "fencewatch.call"
+"""The extension of a lookup's httpx.Response that holds the record, so that the classifier knows what was asked for."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class CallRecord:

@@ -1,11 +1,10 @@
 """The base class and helpers of presets, which are `Api` classes preconfigured for one provider, such as Stripe."""
 
-from collections.abc import Generator
+from collections.abc import Generator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from typing import Any, ClassVar
-from urllib.parse import quote
 
 import httpx
 from django.db import DatabaseError, InterfaceError
@@ -19,8 +18,7 @@ from fencewatch.workitems.jobs.classification.sdk import UNKNOWN_REQUEST
 from fencewatch.workitems.jobs.classification.statuses import SUCCEEDED
 from fencewatch.workitems.jobs.definition import KeyRecord
 from fencewatch.workitems.jobs.providers.api import Api
-from fencewatch.workitems.jobs.providers.api_lookup import LookUp, url_for
-from fencewatch.workitems.jobs.providers.call_record import CallRecord
+from fencewatch.workitems.jobs.providers.call_record import OF_LOOKUP, CallRecord
 from fencewatch.workitems.jobs.providers.call_result import named_reference
 from fencewatch.workitems.jobs.providers.operations import (
     ID_ONLY,
@@ -32,10 +30,8 @@ from fencewatch.workitems.jobs.providers.operations import (
     body_of,
     unseen,
 )
+from fencewatch.workitems.jobs.providers.preset_lookup import Finder
 from fencewatch.workitems.jobs.work import Work
-
-_ANY = Resource(name="an object at a path of the project's own")
-_RECORD = "fencewatch.call"  # the extension of a lookup's response that holds its CallRecord
 
 
 class Preset(Api):
@@ -57,14 +53,21 @@ class Preset(Api):
         if (window := options.pop("remembers_keys", self.promise.window)) is not None:
             options.setdefault("checked", replace(self.promise, window=window))
         own = {"classify": self._classify, "pending_for": self._usual_pending_for}
-        finds = {"look_up": self._first_url} if "look_up" in self._usage else {}
+        self._finder = Finder(
+            table=self._table,
+            own_path=options.get("look_up"),
+            get=self._get_for,
+            paths_for=self._paths_for,
+            record_of=self._record_of,
+        )
+        finds = {"look_up": self._finder.first_url} if "look_up" in self._usage else {}
         super().__init__(base_url, **{**own, **finds, **options})
         self.usage |= {name: value for name, value in self._usage.items() if name not in options}
         self.system = next(kind.__name__ for kind in type(self).__mro__ if Preset in kind.__bases__)
         self._refusals = {*options.get("final", classifier.REFUSALS), 402}
-        self._given = options.keys() & {"look_up", "pending_for"}
+        self._has_own_limit = "pending_for" in options
         if self.reconcile is not None:
-            self.reconcile = replace(self.reconcile, fetch=self._fetch)
+            self.reconcile = replace(self.reconcile, fetch=self._finder.fetch)
 
     def _secret(self, name: str, given: object) -> str:
         """Return the credential `given`, stripped. Raise BadJobType unless it is one line of printable ASCII."""
@@ -75,11 +78,11 @@ class Preset(Api):
 
     def _of_error(self, response: httpx.Response, outcome: Outcome) -> Outcome:
         """Return the default classifier's `outcome` for an error response, with what the provider documents about it."""
-        raise NotImplementedError
+        return outcome
 
     def _resource_of(self, body: Body) -> Resource | None:
         """Return the kind of object in a response whose request does not tell it, or None."""
-        raise NotImplementedError
+        return None
 
     def _path(self, request: httpx.Request) -> str:
         """Return the path of a request, as the table spells it."""
@@ -107,8 +110,8 @@ class Preset(Api):
 
     def _record_of(self, response: httpx.Response) -> CallRecord:
         """Return what is known about the call that a 2xx response answers, or that it is a lookup of."""
-        if record := response.extensions.get(_RECORD):
-            return record  # type: ignore[no-any-return]
+        if isinstance(record := response.extensions.get(OF_LOOKUP), CallRecord):
+            return record
         request = request_of(response)
         is_lookup, is_hidden = request.method == "GET", request is UNKNOWN_REQUEST
         if is_lookup or is_hidden:
@@ -127,7 +130,7 @@ class Preset(Api):
         return {name: message.headers[name] for name in self._account_headers if name in message.headers}
 
     def _before_call(self, work: Work, request: httpx.Request | None) -> None:
-        """Stop a job that runs only to show its call, and record for which account that was. See `_fetch`."""
+        """Stop a job that runs only to show its call, and record for which account that was. See `Finder.fetch`."""
         if not work.call.only_shows:
             return
         if request is not None:
@@ -147,62 +150,19 @@ class Preset(Api):
                 work.noted.calls[reference] = record.as_json()
         return created
 
-    def _recorded(self, work: Work) -> CallRecord | None:
-        """Return the record of the item's call, or None if it has had no reply, or had it from an earlier release."""
-        if work.call.record is None and (text := work.noted.read_call(using=work.using)):
-            work.call.record = CallRecord.of_json(text)
-        return work.call.record  # type: ignore[no-any-return]
-
-    def _operation_of(self, work: Work) -> Operation | None:
-        record = self._recorded(work)
-        return self._table.operation(record.request, record.status) if record else None
-
     def _pending_limit(self, work: Work) -> timedelta:
-        if "pending_for" not in self._given:
+        if not self._has_own_limit:
             with suppress(DatabaseError, InterfaceError):  # the write that follows reports it
-                if (operation := self._operation_of(work)) and operation.pending_for:
+                if (operation := self._finder.operation_of(work)) and operation.pending_for:
                     return operation.pending_for
         return self.pending_for
 
-    def _urls(self, work: Work) -> list[str]:
-        """Return where the item's object may be: one place if its call is known, else wherever its id may lead."""
-        if "look_up" in self._given:
-            return [url] if self.reconcile and (url := url_for(self.reconcile.path, work)) else []
-        record, operation = self._recorded(work), self._operation_of(work)
-        known = [(operation.look_up, record.reference)] if record and operation and operation.look_up else []
-        if record is None or (record.is_unseen and known):
-            known += [(path, one) for one in work.references for path in self._paths_for(one)]
-        return list(dict.fromkeys(path.replace("{id}", quote(one, safe="")) for path, one in known if one))
+    def _get_for(self, url: str, account: Mapping[str, str]) -> httpx.Response:
+        return self._get(url, account) if account else self.get(url)  # a project's subclass may override `get`
 
     def _paths_for(self, reference: str) -> list[str]:
         """Return the lookup paths of the objects that may have this id, the likeliest first."""
         return []
-
-    def _first_url(self, work: Work) -> str | None:
-        return next(iter(self._urls(work)), None)
-
-    def _fetch(self, look_up: LookUp, work: Work) -> httpx.Response | None:
-        """Get the object of the item's call, with all its pages and for the call's account. None: nothing to ask."""
-        record, first = self._recorded(work), None
-        headers, references = record.headers if record else {}, work.references  # reading them masks them in the log
-        if operation := self._operation_of(work):
-            work.call.takes_key = operation.takes_key
-        for url in map(httpx.URL, self._urls(work)):
-            resource = self._table.resource_at(url.path)
-            reply = (resource or _ANY).fetch(lambda page: self._get(str(page), headers), url)
-            # The project's own `look_up`, or the id of an unseen call, may lead to another kind of object.
-            is_other = operation is not None and resource not in (None, operation.resource)
-            if reply.is_success and record and not is_other:
-                reply.extensions[_RECORD] = record
-            elif reply.is_success:
-                work.call.record = self._record_of(reply)
-            if not reply.is_client_error or reply.status_code == httpx.codes.TOO_MANY_REQUESTS:
-                return reply
-            first = first or reply
-        # An earlier release made the call and recorded no account. The job's code still knows it.
-        is_waiting = first is not None and work.claim.pending_seconds is not None
-        work.call.only_shows = is_waiting and record is None and len(references) == 1
-        return first
 
 
 def _outside(operation: Operation, response: httpx.Response) -> Outcome:

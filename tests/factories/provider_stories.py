@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
-from tests.jobs.providers.replies_server import TOKEN, Reply, Seen
+from tests.factories.replies_server import TOKEN, Reply, Seen
 
 DONE = ("succeeded", "ran_to_the_end")
 LOST = None

@@ -18,7 +18,7 @@ from django.test import override_settings
 
 from fencewatch import providers
 
-GUIDE = Path(__file__).parents[3] / "docs/guides/providers.md"
+GUIDE = Path(__file__).parents[2] / "docs/guides/providers.md"
 SETTINGS = {
     **dict.fromkeys(("STRIPE_KEY", "ADYEN_KEY", "MOLLIE_KEY", "PAYPAL_SECRET", "STRIPE_WEBHOOK_SECRET"), "open-sesame"),
     **dict.fromkeys(("SQUARE_TOKEN", "GOCARDLESS_TOKEN", "WISE_TOKEN", "TWILIO_TOKEN"), "open-sesame"),
