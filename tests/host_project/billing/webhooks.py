@@ -6,6 +6,7 @@ import json
 from django.conf import settings
 from django.http import HttpResponse, JsonResponse
 
+from billing.invoices import record_refund
 from billing.jobs import pay_back
 
 
@@ -21,4 +22,5 @@ def refund_updated(request):
         return HttpResponse(status=400)
     refund = json.loads(request.body)["data"]["object"]
     settled = pay_back.settle(refund["status"], key=refund["metadata"]["key"], reference=refund["id"])
+    record_refund(refund["charge"], refund["status"])
     return JsonResponse({"outcome": settled.outcome, "state": settled.state})

@@ -20,7 +20,7 @@ ENQUEUE = """
     from billing.models import Invoice, Tenant
     from billing.refunds import refund_invoice
     from billing.tasks import send_receipt
-    pk = Invoice.objects.create(tenant=Tenant.objects.create(), amount="12.50", charge="{charge}").pk
+    pk = Invoice.objects.create(tenant=Tenant.objects.create(), amount=1250, charge="{charge}").pk
     print(send_receipt.enqueue(pk).id, send_receipt.enqueue(0).id, *{{refund_invoice.enqueue(pk).id for _ in "12"}})
 """
 READ = """
@@ -75,7 +75,8 @@ def test_the_tasks_of_the_page_run(
     ids = as_view(shop, ENQUEUE.format(charge=charge))
     assert host.final_states() == {"succeeded": 3, "failed_terminal": 1}
     (refund,) = stripe_mock.refunds(charge)
-    assert as_view(shop, READ.format(ids=ids)) == ["SUCCESSFUL", "12.50", "FAILED", refund["id"]]
+    assert as_view(shop, READ.format(ids=ids)) == ["SUCCESSFUL", "1250", "FAILED", refund["id"]]
+    assert (refund["amount"], host.sql("SELECT status FROM billing_invoice")) == (1250, [("refunded",)])
     said = shop.run("python", "manage.py", "test", "billing.test_receipts")
     assert "Ran 1 test" in said
     assert "System check identified no issues" in said

@@ -63,7 +63,7 @@ def shop(request: pytest.FixtureRequest, server: Server, charges: list[str], tmp
     with server.connect("shop") as connection:
         connection.execute("INSERT INTO tenant (name) VALUES ('somebody')")
         connection.execute(
-            "INSERT INTO billing_invoice (tenant_id, amount, status, charge) SELECT t.id, 12.50, 'paid', charge"
+            "INSERT INTO billing_invoice (tenant_id, amount, status, charge) SELECT t.id, 1250, 'paid', charge"
             " FROM tenant t, unnest(%s::text[]) charge",
             [charges],
         )
@@ -123,6 +123,7 @@ def test_nothing_can_double_a_refund(
         assert click(3) == "enqueued"
         pending = "SELECT FROM work_item WHERE state = 'queued' AND outcome_code = 'pending'"
         wait_until(lambda: connection.execute(pending).rowcount, what="the third refund is pending")
+        assert connection.execute("SELECT status FROM public.billing_invoice WHERE id = 3").fetchone() == ("refunding",)
         (refund,) = stripe_mock.refunds(charges[2])
         assert tell(site, refund, signed_by="somebody else").status_code == 400
         assert tell(site, refund).json() == {"outcome": "applied", "state": "succeeded"}

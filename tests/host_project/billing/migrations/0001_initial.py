@@ -24,8 +24,8 @@ class Migration(migrations.Migration):
             name="Invoice",
             fields=[
                 ("id", models.BigAutoField(auto_created=True, primary_key=True, serialize=False, verbose_name="ID")),
-                ("amount", models.DecimalField(decimal_places=2, max_digits=10)),
-                ("status", models.CharField(default="paid", max_length=10)),
+                ("amount", models.BigIntegerField()),
+                ("status", models.CharField(default="paid", max_length=20)),
                 ("charge", models.CharField(default="", max_length=100)),
                 ("refunded_at", models.DateTimeField(null=True)),
                 ("tenant", models.ForeignKey(on_delete=django.db.models.deletion.PROTECT, to="billing.tenant")),
