@@ -52,7 +52,7 @@ def test_the_steps_lead_from_the_task_to_the_job(
 
     assert ran is not None
     assert ran.ended == ClaimOutcome.COMPLETED
-    assert sent() == [("billing.tasks.refund", {"invoice_id": 7, "amount": "5"})]
+    assert sent() == [("billing.tasks.refund", {"invoice_id": 7, "amount": 5})]
     for command in re.findall(r'fencewatch job_type (\S+) billing.refund --reason "(.*?)"', page):
         more = ["--anyway"] if command[0] == "cut-over" else []
         call_command("job_type", command[0], "billing.refund", "--reason", command[1], *more)

@@ -76,7 +76,7 @@ def example(database: Any, payments: tuple[str, type[Payments]]) -> Iterator[dic
     job_type_table.forget()
 
 
-BODY = json.dumps({"version": 1, "account": "NL01", "cents": 1250}).encode()
+BODY = json.dumps({"version": 1, "account": "NL01", "amount": 1250}).encode()
 
 
 def test_the_example_pays_once_and_answers_a_repeated_request_with_replay(
@@ -130,9 +130,9 @@ def test_the_example_of_a_backfill_names_the_conflicts(database: Any, tenants: t
     (block,) = (block for block in blocks if "backfill(" in block)
     names: dict[str, Any] = {}
     exec(block, names)  # noqa: S102 our own page
-    payouts = [(f"payout-{number}", {"version": 1, "cents": number}) for number in range(3)]
+    payouts = [(f"payout-{number}", {"version": 1, "amount": number}) for number in range(3)]
     assert names["request_old_payouts"](tenants[0], payouts) == []
-    payouts[1][1]["cents"] = 100
+    payouts[1][1]["amount"] = 100
     assert names["request_old_payouts"](tenants[0], payouts) == [(tenants[0], "payout-1")]
 
 

@@ -110,7 +110,7 @@ class Team:
 
     def enqueue(self, charge: str, *, tenant: str = "north", currency: str = "eur") -> str:
         """Returns the producer's answer."""
-        return self.node(tenant, charge, json.dumps({"cents": 1250, "currency": currency})).finish().strip()
+        return self.node(tenant, charge, json.dumps({"amount": 1250, "currency": currency})).finish().strip()
 
     def refund(self, *, until: str = "succeeded", tenant: str = "north", currency: str = "eur") -> str:
         """Enqueue the refund of a new charge, and wait for the running worker."""
@@ -122,7 +122,7 @@ class Team:
     def freeze(self, moment: str) -> tuple[str, Program]:
         """A new refund, and a worker that has claimed it and has got SIGSTOP at this moment."""
         charge = self.new_charge()
-        worker = self.node("north", charge, json.dumps({"cents": 1250, "currency": "eur"}), moment)
+        worker = self.node("north", charge, json.dumps({"amount": 1250, "currency": "eur"}), moment)
         stopped = os.waitid(os.P_PID, worker.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         assert stopped
         assert stopped.si_code == os.CLD_STOPPED, worker.said

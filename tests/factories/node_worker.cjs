@@ -87,7 +87,7 @@ async function claim() {
 async function work(item, reached = () => {}) {
   reached('claimed')
   const [{ body }] = (await run('SELECT body FROM payload WHERE ref = :payload_ref', item)).rows
-  const { cents, currency } = JSON.parse(body)
+  const { amount, currency } = JSON.parse(body)
   if (!(await run('SELECT FROM currency WHERE code = :currency', { currency })).rowCount) {
     await run(QUARANTINE, { ...item, code: 'unknown_currency' })
     return 'quarantined'
@@ -97,7 +97,7 @@ async function work(item, reached = () => {}) {
   const reply = await fetch(`${process.env.STRIPE_URL}/v1/refunds`, {
     method: 'POST',
     headers: { Authorization: `Bearer ${process.env.STRIPE_KEY}`, Connection: 'close' },
-    body: new URLSearchParams({ charge: item.operation_id, amount: cents }),
+    body: new URLSearchParams({ charge: item.operation_id, amount }),
   })
   if (!reply.ok) throw new Error(await reply.text())
   reached('paid')

@@ -66,7 +66,7 @@ _samples: dict[str, Sample] = {}
 def drill(job: Job | JobType, *, arguments: Arguments) -> Sample:
     """Declare a job's drill, by decorating a function that counts one operation's effects at the target.
 
-        @drill(pay_back, arguments={"invoice_id": 7, "amount": "1.00"})
+        @drill(pay_back, arguments={"invoice_id": 7, "amount": 100})
         def refunds(operation) -> int:
             return len(provider.refunds(key=operation.identity_key))
 
