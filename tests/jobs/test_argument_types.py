@@ -175,12 +175,12 @@ def test_the_example_of_the_guide_runs_later_with_its_headers(tenants, superuser
     with provider() as bank, override_settings(BANK_TOKEN="s3cret"), tenant_is(tenants[0]):
         exec(code.replace("https://payments.example", bank.url), example)  # noqa: S102
         sync(job_types())
-        answers = [example["close_day"](ID, Decimal("10.50"), date(2026, 3, 1)).outcome for _ in range(2)]
+        answers = [example["close_day"](ID, 1050, date(2026, 3, 1)).outcome for _ in range(2)]
         assert (answers, run_one(example["pay_seller"].definition)) == (["enqueued", "replay"], None)
         make_due(superuser)
         bank.answers.append(answer)
         run_one(example["pay_seller"].definition)
-    assert sent == [("Bearer s3cret", {"to": ID.hex, "cents": 1050, "text": "Sales of 01 Mar"})]
+    assert sent == [("Bearer s3cret", {"to": ID.hex, "amount": 1050, "text": "Sales of 01 Mar"})]
 
 
 def test_the_log_masks_a_typed_argument_as_python_shows_it(tenants, caplog):
