@@ -112,9 +112,10 @@ def test_a_reply_that_was_read_is_not_repeated_and_the_logged_option_settles_it(
     assert [api.classify(httpx.Response(status, json=body)).kind for status in (200, 422)] == ["succeeded", "refused"]
 
 
-def test_a_status_that_may_be_free_text_stays_out_of_the_code(shop):
+@pytest.mark.parametrize("status", ["Sent to Ada Lovelace", "order-1007"])
+def test_a_status_that_may_be_free_text_stays_out_of_the_code(shop, status):
     shop.define()
-    assert shop.run(answer(200, {"id": "1", "status": "Sent to Ada Lovelace"})) == (
+    assert shop.run(answer(200, {"id": "1", "status": status})) == (
         "unknown",
         "ambiguous:unknown_status",
     )

@@ -3,12 +3,17 @@
 import re
 
 _BY_STATUS = 'classify=lambda reply: classify(reply, succeeded={{"{}"}})'
-_ANY_REPLY = "classify=lambda reply: Outcome.succeeded() if reply.is_success else classify(reply)"
+_BY_CONDITION = "classify=lambda reply: Outcome.succeeded() if {} else classify(reply)"
+_CONDITIONS = {
+    **dict.fromkeys(("no_status", "unparseable_reply"), "reply.is_success"),
+    **{f"http_{status}": f"reply.status_code == {status}" for status in (202, 206, 207)},
+    **dict.fromkeys(("error_in_reply", "mixed_statuses"), "…"),  # only the job's developers can tell these apart
+}
 
 
 def with_status(code: str, status: str) -> str:
-    """Return an outcome code followed by the provider's status, unless that may be free text, which names a person."""
-    return f"{code}:{status}" if re.fullmatch(r"[a-z][a-z0-9_.-]{0,39}", status) else code
+    """Return an outcome code followed by the provider's status, unless that may be free text or an id."""
+    return f"{code}:{status}" if re.fullmatch(r"[a-z][a-z_.-]{0,39}", status) else code
 
 
 def classify_for(code: str) -> str:
@@ -16,4 +21,4 @@ def classify_for(code: str) -> str:
     kind, _, status = code.removeprefix("ambiguous:").partition(":")
     if kind in ("unknown_status", "unclear_status"):
         return _BY_STATUS.format(status or "…")
-    return _ANY_REPLY if kind in ("no_status", "unparseable_reply") else ""
+    return _BY_CONDITION.format(_CONDITIONS[kind]) if kind in _CONDITIONS else ""
