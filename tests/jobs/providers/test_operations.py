@@ -126,6 +126,10 @@ def result(code: str) -> dict[str, Any]:
     return {"pspReference": "1", "resultCode": code}
 
 
+def classic(response: str) -> dict[str, Any]:
+    return {"pspReference": "1", "response": response}
+
+
 def part(kind: str) -> Any:
     return lambda status: {**plain("COMPLETED"), "purchase_units": [{"payments": {kind: [{"status": status}]}}]}
 
@@ -222,6 +226,18 @@ RESULTS = (
         (ADYEN, "/donations", lambda code: {**plain("completed"), "payment": result(code)}, RESULTS),
         (ADYEN, "/payments/{id}/amountUpdates", plain, "authorised | received | refused |"),
         *((ADYEN, f"/payments/{{id}}/{kind}", plain, "| received | |") for kind in ("refunds", "captures", "cancels")),
+        (ADYEN, "/adjustAuthorisation", classic, "Authorised | [adjustAuthorisation-received] | Refused Error |"),
+        (ADYEN, "/load", result, "Success | | Refused Error NotEnoughBalance |"),
+        (ADYEN, "/transfers", plain, "booked | received authorised | refused failed returned |"),
+        (ADYEN, "/transfers/{id}/returns", plain, "Authorised | | Declined |"),
+        (ADYEN, "/balanceTransfer", plain, "transferred | | failed notEnoughBalance | error"),
+        (ADYEN, "/grants", plain, "Active Repaid WrittenOff | Pending | Failed | Revoked"),
+        (
+            PAYPAL,
+            "/v1/payments/referenced-payouts-items",
+            lambda reason: {"processing_state": {"status": "FAILED", "reason": reason}},
+            "| | INVALID_PAYOUT_AMOUNT | PAYOUT_ALREADY_COMPLETED_FOR_REFERENCE",
+        ),
         (ADYEN, "/orders", result, "Success | | |"),
         (ADYEN, "/orders/cancel", result, "| Received | |"),
         (ADYEN, "/paymentLinks", plain, "active completed expired paid paymentPending | | |"),
@@ -286,6 +302,7 @@ def test_no_undeclared_status_gives_succeeded(random, made_up):
         (None, 204, "succeeded"),
         *((plain(status), 200, "unknown_status") for status in ("completed", "active", "pending", "failed")),
         ({"id": "1"}, 202, "http_202"),
+        (classic("Invalid"), 200, "unknown_status"),
         ({"note": "thanks"}, 200, "no_status"),
     ],
 )

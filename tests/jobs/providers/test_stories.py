@@ -8,6 +8,7 @@ from datetime import timedelta
 from importlib.util import find_spec
 from typing import Any
 
+import httpx
 import pytest
 
 from fencewatch import job
@@ -214,6 +215,21 @@ def test_a_call_through_the_sdk_is_judged_by_its_object_and_looked_up_for_its_ac
     stage.jobs = {"stripe": by_sdk}
     teller = stage.enqueue({"it": at_stripe(stories.PAY, *stories.INVOICE, *statuses, end=end, account=stories.SELLER)})
     assert stage.run() == teller.expected()
+
+
+@pytest.mark.parametrize(("sends_key", "calls"), [(True, 2), (False, 1)])
+def test_a_call_whose_sdk_has_dropped_the_key_is_not_repeated(stage, sends_key, calls):
+    def as_an_sdk(key):
+        headers = {"Story": "it", **({"PayPal-Request-Id": key} if sends_key else {})}
+        return httpx.post(f"{stage.server.url}/v3/anything", headers=headers, trust_env=False)
+
+    @job(api=PayPal("a", "b", base_url=stage.server.url), name="presets.sdk", owner="billing", only_through_work=True)
+    def by_sdk(work, request, options):
+        work.call_sdk(as_an_sdk)
+
+    stage.jobs = {"paypal": by_sdk}
+    stage.enqueue({"it": Story("paypal", "", [LOST, ok(id="1")], DONE)})
+    assert stage.run()["it"][1:3] == (calls, 1)
 
 
 KEYLESS = [

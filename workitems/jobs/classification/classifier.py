@@ -173,8 +173,9 @@ def _statuses_in(layer: _Object) -> list[str]:
     """Return the first status in one JSON object of a provider's response, then its other recognised statuses."""
     found = [layer[name] for name in _STATUS_FIELDS if isinstance(layer.get(name), str)]
     words = [_word(value) for value in found or [layer[name] for name in layer if _is_status(name, layer[name])]]
-    if _word(layer.get("response")).endswith("-received]"):  # Adyen's classic API: "[refund-received]"
-        words.insert(0, "received")
+    said = _word(layer.get("response"))  # Adyen's classic API: "[refund-received]", or an error
+    if said.endswith("-received]") or ("pspReference" in layer and "response" in layer):
+        words.insert(0, "received" if said.endswith("-received]") else said)
     return words[:1] + [word for word in words[1:] if word in _HEARD_OF]
 
 

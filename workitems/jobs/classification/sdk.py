@@ -6,6 +6,7 @@ attribute is never mistaken for the provider's refusal.
 
 import json
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any
 
 import httpx
@@ -15,7 +16,9 @@ UNKNOWN_REQUEST = httpx.Request("POST", "https://sdk.invalid/")
 
 # These headers describe the bytes on the wire, which the SDK has already decoded.
 _OF_THE_WIRE = frozenset({"content-encoding", "content-length", "transfer-encoding"})
-_OF_THE_ACCOUNT = frozenset({"paypal-auth-assertion", "stripe-account", "stripe-context"})
+_NO_SECRETS = frozenset(
+    {"idempotency-key", "paypal-request-id", "paypal-auth-assertion", "stripe-account", "stripe-context"}
+)
 # AWS reports most rate limits with the HTTP status 400.
 _THROTTLED = ("Throttl", "TooManyRequests", "RequestLimitExceeded", "ProvisionedThroughputExceeded", "SlowDown")
 
@@ -30,6 +33,15 @@ def reply_of_result(result: Any) -> httpx.Response | None:
 def reply_of_error(error: Exception) -> httpx.Response | None:
     """Return the HTTP response behind an SDK's exception, or None if it carries none."""
     return _read(error, _of_package(error, _ERRORS) or (lambda raised: _of_client(raised.response)))
+
+
+def request_behind(value: Any) -> httpx.Request | None:
+    """Return the request of an SDK's result or exception, also of one that got no response. None if it is hidden."""
+    for holder in (value, getattr(value, "response", None), getattr(value, "__cause__", None)):
+        with suppress(Exception):  # httpx raises if it has none
+            if (request := _request(holder.request)) is not UNKNOWN_REQUEST:  # type: ignore[union-attr]
+                return request
+    return None
 
 
 def http_reply(value: Any) -> httpx.Response | None:
@@ -65,13 +77,13 @@ def _reply(status: Any, body: Any, headers: Any = None, request: Any = None) -> 
 
 
 def _request(sent: Any) -> httpx.Request:
-    """Return an httpx.Request with the method, path and account of an SDK's request. The rest may hold a secret."""
+    """Return an httpx.Request with the method, path, key and account of an SDK's request. The rest may hold a secret."""
     method = getattr(sent, "method", None) or getattr(sent, "http_method", None)
     url = getattr(sent, "url", None) or getattr(sent, "query_url", None)
     if not (isinstance(method, str) and url):
         return UNKNOWN_REQUEST
     headers = getattr(sent, "headers", None) or {}
-    kept = {name: value for name, value in headers.items() if str(name).lower() in _OF_THE_ACCOUNT and value}
+    kept = {name: value for name, value in headers.items() if str(name).lower() in _NO_SECRETS and value}
     return httpx.Request(method, UNKNOWN_REQUEST.url.copy_with(path=httpx.URL(str(url)).path), headers=kept)
 
 

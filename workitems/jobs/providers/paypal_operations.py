@@ -19,6 +19,7 @@ from fencewatch.workitems.jobs.providers.operations import (
 )
 
 _PAGE_SIZE = 500  # payouts; a page of them fits into the usual `max_reply_bytes`
+_PAID_BEFORE = ("PAYOUT_ALREADY_COMPLETED_FOR_REFERENCE", "ONGOING_ACTIVITY_ON_REFERENCE")
 _MAX_PAGES = 1_000  # PayPal's limit
 
 
@@ -82,7 +83,9 @@ def _state(body: Body) -> list[Any]:
 
 def _of_referenced_payouts(body: Body) -> list[Any]:
     items = list_at(body, "referenced_payouts") or ([body] if "processing_state" in body else [])
-    return [at(item, "processing_state", "status") for item in items]
+    states = [at(item, "processing_state") for item in items]
+    # These failures say that another request, which may be our own first one, has paid or is paying.
+    return [at(one, "reason") if at(one, "reason") in _PAID_BEFORE else at(one, "status") for one in states]
 
 
 def _field(*path: str) -> Any:
@@ -130,7 +133,7 @@ PAYOUT = Resource(
 )
 REFERENCED_PAYOUT = Resource(
     name="referenced payout",
-    statuses="SUCCESS PENDING PROCESSING FAILED PAYOUT_FAILED",
+    statuses=f"SUCCESS PENDING PROCESSING FAILED PAYOUT_FAILED {' '.join(_PAID_BEFORE)}",
     path="/v1/payments/referenced-payouts-items/{id}",
     read=_of_referenced_payouts,
     reference=_field("item_id"),

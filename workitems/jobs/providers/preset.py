@@ -14,7 +14,7 @@ from fencewatch.workitems.jobs.classification import classifier
 from fencewatch.workitems.jobs.classification.advice import with_status
 from fencewatch.workitems.jobs.classification.json_replies import content_of, request_of
 from fencewatch.workitems.jobs.classification.outcome import Outcome
-from fencewatch.workitems.jobs.classification.sdk import UNKNOWN_REQUEST
+from fencewatch.workitems.jobs.classification.sdk import UNKNOWN_REQUEST, request_behind
 from fencewatch.workitems.jobs.classification.statuses import SUCCEEDED
 from fencewatch.workitems.jobs.definition import KeyRecord
 from fencewatch.workitems.jobs.providers.api import Api
@@ -140,6 +140,13 @@ class Preset(Api):
                 work.noted.calls[reference] = record.as_json()
         work.call.outcome = Outcome.pending()
         raise InDoubt("pending")
+
+    def _of_sdk(self, work: Work, result: Any, raised: Exception | None) -> httpx.Response:
+        # An SDK drops the key without a word where the operation takes none.
+        sent = request_behind(raised or result)
+        if sent is not None and self._key_header and not sent.url.path.endswith("/token"):
+            work.call.takes_key = sent.headers.get(self._key_header) == work.identity_key
+        return super()._of_sdk(work, result, raised)
 
     def _judge(self, work: Work, reply: httpx.Response) -> str | None:
         created = super()._judge(work, reply)

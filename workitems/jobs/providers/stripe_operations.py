@@ -350,6 +350,24 @@ _SETTINGS = (
         "/v1/identity/verification_sessions/{id}/cancel",
         only="canceled",
     ),
+    _setting(
+        "three_d_secure.authentication",
+        "canceled succeeded failed error requires_challenge requires_submission",
+        "/v1/three_d_secure/authentications/{id}/cancel",
+        only="canceled",
+    ),
+    _setting(
+        "v2.money_management.outbound_setup_intent",
+        "canceled succeeded requires_action requires_payout_method",
+        "/v2/money_management/outbound_setup_intents/{id}/cancel",
+        only="canceled",
+    ),
+    _setting(
+        "v2.money_management.financial_address",
+        "active pending failed archived",
+        "/v2/money_management/financial_addresses",
+        only="active",
+    ),
 )
 
 OPERATIONS = Table(*_PAYMENTS, *_PAYOUTS, *_BILLING, *_SETTINGS)
