@@ -85,10 +85,11 @@ class Settlement(TypedDict):
     outcome: Annotated[
         str,
         Field(
-            description="`applied`; `replay` if the item had ended that way; `kept` if no item has the reference yet."
+            description="`applied`; `replay` if the item had ended that way; `kept` if no item has the reference yet,"
+            " or the rest of its job is running."
         ),
     ]
-    state: Annotated[str | None, Field(description="The item's state, or null with `kept`.")]
+    state: Annotated[str | None, Field(description="The item's state, or null if no item has the reference yet.")]
 
 
 @endpoint(

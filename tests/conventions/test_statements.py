@@ -88,4 +88,10 @@ def test_every_security_definer_function_sets_its_search_path() -> None:
 
 
 def test_every_statement_of_the_protocol_has_a_function_of_the_same_name() -> None:
-    assert {name for name in PROTOCOL if not hasattr(protocol, name)} == {"finish", "defer", "withdraw", "extend"}
+    assert {name for name in PROTOCOL if not hasattr(protocol, name)} == {
+        "finish",
+        "proceed",
+        "defer",
+        "withdraw",
+        "extend",
+    }

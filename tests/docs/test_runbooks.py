@@ -42,9 +42,10 @@ def test_each_runbook_belongs_to_an_alert_and_has_the_same_parts_in_the_same_ord
         INDEX,
         *map(name_of, ALERTS),
         "old-snapshot",
+        "provider-contradicts",
         "late-tasks",
         "table-restored",
-    }  # two have no alert
+    }  # the last four have no alert
     for name, text in runbooks().items():
         if name != INDEX:
             assert re.findall(r"^## (.+)$", text, re.MULTILINE) == HEADINGS, name

@@ -28,7 +28,7 @@ MOMENTS = {
     "claim": ("claim",),
     "begin": ("begin",),
     "lock": ("lock",),
-    "refer": ("refer",),
+    "refer": ("refer", "proceed"),
     "withdraw": ("withdraw",),
     "outcome": ("finish", "release", "defer"),
 }

@@ -27,8 +27,8 @@ from tests.histories.simulation import TENANT, Simulation
 HISTORIES = 60  # in `make test-system`, always the same ones
 MANY = 3_000
 STEPS = 20
-API_SEEDS = range(75, 100)  # in `make test-system`; a stretch that meets each of MUST_MEET twice
-MANY_API_SEEDS = range(100, 2_100)
+API_SEEDS = range(105, 130)  # in `make test-system`; a stretch that meets all of MUST_MEET
+MANY_API_SEEDS = range(130, 2_130)
 BROKEN = r"had \d effects|is called failed, but it|succeeded without an effect"  # the rules that a fault breaks
 # What the histories of API_SEEDS must meet: entries of an item's history, and answers to webhooks.
 MUST_MEET = {

@@ -99,8 +99,8 @@ def test_by_key_it_may_come_before_the_worker_has_its_reply(shop, then):
 def test_by_reference_it_may_come_before_the_worker_knows_the_reference(shop, result, then):
     shop.define()
     said = []
-    assert shop.run(during_the_call(lambda: said.append(settle(shop, result, reference="re_1")), then)) == ENDS[result]
-    assert said == ["kept"]
+    stands = shop.run(during_the_call(lambda: said.append(settle(shop, result, reference="re_1")), then))
+    assert (said, stands) == (["kept"], ("succeeded", "done") if result == "succeeded" else ENDS[result])
 
 
 def test_early_webhooks_that_contradict_each_other_settle_nothing(shop):

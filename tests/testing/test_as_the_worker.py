@@ -7,6 +7,7 @@ from unittest import mock
 
 import httpx
 import pytest
+from asgiref.sync import sync_to_async
 from django.db import connections
 from django.db.utils import ConnectionHandler
 from django.test import override_settings
@@ -17,6 +18,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.webhooks import settle
 from fencewatch.workitems.testing.queue import queue
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.api_jobs import pays, pays_async
@@ -26,6 +28,7 @@ from tests.factories.payment_provider import answer, hang_up
 
 pytestmark = pytest.mark.usefixtures("no_running_loop", "own_job_types")
 
+NO_NETWORK = "fencewatch.workitems.testing.running.no_network"
 LOST = "lost"
 PAID, PENDING = (200, {"id": "re_1", "status": "succeeded"}), (200, {"id": "re_1", "status": "pending"})
 FAILED, REFUSED = (200, {"id": "re_1", "status": "failed"}), (422, {})
@@ -149,6 +152,36 @@ def webhook(result, **names):
 )
 def test_webhooks(compare, bank, steps):
     compare(pays, steps, api=Api(bank.url))
+
+
+@pytest.mark.parametrize("is_async", [False, True], ids=["sync", "async"])
+@pytest.mark.parametrize("status", ["succeeded", "pending", "failed"])
+@pytest.mark.parametrize("result", ["succeeded", "failed"])
+@pytest.mark.parametrize(("moment", "by"), [("call", "key"), ("call", "reference"), ("rest", "key")])
+def test_a_webhook_during_the_job(compare, bank, tenants, moment, by, result, status, is_async):
+    def reach(now):
+        seen.append(now)
+        if now == moment:
+            names = {"key": "1"} if by == "key" else {"reference": "re_1"}
+            seen.append(settle(["shop.pay"], result, **{"key": None, "reference": None, **names}, **given))
+
+    def call(key):
+        reach("call")
+        return httpx.Response(200, json={"id": "re_1", "status": status}, request=httpx.Request("POST", bank.url))
+
+    def pays(work):
+        work.call_sdk(call)
+        reach("rest")
+
+    async def pays_async(work):
+        await work.call_sdk(sync_to_async(call))
+        await sync_to_async(reach)("rest")
+
+    seen, given, api = [], {"tenant": tenants[0], "code": None}, Api(bank.url)
+    with mock.patch("fencewatch.workitems.testing.claim.require_script"), mock.patch(NO_NETWORK, nullcontext):
+        compare(pays_async if is_async else pays, [[]], api=api, only_through_work=True)
+    assert seen[: len(seen) // 2] == seen[len(seen) // 2 :]
+    assert seen[0] == "call"
 
 
 def test_the_stand_in_queue_keeps_priorities_and_runs_the_highest_first(database):

@@ -137,7 +137,7 @@ class Job(Generic[Arguments]):  # noqa: UP046 - Python 3.12 has no syntax for th
         """Finish a sent job with the result that its provider's webhook reports. Authenticate the webhook first.
 
         Identify the job by `key` (that of `enqueue`, or the idempotency key) or by the provider's `reference`. The job
-        may be pending, unknown or still running. It never runs again, so code after its API call may not have run.
+        may be pending, unknown or still running. If the outcome is `applied`, the code after its API call does not run.
         `tenant` is as for `enqueue`, and `code` is the outcome code. The call is idempotent.
 
         Raises: BadItem for invalid arguments; the tenant and database errors of `enqueue`.

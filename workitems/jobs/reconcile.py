@@ -15,7 +15,8 @@ from fencewatch.workitems.jobs import cycle, handler_errors
 from fencewatch.workitems.jobs.raised import is_from_signal, ordinary
 from fencewatch.workitems.jobs.sql import SQL
 from fencewatch.workitems.jobs.work import Work, is_code, kind_of
-from fencewatch.workitems.states import Target, Verdict
+from fencewatch.workitems.protocol import providers
+from fencewatch.workitems.states import State, Target, Verdict
 from fencewatch.workitems.telemetry import traces
 
 _EVIDENCE_CHARS = 4_000
@@ -72,8 +73,19 @@ def ask(reconciler: Reconciler, work: Work) -> Answer:
     with traces.reconcile(work) as span:
         answer = answer_of(reconciler, work)
         traces.note(span, verdict=answer.verdict)
-        protocol.note_reconcile(work.claim, verdict=answer.verdict, evidence=answer.evidence, using=work.using)
+        try:
+            protocol.note_reconcile(work.claim, verdict=answer.verdict, evidence=answer.evidence, using=work.using)
+        except OwnershipLost:
+            _keep_late(answer, work)
+            raise
     return answer
+
+
+def _keep_late(answer: Answer, work: Work) -> None:
+    """Report a final answer that came after the claim was lost, because it may contradict a webhook."""
+    if answer.verdict == Verdict.HAPPENED or answer.is_refusal:
+        said = State.FAILED_TERMINAL if answer.is_refusal else State.SUCCEEDED
+        providers.note_late_answer(work.claim, said=said, outcome_code=answer.outcome_code, using=work.using)
 
 
 def earlier_effect_possible(work: Work) -> bool:

@@ -31,8 +31,10 @@ _ENDS = {
 class Settled:
     """The result of `Job.settle`, which applies a provider's webhook. `state` is the item's state, if one was found.
 
-    `outcome` is `applied` if this call finished the item, and `replay` if the item had already finished that way.
-    `kept`: no item has this provider reference yet. The webhook applies if an item gets the reference within a week.
+    `outcome` is `applied` if this call finished the item, so that the rest of its job does not run, and `replay` if the
+    item had already finished that way.
+    `kept`: no item has this provider reference yet, or the rest of the job is running. The webhook applies if an item
+    gets the reference within a week, or when that run ends.
     `refused`: nothing changed. `because` is then `ambiguous`, `no_such_item`, `not_sent` or `contradicts` (the item
     already has another outcome).
     """

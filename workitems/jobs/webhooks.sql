@@ -1,9 +1,18 @@
 -- Settling of items from provider webhooks. A webhook finishes a sent item under a new fence, and never queues one.
+--
+-- A webhook that cannot finish its item yet is kept: no item has its reference, or the job's own code is running. The
+-- database compares kept webhooks with the item whenever a claim ends, the item finishes, or it gets a reference late.
+-- So the order of arrival decides which result stands, but never whether a contradiction is recorded.
 
 -- Hash a provider reference that no item has yet. The table then holds no identifier, so erasure can skip it.
 CREATE OR REPLACE FUNCTION fencewatch.reference_hash(of_tenant bytea, of_type text, of_reference text) RETURNS bytea
 LANGUAGE sql STABLE STRICT PARALLEL SAFE
 RETURN sha256(of_tenant || fencewatch.length_prefixed(of_type) || fencewatch.length_prefixed(of_reference));
+
+-- Return the hash under which webhooks are kept for a known item. No job type has an empty name.
+CREATE OR REPLACE FUNCTION fencewatch.item_hash(of_tenant bytea, of_item bigint) RETURNS bytea
+LANGUAGE sql STABLE PARALLEL SAFE
+RETURN fencewatch.reference_hash(of_tenant, '', of_item::text);
 
 -- List the claimed and unknown items of a tenant and job type, which are few.
 CREATE OR REPLACE FUNCTION fencewatch.undecided_items(t fencewatch.tenant, of_type text)
@@ -79,71 +88,7 @@ BEGIN
     RETURN found;
 END $$;
 
--- Finish one item as a webhook reports, if it may have been sent and is still open. An item with another outcome is
--- unchanged, and its history records the contradiction once. `token` is the webhook token that reported it, if any.
-CREATE OR REPLACE FUNCTION fencewatch.end_by_webhook(
-    token bigint, of_tenant text, of_operation text, next_state text, code text,
-    OUT outcome text, OUT because text, OUT state text)
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
-DECLARE
-    said jsonb := jsonb_build_object('webhook', next_state);
-    subject jsonb := jsonb_strip_nulls(said || jsonb_build_object('token', token));
-    item record;
-    is_ambiguous boolean;
-BEGIN
-    PERFORM FROM fencewatch.work_item w WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation FOR UPDATE;
-    SELECT * INTO STRICT item FROM fencewatch.items() w WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation;
-    -- A failure may be that of an earlier call, if the provider has made an operation of each.
-    is_ambiguous := next_state = 'failed_terminal' AND fencewatch.was_redriven(of_tenant, of_operation)
-        AND EXISTS (SELECT FROM fencewatch.work_item w
-                      JOIN fencewatch.job_type j ON j.name = w.job_type
-                     WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation
-                       AND (j.target <> 'C' OR NOT j.drops_repeats OR j.moved_at > w.enqueued_at));
-    PERFORM set_config('fencewatch.action',
-                       jsonb_build_object('verb', 'webhook', 'detail', said, 'subject', subject)::text, true);
-    UPDATE fencewatch.work_item w
-       SET state = next_state, fence = w.fence + 1, outcome_code = code
-      FROM fencewatch.job_type j
-     WHERE w.tenant_id = of_tenant
-       AND w.operation_id = of_operation
-       AND w.fence = item.fence
-       AND j.name = w.job_type
-       AND NOT is_ambiguous
-       AND (w.state = 'unknown'
-            OR w.state IN ('queued', 'claimed')
-               AND j.target NOT IN ('A', 'E')
-               AND (w.effect_fence IS NOT NULL OR fencewatch.may_be_lost(w.enqueue_timeline, fencewatch.timeline())))
-    RETURNING 'applied', w.state INTO outcome, state;
-    PERFORM set_config('fencewatch.action', '', true);
-    IF outcome IS NOT NULL THEN
-        RETURN;
-    END IF;
-    state := item.state;
-    IF state = next_state THEN
-        outcome := 'replay';
-        RETURN;
-    END IF;
-    outcome := 'refused';
-    because := CASE WHEN state IN ('succeeded', 'failed_terminal') THEN 'contradicts'
-                    WHEN is_ambiguous THEN 'ambiguous'
-                    ELSE 'not_sent' END;
-    PERFORM fencewatch.enter('webhook', outcome, because, item.tenant_digest, item.op_digest, state, state, item.fence,
-                             item.fence, subject);
-    INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
-                                       outcome_code, detail, job_type, part)
-    SELECT item.item_id, item.tenant_digest, 'late_outcome', state, state, item.fence, item.attempts, 'webhook', code,
-           said || jsonb_build_object('tried', CASE next_state WHEN 'succeeded' THEN 'complete' ELSE 'fail' END,
-                                      'fence_now', item.fence),
-           item.job_type, fencewatch.open_part()
-     WHERE because = 'contradicts'
-       AND NOT EXISTS (SELECT FROM fencewatch.work_event e
-                        WHERE e.item_id = item.item_id AND e.verb = 'late_outcome' AND e.detail @> said);
-    IF FOUND AND next_state = 'succeeded' THEN
-        PERFORM fencewatch.follow_late_outcome(item.op_digest, 'complete', is_lost => false);
-    END IF;
-END $$;
-
--- Store a webhook's result for a reference that no worker has recorded yet. Each call deletes some that are a week old.
+-- Keep a webhook's result under a hash. Two that disagree leave a null state. Each call deletes some week-old rows.
 CREATE OR REPLACE FUNCTION fencewatch.keep_webhook(token bigint, of_hash bytea, next_state text, code text) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     DELETE FROM fencewatch.early_webhook e
@@ -158,11 +103,190 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
      WHERE e.state <> excluded.state OR e.token_id IS DISTINCT FROM excluded.token_id;
 $$;
 
+-- Take turns with the webhooks for a reference that this transaction has just recorded: wait for one that is being
+-- kept, and make a later one wait for the commit. Otherwise each could miss the other's row. The primary key serves as
+-- the lock, because a batch could fill the server's table of advisory locks. The infinite time keeps the dead rows out
+-- of range scans.
+CREATE OR REPLACE FUNCTION fencewatch.await_webhooks(of_tenant bytea, of_type text, of_reference text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE
+    place tid;
+BEGIN
+    INSERT INTO fencewatch.early_webhook (reference_hash, outcome_code, at)
+    VALUES (fencewatch.reference_hash(of_tenant, (fencewatch.names_of(of_type))[1], of_reference), '', 'infinity')
+    ON CONFLICT DO NOTHING
+    RETURNING ctid INTO place;
+    DELETE FROM fencewatch.early_webhook e WHERE e.ctid = place;
+END $$;
+
+-- List the results that kept webhooks report for an item, one row for each state. The report of a revoked token does
+-- not count, nor does a reference that several items have.
+CREATE OR REPLACE FUNCTION fencewatch.kept_results(of_tenant text, of_operation text)
+RETURNS TABLE (state text, code text, token bigint)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_nestloop = on
+SET plan_cache_mode = force_generic_plan AS $$
+BEGIN
+    RETURN QUERY
+    SELECT said.state, min(CASE WHEN e.state IS NULL THEN said.usual_code ELSE e.outcome_code END), min(e.token_id)
+      FROM fencewatch.items() w
+     CROSS JOIN LATERAL (SELECT fencewatch.item_hash(w.tenant_digest, w.item_id), NULL
+                         UNION ALL
+                         SELECT fencewatch.reference_hash(w.tenant_digest, name, p.reference), p.reference
+                           FROM fencewatch.provider_reference p, unnest(fencewatch.names_of(w.job_type)) name
+                          WHERE p.item_id = w.item_id) own (hash, reference)
+     CROSS JOIN LATERAL (SELECT k.state, k.outcome_code, k.token_id FROM fencewatch.early_webhook k
+                          WHERE k.reference_hash = own.hash
+                          LIMIT 1) e   -- by the primary key
+      JOIN (VALUES ('succeeded', 'settled_by_webhook'), ('failed_terminal', 'refused_by_webhook'))
+           said (state, usual_code) ON said.state = coalesce(e.state, said.state)
+     WHERE w.tenant_id = of_tenant
+       AND w.operation_id = of_operation
+       AND CASE WHEN (SELECT k.revoked_at FROM fencewatch.webhook_token k WHERE k.token_id = e.token_id) IS NULL
+                THEN NOT EXISTS (   -- in this order, so that only a reference with a webhook is searched for
+                    SELECT FROM fencewatch.tenant t
+                     WHERE t.tenant_id = of_tenant
+                       AND cardinality(fencewatch.with_reference(t, fencewatch.names_of(w.job_type), own.reference)) > 1
+                ) END
+     GROUP BY said.state;
+END $$;
+
+-- Return whether a claimed item has kept webhooks that all report success. Its worker then takes an undecided reply for
+-- a success (`proceed` in protocol.sql), so this is audited. False: it has none, they do not, or the claim is lost.
+CREATE OR REPLACE FUNCTION fencewatch.take_kept_success(
+    of_tenant text, of_operation text, my_fence bigint, my_name text)
+RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+    PERFORM fencewatch.enter('webhook', 'applied', NULL, w.tenant_digest, w.op_digest, w.state, w.state, w.fence,
+                             w.fence, jsonb_strip_nulls(jsonb_build_object('webhook', 'succeeded', 'token', k.token)))
+       FROM fencewatch.work_item w,
+            (SELECT min(r.token) AS token FROM fencewatch.kept_results(of_tenant, of_operation) r
+             HAVING bool_and(r.state = 'succeeded')) k
+      WHERE w.tenant_id = of_tenant
+        AND w.operation_id = of_operation
+        AND w.fence = my_fence
+        AND w.state || '' = 'claimed'
+        AND w.lease_owner = my_name
+        AND fencewatch.worker_may(of_tenant);
+    RETURN FOUND;
+END $$;
+
+-- Return whether an item's worker runs the job's own code, which no fence can stop any more. With an `Api`, that is the
+-- code after its call (`proceed` in protocol.sql). For other job types, it is all that follows `begin`.
+CREATE OR REPLACE FUNCTION fencewatch.is_past_stopping(item fencewatch.work_item, type fencewatch.job_type)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN item.state = 'claimed'
+       AND (item.proceed_fence = item.fence OR type.drops_repeats IS NULL AND item.effect_fence = item.fence) IS TRUE;
+
+-- Finish one item as a webhook reports, if it may have been sent and is still open. If its job cannot be stopped, keep
+-- the webhook until the claim ends. An item with another outcome is unchanged, and its history records the
+-- contradiction once. `token` is the webhook token that reported it, if any.
+CREATE OR REPLACE FUNCTION fencewatch.end_by_webhook(
+    token bigint, of_tenant text, of_operation text, next_state text, code text,
+    OUT outcome text, OUT because text, OUT state text)
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE
+    said jsonb := jsonb_build_object('webhook', next_state);
+    subject jsonb := jsonb_strip_nulls(said || jsonb_build_object('token', token));
+    outer_action text := coalesce(current_setting('fencewatch.action', true), '');
+    locked fencewatch.work_item;
+    type fencewatch.job_type;
+    item record;
+    is_ambiguous boolean;
+BEGIN
+    SELECT * INTO locked FROM fencewatch.work_item w
+     WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation
+       FOR UPDATE;
+    SELECT * INTO STRICT item FROM fencewatch.items() w WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation;
+    SELECT * INTO type FROM fencewatch.job_type j WHERE j.name = locked.job_type;
+    -- A failure may be that of an earlier call, if the provider has made an operation of each.
+    is_ambiguous := next_state = 'failed_terminal' AND fencewatch.was_redriven(of_tenant, of_operation)
+        AND (type.target <> 'C' OR NOT type.drops_repeats OR type.moved_at > locked.enqueued_at) IS TRUE;
+    PERFORM set_config('fencewatch.action',
+                       jsonb_build_object('verb', 'webhook', 'detail', said, 'subject', subject)::text, true);
+    UPDATE fencewatch.work_item w
+       SET state = next_state, fence = w.fence + 1, outcome_code = code
+      FROM fencewatch.job_type j
+     WHERE w.tenant_id = of_tenant
+       AND w.operation_id = of_operation
+       AND w.fence = item.fence
+       AND j.name = w.job_type
+       AND NOT is_ambiguous
+       AND NOT fencewatch.is_past_stopping(w, j)
+       AND (w.state = 'unknown'
+            OR w.state IN ('queued', 'claimed')
+               AND j.target NOT IN ('A', 'E')
+               AND (w.effect_fence IS NOT NULL OR fencewatch.may_be_lost(w.enqueue_timeline, fencewatch.timeline())))
+    RETURNING 'applied', w.state INTO outcome, state;
+    PERFORM set_config('fencewatch.action', outer_action, true);
+    state := coalesce(state, item.state);
+    IF state = next_state THEN
+        -- A claim had the provider's success, and did not fail the item itself.
+        PERFORM fencewatch.note_contradiction(of_tenant, of_operation, 'reply', 'succeeded',
+                                              of_fence => locked.proceed_fence)
+          WHERE state = 'failed_terminal' AND locked.proceed_fence IS NOT NULL
+            AND (outcome = 'applied' OR locked.proceed_fence < locked.fence AND NOT locked.closed);
+        outcome := coalesce(outcome, 'replay');
+    ELSIF state IN ('succeeded', 'failed_terminal') THEN
+        SELECT 'refused', 'contradicts' INTO outcome, because;
+        IF NOT fencewatch.note_contradiction(of_tenant, of_operation, 'webhook', next_state, code, token) THEN
+            PERFORM fencewatch.enter('webhook', outcome, because, item.tenant_digest, item.op_digest, state, state,
+                                     item.fence, item.fence, subject);
+        END IF;
+    ELSIF fencewatch.is_past_stopping(locked, type) THEN
+        PERFORM fencewatch.keep_webhook(token, fencewatch.item_hash(item.tenant_digest, item.item_id),
+                                        next_state, code);
+        outcome := 'kept';
+    ELSE
+        SELECT 'refused', CASE WHEN is_ambiguous THEN 'ambiguous' ELSE 'not_sent' END INTO outcome, because;
+        PERFORM fencewatch.enter('webhook', outcome, because, item.tenant_digest, item.op_digest, state, state,
+                                 item.fence, item.fence, subject);
+    END IF;
+END $$;
+
+-- Compare an item with its kept webhooks. They finish an open item if they agree, and may contradict a finished one. A
+-- claimed item is left until its claim ends. A success leaves a queued item to its next claim, which can still run the
+-- rest of the job, unless `ends_queued`.
+CREATE OR REPLACE FUNCTION fencewatch.apply_kept_webhooks(of_tenant text, of_operation text, ends_queued boolean)
+RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE
+    context text := coalesce(current_setting('fencewatch.context', true), '');
+    state_now text;
+    kept record;
+BEGIN
+    FOR kept IN SELECT k.*, count(*) OVER () > 1 AS is_disputed FROM fencewatch.kept_results(of_tenant, of_operation) k
+    LOOP
+        PERFORM FROM fencewatch.work_item w WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation FOR UPDATE;
+        SELECT w.state INTO state_now FROM fencewatch.items() w
+         WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation;
+        PERFORM set_config('fencewatch.context', '', true);   -- no person is the actor
+        IF state_now IN ('queued', 'unknown') AND kept.is_disputed THEN
+            PERFORM fencewatch.note_contradiction(of_tenant, of_operation, 'webhook', kept.state, kept.code, kept.token)
+              WHERE kept.state = 'failed_terminal';
+        ELSIF state_now IN ('unknown', 'succeeded', 'failed_terminal')
+              OR state_now = 'queued' AND (ends_queued OR kept.state = 'failed_terminal') THEN
+            PERFORM fencewatch.end_by_webhook(kept.token, of_tenant, of_operation, kept.state, kept.code);
+        END IF;
+        PERFORM set_config('fencewatch.context', context, true);
+    END LOOP;
+END $$;
+
+-- apply_kept_webhooks for the items of one statement (history.sql). Most installations keep no webhooks.
+CREATE OR REPLACE FUNCTION fencewatch.apply_all_kept_webhooks(of_tenants text[], of_operations text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+    PERFORM fencewatch.apply_kept_webhooks(i.tenant_id, i.operation_id, ends_queued => false)
+       FROM unnest(of_tenants, of_operations) i (tenant_id, operation_id)
+      WHERE (SELECT min(e.at) FROM fencewatch.early_webhook e WHERE e.at < 'infinity') IS NOT NULL;
+END $$;
+
 -- Settle the item that a key, a reference or both name. `next_state` is succeeded or failed_terminal. Results:
 --
 --   applied  this call finished the item;
 --   replay   it had already finished that way;
---   kept     no item has this reference yet: see fencewatch.apply_early_webhook;
+--   kept     no item has this reference yet, or its job is running: see fencewatch.apply_kept_webhooks;
 --   refused  nothing changed, because: ambiguous, no_such_item, not_sent, or contradicts.
 --
 -- `token` is the webhook token that the caller has checked (webhook_tokens.sql), for the audit log.
@@ -187,6 +311,10 @@ BEGIN
     IF of_key IS NULL AND operations = '{}' THEN
         PERFORM fencewatch.keep_webhook(token, fencewatch.reference_hash(t.tenant_digest, names[1], of_reference),
                                         next_state, code);
+        -- That has waited for any worker that was recording this reference (fencewatch.await_webhooks).
+        operations := coalesce(fencewatch.with_reference(t, names, of_reference), '{}');
+    END IF;
+    IF of_key IS NULL AND operations = '{}' THEN
         outcome := 'kept';
     ELSIF by_key = '{}' OR cardinality(operations) > 1
           -- the item has references, and this is none of them
@@ -200,9 +328,13 @@ BEGIN
           FROM fencewatch.end_by_webhook(token, tenant, operations[1], next_state, code);
         INSERT INTO fencewatch.provider_reference (item_id, operation_id, reference, fence)
         SELECT w.item_id, w.operation_id, of_reference, w.fence FROM fencewatch.work_item w
-         WHERE outcome = 'applied' AND of_reference IS NOT NULL
+         WHERE outcome <> 'refused' AND of_reference IS NOT NULL
            AND w.tenant_id = tenant AND w.operation_id = operations[1]
         ON CONFLICT DO NOTHING;
+        IF FOUND THEN
+            PERFORM fencewatch.await_webhooks(t.tenant_digest, of_type, of_reference);
+            PERFORM fencewatch.apply_kept_webhooks(tenant, operations[1], ends_queued => false);
+        END IF;
     END IF;
 END $$;
 
@@ -222,28 +354,17 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT * FROM fencewatch.settle_job(of_tenant, of_type, of_key, of_reference, next_state, code, NULL)
 $$;
 
--- Apply a webhook that arrived before its reference was recorded. A worker calls this after leaving an item pending or
--- unknown. Return the new state, or null if there was no webhook. The report of a revoked token does not count.
+-- Apply an open item's kept webhooks, even a success to a queued item, and return its state. A worker calls this after
+-- leaving an item pending if no later claim can run the rest of its job. Workers before schema 13 always do.
 CREATE OR REPLACE FUNCTION fencewatch.apply_early_webhook(of_tenant text, of_operation text) RETURNS text
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
-    WITH early AS MATERIALIZED (
-        SELECT min(e.state) AS state, min(e.outcome_code) AS code, min(e.token_id) AS token
-          FROM fencewatch.work_item w
-          JOIN fencewatch.tenant t ON t.tenant_id = w.tenant_id
-          JOIN fencewatch.provider_reference p ON p.item_id = w.item_id
-         CROSS JOIN LATERAL fencewatch.names_of(w.job_type) names
-         CROSS JOIN LATERAL unnest(names) name
-          JOIN fencewatch.early_webhook e
-            ON e.reference_hash = fencewatch.reference_hash(w.tenant_digest, name, p.reference)
-         WHERE w.tenant_id = of_tenant
-           AND w.operation_id = of_operation
-           AND w.state || '' IN ('queued', 'unknown')
-           AND fencewatch.worker_may(of_tenant)
-           AND (SELECT k.revoked_at FROM fencewatch.webhook_token k WHERE k.token_id = e.token_id) IS NULL
-        HAVING count(DISTINCT e.state) = 1
-           AND bool_and(e.state IS NOT NULL AND cardinality(fencewatch.with_reference(t, names, p.reference)) = 1))
-    SELECT ended.state FROM early e, fencewatch.end_by_webhook(e.token, of_tenant, of_operation, e.state, e.code) ended
+    SELECT fencewatch.apply_kept_webhooks(of_tenant, of_operation, ends_queued => true)
+      FROM fencewatch.work_item w
+     WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation AND w.state || '' IN ('queued', 'unknown')
+       AND fencewatch.worker_may(of_tenant);
+    SELECT w.state FROM fencewatch.work_item w
+     WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation AND fencewatch.worker_may(of_tenant)
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.settle, fencewatch.settle_job TO fencewatch_producer, fencewatch_worker;
-GRANT EXECUTE ON FUNCTION fencewatch.apply_early_webhook TO fencewatch_worker;
+GRANT EXECUTE ON FUNCTION fencewatch.apply_early_webhook, fencewatch.take_kept_success TO fencewatch_worker;

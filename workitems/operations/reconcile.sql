@@ -254,7 +254,13 @@ BEGIN
            evidence = proof
      WHERE r.run_id = of_run AND r.owner = of_owner AND r.ended_at IS NULL
     RETURNING r.* INTO run;   -- a batch may have taken it over before the item was locked
-    IF NOT FOUND OR item IS NULL THEN
+    IF NOT FOUND THEN
+        RETURN NULL;
+    ELSIF item IS NULL THEN
+        PERFORM fencewatch.note_late_answer(
+            run.tenant_id, run.operation_id, run.fence, run.owner,
+            CASE of_verdict WHEN 'happened' THEN 'succeeded' ELSE 'failed_terminal' END, run.outcome_code)
+          WHERE run.outcome_code IS NOT NULL;
         RETURN NULL;
     END IF;
     IF run.outcome_code IS NOT NULL THEN

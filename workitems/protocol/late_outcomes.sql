@@ -40,6 +40,47 @@ BEGIN
     PERFORM fencewatch.note_double_effects(of_item) WHERE tried = 'complete';
 END $$;
 
+-- Record in an item's history and the audit log that a webhook and another report of its provider disagree. `source` is
+-- the report that did not decide the item: a `webhook`, the `reply` to a call, or a `lookup`. `said` is the state that
+-- it reports. False: that is on record already.
+CREATE OR REPLACE FUNCTION fencewatch.note_contradiction(
+    of_tenant text, of_operation text, source text, said text, code text DEFAULT NULL, token bigint DEFAULT NULL,
+    of_fence bigint DEFAULT NULL, of_worker text DEFAULT NULL)
+RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE
+    report jsonb := jsonb_build_object(source, said);
+    item record;
+BEGIN
+    SELECT * INTO STRICT item FROM fencewatch.items() w WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation;
+    INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
+                                       outcome_code, detail, job_type, part)
+    SELECT item.item_id, item.tenant_digest, 'late_outcome', item.state, item.state, coalesce(of_fence, item.fence),
+           item.attempts, CASE source WHEN 'webhook' THEN source ELSE left(of_worker, 200) END, code,
+           report || jsonb_build_object('tried', CASE said WHEN 'succeeded' THEN 'complete' ELSE 'fail' END,
+                                        'fence_now', item.fence),
+           item.job_type, fencewatch.open_part()
+     WHERE NOT EXISTS (SELECT FROM fencewatch.work_event e
+                        WHERE e.item_id = item.item_id AND e.verb = 'late_outcome' AND e.detail @> report);
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    -- The notifier reads the entries that name a job type (fencewatch.recent_contradictions).
+    PERFORM fencewatch.enter('webhook', 'refused', 'contradicts', item.tenant_digest, item.op_digest, item.state,
+                             item.state, item.fence, item.fence,
+                             jsonb_strip_nulls(report || jsonb_build_object('of', item.job_type, 'token', token)));
+    PERFORM fencewatch.follow_late_outcome(item.op_digest, 'complete', is_lost => false) WHERE said = 'succeeded';
+    RETURN true;
+END $$;
+
+-- Return whether a webhook has finished an item with the opposite of the state `said`.
+CREATE OR REPLACE FUNCTION fencewatch.webhook_denies(of_item bigint, said text) RETURNS boolean
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM fencewatch.work_event e
+                    WHERE e.item_id = of_item AND e.verb = 'webhook' AND e.state_after <> said);
+END $$;
+
 -- Raise an item's fence, which invalidates every verdict, form, approval request and batch row bound to the old one. An
 -- item about to run on such a decision becomes unknown, and its worker cannot begin. A claim that has begun continues,
 -- but passes on no clearance: its clearance becomes 0, which tells the history's trigger to check for a double effect.
@@ -50,6 +91,7 @@ DECLARE
     item fencewatch.work_item;
     type fencewatch.job_type;
     may_act boolean;
+    outer_action text := coalesce(current_setting('fencewatch.action', true), '');
 BEGIN
     SELECT * INTO item FROM fencewatch.work_item w
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item)) AND w.state || '' <> 'succeeded'
@@ -90,7 +132,7 @@ BEGIN
                                    ELSE 'late_outcome' END
          WHERE w.tenant_id = item.tenant_id AND w.operation_id = item.operation_id
            AND w.state = item.state AND w.fence = item.fence;
-        PERFORM set_config('fencewatch.action', '', true);
+        PERFORM set_config('fencewatch.action', outer_action, true);
         UPDATE fencewatch.reconcile_run r SET ended_at = clock_timestamp(), ended_as = 'overtaken'
          WHERE r.tenant_id = item.tenant_id AND r.operation_id = item.operation_id AND r.ended_at IS NULL;
     END IF;
@@ -143,7 +185,7 @@ BEGIN
       INTO s
       FROM (SELECT min(e.at) AS since, max(e.at) FILTER (WHERE e.verb IN ('complete', 'late_outcome')) AS until
               FROM fencewatch.work_event e
-             WHERE e.item_id = of_item AND (e.detail ?| '{no_news,webhook}') IS NOT TRUE
+             WHERE e.item_id = of_item AND (e.detail ?| '{no_news,webhook,lookup}') IS NOT TRUE
              GROUP BY e.fence
             HAVING bool_or(e.verb = 'complete' OR e.verb = 'late_outcome' AND e.detail ->> 'tried' = 'complete')
                AND bool_or(e.verb = 'reconcile' AND e.outcome_code = 'happened') IS NOT TRUE) c;

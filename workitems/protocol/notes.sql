@@ -82,10 +82,39 @@ BEGIN
                       AND e.verb IN ('claim', 'takeover'));
 END $$;
 
+-- Return whether this worker has had the claim, or this reconciler the run.
+CREATE OR REPLACE FUNCTION fencewatch.had_turn(of_item bigint, my_fence bigint, my_name text) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.had_claim(of_item, my_fence, my_name)
+           OR EXISTS (SELECT FROM fencewatch.reconcile_run r
+                       WHERE r.item_id = of_item AND r.fence = my_fence AND r.owner = my_name)
+$$;
+
+-- Record the answer of a lookup whose claim or run is over, if it contradicts the webhook that finished the item.
+-- `said` is succeeded or failed_terminal. False: nothing was stored.
+CREATE OR REPLACE FUNCTION fencewatch.note_late_answer(
+    of_tenant text, of_operation text, my_fence bigint, my_name text, said text, code text)
+RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+BEGIN
+    IF coalesce(said NOT IN ('succeeded', 'failed_terminal') OR code !~ '^[A-Za-z0-9][A-Za-z0-9_.:-]{0,99}$', true) THEN
+        RAISE EXCEPTION 'a late answer is succeeded or failed_terminal, with an outcome code' USING ERRCODE = 'FW002';
+    END IF;
+    PERFORM FROM fencewatch.work_item w
+      WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation AND fencewatch.worker_may(of_tenant)
+        FOR UPDATE;
+    RETURN (SELECT fencewatch.note_contradiction(of_tenant, of_operation, 'lookup', said, code, NULL, my_fence, my_name)
+              FROM fencewatch.items() w
+             WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation AND fencewatch.worker_may(of_tenant)
+               AND fencewatch.had_turn(w.item_id, my_fence, my_name)
+               AND fencewatch.webhook_denies(w.item_id, said)) IS TRUE;
+END $$;
+
 -- Record the report of a worker that has lost its claim: a `late_outcome` with the outcome that it would have written,
 -- or a `rejected` with the verb that matched no row. The report is evidence and finishes no item; `known_claim` says
 -- whether the history has that claim. A late outcome voids the decisions made without it (late_outcomes.sql). There is
 -- one entry per fence, verb and outcome, and at most 20 an hour per item, besides each claim's first late outcome.
+-- An outcome against that of a webhook is a contradiction.
 -- False: nothing was stored, because the claim still holds, the limit is reached, or a webhook finished the item and
 -- the report adds nothing.
 CREATE OR REPLACE FUNCTION fencewatch.note_rejected(
@@ -94,6 +123,7 @@ RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     is_outcome boolean := tried IN ('complete', 'fail', 'park');
+    said text := CASE tried WHEN 'complete' THEN 'succeeded' WHEN 'fail' THEN 'failed_terminal' END;
     item record;
     shift int;
     no_news text;
@@ -127,6 +157,12 @@ BEGIN
          WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation;
         no_news := fencewatch.no_news(item.item_id, coalesce(shift, 0), my_fence, my_lease_owner, tried, code);
     END IF;
+    IF no_news IS NULL AND fencewatch.webhook_denies(item.item_id, said) THEN
+        IF fencewatch.note_contradiction(of_tenant, of_operation, 'reply', said, code,
+                                         of_fence => my_fence, of_worker => my_lease_owner) THEN
+            RETURN true;
+        END IF;
+    END IF;
     INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts, worker,
                                        outcome_code, detail, job_type, part)
     SELECT item.item_id, item.tenant_digest, CASE WHEN is_outcome THEN 'late_outcome' ELSE 'rejected' END,
@@ -155,44 +191,46 @@ END $$;
 
 -- Record the provider's id for an item's effect, and return the item's state. This also works after the claim is lost,
 -- when operators need the reference most, but the caller must have held that claim or reconcile run. An item keeps its
--- first ten references. `of_call` says how to look this one up, and may be null. No row: nothing was stored.
+-- first ten references. `of_call` says how to look this one up, and may be null. Webhooks that were kept for the
+-- reference apply at once, or when the claim ends (jobs/webhooks.sql). No row: nothing was stored.
 CREATE OR REPLACE FUNCTION fencewatch.refer_with_call(
     of_tenant text, of_operation text, my_fence bigint, my_name text, noted text, of_call jsonb)
 RETURNS SETOF text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off ROWS 1 AS $$
 DECLARE
-    of_item bigint;
-    item_state text;
-    is_mine boolean;
+    item record;
 BEGIN
     IF fencewatch.worker_may(of_tenant) IS NOT TRUE THEN
         RETURN;
     END IF;
-    SELECT w.item_id, w.state, w.fence = my_fence AND w.lease_owner = my_name INTO of_item, item_state, is_mine
+    SELECT w.item_id, w.state, w.tenant_digest, w.job_type, w.fence = my_fence AND w.lease_owner = my_name AS is_mine
+      INTO item
       FROM fencewatch.work_item w
      WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation
        FOR KEY SHARE;   -- retention cannot remove the item before the reference commits
     IF NOT FOUND THEN   -- a statement of its own also sees an item that has just moved
-        SELECT a.item_id, a.state INTO of_item, item_state
+        SELECT a.item_id, a.state, a.tenant_digest, a.job_type, false AS is_mine INTO item
           FROM fencewatch.archived_item a
          WHERE a.tenant_id = of_tenant AND a.operation_id = of_operation
            FOR KEY SHARE;
     END IF;
-    IF is_mine IS NOT TRUE THEN   -- the usual case needs no look into the history
-        IF NOT fencewatch.had_claim(of_item, my_fence, my_name)
-           AND NOT EXISTS (SELECT FROM fencewatch.reconcile_run r
-                            WHERE r.item_id = of_item
-                              AND r.fence = my_fence
-                              AND r.owner = my_name) THEN
+    IF item.is_mine IS NOT TRUE THEN   -- the usual case needs no look into the history
+        IF NOT fencewatch.had_turn(item.item_id, my_fence, my_name) THEN
             RETURN;
         END IF;
     END IF;
     INSERT INTO fencewatch.provider_reference AS old (item_id, operation_id, reference, fence, call)
-    SELECT of_item, of_operation, noted, my_fence, of_call
-     WHERE (SELECT count(*) FROM fencewatch.provider_reference p WHERE p.item_id = of_item) < 10
+    SELECT item.item_id, of_operation, noted, my_fence, of_call
+     WHERE (SELECT count(*) FROM fencewatch.provider_reference p WHERE p.item_id = item.item_id) < 10
     ON CONFLICT (item_id, reference) DO UPDATE SET call = excluded.call WHERE old.call IS NULL AND of_call IS NOT NULL;
+    IF FOUND THEN
+        PERFORM fencewatch.await_webhooks(item.tenant_digest, item.job_type, noted);
+        IF item.is_mine IS NOT TRUE THEN
+            PERFORM fencewatch.apply_kept_webhooks(of_tenant, of_operation, ends_queued => false);
+        END IF;
+    END IF;
     RETURN QUERY
-    SELECT item_state FROM fencewatch.provider_reference p WHERE p.item_id = of_item AND p.reference = noted;
+    SELECT item.state::text FROM fencewatch.provider_reference p WHERE p.item_id = item.item_id AND p.reference = noted;
 END $$;
 
 CREATE OR REPLACE FUNCTION fencewatch.refer(
@@ -227,3 +265,5 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND fencewatch.worker_may(of_tenant)
      ORDER BY p.at DESC
 $$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.note_late_answer TO fencewatch_worker, fencewatch_reconciling;

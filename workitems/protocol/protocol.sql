@@ -12,7 +12,8 @@
 -- Batch statements lock rows in the order of their arrays, which callers sort by key, and skip locked rows, so they
 -- never wait for each other. If a row is missing from the result, the caller retries that item alone (writes.py):
 -- without SKIP LOCKED, and joined by key instead of ctid, since the row may have a new version after the wait. Only
--- that result shows that a claim is lost.
+-- that result shows that a claim is lost. A new reference may have to wait for the transaction of a webhook's view. A
+-- batch then gives up after a lock timeout, and its writes are retried alone, without one.
 
 -- name: claim
 -- Claim items of one job type: `overdue` ones, whose lease has expired, for a worker that runs nothing else; or due
@@ -207,6 +208,36 @@ UPDATE fencewatch.work_item w
    AND w.state = 'claimed'
 RETURNING mine.place, w.state, (pg_current_wal_insert_lsn() - '0/0')::bigint;
 
+-- name: proceed
+-- Record that jobs go on after their API call, together with the provider's id from its reply. From here on, a webhook
+-- waits for the end of the claim (jobs/webhooks.sql). A row is missing from the result if its claim is lost, or with
+-- `if_webhook` if no kept webhook reports success. The rest of the job must then not run.
+WITH mine AS MATERIALIZED (
+    SELECT w.ctid AS at, w.tenant_id, w.operation_id, w.fence, mine.reference, mine.call, mine.if_webhook, mine.place
+      FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
+                  %(references)s::text[], %(calls)s::text[], %(if_webhook)s::boolean[])
+           WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, reference, call, if_webhook, place)
+      JOIN fencewatch.work_item w
+        ON w.tenant_id = mine.tenant_id
+       AND w.operation_id = mine.operation_id
+       AND w.fence = mine.fence
+       AND w.state = 'claimed'
+       AND w.lease_owner = mine.lease_owner
+     WHERE (SELECT set_config('lock_timeout', '100ms', true)) IS NOT NULL
+     ORDER BY mine.place
+       FOR UPDATE OF w SKIP LOCKED)
+UPDATE fencewatch.work_item w
+   SET proceed_fence = w.fence
+  FROM mine
+ WHERE w.ctid = mine.at
+   AND w.fence = mine.fence
+   AND w.state = 'claimed'
+   AND (NOT mine.if_webhook OR fencewatch.take_kept_success(w.tenant_id, w.operation_id, mine.fence, w.lease_owner))
+RETURNING mine.place, w.state,
+          (SELECT fencewatch.refer_with_call(w.tenant_id, w.operation_id, w.fence, w.lease_owner, mine.reference,
+                                             mine.call::jsonb)
+            WHERE mine.reference <> '');
+
 -- name: lock
 -- Lock items for a write in the same database (target A), which prevents a takeover until the transaction ends. Also
 -- set the transaction's statement and idle timeouts, overriding role and session.
@@ -378,7 +409,8 @@ SELECT mine.place, noted.state
               %(references)s::text[], %(calls)s::text[])
        WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, reference, call, place)
  CROSS JOIN LATERAL fencewatch.refer_with_call(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner,
-                                               mine.reference, mine.call::jsonb) AS noted (state);
+                                               mine.reference, mine.call::jsonb) AS noted (state)
+ WHERE (SELECT set_config('lock_timeout', '100ms', true)) IS NOT NULL;
 
 -- name: withdraw
 -- Withdraw the effect stamps of claims that certainly did nothing (providers.sql).

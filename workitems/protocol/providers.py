@@ -1,7 +1,8 @@
-"""Wrappers for providers.sql: pausing a rate-limited job type, finding past successes, and applying stored webhooks."""
+"""Wrappers for providers.sql: pausing a rate-limited job type, finding past successes, and calls about webhooks."""
 
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 from fencewatch.workitems.protocol.lease import Claim
+from fencewatch.workitems.states import State
 
 
 def pause(job_type: str, *, seconds: float, using: str = "worker") -> None:
@@ -22,5 +23,11 @@ def was_redriven(claim: Claim, *, using: str = "worker") -> bool:
 
 
 def apply_early_webhook(claim: Claim, *, using: str = "worker") -> None:
-    """Finish a claimed item from a stored webhook that arrived before the provider's id for the item was recorded."""
+    """Finish an item that `claim` has left pending, if a kept webhook reports its result."""
     execute("SELECT fencewatch.apply_early_webhook(%s, %s)", [claim.tenant_id, claim.operation_id], using=using)
+
+
+def note_late_answer(claim: Claim, *, said: State, outcome_code: str, using: str = "worker") -> None:
+    """Record a lookup's answer after the claim was lost, if it contradicts the webhook that finished the item."""
+    arguments = [claim.tenant_id, claim.operation_id, claim.fence, claim.worker, str(said), outcome_code]
+    execute("SELECT fencewatch.note_late_answer(%s, %s, %s::bigint, %s, %s, %s)", arguments, using=using)

@@ -30,6 +30,7 @@ class Verb(StrEnum):
     RELEASE = "release"
     WITHDRAW = "withdraw"
     DEFER = "defer"
+    PROCEED = "proceed"
 
 
 ENDS_IN = {
@@ -39,6 +40,7 @@ ENDS_IN = {
     Verb.QUARANTINE: State.QUARANTINED,
 }
 _NO_DETAIL: Mapping[str, Any] = MappingProxyType({})
+_BRIEFLY = "(SELECT set_config('lock_timeout', '100ms', true)) IS NOT NULL"  # in protocol.sql
 
 
 @dataclass(slots=True)
@@ -52,10 +54,11 @@ class Write:
     progress: int = 0  # heartbeat
     waiting: bool = False  # release: the handler never started
     away: str | None = None  # release: the dependency that was unavailable
-    reference: str = ""  # refer
+    reference: str = ""  # refer, proceed
     seconds: float = 0  # defer: until the item is due again; extend: until the lease ends
     is_unseen: bool = False  # begin: the handler may act without our idempotency key
-    call: str | None = None  # refer: how to look the reference up, as JSON
+    call: str | None = None  # refer, proceed: how to look the reference up, as JSON
+    if_webhook: bool = False  # proceed: only if a kept webhook reports success
 
 
 def send(writes: Sequence[Write], *, using: str, waits: bool = True) -> list[State | None]:
@@ -109,7 +112,7 @@ def _text(name: str, *, waits: bool) -> str:
     if not waits:
         return text
     by_key = "w.tenant_id = mine.tenant_id AND w.operation_id = mine.operation_id"
-    return text.replace(" SKIP LOCKED", "").replace("w.ctid = mine.at", by_key)
+    return text.replace(" SKIP LOCKED", "").replace("w.ctid = mine.at", by_key).replace(_BRIEFLY, "true")
 
 
 def keys_of(claims: Sequence[Claim]) -> dict[str, list[Any]]:
@@ -153,6 +156,7 @@ _MORE: dict[str, Callable[[Sequence[Write]], dict[str, list[Any]]]] = {
         "waiting": [write.waiting for write in group],
         "away": [write.away for write in group],
     },
+    "proceed": lambda group: {**_MORE["refer"](group), "if_webhook": [write.if_webhook for write in group]},
     "refer": lambda group: {
         "references": [write.reference for write in group],
         "calls": [write.call for write in group],

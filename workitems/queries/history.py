@@ -12,6 +12,7 @@ from fencewatch.workitems.states import PENDING, State
 EVENTS_SHOWN = 100
 LATE = {"late_outcome", "rejected"}  # reports from a worker that lost its claim; they change nothing
 _NOT_EVIDENCE = {"by", "run", "lease_until"}
+_SOURCES = ("webhook", "reply", "lookup")  # see fencewatch.note_contradiction
 EVENTS_READ = 500  # claims are reconstructed from this many recent events
 
 
@@ -48,13 +49,18 @@ class Event:
     @property
     def is_by_webhook(self) -> bool:
         """True if a webhook ended the item or contradicted its outcome."""
-        return self.verb == "webhook" or bool(self.contradicts_with)
+        return self.verb == "webhook" or self.contradicted_by == "webhook"
+
+    @property
+    def contradicted_by(self) -> str:
+        """The source of a report that disagrees with an earlier one: `webhook`, `reply`, `lookup`, or else empty."""
+        is_report = self.verb == "late_outcome" and isinstance(self.detail, dict)
+        return next((source for source in _SOURCES if is_report and source in self.detail), "")
 
     @property
     def contradicts_with(self) -> str:
-        """The state reported by a webhook that contradicts the item's outcome; empty for other events."""
-        is_report = self.verb == "late_outcome" and isinstance(self.detail, dict)
-        return str(self.detail.get("webhook", "")) if is_report else ""
+        """The state that such a report names; empty for other events."""
+        return str(self.detail[self.contradicted_by]) if self.contradicted_by else ""
 
     @property
     def by(self) -> int | None:
@@ -71,7 +77,7 @@ class Event:
     @property
     def evidence(self) -> Any:
         """The part of the event's `detail` to display, without the user id and internal bookkeeping."""
-        if self.is_by_webhook:
+        if self.is_by_webhook or self.contradicted_by:
             return None
         if not isinstance(self.detail, dict):
             return self.detail

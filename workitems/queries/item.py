@@ -71,7 +71,7 @@ class Item(Row):
     events: tuple[Event, ...]
     lines: tuple[Line, ...]  # the history, with follow-ups collapsed
     older_events: int | None  # the event id from which the next page of history continues
-    contradiction: Event | None  # a webhook that reported the opposite outcome
+    contradiction: Event | None  # the newest report on which a webhook and the provider's other answers disagree
     late_outcome: Event | None  # a worker's late report, if it is relevant to the current state
     earlier_workers: tuple[EarlierWorker, ...] = ()  # workers that may still act on an unknown item
     double: DoubleEffect | None = None
@@ -140,10 +140,16 @@ class Item(Row):
 
     @property
     def contradiction_words(self) -> str:
-        """The message about a webhook that contradicts the item's outcome, or empty if there is none."""
-        if self.contradiction is None:
+        """The message about reports of the provider that disagree, or empty if there are none."""
+        report = self.contradiction
+        if report is None:
             return ""
-        if self.contradiction.contradicts_with == State.SUCCEEDED:
+        said, other = ("succeeded", "failed") if report.contradicts_with == State.SUCCEEDED else ("failed", "succeeded")
+        if not report.is_by_webhook:
+            return f"The provider’s own answer says that it {said}, but a webhook says that it {other}."
+        if report.state_after not in (State.SUCCEEDED, State.FAILED_TERMINAL):
+            return "One webhook says that it succeeded, and another that it failed."
+        if report.contradicts_with == State.SUCCEEDED:
             return "A webhook says that it succeeded, but it had ended without success."
         return "A webhook says that it failed, but it had succeeded."
 

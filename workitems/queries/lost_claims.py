@@ -43,5 +43,5 @@ def earlier_worker(name: str, *, running: Collection[str]) -> EarlierWorker:
 
 def most_significant_outcome(events: Sequence[Event]) -> Event | None:
     """Return the newest success reported after a claim was lost. Failing that, the newest late outcome, or None."""
-    late = [event for event in events if event.is_news and not event.is_by_webhook]
+    late = [event for event in events if event.is_news and not event.contradicted_by]
     return next((event for event in late if event.tried == "complete"), next(iter(late), None))

@@ -56,15 +56,21 @@ class InlineWork(Work):
 
     def _apply(self, write: Write) -> State:
         item = self.item
+        if item.state != State.CLAIMED and write.verb != Verb.REFER:  # a webhook has finished it
+            raise OwnershipLost
         match write.verb:
             case Verb.BEGIN:
                 item.effect_attempt, item.first_effect_at = item.attempts, item.first_effect_at or clock()
                 item.effect_system = FOREIGN if write.is_unseen else self.claim.system
             case Verb.WITHDRAW:
                 item.effect_attempt, item.effect_system, item.first_effect_at = self._stamp_before
-            case Verb.REFER if write.reference not in item.references:
-                item.references.insert(0, write.reference)
-                item.call = write.call or item.call
+            case Verb.REFER:
+                self._refer(write)
+            case Verb.PROCEED:
+                if write.if_webhook and not self._has_kept_success():
+                    raise OwnershipLost
+                self._refer(write)
+                item.proceed_attempt = item.attempts
             case Verb.DEFER:
                 item.state, item.outcome_code = State.QUEUED, write.outcome_code
                 item.pending_since = item.pending_since or (clock() if write.outcome_code == PENDING else None)
@@ -75,6 +81,16 @@ class InlineWork(Work):
             case verb if verb in ENDS_IN:
                 item.state, item.outcome_code = ENDS_IN[verb], write.outcome_code
         return State(item.state)
+
+    def _refer(self, write: Write) -> None:
+        if write.reference and write.reference not in self.item.references:
+            self.item.references.insert(0, write.reference)
+            self.item.call = write.call or self.item.call
+
+    def _has_kept_success(self) -> bool:
+        # The work of `make_work` has no database.
+        kept = queue.kept_result(self.item) if self.item.op_digest in queue.running else None
+        return kept is not None and kept[0] == State.SUCCEEDED
 
     def _release(self, write: Write) -> None:
         item = self.item
@@ -158,7 +174,7 @@ class _Connection:
             return
         self._rows = [(True,)]
         match _FUNCTION.findall(statement):
-            case ["note"] | ["note_rejected"] | ["pause_job_type"]:
+            case ["note"] | ["note_rejected"] | ["note_late_answer"] | ["pause_job_type"]:
                 pass
             case ["note_error"]:
                 self._item.errors.append(list(parameters[4:6]))
@@ -167,7 +183,7 @@ class _Connection:
             case ["was_redriven"] | ["known_effects"]:
                 self._rows = []
             case ["apply_early_webhook"]:
-                queue.apply_early_webhook(self._item)
+                queue.apply_kept_webhooks(self._item, ends_queued=True)
             case _:
                 raise AssertionError(f"The queue of the tests cannot run this statement of a worker: {statement}")
 

@@ -62,6 +62,7 @@ class Item:
     attempts: int = 0
     unspent_attempts: int = 0
     effect_attempt: int | None = None  # the last attempt that called `begin`
+    proceed_attempt: int | None = None  # the last attempt that went on after its API call
     effect_system: str = ""
     first_effect_at: float | None = None
     pending_since: float | None = None

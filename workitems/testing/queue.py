@@ -30,6 +30,7 @@ class Queue:
         self.payloads = Payloads()
         self.tasks = task_records
         self.tenants: Sequence[str] | None = None  # None: every tenant that a test names exists
+        self.running: dict[bytes, Item] = {}  # by digest; the table has their changes only once their claims end
 
     def tenant_of(self, named: str | None) -> str:
         """Return the named tenant, or else the only one. Raises: UnknownTenant; TenantNeeded."""
@@ -102,35 +103,58 @@ class Queue:
     ) -> _Settled:
         """Apply a webhook to the item that its key, its reference or both name. See `Job.settle`."""
         tenant = self.tenant_of(tenant)
-        items = [item for item in self.items() if (item.tenant_id, item.job_type) == (tenant, job_type)]
+        items = [self.running.get(item.op_digest, item) for item in self.items()]
+        items = [item for item in items if (item.tenant_id, item.job_type) == (tenant, job_type)]
         by_key = [item for item in items if key in (item.operation_id.partition("/")[2], item.idempotency_key)]
         found = [item for item in items if item in by_key or reference in item.references]
         if key is None and not found:
-            name = (_WEBHOOK, tenant, f"{job_type}/{reference}")
-            if not table.add(name, [state, code]) and table.get(name)[0] != state:
-                table.replace(name, [None, None])  # webhooks that contradict each other settle nothing
+            _keep((_WEBHOOK, tenant, f"{job_type}/{reference}"), state, code)
             return "kept", None, None
         if key is not None and not by_key:
             return "refused", "no_such_item", None
         item = found[0]
         if len(found) > 1 or (reference and item.references and reference not in item.references):
             return "refused", "ambiguous", None
+        settled = self._end(item, state, code)
+        if settled[0] != "refused":
+            item.references = item.references or ([reference] if reference else [])
+            item.save()
+        return settled
+
+    def _end(self, item: Item, state: str, code: str) -> _Settled:
         if item.state == state:
             return "replay", None, state
+        if _is_past_stopping(item):
+            _keep((_WEBHOOK, item.tenant_id, item.op_digest.hex()), state, code)
+            return "kept", None, item.state
         if item.state != State.UNKNOWN and not (item.is_waiting and item.effect_attempt):
             is_over = item.state in (State.SUCCEEDED, State.FAILED_TERMINAL)
             return "refused", "contradicts" if is_over else "not_sent", item.state
         item.state, item.outcome_code = state, code
-        item.references = item.references or ([reference] if reference else [])
-        item.save()
         return "applied", None, state
 
-    def apply_early_webhook(self, item: Item) -> None:
-        """Finish a pending or unknown `item` from a webhook that arrived before its reference was recorded."""
-        kept = (table.get((_WEBHOOK, item.tenant_id, f"{item.job_type}/{one}")) for one in item.references)
-        states = dict(filter(None, kept))
-        if len(states) == 1 and None not in states:
-            ((item.state, item.outcome_code),) = states.items()
+    def kept_result(self, item: Item) -> tuple[str, str] | None:
+        """Return the state and outcome code that an item's kept webhooks report, if it has some and they agree."""
+        names = [item.op_digest.hex(), *(f"{item.job_type}/{one}" for one in item.references)]
+        states = dict(filter(None, (table.get((_WEBHOOK, item.tenant_id, name)) for name in names)))
+        return states.popitem() if len(states) == 1 and None not in states else None
+
+    def apply_kept_webhooks(self, item: Item, *, ends_queued: bool = False) -> None:
+        """Finish a queued or unknown `item` from its kept webhooks, as the SQL function of this name does."""
+        kept = self.kept_result(item) if item.state in (State.QUEUED, State.UNKNOWN) else None
+        if kept and (item.state == State.UNKNOWN or ends_queued or kept[0] == State.FAILED_TERMINAL):
+            self._end(item, *kept)
+
+
+def _keep(name: table.Key, state: str, code: str) -> None:
+    if not table.add(name, [state, code]) and table.get(name)[0] != state:
+        table.replace(name, [None, None])  # webhooks that contradict each other settle nothing
+
+
+def _is_past_stopping(item: Item) -> bool:
+    job = job_types().get(item.job_type)
+    last_fenced = item.proceed_attempt if job and job.api else item.effect_attempt
+    return item.state == State.CLAIMED and last_fenced == item.attempts
 
 
 queue = Queue()

@@ -9,12 +9,12 @@ from functools import cache
 from typing import Any
 from unittest import mock
 
-from asgiref.sync import async_to_sync
+from asgiref.sync import async_to_sync, sync_to_async
 from django.db import connections, transaction
 from psycopg.pq import TransactionStatus
 
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.errors import InDoubt
+from fencewatch.workitems.errors import InDoubt, OwnershipLost
 from fencewatch.workitems.jobs import aliases, async_work
 from fencewatch.workitems.jobs.async_work import AsyncWork
 from fencewatch.workitems.jobs.cycle import apply_script_name
@@ -117,6 +117,7 @@ def _run(item: Item, *, raises: bool) -> BaseException | None:
     """Make one attempt at an item and save its outcome. Return the exception that the test should hear of, if any."""
     job = definition_of(item.job_type)
     if sweep(item, job):
+        queue.apply_kept_webhooks(item)
         item.save()
         return None
     work = InlineWork(item, job)
@@ -124,7 +125,9 @@ def _run(item: Item, *, raises: bool) -> BaseException | None:
     try:
         with no_network(job.api), connected(work), mock.patch.object(async_work, "run", _run_async):
             # As in a worker, the job sees nothing of the caller's language, time zone or other context variables.
-            error = _own(in_empty_context(_attempt_connected, work))
+            with mock.patch.dict(queue.running, {item.op_digest: item}):
+                error = _own(in_empty_context(_attempt_connected, work))
+            queue.apply_kept_webhooks(item)
             item.save()
             if work.observer is not None:
                 work.observer.ended()
@@ -166,6 +169,8 @@ def _attempt(work: InlineWork) -> Exception | None:
             is_providers, must_wait = error is work.call.error, provider_steps.is_asked_to_wait(work)
             with _as_in_autocommit():  # it may run the handler again
                 attempt.settle(error, work)
+            if isinstance(error, OwnershipLost) and not work.item.is_waiting:  # a webhook has finished it
+                return None
             return None if is_providers and (must_wait or work.item.state == State.SUCCEEDED) else error
         work.item.save()
         return _run_hooks(hooks)
@@ -192,6 +197,8 @@ def _run_async(handler: Any, work: Work) -> Any:
 
 def _for_async(work: Work) -> AsyncWork:
     async def send(write: Write) -> State:
+        if write.if_webhook and work.claim.op_digest in queue.running:  # this one reads the test's database
+            return await sync_to_async(work.send)(write)
         return work.send(write)
 
     return AsyncWork(work, send)

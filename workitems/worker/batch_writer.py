@@ -28,7 +28,7 @@ type Inbox = SimpleQueue[tuple[Write, Reply] | Future[None] | None]  # a future 
 MAX_BATCH = 1_000  # writes in one commit
 GATHER_SECONDS = 0.05  # the longest wait for the rest of a burst of writes
 SINGLE_THREADS = 8
-_HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.EXTEND, Verb.REFER})
+_HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.EXTEND, Verb.REFER, Verb.PROCEED})
 # A quarantine adds a history entry in the same transaction, and the other two cannot skip locked rows.
 _SINGLE = frozenset({Verb.QUARANTINE, Verb.WITHDRAW, Verb.DEFER})
 
@@ -81,10 +81,10 @@ class BatchWriter:
 
     def ask(self, write: Write, reply: Reply) -> None:
         """Queue a write to an item and return. Another thread calls `reply` with the item's new state or an error."""
-        if write.verb in _HANDLERS_WAIT:
-            self._urgent.put((write, reply))
-        elif write.verb in _SINGLE:
+        if write.verb in _SINGLE or write.if_webhook:  # that condition rarely holds, so a batch would only come first
             self._single.add([[(write, reply)]])
+        elif write.verb in _HANDLERS_WAIT:
+            self._urgent.put((write, reply))
         else:
             self._endings.put((write, reply))
 

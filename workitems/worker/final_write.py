@@ -65,17 +65,17 @@ def write(work: Work, last: Write) -> ClaimOutcome:
             sleep(pause)
         else:
             failures.report(work, last, state)
-            apply_early_webhook(last, work)
+            _apply_kept_success(work, last)
             return ends_as(last)
     return ClaimOutcome.LEFT
 
 
-def apply_early_webhook(last: Write, work: Work) -> None:
-    """If the write `last` left the item pending or unknown, apply any stored webhook that is waiting for the item."""
-    if work.job.api is None and not work.noted.known:
-        return
-    # A webhook is stored if it arrives before the provider's id for its item is known.
-    if last.verb == Verb.PARK or last.outcome_code == PENDING:
+def _apply_kept_success(work: Work, last: Write) -> None:
+    """Let a kept webhook finish an item that `last` has left pending, unless a poll could run the rest of its job.
+
+    The database applies kept webhooks by itself in every other case.
+    """
+    if last.outcome_code == PENDING and work.job.api is None:
         try:
             providers.apply_early_webhook(work.claim, using=work.using)
         except (DatabaseError, InterfaceError) as error:  # the next poll tries again

@@ -6,6 +6,8 @@ from django.db import DatabaseError, InterfaceError
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs.function_handler import DONE
+from fencewatch.workitems.jobs.http_request import refusal_code
 from fencewatch.workitems.jobs.work import Work, is_code
 
 log = logging.getLogger(__name__)
@@ -13,6 +15,9 @@ log = logging.getLogger(__name__)
 
 def keep_loss(work: Work) -> None:
     """Record in the database how a worker lost its claim: its write was rejected, or the target saw a newer fence."""
+    if work.lost_at == protocol.Verb.PROCEED:
+        keep(work, *_replied(work))
+        return
     if work.lost_at:
         keep(work, work.lost_at)
     elif work.refused_by_target:
@@ -21,6 +26,16 @@ def keep_loss(work: Work) -> None:
     # Only this worker knows that its call was still running until now.
     if work.has_begun and work.lost_at != protocol.Verb.BEGIN and not work.has_reported:
         keep(work, "park", "ambiguous:OwnershipLost")
+
+
+def _replied(work: Work) -> tuple[str, str]:
+    """Return the write and the outcome code that the provider's reply stands for, although the job did not go on."""
+    outcome = work.call.outcome
+    if outcome is None or outcome.kind == "succeeded":  # None: a lookup found the success
+        return protocol.Verb.COMPLETE, DONE
+    if outcome.kind == "refused":
+        return protocol.Verb.FAIL, refusal_code(outcome)
+    return protocol.Verb.PARK, "ambiguous:OwnershipLost"
 
 
 def keep_write(work: Work, last: protocol.Write) -> None:

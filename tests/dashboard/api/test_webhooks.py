@@ -10,9 +10,11 @@ from django.db import connections
 from django.test import Client
 
 from fencewatch.dashboard.api import webhooks
+from fencewatch.workitems import protocol
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.tenancy import ROLES, add_membership
 from fencewatch.workitems.jobs import webhook_tokens
+from fencewatch.workitems.protocol import Verb, Write
 from tests.factories.api_client import Api, api_of, problem
 from tests.factories.api_jobs import Shop
 from tests.factories.page_forms import text
@@ -60,6 +62,26 @@ def test_each_result_has_its_status_and_the_entry_names_the_token(shop, superuse
     entry, *details = superuser.execute(sql).fetchone()
     assert all(details)
     assert "webhook token 1" in text(signed_in(add_person("aud", None, role="auditor")).get(f"/audit/{entry}/"))
+
+
+def test_a_report_stops_the_job_during_its_call_and_waits_for_it_afterwards(shop, superuser):
+    gateway = gateway_of(shop.tenant)
+    for key in "23":
+        shop.enqueue(key)
+    calling, running = sorted(
+        protocol.claim(job_type="shop.pay", worker="w", limit=2), key=lambda one: one.operation_id
+    )
+    for claim in (calling, running):
+        protocol.begin(claim)
+    protocol.write(Write(Verb.PROCEED, running))
+    assert [gateway.post(SETTLE, PAID | {"key": key, "result": "failed"}).json() for key in "23"] == [
+        {"outcome": "applied", "state": "failed_terminal"},
+        {"outcome": "kept", "state": "claimed"},
+    ]
+    assert protocol.send([Write(Verb.PROCEED, calling)], using="worker") == [None]
+    protocol.complete(running, outcome_code="done")
+    asked = "SELECT subject FROM audit_entry WHERE outcome_reason = 'contradicts'"
+    assert superuser.execute(asked).fetchall() == [({"of": "shop.pay", "token": 1, "webhook": "failed_terminal"},)]
 
 
 def test_foreign_and_absent_answer_alike(shop, tenants):

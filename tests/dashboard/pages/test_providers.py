@@ -3,15 +3,19 @@
 import html
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 from datetime import timedelta
 from typing import Any
 
 import pytest
+from django.db import connections
 from django.test import Client
 
 from fencewatch.dashboard.management.item_output import item_as_text, row_as_json, row_as_line
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
+from fencewatch.workitems.alerting.notifications.channels import Channel, Message, Sent
+from fencewatch.workitems.alerting.notifications.notifier import notify
 from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.queries import overview as figures
 from fencewatch.workitems.queries.cause_labels import went_wrong
@@ -225,6 +229,45 @@ def test_a_webhook_and_its_contradiction_show_in_history_and_audit_log(shop: Sho
     assert re.search(r"the provider webhook Applied \S+ Queued → Failed", log)
     (entry,) = shop.superuser.execute("SELECT min(entry_id) FROM audit_entry WHERE verb = 'webhook'").fetchone()
     assert "The provider, by a webhook" in words(client, f"/audit/{entry}/")
+
+
+@pytest.mark.parametrize(
+    ("results", "status", "says", "event"),
+    [
+        (["failed"], "succeeded", "A webhook says that it failed, but it had succeeded", "webhook"),
+        (["succeeded"], "failed", "A webhook says that it succeeded, but it had ended", "webhook"),
+        (["succeeded", "failed"], "pending", "One webhook says that it succeeded, and another", "webhook"),
+        ([], "succeeded", "own answer says that it succeeded, but a webhook says that it failed", "reply"),
+    ],
+)
+def test_a_webhook_that_overtakes_another_result_is_shown_and_notified_once(
+    shop: Shop, client: Client, noor: Any, results: list[str], status: str, says: str, event: str
+) -> None:
+    def answering(*call: Any) -> None:
+        for result in results:
+            shop.job.settle(result, reference="re_1", tenant=shop.tenant)
+        if not results:
+            shop.job.settle("failed", key="1", tenant=shop.tenant)
+        connections.close_all()
+        answer(200, {"id": "re_1", "status": status})(*call)
+
+    def sending(messages: list[Message]) -> list[Sent]:
+        told.extend(messages)
+        return [Sent(took=1, failures=()) for _ in messages]
+
+    told: list[Message] = []
+    shop.define()
+    shop.run(answering)
+    report()
+    page = words(client, address(shop))
+    assert says in page
+    assert f"{event} contradicts" in page
+    assert says in item_as_text(read(shop, noor), ())
+    ours = Channel(name="ops", urls=("json://127.0.0.1/",), states=(), trouble=True, quiet_minutes=0)
+    others = [replace(ours, name="mail", job_types=("mail.*",)), replace(ours, name="south", tenants=(bytes(32),))]
+    assert [notify([ours, *others], sending=sending) for _ in range(2)] == [1, 0]
+    assert told[0].title == "Fencewatch: contradicting results for 1 item of shop.pay"
+    assert read(shop, noor).short in told[0].body
 
 
 def test_a_refusal_that_a_reconcile_finds_is_a_failure_and_not_closed(shop: Shop, client: Client) -> None:

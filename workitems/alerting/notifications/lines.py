@@ -1,4 +1,4 @@
-"""The kinds of line in a notification: waiting work, health problems, duplicate effects and ended batches.
+"""The kinds of line in a notification: waiting work, health problems, duplicates, contradictions and ended batches.
 
 A line has a `text` for the body, a `title` for the subject (except waiting work), and `link` and `runbook` URLs. The
 database identifies a line by its `key`, and compares its `facts` with those last sent to see whether it has changed.
@@ -15,7 +15,7 @@ from fencewatch.workitems.alerting.notifications.descriptions import UNREACHABLE
 from fencewatch.workitems.alerting.notifications.health import HealthProblem, title_of
 from fencewatch.workitems.alerting.notifications.plain_text import plain_words, printable
 from fencewatch.workitems.alerting.runbooks import runbook_url, shard_site, site
-from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.queries.double_effects import RUNBOOK, OpenDoubles
 from fencewatch.workitems.queries.rows import spell
 from fencewatch.workitems.queries.scope import CAP
@@ -264,4 +264,45 @@ class DoubleLine:
         return shard_site()
 
 
-type AnyLine = Line | ProblemLine | BatchLine | DoubleLine
+@dataclass(frozen=True, kw_only=True)
+class ContradictionLine:
+    """A notification line for a job type's items whose provider has reported both results in the last day."""
+
+    job_type: str
+    items: int
+    newest_at: datetime
+    newest: tuple[bytes, ...]
+    owner: str
+    is_reminder: bool = False
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return f"{self.job_type} contradicted", PROBLEM
+
+    @property
+    def facts(self) -> dict[str, Any]:
+        return {"job_type": self.key[0], "state": PROBLEM, "waiting": self.items, "newest": self.newest_at.isoformat()}
+
+    @property
+    def title(self) -> str:
+        return f"contradicting results for {self.items:,} item{'s' * (self.items > 1)} of {printable(self.job_type)}"
+
+    @property
+    def text(self) -> str:
+        digests = ", ".join(show(digest) for digest in self.newest)
+        return (
+            f"{'Reminder: ' * self.is_reminder}{self.title} in the last day: the provider has reported both success"
+            f" and failure. Newest: {digests}. Next: {plain_words(self.owner)} must ask the provider which is true."
+        )
+
+    @property
+    def runbook(self) -> str:
+        return runbook_url("provider-contradicts", job_type=self.job_type)
+
+    @property
+    def link(self) -> str:
+        """The URL of the newest item's page, or "" if FENCEWATCH_URL is not set."""
+        return f"{shard_site()}work/{full(self.newest[0])}/" if shard_site() else ""
+
+
+type AnyLine = Line | ProblemLine | BatchLine | DoubleLine | ContradictionLine

@@ -22,6 +22,7 @@ from fencewatch.workitems.alerting.notifications.lines import (
     AnyLine,
     AttestationsLine,
     BatchLine,
+    ContradictionLine,
     DoubleLine,
     Line,
     ProblemLine,
@@ -69,11 +70,19 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
         states = sorted(
             {state for channel in channels if channel.tenants == tenants for state in channel.subscriptions}
         )
-        wrong = problems_to_notify(tenants, using=using) if any(channel.trouble for channel in channels) else ()
+        has_trouble = any(channel.trouble for channel in channels)
+        wrong = problems_to_notify(tenants, using=using) if has_trouble else ()
         lines = (ProblemLine(name=one.job_type or one.kind, problem=one) for one in (*unreachable, *wrong))
         ended = ended_batches(tenants, using=using) if BATCH in states else []
-        doubles = open_doubles(list(tenants) or None, using=using) if any(one.trouble for one in channels) else ()
-        return [*lines, *(DoubleLine(doubles=one) for one in doubles), *ended, *waiting_work(states, tenants)]
+        doubles = open_doubles(list(tenants) or None, using=using) if has_trouble else ()
+        disputed = contradictions(tenants, using=using) if has_trouble else []
+        return [
+            *lines,
+            *(DoubleLine(doubles=one) for one in doubles),
+            *disputed,
+            *ended,
+            *waiting_work(states, tenants),
+        ]
 
     taken = [
         (fence, lines, message_of(channel, lines))
@@ -134,6 +143,15 @@ def ended_batches(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> li
         cursor.execute("SELECT * FROM fencewatch.ended_batches(%s::bytea[])", [list(tenants) or None])
         names = [column.name for column in cursor.description or ()]
         return [BatchLine(**dict(zip(names, row, strict=True))) for row in cursor.fetchall()]
+
+
+def contradictions(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[ContradictionLine]:
+    """Return a notification line for each job type whose provider has contradicted itself within the last day."""
+    sql = "SELECT job_type, items, newest_at, newest, owner FROM fencewatch.recent_contradictions(%s::bytea[])"
+    return [
+        ContradictionLine(job_type=name, items=items, newest_at=at, newest=tuple(map(bytes, newest)), owner=owner)
+        for name, items, at, newest, owner in fetch_all(sql, [list(tenants) or None], using=using)
+    ]
 
 
 def _causes(state: str, stored: str | None, *, target: str | None) -> tuple[tuple[str, int], ...]:

@@ -155,6 +155,24 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND coalesce(b.ended_at, b.stopped_at) > (SELECT clock_timestamp()) - interval '1 hour'
 $$;
 
+-- Return, by job type, the items of these tenants or of all (null) about which a contradiction was recorded in the last
+-- day (fencewatch.note_contradiction): their number, the newest record's time, and the three newest items.
+CREATE OR REPLACE FUNCTION fencewatch.recent_contradictions(of_tenants bytea[])
+RETURNS TABLE (job_type text, items int, newest_at timestamptz, newest bytea[], owner text)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+    SELECT c.job_type, count(*)::int, max(c.at), (array_agg(c.op_digest ORDER BY c.at DESC))[1:3],
+           coalesce((SELECT t.owner FROM fencewatch.job_type t WHERE t.name = c.job_type), 'On-call')
+      FROM (SELECT e.subject ->> 'of' AS job_type, e.op_digest, max(e.at) AS at
+              FROM fencewatch.audit_entry e
+             WHERE e.outcome_reason = 'contradicts'
+               AND e.at > (SELECT clock_timestamp() - interval '1 day')
+               AND e.subject ? 'of'   -- the entry of a repeated webhook names none
+               AND (of_tenants IS NULL OR e.tenant_digest = ANY (of_tenants))
+             GROUP BY 1, 2) c
+     GROUP BY c.job_type
+$$;
+GRANT EXECUTE ON FUNCTION fencewatch.recent_contradictions TO fencewatch_keeper;
+
 -- Return the number of a job type's attestations that expire within four weeks or expired in the last four, and the
 -- earliest expiry date.
 CREATE OR REPLACE FUNCTION fencewatch.ending_statements(of_type text, today date)

@@ -161,7 +161,7 @@ GRANT INSERT (tenant_id, operation_id, payload_hash, payload_ref, state, max_att
     ON work_item TO fencewatch_worker;
 GRANT UPDATE (state, fence, lease_owner, lease_expires_at, attempts, max_attempts, unspent_attempts, outcome_code,
               updated_at, available_at, stamping_fence, effect_fence, effect_at, effect_system, progress,
-              waiting_in_worker, runs_alone, fault)
+              waiting_in_worker, runs_alone, fault, proceed_fence)
     ON work_item TO fencewatch_worker;
 GRANT SELECT, INSERT ON payload TO fencewatch_worker;
 GRANT EXECUTE ON FUNCTION fencewatch.enqueue(text, text, bytea, text, text, timestamptz, text),

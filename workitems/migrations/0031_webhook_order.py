@@ -1,0 +1,16 @@
+from typing import ClassVar
+
+from django.db import migrations
+
+from fencewatch.workitems.migrating import AddColumn, AddIndex
+
+
+class Migration(migrations.Migration):
+    """What lets a webhook and a worker agree on who finishes an item, and the notifier find contradictions."""
+
+    atomic = False
+    dependencies: ClassVar = [("workitems", "0030_provider_call")]
+    operations: ClassVar = [
+        AddColumn("work_item", "proceed_fence", "bigint"),  # the last claim whose job went on after its API call
+        AddIndex("audit_entry_contradicts", "audit_entry (at) WHERE outcome_reason = 'contradicts'"),
+    ]
