@@ -188,6 +188,14 @@ def test_after_a_redrive_or_a_failover_a_failure_may_be_that_of_the_first_call(s
     assert settle(shop, "failed", key="1") == says
 
 
+def test_after_a_redrive_a_failure_may_be_that_of_an_earlier_call_without_a_key(shop):
+    shop.define(remembers_keys=DAY)
+    shop.run(PENDING)
+    with guard_off(shop.superuser):
+        shop.superuser.execute("UPDATE work_item SET effect_system = '?', enqueue_timeline = 0")
+    assert settle(shop, "failed", key="1") == "ambiguous"
+
+
 @pytest.mark.parametrize(
     ("result", "names", "says"),
     [

@@ -202,7 +202,8 @@ BEGIN
     SELECT * INTO type FROM fencewatch.job_type j WHERE j.name = locked.job_type;
     -- A failure may be that of an earlier call, if the provider has made an operation of each.
     is_ambiguous := next_state = 'failed_terminal' AND fencewatch.was_redriven(of_tenant, of_operation)
-        AND (type.target <> 'C' OR NOT type.drops_repeats OR type.moved_at > locked.enqueued_at) IS TRUE;
+        AND (type.target <> 'C' OR NOT type.drops_repeats OR locked.effect_system = '?'
+             OR type.moved_at > locked.enqueued_at) IS TRUE;
     PERFORM set_config('fencewatch.action',
                        jsonb_build_object('verb', 'webhook', 'detail', said, 'subject', subject)::text, true);
     UPDATE fencewatch.work_item w

@@ -173,8 +173,10 @@ END $$;
 --
 --   - at types D and F, and if the job type has moved to another system between the claims;
 --   - at a provider that is not known to drop repeats, unless it has given them all the same reference;
---   - at one that drops them, if it has given them different references and the window of the key lay between them.
-CREATE OR REPLACE FUNCTION fencewatch.known_effect_count(of_item bigint, t fencewatch.job_type) RETURNS int
+--   - at one that drops them, if it has given them different references and the window of the key lay between them,
+--     or if the call `has_no_key`.
+CREATE OR REPLACE FUNCTION fencewatch.known_effect_count(of_item bigint, t fencewatch.job_type, has_no_key boolean)
+RETURNS int
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     s record;
@@ -193,7 +195,8 @@ BEGIN
                 WHEN t.target IN ('D', 'F')
                      OR t.target IN ('B', 'C') AND t.moved_at > s.first_claim
                      OR t.target = 'C' AND NOT t.drops_repeats AND s.named <> 1
-                     OR t.target = 'C' AND s.named > 1 AND s.apart > make_interval(secs => t.key_window_seconds)
+                     OR t.target = 'C' AND s.named > 1
+                        AND (has_no_key OR s.apart > make_interval(secs => t.key_window_seconds))
                 THEN s.claims
                 ELSE least(s.claims, 1) END;
 END $$;
@@ -220,7 +223,9 @@ BEGIN
                           LIMIT 1) w
       JOIN fencewatch.job_type t ON t.name = w.job_type AND t.target NOT IN ('A', 'E')
      CROSS JOIN LATERAL (
-         SELECT greatest(fencewatch.known_effect_count(w.item_id, t),
+         SELECT greatest(fencewatch.known_effect_count(w.item_id, t, (
+                             SELECT o.effect_system = '?' FROM fencewatch.work_item o
+                              WHERE o.tenant_id = k.tenant_id AND o.operation_id = k.operation_id)),
                          (w.state = 'succeeded' OR fencewatch.late_outcome_of(w.item_id) = 'complete')::int, 0)
          OFFSET 0) c (effects)
      GROUP BY l.last, k.tenant_digest

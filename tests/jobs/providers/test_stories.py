@@ -113,6 +113,18 @@ def test_a_call_without_a_key_is_not_sent_again_after_its_worker_died(stage):
     assert stage.superuser.execute("SELECT takes_two('redrive', w) FROM work_item w").fetchone() == (True,)
 
 
+def test_a_call_without_a_key_that_was_made_twice_is_shown_as_a_double_effect(stage):
+    stage.enqueue({"it": STORIES["a refund is recorded on an invoice"]})
+    first = claim_one(job_type="presets.paypal")
+    protocol.write(protocol.Write(protocol.Verb.BEGIN, first, is_unseen=True))
+    protocol.refer(first, reference="EXTR-first")
+    with guard_off(stage.superuser):  # as after a person's verdict, and a redrive
+        stage.superuser.execute("UPDATE work_item SET cleared_for_attempt = attempts + 1")
+    assert stage.run(1)["it"][0] == DONE
+    protocol.note_rejected(first, tried="complete", outcome_code="done")
+    assert stage.superuser.execute("SELECT effects FROM double_effect").fetchall() == [(2,)]
+
+
 def test_a_call_without_a_key_is_not_sent_after_a_claim_that_took_the_key_for_granted(stage):
     stage.enqueue({"it": STORIES["a refund is recorded on an invoice"]})
     protocol.begin(claim_one(job_type="presets.paypal"))
