@@ -18,10 +18,12 @@ class ApiCall:
     is_made: bool = False  # and has awaited it, if it is `async def`
     is_unseen: bool = False  # the handler may have acted without our idempotency key
     takes_key: bool = True  # False: a preset does not know that the provider deduplicates this call
+    lost_key: bool = False  # only the call's own request has shown that its SDK sent no key
     stamps: int = 0  # number of `begin` calls
     outcome: Outcome | None = None  # the classifier's verdict on the response
     is_read: bool = False  # the provider has answered the call with a 2xx status
     record: Any = None  # a preset's CallRecord of the call, which an earlier claim may have made
+    is_by_webhook: bool = False  # the success is a kept webhook's, and the response says less
     is_returned: bool = False  # the handler received the response
     error: Exception | None = None  # the exception that the call raised
     retry_after: float | None = None  # seconds for which the provider asked us to pause

@@ -54,6 +54,8 @@ def after_error(error: Exception, work: Work) -> Write | None:
     pauses.begin(work.claim, work.call, using=work.using)
     if kind == "try_later" and call.stamps == 1 and not call.is_unseen:
         _withdraw_stamp(work)
+    elif call.lost_key:
+        _stamp_as_keyless(work)
     if isinstance(error, Terminal) and is_code(error.outcome_code) and (last := _after_terminal(error, work)):
         return last
     if kind == "pending" or (was_pending(work) and call.found is None and kind != "succeeded"):
@@ -89,6 +91,15 @@ def _withdraw_stamp(work: Work) -> None:
     work.has_begun = work.call.is_unseen = False
 
 
+def _stamp_as_keyless(work: Work) -> None:
+    """Tell later claims that the call had no idempotency key. A database error ends this claim without an outcome."""
+    try:
+        work.send(Write(Verb.BEGIN, work.claim, is_unseen=True))
+    except OwnershipLost:
+        work.lose(Verb.RELEASE)
+        raise
+
+
 def _after_terminal(error: Terminal, work: Work) -> Write | None:
     call, api = work.call, work.job.api
     kind = call.outcome.kind if call.outcome else None
@@ -96,6 +107,8 @@ def _after_terminal(error: Terminal, work: Work) -> Write | None:
     is_one = (api is None or api.drops_repeats) and not work.claim.held_by_others
     if call.is_unseen and error is call.error:  # the refusal does not cover what the job did without `work`
         return Write(Verb.PARK, work.claim, f"ambiguous:{error.outcome_code}"[:100])
+    if call.is_by_webhook:  # the job may have judged the outdated response
+        return contested(error, work)
     has_answer = (call.is_returned and kind != "refused") or bool(call.outcome and call.outcome.conclusive)
     if has_answer and is_one and kind != "pending" and call.found is None:
         return Write(Verb.FAIL, work.claim, error.outcome_code)

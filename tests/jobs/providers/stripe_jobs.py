@@ -42,14 +42,7 @@ def by_bare_sdk(work: Any, refund: Any) -> None:
 @at_stripe
 def by_random_key(work: Any, refund: Any) -> None:
     """A mistake that no worker can see."""
-
-    def create(key: str) -> Any:
-        try:
-            return client.v1.refunds.create(refund, {"idempotency_key": f"{key}-{uuid4()}"})
-        except stripe.APIConnectionError:
-            raise OSError from None  # the SDK's error would show the key that was sent
-
-    work.call_sdk(create)
+    work.call_sdk(lambda key: client.v1.refunds.create(refund, {"idempotency_key": f"{key}-{uuid4()}"}))
 
 
 @at_stripe

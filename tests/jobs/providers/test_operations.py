@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from fencewatch.compat import statuses as old_statuses
 from fencewatch.providers import Adyen, PayPal, Stripe
+from fencewatch.workitems.jobs.classification.sdk import UNKNOWN_REQUEST, reply_of_result
 from fencewatch.workitems.jobs.providers.operations import ID_ONLY, UNSEEN, Operation
 
 STRIPE, ADYEN, PAYPAL = Stripe(""), Adyen(""), PayPal("", "")
@@ -314,12 +315,27 @@ def test_outside_the_table_only_what_means_success_anywhere_counts(api, body, st
     ("api", "path"),
     [
         (Stripe("", base_url="https://proxy.example/stripe/"), "/v1/invoices/in_1/pay/"),
+        (Stripe("", base_url="https://api.stripe.com/v1"), "/invoices/in_1/pay"),
         (Adyen("", live_prefix="17-Shop"), "/donations"),
         (ADYEN, "https://checkout-test.adyen.com/v71/donations"),
     ],
 )
 def test_a_request_is_found_below_any_base_url(api, path):
     assert judged(api, f"POST {path}", plain("open" if api.system == "Stripe" else "pending")) == "pending"
+
+
+@pytest.mark.parametrize(
+    ("api", "body", "kind"),
+    [
+        (STRIPE, {"id": "re_1", "status": "pending"}, "pending"),
+        (STRIPE, {"id": "sub_1", "status": "active"}, "succeeded"),
+        (PAYPAL, plain("COMPLETED"), "succeeded"),
+        (ADYEN, result("Authorised"), "succeeded"),
+        (ADYEN, plain("received"), "pending"),
+    ],
+)
+def test_a_scripted_result_of_an_sdk_is_judged_by_its_object(api, body, kind):
+    assert api.classify(reply_of_result(httpx.Response(200, json=body, request=UNKNOWN_REQUEST))).kind == kind
 
 
 def test_the_presets_keep_the_fingerprints_of_earlier_releases():

@@ -3,7 +3,7 @@
 import random
 import runpy
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from importlib.util import find_spec
 from typing import Any
@@ -12,7 +12,7 @@ import httpx
 import pytest
 
 from fencewatch import job
-from fencewatch.providers import PayPal, Stripe
+from fencewatch.providers import Adyen, PayPal, Stripe, classify
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.providers.paypal_operations import OPERATIONS
@@ -232,7 +232,7 @@ def test_a_call_through_the_sdk_is_judged_by_its_object_and_looked_up_for_its_ac
 @pytest.mark.parametrize(("sends_key", "calls"), [(True, 2), (False, 1)])
 def test_a_call_whose_sdk_has_dropped_the_key_is_not_repeated(stage, sends_key, calls):
     def as_an_sdk(key):
-        headers = {"Story": "it", **({"PayPal-Request-Id": key} if sends_key else {})}
+        headers = {"Story": "it", **({"PayPal-Request-Id": f"refund-{key}"} if sends_key else {})}
         return httpx.post(f"{stage.server.url}/v3/anything", headers=headers, trust_env=False)
 
     @job(api=PayPal("a", "b", base_url=stage.server.url), name="presets.sdk", owner="billing", only_through_work=True)
@@ -242,6 +242,50 @@ def test_a_call_whose_sdk_has_dropped_the_key_is_not_repeated(stage, sends_key, 
     stage.jobs = {"paypal": by_sdk}
     stage.enqueue({"it": Story("paypal", "", [LOST, ok(id="1")], DONE)})
     assert stage.run()["it"][1:3] == (calls, 1)
+
+
+def test_a_later_claim_knows_that_the_sdk_has_dropped_the_key(stage):
+    api = PayPal("a", "b", base_url=stage.server.url, look_up="/found/{key}")
+
+    @job(api=api, name="presets.sdk", owner="billing", only_through_work=True)
+    def by_sdk(work, request, options):
+        work.call_sdk(lambda key: httpx.post(f"{stage.server.url}/v3/{key}", headers={"Story": "it"}, trust_env=False))
+
+    stage.jobs = {"paypal": by_sdk}
+    teller, down = stage.enqueue({"it": Story("paypal", "", [LOST, ok(id="1")], DONE)}), [Reply(500, {})]
+    stage.server.answer = lambda seen: down.pop() if seen.method == "GET" and down else teller.answer(seen)
+    assert stage.run()["it"][:2] == (("unknown", "cannot_tell"), 1)
+
+
+def test_a_call_outside_the_table_is_looked_up_if_the_project_declares_it_pending(stage):
+    api = Stripe("sk", base_url=stage.server.url, classify=lambda reply: classify(reply, pending={"open"}))
+    own_job(stage, "stripe", api)
+    assert stage.end_of(at_stripe("POST /v1/invoices/in_#/gift", *stories.INVOICE, "open", "paid")) == DONE
+
+
+def test_the_projects_own_lookup_may_have_statuses_of_its_own(stage):
+    own_job(stage, "adyen", Adyen("key", base_url=stage.server.url, look_up="/mirror/{reference}"))
+    replies, found = [ok(pspReference="P", status="received")], [{"id": "P", "status": "completed"}]
+    assert stage.end_of(Story("adyen", "POST /payments/1/refunds", replies, DONE, "/mirror/P", found)) == DONE
+
+
+def test_a_subclass_that_overrides_get_is_asked_and_keeps_the_account(stage):
+    class Counting(Stripe):
+        def get(self, url):
+            asked.append(url)
+            return super().get(url)
+
+    asked = []
+    own_job(stage, "stripe", Counting("sk", base_url=stage.server.url))
+    assert (stage.end_of(STORIES["a seller's payout is paid"]), len(asked)) == (DONE, 2)
+
+
+def test_a_refusal_that_may_be_an_earlier_calls_makes_the_item_unknown_at_once(stage):
+    story = replace(STORIES["a call without a key is pending"], found=[{"id": "C#", "state": "denied"}])
+    assert stage.end_of(story, rounds=1) == PENDING
+    with guard_off(stage.superuser):  # as after a failover
+        stage.superuser.execute("UPDATE work_item SET enqueue_timeline = 0")
+    assert stage.run(1)["it"][0] == ("unknown", "ambiguous:refused_denied")
 
 
 KEYLESS = [

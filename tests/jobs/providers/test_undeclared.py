@@ -3,9 +3,11 @@
 import json
 import warnings
 from collections.abc import Iterator
+from dataclasses import dataclass
 
 import httpx
 import pytest
+from django.db import connections
 
 from fencewatch import Api, Outcome, Terminal, compat
 from fencewatch.providers import classify
@@ -47,6 +49,44 @@ def logs_the_words(work):
         raise Terminal("booked")
 
 
+def is_early(order):
+    return order["state"] in ("created", "booked")
+
+
+def asks_a_helper_about_its_payload(work):
+    reply = work.post("/payments")
+    if is_early({"state": "paid"}) or json.loads('{"status": 1}')["status"] == "created" or not reply.json():
+        raise Terminal("too_early")
+
+
+def reassigns(work):
+    reply = work.post("/payments")
+    data = reply.json() if reply.content else {}
+    try:
+        _, status = data["id"], data["status"]
+    except KeyError:
+        status = ""
+    status, data = status.lower(), None
+    if not {"created": True, "booked": True}.get(status):
+        raise Terminal("declined")
+
+
+@dataclass
+class Booking:
+    id: str
+    status: str
+
+
+def parsed(reply):
+    return Booking(**reply.json())
+
+
+def uses_an_object(context):
+    reply = context.post("/payments")
+    if not parsed(reply).status.startswith(("created", "booked")):
+        raise Terminal("declined")
+
+
 def compares(work):
     if work.post("/payments").json()["status"] not in {"created", "booked"}:
         raise Terminal("declined")
@@ -77,7 +117,10 @@ async def asks_a_helper(work):
     require_booked(reply.json())
 
 
-@pytest.mark.parametrize("function", [reads_a_field, checks_another_field, checks_its_payload, logs_the_words])
+@pytest.mark.parametrize(
+    "function",
+    [reads_a_field, checks_another_field, checks_its_payload, logs_the_words, asks_a_helper_about_its_payload],
+)
 @pytest.mark.parametrize(
     ("status", "end"), [("created", PENDING), ("booked", ("unknown", "ambiguous:unknown_status:booked"))]
 )
@@ -86,7 +129,7 @@ def test_a_string_in_a_jobs_code_makes_no_success(shop, function, status, end):
     assert shop.run(answer(200, {"id": "1", "status": status})) == end
 
 
-@pytest.mark.parametrize("function", [compares, compares_a_variable, matches, asks_a_helper])
+@pytest.mark.parametrize("function", [compares, compares_a_variable, matches, asks_a_helper, reassigns, uses_an_object])
 @pytest.mark.parametrize("status", ["created", "booked"])
 def test_a_job_that_tests_for_the_status_keeps_its_success_with_a_warning(shop, function, status):
     shop.define(function)
@@ -119,6 +162,16 @@ def test_a_status_that_may_be_free_text_stays_out_of_the_code(shop, status):
         "unknown",
         "ambiguous:unknown_status",
     )
+
+
+def test_a_job_that_judges_an_outdated_reply_does_not_fail_against_the_webhook(shop):
+    def overtaken(handler, *more):
+        assert shop.job.settle("succeeded", reference="1", tenant=shop.tenant).outcome == "kept"
+        connections.close_all()
+        answer(200, {"id": "1", "status": "pending"})(handler, *more)
+
+    shop.define(compares)
+    assert shop.run(overtaken) == ("succeeded", "settled_by_webhook")
 
 
 def test_a_classifier_that_fails_on_a_2xx_reply_causes_no_repeat(shop):

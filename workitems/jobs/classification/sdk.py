@@ -80,7 +80,7 @@ def _request(sent: Any) -> httpx.Request:
     """Return an httpx.Request with the method, path, key and account of an SDK's request. The rest may hold a secret."""
     method = getattr(sent, "method", None) or getattr(sent, "http_method", None)
     url = getattr(sent, "url", None) or getattr(sent, "query_url", None)
-    if not (isinstance(method, str) and url):
+    if sent is UNKNOWN_REQUEST or not (isinstance(method, str) and url):
         return UNKNOWN_REQUEST
     headers = getattr(sent, "headers", None) or {}
     kept = {name: value for name, value in headers.items() if str(name).lower() in _NO_SECRETS and value}

@@ -137,6 +137,8 @@ class LookUp:
         if outcome.kind == "refused" and (is_one or not was_redriven(work.claim, using=work.using)):
             code = refusal_code(outcome)
             return Answer(verdict=Verdict.DID_NOT_HAPPEN, outcome_code=code, evidence={"answer": code})
+        if outcome.kind == "refused":  # it may be another call's refusal, and no later lookup can tell
+            work.call.found_doubt = refusal_code(outcome)
         return happened(FOUND) if outcome.kind == "succeeded" and self.read is None else None
 
 

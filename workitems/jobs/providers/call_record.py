@@ -10,13 +10,16 @@ from fencewatch.workitems.jobs.providers.operations import UNSEEN
 OF_LOOKUP = "fencewatch.call"
 """The extension of a lookup's httpx.Response that holds the record, so that the classifier knows what was asked for."""
 
+OF_OWN_LOOKUP = "fencewatch.own_lookup"
+"""The extension that marks the response to the project's own `look_up`, at a path that the preset does not know."""
+
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class CallRecord:
     """What a call asked for, and what it was told. It holds facts, so a later release may judge them by a newer table."""
 
     request: str | None  # as in the preset's table, such as "POST /v1/invoices/{id}/pay"; None: it is not in there
-    status: str  # in the call's own reply
+    status: str  # in the call's own reply; outside the table, the kind of its outcome
     headers: Mapping[str, str]  # those that name the account
     reference: str = ""
 

@@ -1,6 +1,7 @@
 """The base class and helpers of presets, which are `Api` classes preconfigured for one provider, such as Stripe."""
 
-from collections.abc import Generator, Mapping
+import re
+from collections.abc import Generator
 from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
@@ -18,7 +19,7 @@ from fencewatch.workitems.jobs.classification.sdk import UNKNOWN_REQUEST, reques
 from fencewatch.workitems.jobs.classification.statuses import SUCCEEDED
 from fencewatch.workitems.jobs.definition import KeyRecord
 from fencewatch.workitems.jobs.providers.api import Api
-from fencewatch.workitems.jobs.providers.call_record import OF_LOOKUP, CallRecord
+from fencewatch.workitems.jobs.providers.call_record import OF_LOOKUP, OF_OWN_LOOKUP, CallRecord
 from fencewatch.workitems.jobs.providers.call_result import named_reference
 from fencewatch.workitems.jobs.providers.operations import (
     ID_ONLY,
@@ -30,7 +31,7 @@ from fencewatch.workitems.jobs.providers.operations import (
     body_of,
     unseen,
 )
-from fencewatch.workitems.jobs.providers.preset_lookup import Finder
+from fencewatch.workitems.jobs.providers.preset_lookup import ACCOUNT, Finder
 from fencewatch.workitems.jobs.work import Work
 
 
@@ -56,7 +57,7 @@ class Preset(Api):
         self._finder = Finder(
             table=self._table,
             own_path=options.get("look_up"),
-            get=self._get_for,
+            get=lambda url: self.get(url),
             paths_for=self._paths_for,
             record_of=self._record_of,
         )
@@ -68,6 +69,10 @@ class Preset(Api):
         self._has_own_limit = "pending_for" in options
         if self.reconcile is not None:
             self.reconcile = replace(self.reconcile, fetch=self._finder.fetch)
+
+    def get(self, url: str) -> httpx.Response:
+        """Send one GET request. Raise InDoubt if the response is too large, httpx.HTTPError if there is none."""
+        return self._get(url, ACCOUNT.get({}))
 
     def _secret(self, name: str, given: object) -> str:
         """Return the credential `given`, stripped. Raise BadJobType unless it is one line of printable ASCII."""
@@ -86,7 +91,8 @@ class Preset(Api):
 
     def _path(self, request: httpx.Request) -> str:
         """Return the path of a request, as the table spells it."""
-        return request.url.path.removeprefix(httpx.URL(self._of_client["base_url"]).path.rstrip("/"))
+        base = httpx.URL(self._of_client["base_url"]).path.rstrip("/")
+        return request.url.path.removeprefix(re.sub(r"/v\d$", "", base))  # the table's paths have their version
 
     def _takes_key(self, request: httpx.Request) -> bool:
         operation = self._table.operation(self._request_in_table(request), "")
@@ -102,8 +108,11 @@ class Preset(Api):
         record = self._record_of(response)
         operation = self._table.operation(record.request, record.status)
         if operation is None:
-            return classifier.classify_undeclared(response)
-        outcome = operation.outcome(response) or _outside(operation, response)
+            outcome = classifier.classify_undeclared(response)
+        else:
+            outcome = operation.outcome(response) or _outside(operation, response)
+        if outcome.code.startswith("unknown_status") and response.extensions.get(OF_OWN_LOOKUP):
+            return classifier.classify(response)  # as for the lookup of any `Api`
         if outcome.code == "canceled" and request_of(response) is UNKNOWN_REQUEST:  # the call may have asked for that
             return Outcome.doubt("cancelled", reference="", repeat=False)
         return outcome
@@ -145,13 +154,16 @@ class Preset(Api):
         # An SDK drops the key without a word where the operation takes none.
         sent = request_behind(raised or result)
         if sent is not None and self._key_header and not sent.url.path.endswith("/token"):
-            work.call.takes_key = sent.headers.get(self._key_header) == work.identity_key
+            work.call.takes_key = self._key_header in sent.headers
+            work.call.lost_key = not work.call.takes_key
         return super()._of_sdk(work, result, raised)
 
     def _judge(self, work: Work, reply: httpx.Response) -> str | None:
         created = super()._judge(work, reply)
         if reply.is_success:
             work.call.record = record = self._record_of(reply)
+            if record.request is None and work.call.outcome:
+                record = replace(record, status=work.call.outcome.kind)
             if reference := named_reference(work, reply):
                 work.call.record = record = replace(record, reference=reference)
                 work.noted.calls[reference] = record.as_json()
@@ -163,9 +175,6 @@ class Preset(Api):
                 if (operation := self._finder.operation_of(work)) and operation.pending_for:
                     return operation.pending_for
         return self.pending_for
-
-    def _get_for(self, url: str, account: Mapping[str, str]) -> httpx.Response:
-        return self._get(url, account) if account else self.get(url)  # a project's subclass may override `get`
 
     def _paths_for(self, reference: str) -> list[str]:
         """Return the lookup paths of the objects that may have this id, the likeliest first."""

@@ -1,15 +1,19 @@
 """How a preset finds the object of an item's call: by the record of that call, or else by the object's id."""
 
 from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from dataclasses import dataclass
 from urllib.parse import quote
 
 import httpx
 
 from fencewatch.workitems.jobs.providers.api_lookup import LookUp, Path, url_for
-from fencewatch.workitems.jobs.providers.call_record import OF_LOOKUP, CallRecord
+from fencewatch.workitems.jobs.providers.call_record import OF_LOOKUP, OF_OWN_LOOKUP, CallRecord
 from fencewatch.workitems.jobs.providers.operations import Operation, Table
 from fencewatch.workitems.jobs.work import Work
+
+ACCOUNT: ContextVar[Mapping[str, str]] = ContextVar("account")
+"""The account headers of the call that is being looked up. The public `get`, which projects override, takes only a URL."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -18,7 +22,7 @@ class Finder:
 
     table: Table
     own_path: Path | None
-    get: Callable[[str, Mapping[str, str]], httpx.Response]
+    get: Callable[[str], httpx.Response]
     paths_for: Callable[[str], list[str]]
     record_of: Callable[[httpx.Response], CallRecord]
 
@@ -35,7 +39,7 @@ class Finder:
         """Get the object of the item's call, with all its pages and for the call's account. None: nothing to ask."""
         references = work.references  # reading them also masks them in the log
         if operation := self.operation_of(work):
-            work.call.takes_key = operation.takes_key
+            work.call.takes_key &= operation.takes_key
         first = None
         for url in self._urls(work):
             reply = self._fetch_from(httpx.URL(url), work)
@@ -51,12 +55,17 @@ class Finder:
         record, operation, resource = _recorded(work), self.operation_of(work), self.table.resource_at(url.path)
 
         def get(page: httpx.URL) -> httpx.Response:
-            return self.get(str(page), record.headers if record else {})
+            token = ACCOUNT.set(record.headers if record else {})
+            try:
+                return self.get(str(page))
+            finally:
+                ACCOUNT.reset(token)
 
         reply = resource.fetch(get, url) if resource else get(url)
         # The project's own `look_up`, or the id of an unseen call, may lead to another kind of object.
         is_other = operation is not None and resource not in (None, operation.resource)
-        if reply.is_success and record and not is_other:
+        reply.extensions[OF_OWN_LOOKUP] = self.own_path is not None and resource is None
+        if reply.is_success and record and not is_other and not _was_accepted(record):
             reply.extensions[OF_LOOKUP] = record
         elif reply.is_success:
             work.call.record = self.record_of(reply)
@@ -68,9 +77,14 @@ class Finder:
             return [url] if (url := url_for(self.own_path, work)) else []
         record, operation = _recorded(work), self.operation_of(work)
         known = [(operation.look_up, record.reference)] if record and operation and operation.look_up else []
-        if record is None or (record.is_unseen and known):
+        if record is None or (record.is_unseen and known) or _was_accepted(record):
             known += [(path, one) for one in work.references for path in self.paths_for(one)]
         return list(dict.fromkeys(path.replace("{id}", quote(one, safe="")) for path, one in known if one))
+
+
+def _was_accepted(record: CallRecord) -> bool:
+    """Return whether a call outside the table was a success, or pending by the project's own `classify`."""
+    return record.request is None and record.status in ("succeeded", "pending")
 
 
 def _recorded(work: Work) -> CallRecord | None:

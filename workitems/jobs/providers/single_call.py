@@ -84,7 +84,7 @@ def _success_by_webhook(work: Work) -> Iterator[Write]:
     """
     with suppress(OwnershipLost, DatabaseError, InterfaceError):
         yield Write(Verb.PROCEED, work.claim, if_webhook=True)
-        work.call.outcome = Outcome.succeeded()
+        work.call.outcome, work.call.is_by_webhook = Outcome.succeeded(), True
 
 
 def _proceed(work: Work, reference: str | None) -> None:

@@ -7,7 +7,9 @@ status that it compares the response's with counts as one.
 import ast
 import inspect
 import textwrap
+from collections import defaultdict
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import cache
 from types import FunctionType
 from typing import Any
@@ -20,7 +22,10 @@ from fencewatch.workitems.jobs.classification.outcome import Outcome
 
 _FIELDS = ("status", "state")
 _PENDING_OR_DONE = ("approved", "created", "open")
-_SAME_TEXT = ("lower", "upper", "casefold", "strip")
+_CALLS = ("post", "put", "patch", "delete", "call_sdk")
+_REPLY, _TEXT, _STATUS = "reply", "text", "status"  # what an expression may hold: the response or its body, or a part
+
+type _Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
 def takes_reply(job: Any, reply: httpx.Response, outcome: Outcome) -> bool:
@@ -37,8 +42,7 @@ def accepts_status(job: Any, reply: httpx.Response, outcome: Outcome) -> bool:
     body = json_of(reply)
     status = str(at(body, "status") or at(body, "state")).lower()
     is_open = outcome.code == "unknown_status" or (outcome.kind == "pending" and status in _PENDING_OR_DONE)
-    handler = inspect.unwrap(getattr(job.handler, "function", job.handler))
-    if not is_open or not any(status in _tested_in(one, one is handler) for one in job.reach.functions):
+    if not (is_open and status in _tested_in(frozenset(job.reach.functions))):
         return False
     warn_once(
         f'{job.name} tests its reply for the status "{status}", which therefore counts as a success. Declare that in its'
@@ -48,91 +52,142 @@ def accepts_status(job: Any, reply: httpx.Response, outcome: Outcome) -> bool:
 
 
 @cache
-def _tested_in(function: FunctionType, is_handler: bool) -> frozenset[str]:
-    """Return the strings that a function compares with the status of a JSON response, in lower case."""
-    try:
-        source = textwrap.indent(inspect.getsource(function.__code__), " ")
-        tree = ast.parse(f"if 1:\n{source}")  # `dedent` fails on a string with lines that are indented less
-    except (OSError, SyntaxError):
-        return frozenset()
-    # A helper may be given the body or the status. A handler's arguments are its payload.
-    parameters = () if is_handler else inspect.signature(function, follow_wrapped=False).parameters
-    return frozenset(_Function(tree, set(parameters)).tested())
+def _tested_in(functions: frozenset[FunctionType]) -> frozenset[str]:
+    """Return the strings that these functions test the status of their call's response for, in lower case."""
+    trees = []
+    for function in functions:
+        with suppress(OSError, SyntaxError):
+            source = textwrap.indent(inspect.getsource(function.__code__), " ")
+            # `dedent` would fail on a string with lines that are indented less.
+            trees += [
+                node
+                for node in ast.walk(ast.parse(f"if 1:\n{source}"))
+                if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)
+            ][:1]
+    return frozenset(word for tree in _Flow(trees).functions for word in tree.tested())
 
 
-class _Function:
-    """The syntax of one function, and what its variables are assigned."""
+class _Flow:
+    """Where a job's response goes: through assignments, arguments and results, in any order of the statements."""
 
-    def __init__(self, tree: ast.AST, parameters: set[str]) -> None:
+    def __init__(self, trees: list[_Function]) -> None:
+        self.functions = [_Scope(tree, self) for tree in trees]
+        self._size = -1
+        while self._size < (size := sum(len(held) for one in self.functions for held in one.holds.values())):
+            self._size = size
+            for one in self.functions:
+                one.spread()
+
+    def called_by(self, call: ast.Call) -> "list[_Scope]":
+        """Return the project's functions that have the name of the called one."""
+        name = getattr(call.func, "id", None) or getattr(call.func, "attr", None)
+        return [one for one in self.functions if one.tree.name == name]
+
+
+class _Scope:
+    """One function, and what each of its variables may hold. Its result is the variable `return`."""
+
+    def __init__(self, tree: _Function, flow: _Flow) -> None:
+        self.tree, self._flow = tree, flow
+        self.holds: defaultdict[str, set[str]] = defaultdict(set)
         self._nodes = list(ast.walk(tree))
-        self._parameters = parameters
-        self._values: dict[str, ast.expr] = {}
-        for node in self._nodes:
-            if isinstance(node, ast.Assign | ast.AnnAssign | ast.NamedExpr) and node.value is not None:
-                targets = node.targets if isinstance(node, ast.Assign) else [node.target]
-                self._values |= {target.id: node.value for target in targets if isinstance(target, ast.Name)}
+        self._assigned = [pair for node in self._nodes for pair in _assignments(node)]
+
+    def spread(self) -> None:
+        """Pass what is known on by one step."""
+        for name, value in self._assigned:
+            self.holds[name] |= self._of(value)
+        for call in (node for node in self._nodes if isinstance(node, ast.Call)):
+            for called in self._flow.called_by(call):
+                names = [one.arg for one in called.tree.args.args if one.arg not in ("self", "cls")]
+                for name, value in [
+                    *zip(names, call.args, strict=False),
+                    *((str(k.arg), k.value) for k in call.keywords),
+                ]:
+                    called.holds[name] |= self._of(value)
 
     def tested(self) -> Iterator[str]:
-        """Yield each string on the other side of a comparison with the status, or in a `case` for it."""
+        """Yield each string that the status is compared with, matched against or looked up among."""
         for node in self._nodes:
-            if isinstance(node, ast.Compare):
-                sides = [node.left, *node.comparators]
-                if any(map(self._is_status, sides)):
-                    yield from (text for side in sides for text in self._strings(side))
-            elif isinstance(node, ast.Match):
-                for case in node.cases:
-                    yield from self._of_pattern(node.subject, case.pattern)
+            match node:
+                case ast.Compare(left=left, comparators=others):
+                    yield from self._compared(left, *others)
+                case ast.Subscript(value=one, slice=other) | ast.Call(
+                    ast.Attribute(one, "get" | "startswith"), [other, *_]
+                ):
+                    yield from self._compared(one, other)
+                case ast.Match(subject=subject, cases=cases):
+                    yield from (word for case in cases for word in self._matched(subject, case.pattern))
 
-    def _of_pattern(self, subject: ast.expr, pattern: ast.pattern) -> Iterator[str]:
-        patterns = [pattern] if self._is_status(subject) else []
-        if isinstance(pattern, ast.MatchMapping) and self._is_body(subject):
+    def _compared(self, *sides: ast.expr) -> list[str]:
+        held = set().union(*map(self._of, sides))
+        words = [word for side in sides for word in self._strings(side)]
+        # In the whole text, `created` may as well be the name of a field.
+        return words if _STATUS in held else [word for word in words if _TEXT in held and word not in _PENDING_OR_DONE]
+
+    def _matched(self, subject: ast.expr, pattern: ast.pattern) -> list[str]:
+        patterns = [pattern] if _STATUS in self._of(subject) else []
+        if isinstance(pattern, ast.MatchMapping) and _REPLY in self._of(subject):
             patterns = [one for key, one in zip(pattern.keys, pattern.patterns, strict=True) if _is_field(key)]
         values = (node.value for one in patterns for node in ast.walk(one) if isinstance(node, ast.MatchValue))
-        return (text for value in values for text in self._strings(value))
+        return [word for value in values for word in self._strings(value)]
 
-    def _is_status(self, node: ast.expr) -> bool:
-        match self._source(node):
-            case ast.Subscript(value=body, slice=key) | ast.Call(func=ast.Attribute(body, "get"), args=[key, *_]):
-                return _is_field(key) and self._is_body(body)
+    def _of(self, node: ast.AST) -> set[str]:
+        """Return what of the response an expression may hold."""
+        match node:
             case ast.Name(id=name):
-                return name in self._parameters and name in _FIELDS
-        return False
+                return set(self.holds.get(name, ()))
+            case ast.Call(ast.Attribute(ast.Name("work") | ast.Attribute(attr="work"), verb)) if verb in _CALLS:
+                return {_REPLY}
+            case ast.Call(ast.Attribute(ast.Name(name), verb)) if verb in _CALLS and name in self._first_parameter():
+                return {_REPLY}
+            case ast.Subscript(value=body, slice=key) | ast.Call(ast.Attribute(body, "get" | "pop"), [key, *_]):
+                return {_STATUS} if _is_field(key) and _REPLY in self._of(body) else set()
+            case ast.Attribute(value=owner, attr=name) if held := self._of(owner):
+                return (
+                    {_STATUS}
+                    if name in _FIELDS
+                    else {_TEXT}
+                    if name in ("text", "content") and _REPLY in held
+                    else set()
+                )
+            case ast.Call() if called := self._flow.called_by(node):
+                return set().union(*(one.holds.get("return", ()) for one in called))
+            case ast.Call(func=func, args=arguments, keywords=keywords):
+                parts = [func.value] if isinstance(func, ast.Attribute) else []
+                held = set().union(*map(self._of, [*parts, *arguments, *(one.value for one in keywords)]))
+                is_parsed = _TEXT in held and getattr(func, "attr", "") not in ("lower", "upper", "decode", "strip")
+                return {_REPLY} if is_parsed else held
+            case ast.IfExp(body=one, orelse=other):
+                return self._of(one) | self._of(other)
+            case ast.BoolOp() | ast.Await() | ast.NamedExpr() | ast.Tuple():
+                return set().union(*map(self._of, ast.iter_child_nodes(node)))
+        return set()
 
-    def _is_body(self, node: ast.expr) -> bool:
-        match self._source(node):
-            case ast.Call(func=ast.Attribute(attr="json" | "loads") | ast.Name(id="loads")):
-                return True
-            case ast.Name(id=name):
-                return name in self._parameters
-        return False
+    def _first_parameter(self) -> list[str]:
+        return [one.arg for one in self.tree.args.args[:1]]
 
     def _strings(self, node: ast.expr) -> list[str]:
-        match self._source(node):
-            case ast.Constant(value=str(text)):
-                return [text.lower()]
-            case ast.Tuple(elts=parts) | ast.List(elts=parts) | ast.Set(elts=parts) | ast.Dict(keys=parts):
-                return [
-                    part.value.lower()
-                    for part in parts
-                    if isinstance(part, ast.Constant) and isinstance(part.value, str)
-                ]
-        return []
+        """Return the string that an expression is, or those of a collection, also behind a variable."""
+        values = [value for name, value in self._assigned if name == getattr(node, "id", None)] or [node]
+        parts = [part for value in values for part in getattr(value, "elts", None) or getattr(value, "keys", [value])]
+        return [part.value.lower() for part in parts if isinstance(part, ast.Constant) and isinstance(part.value, str)]
 
-    def _source(self, node: ast.expr) -> ast.expr:
-        """Return the expression behind variables, and behind wrappers such as `.lower()` and `or ""`."""
-        for _ in self._nodes:  # a variable may be assigned from itself
-            match node:
-                case ast.Name(id=name) if name in self._values:
-                    node = self._values[name]
-                case ast.Call(func=ast.Attribute(inner, method)) if method in _SAME_TEXT:
-                    node = inner
-                case ast.Call(func=ast.Name(id="str"), args=[inner]) | ast.BoolOp(values=[inner, *_]):
-                    node = inner
-                case ast.NamedExpr(value=inner):
-                    node = inner
-                case _:
-                    break
-        return node
+
+def _assignments(node: ast.AST) -> Iterator[tuple[str, ast.expr]]:
+    if isinstance(node, ast.Return) and node.value:
+        yield "return", node.value
+    elif isinstance(node, ast.Assign | ast.AnnAssign | ast.NamedExpr) and node.value:
+        for target in node.targets if isinstance(node, ast.Assign) else [node.target]:
+            names = getattr(target, "elts", [target])
+            values = (
+                node.value.elts
+                if isinstance(node.value, ast.Tuple) and names != [target]
+                else [node.value] * len(names)
+            )
+            yield from (
+                (name.id, value) for name, value in zip(names, values, strict=False) if isinstance(name, ast.Name)
+            )
 
 
 def _is_field(key: ast.expr) -> bool:
