@@ -65,7 +65,10 @@ def stripe_type(file: Path) -> tuple[str, set[str]]:
 def test_stripes_table_has_the_requests_objects_and_statuses_of_its_sdk():
     nested = ("terminal.reader", "v2.money_management.inbound_transfer")  # their status is that of a part
     rows = [(request.partition("?")[0], row.resource) for request, row in requests_of(STRIPE)]
-    assert [request for request, _ in rows if request not in stripe_requests()] == ["POST /v1/charges/{id}/refunds"]
+    assert [request for request, _ in rows if request not in stripe_requests()] == [  # older paths
+        "POST /v1/charges/{id}/refunds",
+        "POST /v1/customers/{id}/subscriptions",
+    ]
     for request, resource in rows:
         if file := stripe_requests().get(request):
             name, listed = stripe_type(file)

@@ -235,7 +235,7 @@ _BILLING = (
     Operation("POST /v1/quotes/{id}/accept", QUOTE, "accepted"),
     Operation("POST /v1/quotes/{id}/cancel", QUOTE, "canceled"),
     Operation(
-        "POST /v1/subscriptions",
+        "POST /v1/subscriptions /v1/customers/{id}/subscriptions",
         SUBSCRIPTION,
         *(f"{_BEGUN} paused", "incomplete", "incomplete_expired"),
         pending_for=_TWO_DAYS,
