@@ -25,7 +25,7 @@ from fencewatch.workitems.operations.reports.words import meaning_of
 
 NUMBERED = ("key", "status", "kind", "amount", "side", "time")
 NOT_CHOSEN = "-1"  # the status field's value until the user picks a column or "None"
-LEARNED = "as succeeded items have"
+LEARNED = "as the lines of known items show"
 ORDER_NEEDED = "Day and month could be swapped in this file. Say which comes first."
 
 

@@ -31,6 +31,10 @@ SIGN_NEEDED = (
     "The items that succeeded do not confirm whether a payment is a debit or a credit in this file, so a line may be"
     " money that came back. Choose the sign under “Debit, credit and minus”."
 )
+SIGN_DISPUTED = (
+    "Most lines of items that succeeded have the other sign than the one chosen. Correct the sign under “Debit, credit"
+    " and minus”. If those lines are money that came back, export a period that has the payments too."
+)
 TYPE_NEEDED = "A line of unknown type may be a return or a fee. Look up these types, and say what each means:"
 _NOT_COVERED = (
     "Their last try is not well inside the time that the file covers, the file lists no payment of their tenant, or the"
@@ -119,7 +123,7 @@ def why_not_understood(report: Report, described: Described) -> list[str]:
     if unknown := [one or "(empty)" for one in values if kind_in(described, columns, one) == "not_known"]:
         doubts.append(f"{TYPE_NEEDED} {', '.join(unknown)}.")
     if (report.basis or {}).get("sign") == ZERO:
-        doubts.append(SIGN_NEEDED)
+        doubts.append(SIGN_DISPUTED if columns.sign else SIGN_NEEDED)
     return doubts
 
 

@@ -95,29 +95,30 @@ def test_a_payout_that_came_back_under_a_banks_own_code_has_not_happened(ada, sh
 
 
 def test_a_key_without_hyphens_is_found_in_whichever_reference_holds_it(ada, shop):
-    one, two, three = pay_out(shop, PAID, act_and_hang_up, act_and_hang_up)
+    one, two, three, four = pay_out(shop, PAID, act_and_hang_up, act_and_hang_up, PAID)
     references = (
         f"<EndToEndId>{one}</EndToEndId>",
         f"<PmtInfId>{two.upper()}</PmtInfId><EndToEndId>NOTPROVIDED</EndToEndId>",
         f"<Prtry><Tp>Run</Tp><Ref>7</Ref></Prtry><Prtry><Tp>Own</Tp><Ref>{three}</Ref></Prtry>",
+        f"<InstrId>{four}</InstrId>",
     )
     entries = [
         entry(f"<TxDtls><Refs>{each}</Refs></TxDtls>", day=today(), more=own_code("NTRF+116")) for each in references
     ]
     assert ada.findings(shop.job, statement(*entries)) == {"2": "happened", "3": "happened"}
-    assert ada.record() == dict.fromkeys("123", "succeeded")
-    assert (shop.methods, len(shop.bank.effects)) == (["POST"] * 3, 3)
+    assert ada.record() == dict.fromkeys("1234", "succeeded")
+    assert (shop.methods, len(shop.bank.effects)) == (["POST"] * 4, 4)
 
 
 def test_a_booked_line_of_an_open_banking_list_has_happened_and_a_pending_one_has_not_yet(ada, shop):
     *booked, pending = (
         {"endToEndId": reference, "valueDate": today(), "transactionAmount": {"amount": "-5.00", "currency": "EUR"}}
-        for reference in pay_out(shop, PAID, act_and_hang_up, act_and_hang_up)
+        for reference in pay_out(shop, PAID, PAID, act_and_hang_up, act_and_hang_up)
     )
     file = json.dumps({"balances": [], "transactions": {"booked": booked, "pending": [pending]}}).encode()
-    assert ada.findings(shop.job, file) == {"2": "happened", "3": "no_meaning"}
-    assert ada.record() == {"1": "succeeded", "2": "succeeded", "3": "unknown"}
-    assert (shop.methods, len(shop.bank.effects)) == (["POST"] * 3, 3)
+    assert ada.findings(shop.job, file) == {"3": "happened", "4": "no_meaning"}
+    assert ada.record() == {"1": "succeeded", "2": "succeeded", "3": "succeeded", "4": "unknown"}
+    assert (shop.methods, len(shop.bank.effects)) == (["POST"] * 4, 4)
 
 
 def test_stripes_list_of_refunds_settles_a_refund_whose_replies_were_lost(

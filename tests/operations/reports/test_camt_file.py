@@ -11,7 +11,7 @@ from fencewatch.workitems.operations.reports.table import BadFile, Table
 from tests.factories.report_formats import entry, iso_code, own_code, statement, transaction
 
 PAID = entry(transaction("PO-31"))
-ROW = ["2026-05-11", "PO-31", "", "", "", "", "", "18.40", "EUR", "DBIT", "BOOK", "payment", *[""] * 11]
+ROW = ["2026-05-11", "PO-31", "", "", "", "", "", "18.40", "EUR", "DBIT", "BOOK", "no code", *[""] * 11]
 
 
 def opened(content: bytes, encoding: str = "utf-8") -> Table:
@@ -130,7 +130,7 @@ def test_a_pending_entry_has_its_value_date() -> None:
 )
 def test_returns_reversals_and_fees_are_no_payments(of_entry: str, of_transaction: str, kind: str) -> None:
     content = statement(entry(transaction("a", of_transaction), more=of_entry), PAID)
-    assert columns(content, "Type") == [(kind,), ("payment",)]
+    assert columns(content, "Type") == [(kind,), ("no code",)]
 
 
 @pytest.mark.parametrize(
@@ -138,7 +138,7 @@ def test_returns_reversals_and_fees_are_no_payments(of_entry: str, of_transactio
     [
         ("DBIT", iso_code("ICDT", "ESCT"), "payment"),
         ("CRDT", iso_code("IDDT", "ESDD"), "payment"),
-        ("DBIT", "", "payment"),
+        ("DBIT", "", "no code"),
         ("CRDT", iso_code("ICDT", "OTHR"), "ICDT/OTHR"),
         ("DBIT", iso_code("IDDT", "OTHR"), "IDDT/OTHR"),
         ("CRDT", iso_code("RCDT", "ESCT"), "RCDT/ESCT"),

@@ -20,6 +20,7 @@ from tests.factories.provider_files import (
     succeeded_payments,
     unknown_payments,
 )
+from tests.factories.report_formats import iso_code
 from tests.factories.report_pages import answer, form_of, report_of, send
 
 HOURS = {"first": -30, "second": -7, "lost": 0, "third": 5, "fourth": 29}
@@ -306,4 +307,4 @@ def test_a_bank_statement_in_camt_053_is_read(world):
 
     assert world.finding(statement("CRDT", "<RvslInd>true</RvslInd>")) == "negative"
     world.superuser.execute("DELETE FROM report_columns")
-    assert world.finding(statement("DBIT")) == "happened"
+    assert world.finding(statement("DBIT", iso_code("ICDT", "ESCT"))) == "happened"

@@ -3,12 +3,17 @@
 import datetime
 import hashlib
 import json
+from dataclasses import asdict
+from uuid import UUID
 
 import pytest
 
 from fencewatch.dashboard.pages.reports.forms import LEARNED
-from fencewatch.dashboard.pages.reports.preview import SIGN_NEEDED, TYPE_NEEDED
-from fencewatch.workitems.operations.reports import camt_file
+from fencewatch.dashboard.pages.reports.preview import SIGN_DISPUTED, SIGN_NEEDED, TYPE_NEEDED
+from fencewatch.workitems.operations.reports import camt_file, comparison
+from fencewatch.workitems.operations.reports.sealed_file import unseal
+from tests.factories.archive import archive_items
+from tests.factories.items import guard_off
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, signed_in
 from tests.factories.provider_files import (
@@ -120,7 +125,7 @@ def test_a_return_is_found_although_another_reference_holds_its_key(world):
 
 
 def test_a_mapping_saved_for_the_fewer_columns_of_an_earlier_release_is_used(world):
-    assert world.finding(statement(booking(world.lost))) == "happened"
+    assert world.finding(statement(booking(world.lost, code=iso_code("ICDT", "ESCT")))) == "happened"
     fewer = hashlib.sha256("\x1f".join(camt_file.HEADINGS[:12]).encode()).digest()
     world.superuser.execute("UPDATE report_columns SET headings = sha256('2' || %s::bytea)", [fewer])
     sent = own_code("NTRF+116")
@@ -153,7 +158,7 @@ def test_who_declares_a_banks_code_must_also_declare_the_sign(world):
 
 
 def test_a_banks_own_code_is_learned_from_the_items_that_succeeded(world):
-    sent = world.each(lambda key, hours: booking(key, hours + 48, code=own_code("NTRF+116")))
+    sent = world.each(lambda key, hours: booking(key, hours, code=own_code("NTRF+116")))
 
     def finding(code, direction="DBIT"):
         return world.finding(statement(*sent, booking(world.lost, code=own_code(code), direction=direction)))
@@ -257,7 +262,7 @@ def test_a_refund_that_stripes_list_lacks_did_not_happen(world):
 
 def test_the_form_says_which_type_it_has_learned(world):
     assert LEARNED in text(send(world.client, stripe_list(*world.each(refund))))
-    assert LEARNED not in text(asked := send(world.client, stripe_list(refund(world.lost))))
+    assert LEARNED not in text(asked := send(world.client, stripe_list(refund(world.lost, 20))))
     assert "refund" in form_of(asked).values()
 
 
@@ -297,3 +302,147 @@ def test_a_return_that_the_statement_marks_is_never_learned(world):
         return booking(key, hours, direction="CRDT", code=iso_code("ICDT", "RRTN"))
 
     assert world.finding(statement(*world.each(back), back(world.lost))) == "negative"
+
+
+def movement(key, hours=0, amount="5.00"):
+    """A line of an open-banking list."""
+    day = f"{AT + datetime.timedelta(hours=hours):%F}"
+    return {"endToEndId": key, "bookingDate": day, "transactionAmount": {"amount": amount, "currency": "EUR"}}
+
+
+def credits_as(kind, *lines):
+    """An account's statement with a credit for each key, so many hours after `AT`."""
+    if kind == "open banking":
+        return json.dumps({"transactions": {"booked": [movement(*each) for each in lines], "pending": []}}).encode()
+    code = {"own code": own_code("NRTI+159"), "ISO code": iso_code("RCDT", "ESCT"), "no code": ""}[kind]
+    return statement(*(booking(*each, direction="CRDT", code=code) for each in lines))
+
+
+@pytest.mark.parametrize("kind", ["own code", "ISO code", "no code", "open banking"])
+def test_lines_that_may_be_returns_of_succeeded_items_teach_neither_type_nor_sign(world, kind):
+    def finding(lost_at, **hours):
+        return world.finding(credits_as(kind, *((keys[name], at) for name, at in hours.items()), (world.lost, lost_at)))
+
+    keys = world.keys
+    assert finding(24, second=24) == "no_meaning", "one return in the next day's statement"
+    assert SIGN_NEEDED in text(world.page)
+    assert (TYPE_NEEDED in text(world.page)) == (kind != "open banking")
+    assert finding(24, second=24, third=24) == "no_meaning", "the whole day's payouts came back"
+    assert finding(-24, first=-30) == "no_meaning", "a single line, although its day has no other item"
+    assert finding(0, second=-7, third=5) == "happened", "the day's collections"
+    keys |= succeeded_payments(world.superuser, world.tenant, fifth=8, sixth=9)
+    assert finding(0, fifth=8, sixth=9) == "no_meaning", "half of the day's items, with no other in between"
+
+
+def test_archived_items_count_among_those_that_a_file_must_list(world):
+    keys = succeeded_payments(world.superuser, world.tenant, fifth=8, sixth=9)
+    assert archive_items(world.superuser, days=0) == 6
+    file = credits_as("own code", (keys["fifth"], 8), (keys["sixth"], 9), (world.lost, 0))
+    assert world.finding(file) == "no_meaning"
+
+
+def test_a_short_list_must_have_most_items_of_a_whole_day(world):
+    keys = succeeded_payments(world.superuser, world.tenant, fifth=0.1, sixth=0.2)
+    rows = [line(key, "booked", hours=0.5) for key in (*keys.values(), world.lost)]
+    assert world.finding(provider_file(rows)) == "no_meaning"
+
+
+def test_lines_without_a_date_teach_nothing(world):
+    rows = [(key, "5.00", "Booked") for key in world.keys.values()]
+    with guard_off(world.superuser):
+        world.superuser.execute("UPDATE work_item SET first_effect_at = now(), effect_at = now(), updated_at = now()")
+    assert world.finding(provider_file(rows, headings=("Reference", "Amount", "Status"))) == "no_meaning"
+
+
+def test_a_type_is_learned_before_the_order_of_day_and_month_is_chosen(world):
+    def row(key, hours=0):
+        return f"{AT + datetime.timedelta(hours=hours):%m/%d/%Y}", key, "-5.00", "Booked", "Rimessa"
+
+    file = with_column("Type", *world.each(row)[1:], row(world.lost))
+    assert world.finding(file, date_order="month-first") == "happened"
+
+
+def test_lines_that_are_booked_days_later_need_a_choice_and_can_contradict_it(world):
+    file = credits_as("open banking", *world.each(lambda key, hours: (key, hours + 48)), (world.lost, 48))
+    assert [world.finding(file), world.finding(file, sign="plus")] == ["no_meaning", "happened"]
+    assert world.finding(file, sign="minus") == "no_meaning"
+    assert SIGN_DISPUTED in text(world.page)
+
+
+def test_a_debit_without_a_code_may_be_a_direct_debit_that_came_back(world):
+    file, declared = statement(booking(world.lost, 48)), {"kind-11-0": "payment"}
+    assert world.finding(file) == "no_meaning"
+    assert f"{TYPE_NEEDED} no code." in text(world.page)
+    assert SIGN_NEEDED in text(world.page)
+    assert world.finding(file, **declared) == "no_meaning"
+    assert [world.finding(file, sign=sign, **declared) for sign in ("minus", "plus")] == ["happened", "negative"]
+
+
+def test_debits_without_a_code_are_learned_but_not_those_whose_text_names_a_fee(world):
+    assert world.finding(statement(*world.each(booking), booking(world.lost))) == "happened"
+    fee = entry(transaction(world.lost, "<RmtInf><Ustrd>Fee for a return</Ustrd></RmtInf>"), day="2026-01-01")
+    assert world.finding(statement(*world.each(booking), fee)) == "no_meaning"
+
+
+def charge_of(key):
+    """The field `charge` of a refund, expanded."""
+    made = int(AT.timestamp()) - 500 * 3600
+    card = {"type": "card", "card": {"brand": "visa"}}
+    return {"object": "charge", "status": "succeeded", "created": made, "metadata": {"key": key}, "details": card}
+
+
+@pytest.mark.parametrize(("status", "right"), [("succeeded", "happened"), ("failed", "did_not_happen")])
+def test_an_expanded_charge_does_not_speak_for_its_refund(world, status, right):
+    def expanded(key, hours=0, **more):
+        return refund(key, hours, charge=charge_of("order-7"), **more)
+
+    assert world.finding(stripe_list(*world.each(expanded), expanded(world.lost, status=status))) == right
+
+
+@pytest.mark.parametrize("more", [{}, {"charge": charge_of("order-7")}])
+def test_a_refund_that_was_made_during_an_items_attempt_with_its_key_needs_no_succeeded_item(world, more):
+    assert world.finding(stripe_list(refund(world.lost, **more))) == "happened"
+
+
+def test_a_refund_of_what_an_item_charged_is_not_its_operation(world):
+    def finding(*refunds):
+        return world.finding(stripe_list(*refunds))
+
+    assert finding(refund(world.lost, 0.5)) == "negative", "after the attempt"
+    assert finding(refund(world.lost, status="failed")) == "negative", "the charge need not have failed"
+    assert finding(refund(world.lost, metadata={}, charge=charge_of(world.lost))) == "negative", "the charge's key"
+    assert finding(refund(world.lost), refund(world.keys["second"], 3)) == "negative", "another one came later"
+
+
+def stored_description(world):
+    report = UUID(report_of(world.page))
+    (sealed,) = world.superuser.execute(
+        "SELECT sealed FROM report_part WHERE report_id = %s AND number = 0", [report]
+    ).fetchone()
+    return json.loads(unseal(bytes(sealed), report=report, number=0))
+
+
+def test_a_file_that_teaches_no_type_is_stored_as_by_the_previous_release(world):
+    previous = {
+        *("encoding", "separator", "headings", "lines", "sha256", "sample", "values", "key", "format", "first_rows"),
+        *("skipped", "skipped_count", "partial"),
+    }
+    rows = [*world.each(lambda key, hours: line(key, hours=hours)), line(world.lost)]
+    for file in (provider_file(rows), with_column("Type", *((*row, "Payment") for row in rows))):
+        assert world.finding(file) == "happened"
+        assert stored_description(world).keys() == previous
+
+
+def test_a_statement_that_the_previous_release_stored_is_opened(world, monkeypatch):
+    def as_before(described):
+        fields, width = asdict(described), len(camt_file.FIRST_HEADINGS)
+        del fields["learned"]
+        return fields | {
+            "headings": described.headings[:width],
+            "values": described.values[:width],
+            "sample": [row[:width] for row in described.sample],
+            "first_rows": [(number, row[:width]) for number, row in described.first_rows],
+        }
+
+    monkeypatch.setattr(comparison, "asdict", as_before)
+    assert world.finding(statement(booking(world.lost, code=iso_code("ICDT", "ESCT")))) == "happened"

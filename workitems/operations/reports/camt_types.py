@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from fencewatch.workitems.operations.reports.words import kind_of
 
 PAYMENT, RETURN, REVERSAL, FEE, NO_CODE, OTHER_CODE = "payment", "return", "reversal", "fee", "no code", "other code"
+DOUBTFUL_TEXT = "no code, doubtful text"
 NEVER_LEARNED = (RETURN, REVERSAL, FEE, OTHER_CODE)
 MAX_CODES, MAX_CODE_CHARS = 50, 35  # the form asks about each type
 
@@ -48,6 +49,6 @@ def _marked(fields: Mapping[str, str]) -> str:
 
 
 def _without_code(fields: Mapping[str, str]) -> str:
-    """Return the type of a line that has no code at all. A credit may be a payout that came back."""
-    is_doubted = "remittance" in fields and kind_of(fields["remittance"]) != PAYMENT
-    return PAYMENT if fields.get("direction") == "DBIT" and not is_doubted else NO_CODE
+    """Return the type of a line that has no code at all. Credit or debit, it may be money that came back."""
+    # A text that names a fee or a return makes a type of its own, so that it is not learned with the payments.
+    return DOUBTFUL_TEXT if "remittance" in fields and kind_of(fields["remittance"]) != PAYMENT else NO_CODE

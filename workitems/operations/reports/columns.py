@@ -44,7 +44,8 @@ _OF_OTHER_THINGS = re.compile("customer|account|address|card|cv[cv]|avs|3d|refun
 _OTHER_AMOUNTS = re.compile("(?<!after )fee|refund|balance|saldo|solde|tax|rate")
 _DECIMALS = re.compile(r"\D{0,5}(0|[1-9][\d.,' ]{0,11})[.,]\d\d\D{0,5}")
 _FEW_WORDS = re.compile(r"[a-z]+( [a-z]+){0,2}|t\d{4}")
-_OBJECT = "object"  # the field in which each of Stripe's objects states its type
+OBJECT = "object"  # the field in which each of Stripe's objects states its type
+REFUND = "refund"
 _PLAIN_PAYMENTS = {"charge", "payment", "payout"}
 
 
@@ -138,10 +139,13 @@ def guessed(described: Described) -> Columns:
         return sorted(found, key=lambda number: -len(texts[number]))
 
     key = _headed(described, "key", every) or 0 if described.key is None else described.key
-    own = [number for number in every if not _OF_OTHER_THINGS.search(plain(described.headings[number]))]
+    # The fields of an expanded `charge` or `balance_transaction` say nothing about the refund.
+    is_outer_only = is_list_of_refunds(described)
+    outer = [number for number in every if not (is_outer_only and "." in described.headings[number])]
+    own = [number for number in outer if not _OF_OTHER_THINGS.search(plain(described.headings[number]))]
     dates = having(lambda text: moments_of(text) and not re.fullmatch(r"\d*[.,]?\d*", text.strip()))
     time = _first(_headed(described, "time", having(moments_of, own)), *(number for number in dates if number in own))
-    others = [number for number in every if number not in (key, time, *dates)]
+    others = [number for number in outer if number not in (key, time, *dates)]
     few = {number: values for number in others if (values := described.values[number]) is not None}
     others = [number for number in others if not _OTHER_AMOUNTS.search(plain(described.headings[number]))]
     amounts = having(lambda text: sign_of(text) != NO_AMOUNT, others)
@@ -167,6 +171,11 @@ def guessed(described: Described) -> Columns:
     )
 
 
+def is_list_of_refunds(described: Described) -> bool:
+    """Return whether a report is a list of Stripe's refund objects."""
+    return OBJECT in described.headings and described.values[described.headings.index(OBJECT)] == [REFUND]
+
+
 def guessed_kinds(described: Described, column: int) -> dict[str, str]:
     """Guess whether each distinct value of a column means a payment, a refund or a fee. Keys are the values' hashes."""
     values = described.values[column] or ()
@@ -175,7 +184,7 @@ def guessed_kinds(described: Described, column: int) -> dict[str, str]:
 
 
 def learned_kinds(described: Described, column: int) -> dict[str, str]:
-    """Return the part of `guessed_kinds` that rests on the lines of succeeded items."""
+    """Return the part of `guessed_kinds` that rests on the lines of known items."""
     return dict.fromkeys(described.learned.get(described.headings[column], ()), "payment")
 
 
@@ -195,7 +204,7 @@ def _kind_by_words(described: Described, column: int, value: str) -> str:
 
 
 def _is_free_text(described: Described, column: int) -> bool:
-    return described.headings[column] != _OBJECT and _headed(described, "kind", [column]) is None
+    return described.headings[column] != OBJECT and _headed(described, "kind", [column]) is None
 
 
 def _is_camt_type(described: Described, column: int) -> bool:
@@ -230,7 +239,7 @@ def _kind(described: Described, few: Mapping[int, Sequence[str]]) -> int | None:
         and _headed(described, "status", [number]) is None
     ]
     # Free text such as "Late fee" counts only if no column states the type.
-    objects = [number for number in few if telling and described.headings[number] == _OBJECT]
+    objects = [number for number in few if telling and described.headings[number] == OBJECT]
     stating = [number for number, values in few.items() if _PLAIN_PAYMENTS.intersection(map(plain, values))]
     stated = _first(_headed(described, "kind", telling), _headed(described, "kind", stating), *objects)
     return _first(stated, *telling, _headed(described, "kind", list(few)))

@@ -26,9 +26,9 @@ from fencewatch.workitems.operations.reports.known_items import (
     corrected_period,
     hits_among_payments,
     key_column,
-    sign_of_payments,
     with_known_keys,
 )
+from fencewatch.workitems.operations.reports.learned_sign import sign_of_payments
 from fencewatch.workitems.operations.reports.learned_types import learned_types
 from fencewatch.workitems.operations.reports.lines import Covered, Lines
 from fencewatch.workitems.operations.reports.provider_file import Described, describe, open_table
@@ -64,11 +64,17 @@ def keep(
     if report is None:
         return None
     rows = rows or open_table(file, encoding=described.encoding).rows
-    description = json.dumps(asdict(_with_evidence(described, rows, job_type=job_type, tenant=tenant))).encode()
+    description = _stored(_with_evidence(described, rows, job_type=job_type, tenant=tenant))
     for number, part in enumerate((description, *parts_of(file))):
         sealed = seal(part, report=report, number=number)
         call("SELECT fencewatch.keep_report_part(%s, %s, %b)", [report, number, sealed])
     return UUID(str(report))
+
+
+def _stored(described: Described) -> bytes:
+    # During a rolling upgrade, a dashboard of the previous release cannot open a description that has `learned`.
+    fields = {name: value for name, value in asdict(described).items() if value or name != "learned"}
+    return json.dumps(fields).encode()
 
 
 def _with_evidence(described: Described, rows: Iterable[Row], *, job_type: str, tenant: bytes | None) -> Described:
@@ -144,7 +150,8 @@ def compare(
     tenant = None if found.tenant_digest is None else bytes(found.tenant_digest)
     lines = with_known_keys(lines, job_type=found.job_type, tenant=tenant)
     hits = hits_among_payments(lines, job_type=found.job_type, tenant=tenant)
-    if (sign := sign_of_payments(lines, hits, described, columns)) != lines.sign:
+    sign = sign_of_payments(lines, hits, described, columns, job_type=found.job_type, tenant=tenant)
+    if sign != lines.sign:
         lines = replace(lines, sign=sign)
     since, until = corrected_period(covers or lines.covers, lines, hits) or (None, None)
     basis = {

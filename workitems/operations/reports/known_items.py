@@ -1,6 +1,6 @@
 """Calibration of an uploaded provider report against the work items that it mentions.
 
-It infers the column of ids, whether payments are positive or negative, and how far the report's clock differs.
+It infers the column of ids, and how far the report's clock differs.
 """
 
 import datetime
@@ -11,16 +11,14 @@ from dataclasses import replace
 from itertools import islice
 from typing import NamedTuple
 
-from fencewatch.workitems.operations.reports import camt_file, camt_types
-from fencewatch.workitems.operations.reports.amounts import MINUS, PLUS, ZERO
+from fencewatch.workitems.operations.reports.amounts import MINUS, PLUS
 from fencewatch.workitems.operations.reports.calls import rows_of
-from fencewatch.workitems.operations.reports.columns import SIGNS, Columns, guessed, hash_of_value, lines_of
+from fencewatch.workitems.operations.reports.columns import guessed, lines_of
 from fencewatch.workitems.operations.reports.keys import hash_of_key, literal_hashes
 from fencewatch.workitems.operations.reports.lines import Covered, Lines
 from fencewatch.workitems.operations.reports.provider_file import Described
 from fencewatch.workitems.operations.reports.table import Row
 from fencewatch.workitems.operations.reports.timestamps import DAY, in_time
-from fencewatch.workitems.operations.reports.words import is_booked
 
 SAMPLE_LINES = 20_000
 
@@ -70,46 +68,6 @@ def hits_among(lines: Lines, places: Sequence[int], *, job_type: str, tenant: by
 def hits_among_payments(lines: Lines, *, job_type: str, tenant: bytes | None) -> list[Hit]:
     """Match a sample of a report's successful payments to items. Ids listed as both debit and credit are skipped."""
     return hits_among(lines, _payments(lines), job_type=job_type, tenant=tenant)
-
-
-def sign_of_payments(lines: Lines, hits: Sequence[Hit], described: Described, columns: Columns) -> int:
-    """Return the sign, PLUS or MINUS, that a report gives to payments. The sign tells payments from refunds.
-
-    The lines of succeeded items vote. Without a majority, the result is the user's choice, or else what the file itself
-    settles. ZERO means that the sign is unknown, or that vote and user disagree, so the report proves no verdict.
-    """
-    chosen = SIGNS.get(columns.sign, ZERO)
-    if voted := _majority(lines, [hit for hit in hits if hit.has_succeeded]):
-        return voted if chosen in (ZERO, voted) else ZERO
-    if chosen:
-        return chosen
-    if _has_only_marked_payments(described, columns):
-        return _majority(lines, hits)
-    return ZERO if _has_directions(lines, described, columns) else PLUS
-
-
-def _majority(lines: Lines, hits: Sequence[Hit]) -> int:
-    votes = Counter(lines.signs[hit.place] for hit in hits)
-    return ZERO if votes[PLUS] == votes[MINUS] else PLUS if votes[PLUS] > votes[MINUS] else MINUS
-
-
-def _has_only_marked_payments(described: Described, columns: Columns) -> bool:
-    """Return whether only those lines count as payments that a camt statement itself gives that type."""
-    payments = {value for value, kind in columns.kinds.items() if kind == "payment"}
-    is_typed = described.is_camt and columns.kind == camt_file.TYPE_COLUMN
-    return is_typed and payments <= {hash_of_value(camt_types.PAYMENT)}
-
-
-def _has_directions(lines: Lines, described: Described, columns: Columns) -> bool:
-    """Return whether a report may list an account's movements, where a credit can be a payout that came back.
-
-    The other kind of report lists operations, each with its outcome and an amount that has no direction.
-    """
-    if columns.side is not None or MINUS in lines.signs:
-        return True
-    if columns.status is None:
-        return columns.amount is not None
-    return any(map(is_booked, described.values[columns.status] or ()))
 
 
 def corrected_period(covers: Covered | None, lines: Lines, hits: Sequence[Hit]) -> Covered | None:

@@ -71,7 +71,7 @@ class Lines:
         counts = (key and says not in ("negative", "fee") for key, says in zip(self.keys, self.says, strict=True))
         if not (known := sorted(filter(math.isfinite, compress(self.times, counts)))):
             return None
-        first, last = _without_strays(known)
+        first, last = without_strays(known)
         since = first + self.moments[4 * self.times.index(first) + 3]
         until = last - self.moments[4 * self.times.index(last) + 2]
         # A future time must be another kind of date, such as a due date, and says nothing about the period.
@@ -103,7 +103,7 @@ def _says(meaning: str, sign: int, *, of_payments: int) -> str:
     return {ZERO: "neither", NO_AMOUNT: "not_known"}.get(sign, meaning) if meaning == "happened" else meaning
 
 
-def _without_strays(times: Sequence[float]) -> tuple[float, float]:
+def without_strays(times: Sequence[float]) -> tuple[float, float]:
     """Return the first and last of these sorted times, excluding outliers."""
     times = times[1:-1] if len(times) >= MANY_LINES else times  # ignore both extremes
     # Start with the shortest range that holds half of the times. Then extend it across gaps of at most a day, or of
