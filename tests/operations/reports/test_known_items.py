@@ -378,6 +378,12 @@ def test_a_debit_without_a_code_may_be_a_direct_debit_that_came_back(world):
     assert [world.finding(file, sign=sign, **declared) for sign in ("minus", "plus")] == ["happened", "negative"]
 
 
+def test_a_debit_on_the_day_of_its_item_is_too_early_to_be_a_return(world):
+    assert world.finding(statement(booking(world.lost, direction="CRDT"))) == "no_meaning"
+    assert world.finding(statement(booking(world.lost), booking(world.keys["second"], 48))) == "no_meaning"
+    assert world.finding(statement(booking(world.lost))) == "happened"
+
+
 def test_debits_without_a_code_are_learned_but_not_those_whose_text_names_a_fee(world):
     assert world.finding(statement(*world.each(booking), booking(world.lost))) == "happened"
     fee = entry(transaction(world.lost, "<RmtInf><Ustrd>Fee for a return</Ustrd></RmtInf>"), day="2026-01-01")

@@ -44,6 +44,18 @@ def is_in_time(lines: Lines, hit: Hit) -> bool:
     return hit.first_at.timestamp() - DAY <= at + after and max(at - before, at - at % DAY) <= latest
 
 
+def are_own_debits(lines: Lines, hits: Sequence[Hit], described: Described) -> bool:
+    """Return whether a bank statement has only debits for the items, each on its item's day.
+
+    A debit that returns something undoes a direct debit, and none is collected on the day of its order.
+    """
+    return (
+        described.is_camt
+        and bool(hits)
+        and all(lines.signs[hit.place] == MINUS and is_in_time(lines, hit) for hit in hits)
+    )
+
+
 def name_most_items(
     lines: Lines, witnesses: Sequence[Hit], hits: Sequence[Hit], *, job_type: str, tenant: bytes | None
 ) -> bool:

@@ -8,6 +8,7 @@ from fencewatch.workitems.operations.reports.amounts import MINUS, PLUS, ZERO
 from fencewatch.workitems.operations.reports.columns import SIGNS, Columns, hash_of_value
 from fencewatch.workitems.operations.reports.evidence import (
     FEWEST_MOVEMENTS,
+    are_own_debits,
     is_in_time,
     lists_movements,
     name_most_items,
@@ -30,6 +31,8 @@ def sign_of_payments(
         return chosen if usual in (ZERO, chosen) else ZERO
     if _has_only_marked_payments(described, columns):
         return usual or _majority(lines, hits)
+    if are_own_debits(lines, hits, described):
+        return MINUS
     if not lists_movements(lines, described, columns):
         return PLUS
     witnesses = [hit for hit in succeeded if lines.signs[hit.place] == usual and is_in_time(lines, hit)]

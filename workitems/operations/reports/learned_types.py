@@ -8,6 +8,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
+from fencewatch.workitems.operations.reports import camt_types
 from fencewatch.workitems.operations.reports.columns import (
     OBJECT,
     REFUND,
@@ -20,6 +21,7 @@ from fencewatch.workitems.operations.reports.columns import (
 )
 from fencewatch.workitems.operations.reports.evidence import (
     FEWEST_MOVEMENTS,
+    are_own_debits,
     is_in_time,
     lists_movements,
     name_most_items,
@@ -44,6 +46,9 @@ def learned_types(
     hits = hits_among(lines, places, job_type=job_type, tenant=tenant)
     if _are_own_refunds(lines, hits, described, columns):
         return {OBJECT: [hash_of_value(REFUND)]}
+    is_uncoded = {rows[hit.place][1][columns.kind] for hit in hits} == {camt_types.NO_CODE}
+    if is_uncoded and are_own_debits(lines, hits, described):
+        return {described.headings[columns.kind]: [hash_of_value(camt_types.NO_CODE)]}
     lines = _in_likelier_date_order(lines, hits)
     lines_with = Counter(lines.keys[place] for place in places)
     succeeded = [hit for hit in hits if hit.has_succeeded]
