@@ -6,7 +6,7 @@ from fencewatch.workitems.migrating import AddColumn
 
 
 class Migration(migrations.Migration):
-    """What a preset needs to look a reference up: the operation that was called, a path and an account."""
+    """A JSON column for the request, first status and account headers of the call behind a provider reference."""
 
     atomic = False
     dependencies: ClassVar = [("workitems", "0029_mirror")]

@@ -6,7 +6,7 @@ from fencewatch.workitems.migrating import AddColumn, AddIndex
 
 
 class Migration(migrations.Migration):
-    """What lets a webhook and a worker agree on who finishes an item, and the notifier find contradictions."""
+    """A column for the fence under which a job continued after its API call, and an index on contradiction entries."""
 
     atomic = False
     dependencies: ClassVar = [("workitems", "0030_provider_call")]

@@ -1,4 +1,4 @@
-"""What the items that a report mentions say about its keys, types and signs, and what stays unknown without them."""
+"""A report's key column, line types and sign are inferred from matched items; without evidence there is no verdict."""
 
 import datetime
 import hashlib

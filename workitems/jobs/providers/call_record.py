@@ -16,7 +16,7 @@ OF_OWN_LOOKUP = "fencewatch.own_lookup"
 
 @dataclass(frozen=True, kw_only=True, slots=True)
 class CallRecord:
-    """What a call asked for, and what it was told. It holds facts, so a later release may judge them by a newer table."""
+    """The request, first status and account headers of one API call. It stores no verdict, so the table may change."""
 
     request: str | None  # as in the preset's table, such as "POST /v1/invoices/{id}/pay"; None: it is not in there
     status: str  # in the call's own reply; outside the table, the kind of its outcome

@@ -1,4 +1,4 @@
-"""What a job gets from its classified API call: the response, or an exception."""
+"""Conversion of an API call's classified response into the job's return value, or into Terminal or InDoubt."""
 
 import httpx
 
