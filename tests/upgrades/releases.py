@@ -29,6 +29,7 @@ SCHEMAS = {
     11: FORMATS[3],
     12: "96f07bc2",
     13: "bdec5c34",
+    14: "d8068a29",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {
