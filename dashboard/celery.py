@@ -152,7 +152,7 @@ def start_timer(**_: Any) -> None:
 def start_process(**_: Any) -> None:
     """Start the trace export and the watchdog, which interrupts overdue handlers, in a process of Celery's pool."""
     # The watchdog can interrupt a handler only if Celery's pool consists of processes.
-    from fencewatch.workitems.jobs import cycle
+    from fencewatch.workitems.jobs.runtime import cycle
     from fencewatch.workitems.jobs.watchdog import watchdog
     from fencewatch.workitems.telemetry import export as trace_export
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from textwrap import dedent
 from typing import Any
 
-from fencewatch.workitems.jobs import aliases
+from fencewatch.workitems.jobs.runtime import aliases
 from fencewatch.workitems.protocol.lease import Claim
 from fencewatch.workitems.worker import attempt
 

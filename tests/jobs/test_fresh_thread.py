@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from fencewatch.workitems.jobs import fresh_thread, open_files
+from fencewatch.workitems.jobs.runtime import fresh_thread, open_files
 
 
 @pytest.fixture

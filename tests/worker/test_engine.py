@@ -14,6 +14,7 @@ from django.db import connections
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.jobs import Answer, AsyncWork, JobType, Target, Work, happened
+from fencewatch.workitems.jobs.runtime.own_statements import OwnStatements
 from fencewatch.workitems.jobs.stores import store
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.worker.batch_writer import BatchWriter
@@ -352,15 +353,6 @@ def test_an_enqueue_wakes_the_living_worker_among_many_that_died_asleep(tenants,
         assert living.was_notified()
 
 
-def test_the_first_claim_is_small_so_that_jobs_start_early(tenants, superuser, monkeypatch):
-    monkeypatch.setattr("fencewatch.workitems.worker.lane.FIRST_BATCH", 2)
-    fill(tenants[0], job := define_and_sync(Target.C))
-    engine = Engine([job], concurrency=2 * MANY, worker="host/1/a", overdue=lambda: None)
-    engine.run(seconds=60, stop=lambda: False, until_idle=True)
-    sizes = superuser.execute("SELECT count(*) FROM work_event WHERE verb = 'claim' GROUP BY xid ORDER BY xid")
-    assert sizes.fetchall() == [(2,), (MANY - 2,)]
-
-
 def test_async_jobs_that_start_together_share_one_begin(tenants, superuser, monkeypatch):
     async def handler(work):
         async with work.effect():
@@ -380,7 +372,7 @@ def test_async_jobs_that_start_together_share_one_begin(tenants, superuser, monk
 def test_a_burst_that_never_ends_delays_only_one_statement(tenants):
     fill(tenants[0], job := define_and_sync(Target.C), 1)
     (claim,) = protocol.claim(job_type=job.name, worker="w")
-    writer = BatchWriter(using="worker")
+    writer = BatchWriter(OwnStatements("worker"))
     writer.burst_is_over.clear()  # as by an event loop that a handler then blocks
     assert writer.send(Write(Verb.COMPLETE, claim, "done")) == "succeeded"
     assert writer.burst_is_over.is_set()
@@ -395,7 +387,7 @@ def test_the_clerk_answers_each_of_many_writes(tenants: tuple[str, str], superus
         "UPDATE work_item SET lease_expires_at = clock_timestamp() - interval '1 second' WHERE operation_id = 'op-3'"
     )
     protocol.claim(job_type=job.name, worker="other")
-    writer, answers = BatchWriter(using="worker"), {}
+    writer, answers = BatchWriter(own := OwnStatements("worker")), {}
     with superuser.transaction():
         locked = {f"op-{number}" for number in range(4, MANY)}
         superuser.execute("SELECT FROM work_item WHERE operation_id = ANY (%s) FOR UPDATE", [list(locked)])
@@ -404,6 +396,7 @@ def test_the_clerk_answers_each_of_many_writes(tenants: tuple[str, str], superus
         wait_until(lambda: len(answers) == MANY - len(locked), what="all but the locked ones have answers")
         assert not locked & answers.keys()
     writer.close()
+    own.close()
     assert isinstance(answers.pop("op-3"), OwnershipLost)
     assert set(answers.values()) == {"claimed"}
 
@@ -415,7 +408,7 @@ def test_many_writes_that_found_their_items_locked_are_retried_together(
     fill(tenants[0], job, 40)
     claims = protocol.claim(job_type=job.name, worker="w", limit=40)
     lost = claims[20] = claims[20]._replace(fence=1)
-    writer, answers, is_asked = BatchWriter(using="worker"), {}, threading.Event()
+    writer, answers, is_asked = BatchWriter(own := OwnStatements("worker")), {}, threading.Event()
 
     def hold_up(_: object) -> None:
         is_asked.wait(30)
@@ -430,6 +423,7 @@ def test_many_writes_that_found_their_items_locked_are_retried_together(
         waits = "SELECT FROM pg_locks l WHERE NOT l.granted AND pg_backend_pid() = ANY (pg_blocking_pids(l.pid))"
         wait_until(lambda: superuser.execute(waits).fetchone() is not None, what="a write waits for its row")
     writer.close()
+    own.close()
     assert isinstance(answers.pop(lost.operation_id), OwnershipLost)
     assert list(answers.values()) == ["claimed"] * 38
     (commits,) = superuser.execute("SELECT count(DISTINCT xid) FROM work_event WHERE verb = 'begin'").fetchone()
@@ -443,11 +437,12 @@ def test_an_outcome_is_written_although_the_row_changed_while_it_waited(
     job = define_and_sync(Target.C)
     enqueue(tenants[0], job=job)
     (claim,) = protocol.claim(job_type=job.name, worker="w")
-    writer, answers = BatchWriter(using="worker"), []
+    writer, answers = BatchWriter(own := OwnStatements("worker")), []
     with superuser.transaction():
         superuser.execute("UPDATE work_item SET progress = 5")
         writer.ask(Write(Verb.COMPLETE, claim, "done"), answers.append)
         waits = "SELECT FROM pg_locks l WHERE NOT l.granted AND pg_backend_pid() = ANY (pg_blocking_pids(l.pid))"
         wait_until(lambda: superuser.execute(waits).fetchone() is not None, what="the outcome waits for the row")
     writer.close()
+    own.close()
     assert answers == ["succeeded"]

@@ -1,6 +1,5 @@
 """Workers serve tenants in turn, and higher priorities first, without starving anybody."""
 
-import time
 from collections import Counter
 from dataclasses import replace
 from datetime import timedelta
@@ -16,7 +15,6 @@ from fencewatch.workitems.jobs import Target, job_type_table
 from fencewatch.workitems.protocol import lease
 from fencewatch.workitems.worker import backlog, engine, limited_backlog
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor
-from fencewatch.workitems.worker.lane import Lane
 from fencewatch.workitems.worker.runner import work_until_idle
 from tests.factories.items import guard_off
 from tests.factories.jobs import define_and_sync, enqueue
@@ -98,20 +96,6 @@ def test_the_lowest_of_three_priorities_is_not_starved_by_the_middle_one(queue, 
     queue.add(tenants[0], "middle", 5, job=jobs[1])
     queue.add(tenants[0], "high", 25, priority=5)
     assert Counter(queue.run()[:20]) == {"high": 18, "middle": 1, "low": 1}
-
-
-def test_a_slot_that_becomes_free_while_the_worker_chooses_goes_to_the_higher_priority(queue, tenants, monkeypatch):
-    limit = Lane.limit
-
-    def descheduled(lane, free):
-        if not free:
-            time.sleep(0.02)  # as on a busy machine: the running job ends before the next job type is considered
-        return limit(lane, free)
-
-    monkeypatch.setattr(Lane, "limit", descheduled)
-    queue.add(tenants[0], "low", 2, job="billing.other")
-    queue.add(tenants[0], "high", 6, priority=5)
-    assert queue.run() == ["high"] * 6 + ["low"] * 2
 
 
 def test_priority_gives_no_advantage_over_another_tenant(queue, tenants):

@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 from django.db import connections, transaction
 
-from fencewatch.workitems.jobs import AsyncWork, Target, Work, cycle
+from fencewatch.workitems.jobs import AsyncWork, Target, Work
 from fencewatch.workitems.jobs.producer import present_tenant
+from fencewatch.workitems.jobs.runtime import cycle
 from fencewatch.workitems.jobs.stores import payload_store
 from fencewatch.workitems.jobs.watchdog import Watchdog
 from fencewatch.workitems.protocol import claim

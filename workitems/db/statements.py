@@ -1,8 +1,9 @@
 """The SQL runner, which executes statements on a Django connection and loads named statements from .sql files."""
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
+from contextvars import ContextVar
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -20,20 +21,30 @@ _UNREPLICATED = "01000"  # "canceling wait for synchronous replication": committ
 
 type Parameters = Sequence[Any] | Mapping[str, Any] | None
 
+elsewhere: ContextVar[Callable[[Callable[[], Any], str], Any] | None] = ContextVar("elsewhere", default=None)
+"""A function that runs a statement, given its alias, in place of a thread that would have to connect for it."""
+
 
 def execute(sql: str, parameters: Parameters = None, *, using: str) -> int:
     """Execute a statement on the connection with the alias `using`, and return the number of affected rows."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(sql, parameters)
-        return int(cursor.rowcount)
+    return _run(sql, parameters, using, lambda cursor: int(cursor.rowcount))
 
 
 def fetch_all(sql: str, parameters: Parameters = None, *, using: str) -> list[tuple[Any, ...]]:
     """Execute a query and return its rows."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(sql, parameters)
-        rows: list[tuple[Any, ...]] = cursor.fetchall()
-        return rows
+    rows: list[tuple[Any, ...]] = _run(sql, parameters, using, lambda cursor: cursor.fetchall())
+    return rows
+
+
+def _run[T](sql: str, parameters: Parameters, using: str, read: Callable[[Any], T]) -> T:
+    def statement() -> T:
+        with connections[using].cursor() as cursor:
+            cursor.execute(sql, parameters)
+            return read(cursor)
+
+    if (run := elsewhere.get()) is not None and connections[using].connection is None:
+        return run(statement, using)  # type: ignore[no-any-return]
+    return statement()
 
 
 def fetch_row(sql: str, parameters: Parameters = None, *, using: str) -> Any:

@@ -11,9 +11,9 @@ from types import TracebackType
 from typing import Any, Self
 
 from fencewatch.workitems.errors import OwnershipLost
-from fencewatch.workitems.jobs import cycle
 from fencewatch.workitems.jobs.api_call import BaseWork
-from fencewatch.workitems.jobs.job_thread import SharedThreads
+from fencewatch.workitems.jobs.runtime import cycle
+from fencewatch.workitems.jobs.runtime.sync_calls import FreshThreads
 from fencewatch.workitems.jobs.work import Work, meaning_of
 from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State
@@ -127,7 +127,7 @@ def event_loop() -> asyncio.AbstractEventLoop:
         if pid not in _loops:
             _loops.clear()  # a loop inherited through fork is not running
             _loops[pid] = asyncio.new_event_loop()
-            _loops[pid].set_default_executor(SharedThreads(thread_name_prefix="asyncio"))
+            _loops[pid].set_default_executor(FreshThreads(thread_name_prefix="asyncio"))
             Thread(target=_run_for_ever, args=(_loops[pid],), name="handlers", daemon=True).start()
         return _loops[pid]
 

@@ -14,8 +14,8 @@ from django.db import connections
 
 from fencewatch.workitems.identifiers import check_operation_id, content_reference, own_reference
 from fencewatch.workitems.jobs import routes
+from fencewatch.workitems.jobs.runtime.threads import Threads
 from fencewatch.workitems.jobs.stores import PostgresPayloads, digest_of, payload_store
-from fencewatch.workitems.jobs.threads import Threads
 from fencewatch.workitems.protocol.enqueue import Answer, NewItem, check_item, enqueue_many, enqueue_with_bodies
 
 STEP_ITEMS = 1_000
@@ -89,19 +89,18 @@ def _answered(steps: Iterator[list[NewWork]], *, using: str) -> Iterator[tuple[l
         yield from ((step, _enqueue(step, using=using)) for step in chain(first, steps))
         return
 
-    def run(task: tuple[list[NewWork], Future[list[Answer]], Context]) -> None:
-        step, answers, context = task
+    def run(step: list[NewWork], answers: Future[list[Answer]], context: Context) -> None:
         try:
             answers.set_result(context.run(_enqueue, step, using=using))
         except BaseException as error:  # noqa: BLE001 - the future re-raises it in the caller
             answers.set_exception(error)
 
     asked: deque[tuple[list[NewWork], Future[list[Answer]]]] = deque()
-    threads = Threads(slots=CONCURRENCY, run=run)
+    threads = Threads(CONCURRENCY)
     try:
         for step in chain(first, steps):
             asked.append((step, Future()))
-            threads.add([(*asked[-1], copy_context())])  # the context carries the caller's trace
+            threads.submit(partial(run, *asked[-1], copy_context()))  # the context carries the caller's trace
             if len(asked) > CONCURRENCY:
                 done, answers = asked.popleft()
                 yield done, answers.result()

@@ -23,6 +23,7 @@ from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.payloads import NotUnderstood
 from fencewatch.workitems.jobs.references import References
 from fencewatch.workitems.jobs.repeats import with_defaults
+from fencewatch.workitems.jobs.runtime.run import Run, Stage
 from fencewatch.workitems.jobs.schedule import time_of
 from fencewatch.workitems.jobs.stores import PayloadStore
 from fencewatch.workitems.protocol import Claim, Verb, Write
@@ -69,7 +70,8 @@ class Work(BaseWork):
         self.claim = claim
         self.job = job
         self.using = using
-        self.slot = 0  # the run's number in its worker; zero: not started
+        self.run: Run | None = None  # while the item has a slot in an engine
+        self.stage = Stage.WAITING
         self.has_started = False
         self.has_begun = False
         self.is_lost = False

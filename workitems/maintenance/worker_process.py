@@ -10,16 +10,16 @@ from django.db import connections
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.runtime import own_statements
 from fencewatch.workitems.maintenance.leader_election import LeaderElection
 from fencewatch.workitems.maintenance.periodic_tasks import PeriodicTask, tasks_of
 from fencewatch.workitems.maintenance.scheduler import Scheduler
-from fencewatch.workitems.worker.budget import ALWAYS, OWN
 from fencewatch.workitems.worker.engine import Engine
 from fencewatch.workitems.worker.periodic_jobs import Timer
 from fencewatch.workitems.worker.presence import Presence
 from fencewatch.workitems.worker.runner import end_rescuers, start_rescuer, worker_name
 
-OBJECTS_PER_SLOT = 50  # that the garbage collector tracks, for a running job and the items claimed ahead
+ALWAYS = 4  # connections: one for claims, two of the batch writer, one for the leader election
 
 
 def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[str], None]) -> None:
@@ -62,8 +62,6 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
 
     gc.collect(1)  # a full collection would find little more, and delay the first claim by a tenth of a second
     gc.freeze()  # later collections skip everything loaded so far
-    # Items rarely form cycles, so the objects of those that come and go must not start a collection.
-    gc.set_threshold(50_000 + OBJECTS_PER_SLOT * concurrency)
     engine.run(seconds=float("inf"), stop=stop, until_idle=False)
     scheduler.stop()
     end_rescuers()
@@ -71,7 +69,7 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
 
 def connections_of_worker(places: int) -> int:
     """Return the most connections to its database that a worker needs, if `places` of its jobs use that at once."""
-    return ALWAYS + OWN + places
+    return ALWAYS + own_statements.CONNECTIONS + places
 
 
 def connections_of_leader() -> int:

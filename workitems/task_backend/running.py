@@ -13,9 +13,10 @@ from django.db import DatabaseError, InterfaceError
 
 from fencewatch.workitems.errors import FencewatchError, OwnershipLost, Terminal
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs import cycle, lazy_results
+from fencewatch.workitems.jobs import lazy_results
 from fencewatch.workitems.jobs.async_work import AsyncWork
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, NotUnderstood
+from fencewatch.workitems.jobs.runtime import cycle
 from fencewatch.workitems.jobs.work import PayloadRefused, Work, kind_of
 from fencewatch.workitems.protocol import Verb
 from fencewatch.workitems.states import QuarantineReason

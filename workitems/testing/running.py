@@ -15,13 +15,13 @@ from psycopg.pq import TransactionStatus
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import InDoubt, OwnershipLost
-from fencewatch.workitems.jobs import aliases, async_work
+from fencewatch.workitems.jobs import async_work
 from fencewatch.workitems.jobs.async_work import AsyncWork
-from fencewatch.workitems.jobs.cycle import apply_script_name
-from fencewatch.workitems.jobs.job_connections import in_empty_context
 from fencewatch.workitems.jobs.payloads import canonical
 from fencewatch.workitems.jobs.producer import tenant_is
 from fencewatch.workitems.jobs.raised import Aborted, ordinary
+from fencewatch.workitems.jobs.runtime import aliases
+from fencewatch.workitems.jobs.runtime.cycle import apply_script_name, in_empty_context
 from fencewatch.workitems.jobs.work import Work, kind_of
 from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State, Target

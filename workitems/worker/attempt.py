@@ -3,6 +3,7 @@
 import logging
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Generator, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import psycopg
@@ -11,12 +12,14 @@ from psycopg.pq import TransactionStatus
 
 from fencewatch.workitems.errors import InDoubt, InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs import async_work, children, cycle, fresh_thread, handler_errors, pauses
+from fencewatch.workitems.jobs import async_work, handler_errors, pauses
 from fencewatch.workitems.jobs.api_call import ApiCall
-from fencewatch.workitems.jobs.job_connections import in_empty_context
 from fencewatch.workitems.jobs.payloads import NotUnderstood
 from fencewatch.workitems.jobs.raised import ordinary, unwrapped
 from fencewatch.workitems.jobs.reconcile import ask, clearance_holds, earlier_effect_possible, may_send_again
+from fencewatch.workitems.jobs.runtime import children, cycle, fresh_thread, job_connections
+from fencewatch.workitems.jobs.runtime.cycle import in_empty_context
+from fencewatch.workitems.jobs.runtime.needs import need_of
 from fencewatch.workitems.jobs.stores import StoreUnreachable
 from fencewatch.workitems.jobs.targets.celery_task import BrokerAway
 from fencewatch.workitems.jobs.targets.same_database import run_and_complete
@@ -26,11 +29,12 @@ from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import Target, Verdict
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker import failures, late_reports, other_release, provider_steps
-from fencewatch.workitems.worker.budget import NoPlace, Run, budget
 from fencewatch.workitems.worker.final_write import ClaimOutcome as ClaimOutcome
-from fencewatch.workitems.worker.final_write import write
+from fencewatch.workitems.worker.final_write import LastWrites, write
 
 log = logging.getLogger(__name__)
+
+type End = Callable[[Work, Write], ClaimOutcome]
 
 
 def carry_out(work: Work) -> ClaimOutcome:
@@ -47,9 +51,18 @@ def carry_out_in_worker(work: Work) -> ClaimOutcome:
     return in_empty_context(_attempt, work, _run_in_worker)
 
 
-def _run_in_worker(work: Work) -> ClaimOutcome:
+def carry_out_in_engine(work: Work, last_writes: LastWrites) -> ClaimOutcome:
+    """Do what `carry_out_in_worker` does, but leave a plain success to `last_writes`, which then ends the claim."""
+
+    def end(work: Work, last: Write) -> ClaimOutcome:
+        return ClaimOutcome.COMPLETED if last_writes.take(work, last) else write(work, last)
+
+    return in_empty_context(_attempt, work, partial(_run_in_worker, end=end))
+
+
+def _run_in_worker(work: Work, end: End = write) -> ClaimOutcome:
     try:
-        return _run(work)
+        return _run(work, end)
     except Exception:  # from `settle` itself
         raise
     except BaseException as error:  # noqa: BLE001 - a worker handles its signals, so the job has raised this
@@ -57,6 +70,7 @@ def _run_in_worker(work: Work) -> ClaimOutcome:
 
 
 def _attempt(work: Work, run: Callable[[Work], ClaimOutcome]) -> ClaimOutcome:
+    cycle.begin_attempt(work.run)
     with traces.attempt(work):
         try:
             ended = watchdog.over(lambda: run(work), seconds_left=work.seconds_left, lease=work.claim.lease_seconds)
@@ -67,7 +81,7 @@ def _attempt(work: Work, run: Callable[[Work], ClaimOutcome]) -> ClaimOutcome:
         return ended
 
 
-def _run(work: Work) -> ClaimOutcome:
+def _run(work: Work, end: End = write) -> ClaimOutcome:
     try:
         if (ended := reconcile_first(work)) is not None:
             return ended
@@ -75,9 +89,8 @@ def _run(work: Work) -> ClaimOutcome:
         if work.job.target == Target.A:
             _in_transaction([work])
             return ClaimOutcome.COMPLETED
-        with Run((work,)):
-            returned = cycle.run(_start, work, only_waits=work.job.is_async)
-        return write(work, outcome(work, returned))
+        admit(work)
+        return end(work, outcome(work, cycle.run(_start, work, only_waits=work.job.is_async)))
     except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
         if isinstance(error, StoodStill) and work.job.target == Target.A and fresh_thread.is_any_abandoned():
             return ClaimOutcome.LEFT  # its transaction locks the item until this process exits
@@ -146,18 +159,23 @@ def _in_transaction(works: Sequence[Work]) -> list[Work]:
 
     def run_in_cycle() -> tuple[list[Work], str]:
         with cycle.around(*works):
-            budget.admit()
             return run_and_complete(works, run)
 
-    with Run(works):
-        held, code = cycle.apart(run_in_cycle, works)
+    cycle.begin_attempt(works[0].run)
+    admit(works[0])
+    held, code = cycle.apart(run_in_cycle, works)
     for work in held:
         traces.outcome(work, code)
     return held
 
 
+def admit(work: Work) -> None:
+    """Open the sessions that an item will need, if its engine has given it a connection. Raises: OwnershipLost."""
+    if work.run is not None and work.run.host.has_connection(work.run):
+        job_connections.reserve(work.run, need_of(work.job).aliases(work.using))
+
+
 def _start(work: Work) -> object:
-    budget.admit()
     work.start()
     return _call(work)
 
@@ -210,8 +228,6 @@ def settle(error: Exception, work: Work) -> ClaimOutcome:
     try:
         if isinstance(error, OwnershipLost):
             raise error
-        if isinstance(error, NoPlace):
-            return write(work, Write(Verb.RELEASE, work.claim, waiting=True))
         if work.observer is not None and work.has_started and not provider_steps.is_asked_to_wait(work):
             work.observer.raised(error)
         if isinstance(error, PayloadRefused):
@@ -298,8 +314,7 @@ def _run_to_the_end(work: Work) -> ClaimOutcome:
     """
     work.call = ApiCall(found=work.call.found, stamps=work.call.stamps)
     try:
-        with Run((work,)):
-            last = outcome(work, cycle.run(_call, work, only_waits=work.job.is_async))
+        last = outcome(work, cycle.run(_call, work, only_waits=work.job.is_async))
     except OwnershipLost:
         raise
     except Terminal as error:

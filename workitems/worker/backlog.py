@@ -8,8 +8,8 @@ from itertools import count
 from operator import attrgetter
 
 from fencewatch.workitems.protocol.lease import COUNTED, Claim, Partition
+from fencewatch.workitems.worker.scheduler import LOWER_EVERY
 
-LOWER_EVERY = 10  # while several priorities wait, one in this many places goes to a lower one
 TENANTS_AT_ONCE = 25  # in one claim, whose items then lie close together in the indexes
 _MANY = 2**31 - 1
 
@@ -20,7 +20,6 @@ class Backlog:
     """The partitions of one job type in which a worker has seen due items."""
 
     def __init__(self) -> None:
-        self.newcomers: set[Partition] = set()  # not claimed from yet, and behind no other items of their tenant
         self._tenants: dict[str, dict[int, Partition]] = {}  # by tenant and priority
         self._served: Counter[str] = Counter()  # for each tenant, when it was last preferred to others
         self._lead: dict[str, int] = {}  # for each tenant, the places by which its highest priority is ahead
@@ -49,19 +48,15 @@ class Backlog:
             if found.items >= COUNTED:
                 found.items = _MANY
             if (known := of_tenant.get(found.priority)) is None:
-                if all(priority < found.priority for priority in of_tenant):
-                    self.newcomers.add(found)
                 of_tenant[found.priority] = found
             elif found.head <= known.head:  # the poll has seen all of its items
                 known.head, known.items = found.head, found.items
             else:
                 known.items = min(known.items + found.items, _MANY)
 
-    def shares(self, places: int, *, of_newcomers: bool = False) -> Shares:
+    def shares(self, places: int) -> Shares:
         """Divide `places` equally among the tenants that are next in round-robin order."""
         tenants = self._tenants
-        if of_newcomers:
-            tenants = {one.tenant_id: {one.priority: one} for one in sorted(self.newcomers, key=attrgetter("priority"))}
         chosen = nsmallest(min(places, TENANTS_AT_ONCE), tenants, key=self._served.__getitem__)
         sizes = {tenant: sum(one.items for one in tenants[tenant].values()) for tenant in chosen}
         places_of: dict[str, int] = {}
@@ -106,7 +101,6 @@ class Backlog:
             self._count(partition, len(taken[partition.tenant_id, partition.priority]))
         emptied = []
         for (partition, share), mine in zip(shares.items(), taken.values(), strict=True):
-            self.newcomers.discard(partition)
             if mine:
                 partition.head = max(partition.head, mine[-1].available_at or partition.head)
             partition.items -= len(mine)

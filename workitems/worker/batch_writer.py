@@ -3,6 +3,7 @@
 Writes that arrive while a statement runs go into the next one, and each caller gets its own result after the commit.
 A statement also waits briefly for the rest of a burst of writes, if their caller has announced one.
 Writes that a running handler waits for, such as `begin` and heartbeats, use a separate connection from final outcomes.
+A batch skips locked items. Their writes are sent again on the connections for the worker's own statements.
 """
 
 from collections.abc import Callable
@@ -11,39 +12,43 @@ from functools import partial
 from queue import SimpleQueue
 from threading import Event, Lock, Thread
 
-from django.db import DatabaseError, InterfaceError, connections
+from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.statements import is_cut_off
-from fencewatch.workitems.jobs.job_connections import close_if_ended
+from fencewatch.workitems.jobs.runtime.job_connections import close_if_ended
+from fencewatch.workitems.jobs.runtime.own_statements import OwnStatements
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import State
-from fencewatch.workitems.worker.budget import BudgetedThreads
 
 type Reply = Callable[[State | Exception], None]
 type Batch = list[tuple[Write, Reply]]
 type Inbox = SimpleQueue[tuple[Write, Reply] | Future[None] | None]  # a future asks the thread to connect
 
 MAX_BATCH = 1_000  # writes in one commit
+FEW = 8  # so many locked items of a batch each wait by themselves
 GATHER_SECONDS = 0.05  # the longest wait for the rest of a burst of writes
-SINGLE_THREADS = 8
 _HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.EXTEND, Verb.REFER, Verb.PROCEED})
 # A quarantine adds a history entry in the same transaction, and the other two cannot skip locked rows.
 _SINGLE = frozenset({Verb.QUARANTINE, Verb.WITHDRAW, Verb.DEFER})
 
 
 class BatchWriter:
-    """A group of threads that send handlers' database writes in batches. `connects` makes them connect at once."""
+    """Two threads that send handlers' database writes in batches, and call `after_batch` after the replies.
 
-    def __init__(self, *, using: str, connects: bool = False) -> None:
+    `connects` makes them connect at once.
+    """
+
+    def __init__(
+        self, own: OwnStatements, *, connects: bool = False, after_batch: Callable[[], None] = lambda: None
+    ) -> None:
+        using, self._own, self._after_batch = own.using, own, after_batch
         self.burst_is_over = Event()  # a caller clears it while it queues many writes, which then share a statement
         self.burst_is_over.set()
         self._connections: dict[Inbox, BaseDatabaseWrapper] = {}
         self._urgent: Inbox = SimpleQueue()
         self._endings: Inbox = SimpleQueue()
-        # These writes go one by one, because each may wait for a row lock.
-        self._single = BudgetedThreads[Batch](slots=SINGLE_THREADS, run=partial(_write_waiting, using))
         self._threads = [
             Thread(target=self._write_many, args=(box, using), daemon=True) for box in (self._urgent, self._endings)
         ]
@@ -82,18 +87,17 @@ class BatchWriter:
     def ask(self, write: Write, reply: Reply) -> None:
         """Queue a write to an item and return. Another thread calls `reply` with the item's new state or an error."""
         if write.verb in _SINGLE or write.if_webhook:  # that condition rarely holds, so a batch would only come first
-            self._single.add([[(write, reply)]])
+            self._write_alone([(write, reply)])
         elif write.verb in _HANDLERS_WAIT:
             self._urgent.put((write, reply))
         else:
             self._endings.put((write, reply))
 
     def close(self) -> None:
-        """Send all queued writes to the database, and stop this batch writer's threads."""
+        """Send the queued batches, and stop the threads. Close the `OwnStatements` next, for the other writes."""
         for inbox, thread in zip((self._urgent, self._endings), self._threads, strict=True):
             inbox.put(None)
             thread.join()
-        self._single.close(waits=True)
 
     def _write_many(self, inbox: Inbox, using: str) -> None:
         while self._write_next(inbox, using):
@@ -108,6 +112,7 @@ class BatchWriter:
         asked += [inbox.get() for _ in range(min(inbox.qsize(), MAX_BATCH - 1))]  # this is the only consumer
         if batch := [one for one in asked if isinstance(one, tuple)]:
             self._write_batch(batch, using)
+            self._after_batch()
         others = [one for one in asked if not isinstance(one, tuple)] if len(batch) < len(asked) else []
         for connected in filter(None, others):
             self._connect(inbox, using, connected)
@@ -124,8 +129,26 @@ class BatchWriter:
 
     def _write_batch(self, batch: Batch, using: str) -> None:
         left, was_refused = _try_batch(batch, using)
-        if left:
-            self._single.add([[one] for one in left] if was_refused or len(left) <= SINGLE_THREADS else [left])
+        for part in [[one] for one in left] if was_refused or len(left) <= FEW else [left]:
+            self._write_alone(part)
+
+    def _write_alone(self, batch: Batch) -> None:
+        """Send the first write by itself, which may wait for a row lock, and then the others together again.
+
+        Many locked items usually have one cause: another worker's claim that overlapped with theirs.
+        """
+        (write, reply), *rest = batch
+
+        def go_on(answer: State | Exception) -> None:
+            reply(answer)
+            if rest and isinstance(answer, Exception):  # they may all be lost, which only single writes can tell
+                for one in rest:
+                    self._write_alone([one])
+            elif rest:
+                self._write_batch(rest, self._own.using)
+            self._after_batch()
+
+        self._own.submit(partial(protocol.write, write, using=self._own.using), go_on)
 
 
 def _try_batch(batch: Batch, using: str) -> tuple[Batch, bool]:
@@ -147,24 +170,3 @@ def _try_batch(batch: Batch, using: str) -> tuple[Batch, bool]:
         else:
             asked[1](state)
     return left, False
-
-
-def _write_waiting(using: str, batch: Batch) -> None:
-    """Send writes that may have to wait for a row lock.
-
-    Many locked items usually have one cause: another worker's claim that overlapped with theirs. So one write waits
-    for its lock, and the others are then tried together again.
-    """
-    was_refused = False
-    while batch:
-        (write, reply), *batch = batch
-        try:
-            close_if_ended(connections[using])
-            reply(protocol.write(write, using=using))
-        except Exception as error:  # noqa: BLE001 - it is passed to the caller
-            if isinstance(error, DatabaseError | InterfaceError):
-                connections[using].close()
-            reply(error)
-        else:
-            if batch and not was_refused:
-                batch, was_refused = _try_batch(batch, using)

@@ -12,8 +12,8 @@ from threading import get_ident
 from types import FrameType
 
 from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs.runtime.run import current_run
 from fencewatch.workitems.jobs.work import Work
-from fencewatch.workitems.worker.budget import current_run
 
 log = logging.getLogger(__name__)
 

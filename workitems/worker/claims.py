@@ -4,8 +4,8 @@ import copy
 import faulthandler
 import logging
 import time
-from collections import deque
-from collections.abc import Collection
+from collections import Counter, deque
+from collections.abc import Callable, Collection
 from functools import partial
 from threading import Lock, Thread
 
@@ -14,7 +14,8 @@ from django.db import DatabaseError, InterfaceError, connections
 from fencewatch.workitems.db.statements import is_cut_off
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs.threads import RETURNED
+from fencewatch.workitems.jobs.runtime import cycle, job_connections
+from fencewatch.workitems.jobs.runtime.run import Stage
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS, StoodStill
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Verb, Write
@@ -22,12 +23,8 @@ from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker.attempt import ClaimOutcome, settle
 from fencewatch.workitems.worker.batch_writer import BatchWriter
-from fencewatch.workitems.worker.budget import WAIT_SECONDS, budget
 from fencewatch.workitems.worker.event_loop import Loop
 from fencewatch.workitems.worker.final_write import write_late
-from fencewatch.workitems.worker.lane import Lane
-from fencewatch.workitems.worker.needs import need_of
-from fencewatch.workitems.worker.wakeup import Wakeup
 
 log = logging.getLogger(__name__)
 
@@ -37,28 +34,25 @@ _LEVELS = {ClaimOutcome.LOST: logging.WARNING, ClaimOutcome.LEFT: logging.WARNIN
 
 
 class Claims:
-    """The set of claims that this process holds. The main thread adds them, and handler threads end them."""
+    """The set of claims that this process holds. It calls `ended` once for each, and `hangs` when it gives one up."""
 
-    def __init__(self, *, writer: BatchWriter, wakeup: Wakeup) -> None:
+    def __init__(
+        self, *, writer: BatchWriter, ended: Callable[[Work, ClaimOutcome], None], hangs: Callable[[Work], None]
+    ) -> None:
         self.held: set[Work] = set()
-        self.lock = Lock()  # no claim is added or ended while a thread holds it
-        self.notify_at = -1  # wake the main thread when at most this many claims are held
+        self.counts: Counter[ClaimOutcome] = Counter()  # of those that have ended
         self.is_loop_dead = False  # the event loop is blocked, and is not expected to turn again
-        self._writer = writer
-        self._wakeup = wakeup
-        self._lane_of: dict[str, Lane] = {}
+        self._lock = Lock()
+        self._writer, self._ended, self._hangs = writer, ended, hangs
         self._late: set[Work] = set()  # claims whose lease had expired at the last check
         self._settling: dict[Work, float] = {}  # abandoned claims, and when they were abandoned
-        self._stuck: set[Work] = set()  # abandoned handlers that are still running
         self._unwritten: deque[Work] = deque(maxlen=10_000)  # claims whose outcome waits for the database to return
         self._write_at = 0.0
 
-    def add(self, lane: Lane, works: Collection[Work]) -> None:
-        """Start tracking newly claimed items. `lane` holds the worker's counters for their job type."""
-        with self.lock:
-            self._lane_of[lane.job.name] = lane
+    def add(self, works: Collection[Work]) -> None:
+        """Start tracking newly claimed items."""
+        with self._lock:
             self.held.update(works)
-            lane.held += len(works)
 
     def end(self, work: Work, ended: ClaimOutcome) -> None:
         """Stop tracking the claim `work`, and count how it `ended`. Later calls for the same claim are not counted."""
@@ -68,25 +62,13 @@ class Claims:
             log.log(_LEVELS.get(ended, logging.INFO), "%s %s under fence %d", item, ended, fence)
         if ended == ClaimOutcome.LEFT and _only_worker_knows(work):
             self._unwritten.append(work)
-        with self.lock:
-            self._stuck.discard(work)
+        with self._lock:
             self._settling.pop(work, None)
-            if work in self.held:
-                self.held.remove(work)
-                self._lane_of[work.job.name].count(ended)
-        if len(self.held) <= self.notify_at:
-            self.notify_at = -1
-            self._wakeup.notify()
-
-    @property
-    def stuck_slots(self) -> int:
-        """Return how many of the worker's concurrency slots are blocked by handlers that hang beyond their lease."""
-        return len({work.slot for work in tuple(self._stuck)})
-
-    @property
-    def stuck_places(self) -> int:
-        """Return how many places of the connection budget are blocked by handlers that hang beyond their lease."""
-        return len({work.slot for work in tuple(self._stuck) if need_of(work.job).is_expected})
+            if work not in self.held:
+                return
+            self.counts[ended] += 1
+            self.held.remove(work)
+        self._ended(work, ended)
 
     def watch(self, loop: Loop | None) -> None:
         """Cancel or abandon handlers whose lease has expired. Call this every half second."""
@@ -94,36 +76,24 @@ class Claims:
         for work, since in tuple(self._settling.items()):
             if now - since > GRACE_SECONDS:
                 self.end(work, ClaimOutcome.LEFT)
-        self._watch_waits(now)
         if self.is_loop_dead:
             self._leave_loop()
         # After the whole process was paused, every lease may have expired. Each handler gets one more check to notice.
         late = {work for work in tuple(self.held) if work.seconds_left() < -SPARE_SECONDS} - self._settling.keys()
         before, self._late = self._late, late
         for work in late & before:
-            if work.slot == 0:  # it never got a slot
-                self.give_back(work)
-            elif work.slot > 0 and work.job.is_async and loop is not None and work.seconds_left() > -GRACE_SECONDS:
+            is_in_grace = work.seconds_left() > -GRACE_SECONDS
+            if work.stage == Stage.RUNNING and work.job.is_async and loop is not None and is_in_grace:
                 loop.cancel(work)
-            elif work.slot > 0:
+            elif work.stage == Stage.RUNNING:
                 self._give_up(work)
-            elif work.seconds_left() < -GRACE_SECONDS:
+            elif work.stage == Stage.ENDING and not is_in_grace:
                 self.end(work, ClaimOutcome.LEFT)  # the final write is hanging
-
-    def _watch_waits(self, now: float) -> None:
-        """Return the items to the queue that have waited long for a connection. Another worker may have one."""
-        budget.watch()
-        is_hopeless = self.stuck_places >= budget.size
-        for work, since in budget.waiting.copy().items():
-            if work in self.held and (is_hopeless or (now - since > WAIT_SECONDS and not work.has_started)):
-                budget.dismiss([work])
-                if work.slot == 0:
-                    self.give_back(work)
 
     def _leave_loop(self) -> None:
         """End the claims of all async handlers. Only those that may have acted are left in doubt."""
         for work in tuple(self.held):
-            if not work.job.is_async or work.slot == RETURNED or work in self._settling:
+            if not work.job.is_async or work.stage == Stage.ENDING or work in self._settling:
                 continue
             if work.has_begun or (work.has_started and work.job.target == Target.D):
                 self._give_up(work, hangs=False)
@@ -144,29 +114,29 @@ class Claims:
                 log.error("the database refused the outcome of %s", show(work.claim.op_digest), exc_info=error)
             self._unwritten.popleft()
 
-    def give_back(self, work: Work) -> None:
-        """Put a claimed item whose handler has not started back in the queue."""
-        work.is_lost, work.slot = True, RETURNED
-        budget.dismiss([work])
-        self._writer.ask(Write(Verb.RELEASE, work.claim, waiting=True), partial(self._released, work))
+    def give_back(self, work: Work, *, is_miss: bool = False) -> None:
+        """Put a claimed item whose handler has not started back in the queue. `is_miss`: a database has refused it."""
+        if work.stage != Stage.ENDING:
+            work.is_lost, work.stage = True, Stage.ENDING
+            ended = ClaimOutcome.AWAY if is_miss else ClaimOutcome.RELEASED
+            self._writer.ask(Write(Verb.RELEASE, work.claim, waiting=True), partial(self._released, work, ended))
 
-    def _released(self, work: Work, answer: State | Exception) -> None:
+    def _released(self, work: Work, ended: ClaimOutcome, answer: State | Exception) -> None:
         if isinstance(answer, Exception):
-            self.end(work, ClaimOutcome.LOST if isinstance(answer, OwnershipLost) else ClaimOutcome.LEFT)
-        else:
-            self.end(work, ClaimOutcome.RELEASED)
+            ended = ClaimOutcome.LOST if isinstance(answer, OwnershipLost) else ClaimOutcome.LEFT
+        self.end(work, ended)
 
     def _give_up(self, work: Work, *, hangs: bool = True) -> None:
         """Stop waiting for a hung handler and treat it as timed out. Its thread runs on, but its writes are refused."""
         duplicate = copy.copy(work)
         work.is_lost = True
-        with self.lock:
+        with self._lock:
             if work not in self.held:
                 return  # it has just ended
             self.held.remove(work)
             self.held.add(duplicate)
             self._settling[duplicate] = time.monotonic()
-            self._stuck.add(work)
+        self._hangs(work)
         if hangs:
             log.error("the handler of %s does not return; it keeps its slot", show(work.claim.op_digest))
             faulthandler.dump_traceback(file=2)
@@ -177,9 +147,10 @@ class Claims:
         try:
             # At target A the transaction locks the item. The server times it out, and a later claim reruns the item.
             if work.job.target != Target.A:
-                with budget.thread():
-                    ended = settle(StoodStill(), work)
+                cycle.begin_attempt(work.run)
+                ended = settle(StoodStill(), work)
         finally:
+            job_connections.close_all()
             self.end(work, ended)
 
 

@@ -13,16 +13,15 @@ from functools import partial
 from threading import Event, Thread
 
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs import cycle
 from fencewatch.workitems.jobs.async_work import event_loop
-from fencewatch.workitems.jobs.threads import RETURNED
+from fencewatch.workitems.jobs.runtime import cycle
+from fencewatch.workitems.jobs.runtime.run import Stage
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.worker.batch_writer import BatchWriter
 from fencewatch.workitems.worker.blocked_loop import LoopWatch, place_in
-from fencewatch.workitems.worker.budget import budget
 from fencewatch.workitems.worker.claims import Claims
 
 log = logging.getLogger(__name__)
@@ -113,7 +112,7 @@ class Delays(Thread):
         thread = max(used, key=used.__getitem__, default=0)
         hogs = threads[thread][0] if used.get(thread, 0) >= cpu / 2 else ()
         for work in tuple(self._claims.held) if _HAS_THREAD_CLOCKS else ():
-            if work not in hogs and work not in budget.waiting and (hogs or not work.job.is_async):
+            if work not in hogs and _waits_since(work) is None and (hogs or not work.job.is_async):
                 self._owe(work, seconds)
         if hogs and hogs[0].job.name not in self._logged and (place := place_in(thread)):
             self._logged.add(hogs[0].job.name)
@@ -126,7 +125,8 @@ class Delays(Thread):
 
     def _settle(self, seconds: float) -> None:
         """Add up the delays of the last `seconds`, and extend the leases that need it."""
-        now, waiting, held = time.monotonic(), budget.waiting.copy(), self._claims.held
+        now, held = time.monotonic(), self._claims.held
+        waiting = {work: since for work in tuple(held) if (since := _waits_since(work)) is not None}
         for work, since in waiting.items():
             self._owe(work, min(seconds, now - since))
         if (blocked := self._blocked.total()) >= SHORTEST_SECONDS:
@@ -146,7 +146,7 @@ class Delays(Thread):
             self._owed[work] = min(self._owed.get(work, MARGIN_SECONDS) + seconds, most)
 
     def _extend(self, work: Work) -> None:
-        if work.is_lost or work.slot == RETURNED or work in self._extending:
+        if work.is_lost or work.stage == Stage.ENDING or work in self._extending:
             return
         now, left = time.monotonic(), work.seconds_left()
         seconds = min(left + self._owed[work], work.claim.lease_seconds)
@@ -163,3 +163,9 @@ class Delays(Thread):
         if not isinstance(answer, Exception):
             work.lasts_until(deadline)
         self._extending.discard(work)
+
+
+def _waits_since(work: Work) -> float | None:
+    """Return since when an item has been waiting for a connection, if it is."""
+    run = work.run
+    return None if run is None else run.waits_since

@@ -1,8 +1,10 @@
 """The write that records an item's outcome at the end of a claim, with retries after a broken connection."""
 
 import logging
+from collections.abc import Callable
 from contextlib import suppress
 from enum import StrEnum
+from functools import partial
 from time import sleep
 
 from django.db import DatabaseError, InterfaceError, OperationalError, connections
@@ -11,9 +13,11 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.db.statements import is_cut_off
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.jobs.runtime import cycle
+from fencewatch.workitems.jobs.runtime.run import Run, Stage
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Verb, Write, providers
-from fencewatch.workitems.states import PENDING
+from fencewatch.workitems.states import PENDING, State
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker import failures, late_reports
 
@@ -68,6 +72,47 @@ def write(work: Work, last: Write) -> ClaimOutcome:
             _apply_kept_success(work, last)
             return ends_as(last)
     return ClaimOutcome.LEFT
+
+
+class LastWrites:
+    """The sender of successes that no thread waits for, so that their slots and connections are free at once."""
+
+    def __init__(
+        self,
+        ask: Callable[[Write, Callable[[State | Exception], None]], None],
+        *,
+        ended: Callable[[Work, ClaimOutcome], None],
+        in_thread: Callable[[Work, Callable[[], object]], None],
+    ) -> None:
+        self._ask, self._ended, self._in_thread = ask, ended, in_thread
+
+    def take(self, work: Work, last: Write) -> bool:
+        """Queue `last` and return True if it is a plain success. The claim then ends when it is written."""
+        if work.is_lost or last.verb != Verb.COMPLETE or work.observer is not None:
+            return False
+        traces.outcome(work, last.outcome_code)
+        work.stage = Stage.ENDING
+        self._ask(last, partial(self._written, work, work.run, last))
+        return True
+
+    def _written(self, work: Work, run: Run | None, last: Write, answer: State | Exception) -> None:
+        if not isinstance(answer, Exception):
+            self._ended(work, ClaimOutcome.COMPLETED)
+            return
+        if isinstance(answer, OwnershipLost):
+            work.is_lost = True
+        else:
+            work.unwritten = last
+            log.warning("outcome of %s not written yet", show(work.claim.op_digest), exc_info=answer)
+        self._in_thread(work, partial(cycle.in_empty_context, self._write_again, work, run, last))
+
+    def _write_again(self, work: Work, run: Run | None, last: Write) -> None:
+        ended = ClaimOutcome.LEFT
+        try:
+            cycle.begin_attempt(run)
+            ended = write(work, last)
+        finally:
+            self._ended(work, ended)
 
 
 def _apply_kept_success(work: Work, last: Write) -> None:

@@ -7,7 +7,8 @@ from datetime import datetime
 
 from fencewatch.workitems.protocol import limits
 from fencewatch.workitems.protocol.lease import Claim, Partition
-from fencewatch.workitems.worker.backlog import LOWER_EVERY, Backlog, Shares
+from fencewatch.workitems.worker.backlog import Backlog, Shares
+from fencewatch.workitems.worker.scheduler import LOWER_EVERY
 
 CHECK_SECONDS = (0.01, 0.5)  # the shortest and longest pause between checks of all partitions that are held back
 CHECK_SHARE = 0.1  # of the time, at most, for those checks; the search for free keys takes as much again
@@ -63,7 +64,7 @@ class LimitedBacklog(Backlog):
         return max([*(priority for _, priority in keys), *map(max, self._tenants.values())], default=0)
 
     def exceeds(self, items: int) -> bool:
-        """Return False: a limited job type keeps no slot in reserve, because its limits decide how many it uses."""
+        """Return False, because only the admitted items are counted here."""
         return False
 
     def add(self, partitions: Iterable[Partition]) -> None:
@@ -86,9 +87,9 @@ class LimitedBacklog(Backlog):
             self._is_full = False
             self._unchecked.update(key for key in self._held_back if key[0] in freed)
 
-    def shares(self, places: int, *, of_newcomers: bool = False) -> Shares:
+    def shares(self, places: int) -> Shares:
         """Divide as many of the `places` as the limits admit among the partitions that are not full."""
-        return super().shares(self._check(min(places, limits.MOST_PER_CLAIM)), of_newcomers=of_newcomers)
+        return super().shares(self._check(min(places, limits.MOST_PER_CLAIM)))
 
     def _by_priority(self, tenant: str, partitions: list[Partition], places: int) -> Shares:
         """Divide a tenant's places. Its partitions were offered the same ones, so the first in the result wins."""
@@ -188,4 +189,3 @@ class LimitedBacklog(Backlog):
                 one.items = items
                 released.append(one)
         super().add(released)
-        self.newcomers.clear()  # nothing is prefetched that they could pass

@@ -24,8 +24,8 @@ from fencewatch.workitems.errors import JobTypesDiffer, OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import job_type_table, pauses
 from fencewatch.workitems.jobs.definition import JobType
-from fencewatch.workitems.jobs.job_connections import in_empty_context
 from fencewatch.workitems.jobs.reconcile import Answer, answer_of, cannot_tell
+from fencewatch.workitems.jobs.runtime.cycle import in_empty_context
 from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
 from fencewatch.workitems.jobs.watchdog import watchdog
 from fencewatch.workitems.jobs.work import Work

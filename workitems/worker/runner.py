@@ -13,8 +13,9 @@ from dataclasses import dataclass
 
 from fencewatch.compat.names import restore
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import fresh_thread, job_type_table
+from fencewatch.workitems.jobs import job_type_table
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.runtime import fresh_thread
 from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, payload_store
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Claim

@@ -11,11 +11,14 @@ class Wakeup:
     def __init__(self) -> None:
         self._sender, self._receiver = socket.socketpair()
         self._sender.setblocking(False)
+        self._is_pending = False
 
     def notify(self) -> None:
         """Wake the waiting thread, or make the next `wait` return at once."""
-        with suppress(OSError):  # a wakeup is already pending, or the socket is closed
-            self._sender.send(b"!")
+        if not self._is_pending:
+            self._is_pending = True
+            with suppress(OSError):  # the socket is closed
+                self._sender.send(b"!")
 
     def wait(self, seconds: float, *, or_readable: int | None = None) -> bool:
         """Block until `notify` is called, a file descriptor has input, or `seconds` have passed. True: it has input."""
@@ -26,6 +29,7 @@ class Wakeup:
         ready = {number for number, _ in poll.poll(max(seconds, 0) * 1_000)}
         if self._receiver.fileno() in ready:
             self._receiver.recv(4096)
+            self._is_pending = False
         return or_readable in ready
 
     def close(self) -> None:

@@ -19,9 +19,8 @@ from psycopg.pq import TransactionStatus
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import MAIN
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs import aliases, children
 from fencewatch.workitems.jobs.routes import shard_of
-from fencewatch.workitems.jobs.sessions import Session, wrapped
+from fencewatch.workitems.jobs.runtime import aliases, children
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS
 from fencewatch.workitems.jobs.work import BadHandler, Work
 from fencewatch.workitems.protocol.locks import FunctionLock, ProjectLock, WorkerLock, project_lock_on
@@ -122,28 +121,33 @@ def _unfit(why: str) -> NoReturn:
 
 @contextmanager
 def _transaction(works: Sequence[Work], lock: WorkerLock) -> Iterator[list[Work]]:
-    """Yield the items whose claims hold inside the transaction of `lock`, then run its hooks and clean the session."""
+    """Yield the items whose claims hold inside the transaction of `lock`, then run its hooks."""
     connection: Any = connections[lock.using]
-    session, commits = Session(connection), not connection.in_atomic_block
+    commits = not connection.in_atomic_block
     hooks: list[Any] = []
+    with lock.transaction() as holds:
+        held = [work for work, is_held in zip(works, holds, strict=True) if is_held]
+        with (
+            aliases.all_mean(connection, of_worker=works[0].using),
+            _wrapped(connection, _progress(works)),
+            _wrapped(connection, _keep_open),
+        ):
+            yield held
+        if commits:  # Django would raise a hook's error as if the commit had failed
+            hooks, connection.run_on_commit = connection.run_on_commit, []
+    if hooks:
+        with aliases.project_on_shard_of(connection), _wrapped(connection, _progress(works)):
+            _run_hooks([hook for _, hook, _ in hooks], held)
+
+
+@contextmanager
+def _wrapped(connection: Any, wrapper: Callable[..., Any]) -> Iterator[None]:
+    """Do as `connection.execute_wrapper`, but leave in place the wrappers that others add meanwhile."""
+    connection.execute_wrappers.append(wrapper)
     try:
-        with wrapped(connection, session):
-            with lock.transaction() as holds:
-                held = [work for work, is_held in zip(works, holds, strict=True) if is_held]
-                with (
-                    aliases.all_mean(connection, of_worker=works[0].using),
-                    wrapped(connection, _progress(works)),
-                    wrapped(connection, _keep_open),
-                    session.in_handler(),
-                ):
-                    yield held
-                if commits:  # Django would raise a hook's error as if the commit had failed
-                    hooks, connection.run_on_commit = connection.run_on_commit, []
-            if hooks:
-                with aliases.project_on_shard_of(connection), wrapped(connection, _progress(works)):
-                    _run_hooks([hook for _, hook, _ in hooks], held)
+        yield
     finally:
-        session.end(may_reset=isinstance(lock, ProjectLock) and lock.is_direct)
+        connection.execute_wrappers.remove(wrapper)
 
 
 def _run_hooks(hooks: Sequence[Callable[[], object]], held: Sequence[Work]) -> None:

@@ -16,11 +16,12 @@ from fencewatch.workitems.conf import databases, options
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.errors import BadJobType, NotSetUp
-from fencewatch.workitems.jobs import cycle, registry
+from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.job_type_table import STILL_A_TASK, sync
 from fencewatch.workitems.jobs.orphans import orphans
+from fencewatch.workitems.jobs.runtime import cycle
 from fencewatch.workitems.jobs.watchdog import watchdog
 from fencewatch.workitems.maintenance.config_files import bad_files
 from fencewatch.workitems.maintenance.per_shard import run_in_each, served

@@ -11,7 +11,6 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
 from fencewatch.workitems.errors import BadHandler
-from fencewatch.workitems.jobs import job_connections
 from fencewatch.workitems.jobs.routes import shard_of
 
 # The statements that a type A handler may send to another database: reads, and Django's connection and transaction
@@ -28,28 +27,20 @@ def all_mean(fenced: BaseDatabaseWrapper, *, of_worker: str) -> Iterator[None]:
 
     `fenced` holds the job's transaction. All other connections become read-only.
     """
-    made, leads_there = job_connections.by_alias(), _test_for(fenced)
-    others, rebound = {}, []
-    for alias, settings in connections.settings.items():
-        if (other := made.get(alias)) is fenced:
-            continue
-        if alias == of_worker or leads_there(alias, settings if other is None else other.settings_dict):
-            rebound.append(alias)
-        elif other is None:
-            other = connections[alias]
-        if other is not None:
-            others[alias] = other
+    leads_there = _test_for(fenced)
+    others = {alias: other for alias in connections if (other := connections[alias]) is not fenced}
+    rebound = [
+        alias for alias, other in others.items() if alias == of_worker or leads_there(alias, other.settings_dict)
+    ]
     for other in others.values():
         other.execute_wrappers.append(_only_read)
     try:
-        made.update(dict.fromkeys(rebound, fenced))
+        for alias in rebound:
+            connections[alias] = fenced
         yield
     finally:
         for alias in rebound:
-            if alias in others:
-                made[alias] = others[alias]
-            else:
-                made.pop(alias, None)
+            connections[alias] = others[alias]
         for other in others.values():
             other.execute_wrappers.remove(_only_read)
 

@@ -1,33 +1,38 @@
 """The counterpart of Django's request cycle: what happens around one call of a handler or reconciler.
 
-The worker gives each attempt an empty `contextvars.Context`, so the language, time zone, decimal context and all other
-context variables start from their defaults. This module does the rest. See docs/guides/job-types.md, "What a job gets".
+Each attempt gets an empty `contextvars.Context`, so the language, time zone, decimal context and all other context
+variables start from their defaults. In a worker, each call gets a new thread too. See docs/guides/job-types.md, "What a
+job gets".
 """
 
 import asyncio
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, contextmanager
-from threading import get_ident, local
+from contextlib import AbstractContextManager, contextmanager, suppress
+from contextvars import Context
+from threading import get_ident
 from typing import Any
 
 from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.core.cache import caches
 from django.core.signals import request_finished
+from django.db import connections
 from django.urls import set_script_prefix
 
-from fencewatch.workitems.db import stand_in
+from fencewatch.workitems.db import stand_in, statements
 from fencewatch.workitems.errors import BadHandler
-from fencewatch.workitems.jobs import children, fresh_thread, job_connections
-from fencewatch.workitems.jobs.job_thread import JobThread
 from fencewatch.workitems.jobs.producer import job_tenant, tenant_is
 from fencewatch.workitems.jobs.raised import ordinary
+from fencewatch.workitems.jobs.runtime import children, fresh_thread, job_connections
+from fencewatch.workitems.jobs.runtime.run import Run, current_run
+from fencewatch.workitems.jobs.runtime.session_changes import is_job_code
+from fencewatch.workitems.jobs.runtime.sync_calls import JobThread
 from fencewatch.workitems.jobs.work import Work
-from fencewatch.workitems.states import Target
 
 _LEFT_OPEN = "the job returned with an open transaction on the database {}, so its writes there were rolled back."
-_of_thread = fresh_thread.inherited(local())
+_idle_caches: deque[dict[str, Any]] = deque()  # sets of cache backends, which keep their sockets as under WSGI
 _is_worker = False
 running: dict[int, tuple[Sequence[Work], int]] = {}
 """The items and the CPU clock of each fresh thread, by its id. Empty on systems without such clocks."""
@@ -39,6 +44,38 @@ def prepare_process() -> None:
     _is_worker = True
     job_connections.check_before_use()
     children.reset_signals_at_fork()
+
+
+def in_empty_context[T](function: Callable[..., T], *arguments: Any) -> T:
+    """Call `function` in an empty `contextvars.Context`, with this thread's connections."""
+    context = Context()
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        pass
+    else:  # in such a thread, as a notebook's, Django stores the connections in the context
+        for alias in connections:
+            context.run(connections.__setitem__, alias, connections[alias])
+    return context.run(function, *arguments)
+
+
+def begin_attempt(run: Run | None) -> None:
+    """In an engine, send the worker's own statements from this context to the connections that it has for them."""
+    if run is not None:
+        statements.elsewhere.set(run.host.elsewhere)
+
+
+def end_attempt(work: Work) -> None:
+    """Free what an ended attempt has loaded. Errors and their frames form cycles, which a collection finds only late."""
+    errors: list[BaseException | None] = [work.error, work.call.error]
+    work.error = work.call.error = work.observer = None
+    seen = set()
+    while errors:
+        if (error := errors.pop()) is not None and id(error) not in seen:
+            seen.add(id(error))
+            error.__traceback__ = None
+            errors += [error.__cause__, error.__context__]
+            errors += error.exceptions if isinstance(error, BaseExceptionGroup) else ()
 
 
 def run[T](function: Callable[[Work], T], work: Work, *, only_waits: bool = False) -> T:
@@ -61,7 +98,7 @@ def run[T](function: Callable[[Work], T], work: Work, *, only_waits: bool = Fals
 
 def apart[T](call: Callable[[], T], works: Sequence[Work]) -> T:
     """Call the job code of `works` in a fresh thread. Outside a worker, as in `run_one`, call it in this one."""
-    if not (_is_worker or works[0].slot):
+    if not (_is_worker or works[0].run):
         return call()
 
     def noted() -> T:
@@ -84,20 +121,24 @@ def around(*works: Work) -> Iterator[list[str]]:
     rolled_back: list[str] = []
     with _tenant_of(works):
         apply_script_name()
+        used = connections.all(initialized_only=True)
         # A test's connections and its transaction are not the job's to close.
-        if stand_in.current() or any(connection.in_atomic_block for connection in job_connections.used()):
+        if stand_in.current() or any(connection.in_atomic_block for connection in used):
             yield rolled_back
             return
-        job_connections.renew(is_fenced=works[0].job.target == Target.A)
-        # Django stores cache backends in the context. Hand them on, so that they keep their sockets as under WSGI.
-        for alias, backend in getattr(_of_thread, "caches", {}).items():
-            caches[alias] = backend
+        job_connections.manage_new()
+        job_connections.renew(used)
+        outer_run, outer_code = current_run.set(works[0].run), is_job_code.set(True)
         try:
-            with JobThread():
-                yield rolled_back
+            with _caches():
+                try:
+                    with JobThread():
+                        yield rolled_back
+                finally:
+                    rolled_back += _finish()
         finally:
-            rolled_back += _finish()
-            _of_thread.caches = _caches_in_use()
+            current_run.reset(outer_run)
+            is_job_code.reset(outer_code)
 
 
 async def run_async[T](function: Callable[[Work], Awaitable[T]], work: Work) -> T:
@@ -109,7 +150,7 @@ async def run_async[T](function: Callable[[Work], Awaitable[T]], work: Work) -> 
     """
     rolled_back: Sequence[str] = ()
     thread = JobThread.for_task()
-    outer_tenant = job_tenant.set(work.claim.tenant_id)
+    outer_tenant, outer_run = job_tenant.set(work.claim.tenant_id), current_run.set(work.run)
     try:
         apply_script_name()
         returned = await function(work)
@@ -125,6 +166,7 @@ async def run_async[T](function: Callable[[Work], Awaitable[T]], work: Work) -> 
                 rolled_back = await sync_to_async(_finish_thread)()
         finally:
             job_tenant.reset(outer_tenant)
+            current_run.reset(outer_run)
             thread.end()
     if rolled_back:
         raise BadHandler(_LEFT_OPEN.format(rolled_back[0]))
@@ -143,9 +185,21 @@ def apply_script_name() -> None:
         set_script_prefix(settings.FORCE_SCRIPT_NAME)
 
 
-def _caches_in_use() -> dict[str, Any]:
-    made = caches._connections  # type: ignore[attr-defined]  # `caches.all` does not tell the aliases
-    return {alias: getattr(made, alias) for alias in caches if hasattr(made, alias)}
+@contextmanager
+def _caches() -> Iterator[None]:
+    """Lend the block the cache backends of an earlier job. Django stores them in the context, which is new."""
+    with suppress(IndexError):
+        for alias, backend in _idle_caches.pop().items():
+            caches[alias] = backend
+    try:
+        yield
+    finally:
+        if caches.all(initialized_only=True):
+            backends = {}
+            for alias in caches:
+                with suppress(Exception):  # a backend that no job uses may lack its library
+                    backends[alias] = caches[alias]
+            _idle_caches.append(backends)
 
 
 def _finish() -> list[str]:
@@ -160,4 +214,4 @@ def _finish_thread() -> list[str]:
     try:
         return _finish()
     finally:
-        job_connections.close()
+        job_connections.close_all()

@@ -10,8 +10,9 @@ from typing import Any, Self, cast
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 
-from fencewatch.workitems.jobs import fresh_thread, job_connections, open_files
 from fencewatch.workitems.jobs.raised import ordinary
+from fencewatch.workitems.jobs.runtime import fresh_thread, job_connections, open_files
+from fencewatch.workitems.jobs.runtime.run import current_run
 
 type Inbox = SimpleQueue[tuple[Future[Any], Callable[[], Any]] | None]
 
@@ -25,7 +26,8 @@ class JobThread(ThreadSensitiveContext):
     Unlike asgiref's own thread it is a daemon and is never waited for, so a call that hangs does not hold up the worker.
 
     asgiref looks up the executor of each context in a table of weak references. All instances are equal, so one entry
-    serves all jobs, and a job that makes no such call pays for none.
+    serves all jobs, and a job that makes no such call pays for none. That table and the variable for the current context
+    are not documented, but asgiref has no other way to choose the thread.
     """
 
     _inbox: Inbox | None = None
@@ -90,32 +92,33 @@ _ANY_JOB = JobThread()
 SyncToAsync.context_to_thread_executor[_ANY_JOB] = _ToJobThread()
 
 
-class SharedThreads(ThreadPoolExecutor):
-    """The default executor of the handlers' event loop. It serves all jobs, so each call gets a fresh thread."""
+class FreshThreads(ThreadPoolExecutor):
+    """The default executor of the handlers' event loop. Each call gets a fresh thread, and waits only for its job type."""
 
     def submit[T](self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         """Queue a call, such as one of `asyncio.to_thread`."""
-
-        def call() -> T:
-            try:
-                return _for_future(partial(function, *args, **kwargs))
-            finally:
-                job_connections.close()
-
-        return super().submit(Context().run, fresh_thread.call, call)
+        future: Future[T] = Future()
+        call = partial(Context().run, fresh_thread.call, partial(function, *args, **kwargs))
+        if (run := current_run.get()) is None:
+            super().submit(_resolve, future, call)
+        else:
+            run.host.in_background(run, partial(_resolve, future, call))
+        return future
 
 
 def _serve(inbox: Inbox) -> None:
-    job_connections.renew()
     while (asked := inbox.get()) is not None:
-        future, call = asked
-        if future.set_running_or_notify_cancel():
-            try:
-                future.set_result(_for_future(call))
-            except BaseException as error:  # noqa: BLE001 - it is raised again where it is awaited
-                future.set_exception(error)
-    job_connections.close()
+        _resolve(*asked)
+    job_connections.close_all()
     open_files.after_thread()
+
+
+def _resolve[T](future: Future[T], call: Callable[[], T]) -> None:
+    if future.set_running_or_notify_cancel():
+        try:
+            future.set_result(_for_future(call))
+        except BaseException as error:  # noqa: BLE001 - it is raised again where it is awaited
+            future.set_exception(error)
 
 
 def _for_future[T](call: Callable[[], T]) -> T:
