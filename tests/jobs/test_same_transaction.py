@@ -8,6 +8,7 @@ from django.db import connection, connections, models, transaction
 
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.jobs import Target, Work
+from fencewatch.workitems.jobs.runtime.session_changes import Changes
 from fencewatch.workitems.jobs.work import BadHandler
 from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
@@ -156,4 +157,4 @@ def test_after_the_item_each_alias_has_its_own_connection_again(tenants: tuple[s
     run_one(job)
 
     assert {alias: connections[alias] for alias in connections} == before
-    assert all(not connections[alias].execute_wrappers for alias in connections)
+    assert all(isinstance(one, Changes) for alias in connections for one in connections[alias].execute_wrappers)

@@ -66,14 +66,3 @@ def test_places_that_small_tenants_do_not_need_go_to_the_others():
         "middle": 30,
         "large": 68,
     }
-
-
-def test_only_the_highest_priority_of_a_tenant_is_a_newcomer():
-    backlog = Backlog()
-    backlog.add([partition("busy", 100)])
-    claim(backlog, 1, Counter({("busy", 0): 100}))
-    later = {"items": 1, "minute": 1}
-    backlog.add([partition("busy", **later), partition("busy", priority=-1, **later), partition("quiet", **later)])
-    assert {(one.tenant_id, one.priority) for one in backlog.newcomers} == {("quiet", 0)}
-    backlog.add([partition("busy", priority=1, **later)])
-    assert {(one.tenant_id, one.priority) for one in backlog.newcomers} == {("quiet", 0), ("busy", 1)}

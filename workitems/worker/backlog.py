@@ -21,7 +21,7 @@ class Backlog:
 
     def __init__(self) -> None:
         self._tenants: dict[str, dict[int, Partition]] = {}  # by tenant and priority
-        self._served: Counter[str] = Counter()  # for each tenant, when it was last preferred to others
+        self._served: Counter[str] = Counter()  # for each tenant, the number of its last turn
         self._lead: dict[str, int] = {}  # for each tenant, the places by which its highest priority is ahead
         self._numbers = count(1)
 
@@ -67,7 +67,8 @@ class Backlog:
             places -= places_of[tenant]
         each, spare = divmod(places, len(sizes) or 1)
         places_of |= {tenant: each + (rank < spare) for rank, tenant in enumerate(sizes)}
-        for tenant in chosen if len(chosen) < len(tenants) else list(sizes)[:spare]:
+        favoured = list(sizes)[:spare] if len(chosen) == len(tenants) else []
+        for tenant in sorted(chosen, key=favoured.__contains__):  # those with a spare place go to the very back
             self._served[tenant] = next(self._numbers)
         shares: Shares = {}
         for tenant, share in places_of.items():

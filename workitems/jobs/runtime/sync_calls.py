@@ -119,6 +119,7 @@ def _resolve[T](future: Future[T], call: Callable[[], T]) -> None:
             future.set_result(_for_future(call))
         except BaseException as error:  # noqa: BLE001 - it is raised again where it is awaited
             future.set_exception(error)
+            del future  # the error refers to this frame, and a cycle would keep all that the call has loaded
 
 
 def _for_future[T](call: Callable[[], T]) -> T:

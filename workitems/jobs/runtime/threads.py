@@ -64,6 +64,7 @@ class Threads:
             task()
         except BaseException:
             log.exception("a task of a worker's thread raised")
+        del task  # an error that the task has passed on refers to this frame
         with self._changed:
             self._unfinished -= 1
             self._changed.notify_all()
