@@ -163,7 +163,7 @@ def test_jobs_of_all_kinds_share_the_budget_and_those_without_a_database_do_not(
     shop.wait(lambda: connected(shop) <= 2 * PLACES, "the connections of the jobs' own threads are closed")
 
 
-def test_code_that_cannot_be_analysed_gets_all_slots_until_it_queries(shop):
+def test_a_job_type_gets_all_slots_until_it_queries(shop):
     start(shop)
     enqueue(shop, 12, "opaque", gate="manage.py")
     assert shop.final_states() == {"succeeded": 12}
@@ -200,24 +200,22 @@ def refuse_logins(shop):
 @pytest.mark.parametrize(
     "exhaust", [limit_role, *(pytest.param(one, marks=pytest.mark.long) for one in (fill_server, refuse_logins))]
 )
-def test_jobs_wait_beyond_their_lease_for_a_database_that_refuses_them(shop, exhaust):
+def test_jobs_go_back_at_no_cost_while_a_database_refuses_them(shop, exhaust):
     shop.append("fencewatch.env", "FENCEWATCH_SAME_DATABASE_ROLE=project")
     worker = start(shop)
     shop.wait(lambda: connected(shop, "fencewatch_worker") >= 3, "the worker has its own connections")
     worker.send_signal(signal.SIGSTOP)
     enqueue(shop, 1, "brief", "brief_async", "brief_transaction")
-    outlived = """SELECT count(*) FROM fencewatch.work_item WHERE claimed_at < clock_timestamp() - %s::interval
-                   AND lease_expires_at > clock_timestamp()"""
+    returned = "SELECT count(*) FROM fencewatch.work_item WHERE unspent_attempts > 0"
     with psycopg.connect(shop.url(), autocommit=True) as admin:
         free = exhaust(shop)
         worker.send_signal(signal.SIGCONT)
-        lease = [f"{SHORT_LEASE + 0.5} s"]
-        shop.wait(lambda: admin.execute(outlived, lease).fetchone() == (3,), "all have waited longer than their lease")
+        shop.wait(lambda: admin.execute(returned).fetchone() == (3,), "all have gone back to the queue")
         assert admin.execute("SELECT count(effect_fence) FROM fencewatch.work_item").fetchone() == (0,)
         free()
     assert shop.log.count("jobs wait for a connection to the database default") == 1
     assert shop.final_states() == {"succeeded": 3}
-    assert shop.sql("SELECT DISTINCT attempts FROM fencewatch.work_item") == [(1,)]
+    assert shop.sql("SELECT DISTINCT attempts - unspent_attempts FROM fencewatch.work_item") == [(1,)]
 
 
 @pytest.mark.long

@@ -251,16 +251,17 @@ def test_a_task_outlives_its_job_with_the_tenant_and_the_orm(shop: Host) -> None
 
 def test_connections_live_as_long_as_the_settings_say(shop: Host) -> None:
     code = "[backend('default'), backend('kept'), backend('pooled'), id(caches['default'])]"
-    run(shop, "fenced", "1")  # its connection stays open, but only for jobs of its kind
-    first, second = run(shop, "plain", code), run(shop, "plain", code)
+    first = run(shop, "plain", code)
+    shop.wait(lambda: not shop.sql("SELECT 1 FROM pg_stat_activity WHERE pid = %s", first[0]), "one session ended")
+    second = run(shop, "plain", code)
     assert [one == other for one, other in zip(first, second, strict=True)] == [False, True, True, True]
     assert run(shop, "plain", "ask('SHOW statement_timeout', 'kept')") == "77s"
 
 
 @pytest.mark.parametrize("kind", ["awaited", "in_thread", "own_loop"])
-def test_the_threads_of_async_code_keep_no_connections(shop: Host, kind: str) -> None:
-    pid = run(shop, kind, "[backend('kept'), backend('pooled')]")[0]
-    shop.wait(lambda: not shop.sql("SELECT 1 FROM pg_stat_activity WHERE pid = %s", pid), "the connection ended")
+def test_the_threads_of_async_code_hand_their_sessions_on(shop: Host, kind: str) -> None:
+    pids = run(shop, kind, "[backend('kept'), backend('pooled')]")
+    assert run(shop, kind, "[backend('kept'), backend('pooled')]") == pids
     assert run(shop, "plain", "ask('SELECT 1', 'pooled')") == 1
 
 

@@ -326,10 +326,10 @@ def test_a_durable_block_is_refused_with_the_remedy(shop: Host) -> None:
 
 def test_a_connection_that_died_between_two_jobs_costs_no_attempt(shop: Host) -> None:
     run(shop, "before", "SELECT pg_backend_pid()")
-    shop.wait(
-        lambda: shop.sql("SELECT 1 FROM pg_stat_activity WHERE usename = 'shop' AND query LIKE 'SET lock%'"), "idle"
-    )
-    shop.sql("SELECT pg_terminate_backend(%s::int, 30000)", shop.records("before")[0]["found"][0])
+    pid = shop.records("before")[0]["found"][0]
+    is_in_use = "SELECT 1 FROM pg_stat_activity WHERE pid = %s::int AND (state <> 'idle' OR query NOT LIKE 'RESET%%')"
+    shop.wait(lambda: not shop.sql(is_in_use, pid), "the session is in the pool, or has expired")
+    shop.sql("SELECT pg_terminate_backend(%s::int, 30000)", pid)
 
     assert run(shop, "after", "SELECT 1") == "succeeded"
     assert shop.sql("SELECT attempts FROM fencewatch.work_item WHERE operation_id = 'billing.run/after'") == [(1,)]

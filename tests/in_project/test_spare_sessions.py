@@ -17,7 +17,9 @@ def ask(statement):
         return cursor.fetchone()[0] if cursor.description else None
 
 
-connection_created.connect(lambda **_: ask("SET statement_timeout = '77s'"), weak=False)
+connection_created.connect(
+    lambda connection, **_: connection.alias == "default" and ask("SET statement_timeout = '77s'"), weak=False
+)
 
 
 def unseen():
@@ -92,7 +94,7 @@ def run(shop: Host, *steps: str) -> list[dict[str, Any]]:
     return [shop.records(key)[0] for key in keys]
 
 
-def test_the_next_job_gets_the_session_without_its_state_and_an_idle_thread_closes_it(shop: Host) -> None:
+def test_the_next_job_gets_the_session_without_its_state_and_the_worker_closes_it_when_idle(shop: Host) -> None:
     ran = run(shop, *["unseen"] * 5)
 
     assert [one["seen"] for one in ran] == [CLEAN] * 5

@@ -15,6 +15,7 @@ from fencewatch.workitems.alerting.notifications.notifier import contradictions
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.runtime.own_statements import OwnStatements
 from fencewatch.workitems.jobs.stores import payload_store
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Verb, Write, fence
@@ -352,7 +353,7 @@ def test_the_transaction_of_a_webhook_holds_up_no_other_write_of_a_batch(shop, v
     shop.enqueue("2")
     claims = sorted(protocol.claim(job_type="shop.pay", worker="first", limit=2), key=lambda one: one.operation_id)
     protocol.begin(claims[0])
-    writer, answers = BatchWriter(using="worker"), []
+    writer, answers = BatchWriter(own := OwnStatements("worker")), []
     try:
         with transaction.atomic(using=options.DATABASE):
             shop.job.settle("failed", tenant=shop.tenant, reference="re_1")
@@ -361,6 +362,7 @@ def test_the_transaction_of_a_webhook_holds_up_no_other_write_of_a_batch(shop, v
             wait_until(lambda: answers, what="the other write")
     finally:
         writer.close()
+        own.close()
     assert answers == ["other", "held up"]
     protocol.complete(claims[0], outcome_code="done")
     assert recorded(shop) == ["webhook"]

@@ -22,7 +22,7 @@ from psycopg.pq import TransactionStatus
 from fencewatch.workitems.conf.databases import NAME_KEY
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.jobs.runtime.run import Run, current_run
-from fencewatch.workitems.jobs.runtime.session_changes import Changes
+from fencewatch.workitems.jobs.runtime.session_changes import Changes, is_job_code
 from fencewatch.workitems.jobs.runtime.sessions import Session, is_quiet, pool
 
 log = logging.getLogger(__name__)
@@ -80,7 +80,8 @@ class _Managed(Changes):
         if run is not None:
             run.aliases |= {alias}
             run.host.await_connection(run)
-        self.session = _take_reserved(run, alias) or self._open_for(run, parameters)
+        is_of_no_item = run is None and is_job_code.get()  # such as a scheduled reconcile
+        self.session = (None if is_of_no_item else _take_reserved(run, alias)) or self._open_for(run, parameters)
         _in_use[self] = current_thread()
         return self.session.raw
 
