@@ -36,10 +36,11 @@ def test_a_time_moves_with_its_tenant_and_is_not_repeated(three: Three) -> None:
     assert tick_all(three, running) == [[SOUTH], [EAST, NORTH], [WEST]]
 
 
-def test_a_time_during_a_hand_over_is_enqueued_on_the_new_shard(three: Three) -> None:
+def test_a_time_during_a_hand_over_is_enqueued_on_the_new_shard(three: Three, caplog: Any) -> None:
     running = workers(three, cron_tenants=[NORTH, WEST])
     with hand_over(three, NORTH, of="main", to="east"):
         assert tick_all(three, running) == [[], [], [WEST]]
+    assert caplog.text.count("is moving") == 1
     move()
     assert tick_all(three, running) == [[], [NORTH], [WEST]]
     assert [values(three, name, "SELECT problem FROM periodic_job") for name in running] == [[None]] * 3

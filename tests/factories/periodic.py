@@ -8,6 +8,13 @@ from tests.factories.deploys import Release, release, start
 
 NAME = "billing.close_year"
 YEARLY = "0 0 1 1 *"
+_BACK_DATE = """
+    UPDATE periodic_job
+       SET since = since - %(by)s::interval,
+           earlier = (SELECT jsonb_agg(e || jsonb_build_object(
+                                 'since', (e ->> 'since')::timestamptz - %(by)s::interval))
+                        FROM jsonb_array_elements(earlier) e)
+"""
 
 
 def nothing(work: Any, days: int = 1) -> None:
@@ -21,10 +28,10 @@ def deploy(function: Callable[..., Any] = nothing, name: str = NAME, **options: 
     return code
 
 
-def years_go_by(superuser: Any) -> None:
-    """Make the schedules and the tenants three years older, as if no worker had run since."""
-    superuser.execute("UPDATE periodic_job SET since = since - interval '3 years'")
-    superuser.execute("UPDATE tenant SET created_at = created_at - interval '3 years'")
+def years_go_by(superuser: Any, by: str = "3 years") -> None:
+    """Make the schedules and the tenants older, as if no worker had run since."""
+    superuser.execute(_BACK_DATE, {"by": by})
+    superuser.execute("UPDATE tenant SET created_at = created_at - %s::interval", [by])
 
 
 def new_year(superuser: Any) -> str:

@@ -31,6 +31,13 @@ def test_check_refuses_a_bad_option_with_an_example(shared_host: Host, options: 
     assert said in output
 
 
+def test_check_explains_six_fields_without_failing(shared_host: Host) -> None:
+    shared_host.write_jobs(JOB % ('cron="0 6 * * * 0"', "=1"))
+    output = shared_host.manage("check", "--fail-level", "WARNING")
+    assert "billing.report: (fencewatch.I001)" in output
+    assert "minute 6, hour *" in output
+
+
 def test_a_worker_runs_the_job_in_the_time_zone_of_the_project(host: Host) -> None:
     host.write_jobs(JOB % ('cron="* * * * * *", cron_arguments={"days": 30}', ""))
     assert "no issues" in host.manage("check")

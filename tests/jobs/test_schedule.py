@@ -6,6 +6,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from fencewatch.workitems.jobs.schedule import Schedule, key_of, time_of
+from fencewatch.workitems.jobs.schedule_history import ScheduleHistory
 
 BERLIN, NEW_YORK, LORD_HOWE, SANTIAGO = "Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "America/Santiago"
 CHANGES = [  # each in UTC
@@ -99,7 +100,8 @@ def test_workers_agree_on_the_times_whenever_they_start(zone: str, change: str, 
 def test_the_times_of_the_last_minute_are_due_or_else_the_latest_missed_one(
     cron: str, since: str, now: str, expected: list[str]
 ) -> None:
-    due = Schedule(cron=cron, timezone="UTC").due(since=at(f"2027-{since}Z"), now=at(f"2027-{now}Z"))
+    schedule = Schedule(cron=cron, timezone="UTC")
+    due = ScheduleHistory(schedule, [{"since": f"2027-{since}Z"}], now=at(f"2027-{now}Z")).due(after=None)
     assert [key_of(time) for time in due] == [f"2027-{time}Z" for time in expected]
 
 

@@ -24,7 +24,7 @@ def definition(**options: Any) -> JobType:
 @pytest.mark.parametrize(
     ("options", "said"),
     [
-        *(({"cron": cron}, "wrong number of fields") for cron in ("", "@daily", "0 6 * *", "0 0 6 * * * 2027")),
+        *(({"cron": cron}, "wrong number of fields") for cron in ("", "@reboot", "0 6 * *", "0 0 6 * * * 2027")),
         ({"cron": "0 0 30 2 *"}, "bad day-of-month"),
         ({"cron": "*/0 * * * *"}, "bad minute"),
         ({"cron": "0 0 * * ²L"}, "cron must be a cron expression"),

@@ -300,6 +300,20 @@ def test_a_role_schedules_only_for_its_tenants(group: tuple[str, str], tenants: 
         assert connection.execute(ask, [job.name, [job.fingerprint]]).fetchone() == ([tenants[0]],)
 
 
+def test_a_role_keeps_its_own_progress_in_a_schedule(
+    group: tuple[str, str], tenants: tuple[str, str], superuser: Any
+) -> None:
+    code = periodic.deploy(cron_tenants="all")
+    allow_worker(role=group[0], tenant_id=tenants[0])
+    ask = "SELECT handled_until IS NOT NULL FROM fencewatch.schedule_progress(%s)"
+    with psycopg.connect(group[1], autocommit=True) as connection:
+        assert connection.execute(ask, [periodic.NAME]).fetchone() == (False,)
+        periodic.years_go_by(superuser)
+        periodic.tick(code)
+        assert connection.execute(ask, [periodic.NAME]).fetchone() == (False,)
+    assert connections["worker"].cursor().execute(ask, [periodic.NAME]).fetchone() == (True,)
+
+
 def test_a_role_neither_sees_nor_takes_the_limited_items_of_others(
     group: tuple[str, str], work: tuple[str, str], superuser: Any
 ) -> None:

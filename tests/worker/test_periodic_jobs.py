@@ -105,7 +105,7 @@ def test_a_time_is_not_repeated_by_another_schedule_zone_or_argument(superuser: 
     assert items(superuser) == of_new_year(superuser, NORTH)
 
 
-@pytest.mark.parametrize("change", [{"cron": "0 1 1 1 *"}, {"timezone": "Asia/Tokyo"}, {"cron_tenants": "all"}])
+@pytest.mark.parametrize("change", [{"cron": "0 1 1 1 *"}, {"timezone": "Asia/Tokyo"}])
 def test_a_changed_schedule_starts_at_its_deploy_and_stops_the_old_workers(superuser: Any, change: Any) -> None:
     old = deploy(**ONE)
     years_go_by(superuser)
@@ -115,10 +115,11 @@ def test_a_changed_schedule_starts_at_its_deploy_and_stops_the_old_workers(super
     assert items(superuser) == []
 
 
-def test_a_time_that_is_missed_during_another_deploy_is_enqueued(superuser: Any) -> None:
+@pytest.mark.parametrize("change", [{"lease": 5}, {"cron": "0 0,1 1 1 *"}, {"timezone": "Europe/London"}])
+def test_a_time_that_is_missed_during_another_deploy_is_enqueued(superuser: Any, change: Any) -> None:
     deploy(**ONE)
     years_go_by(superuser)
-    tick(deploy(**ONE, lease=5))
+    tick(deploy(**ONE | change))
     assert items(superuser) == of_new_year(superuser, NORTH)
 
 

@@ -1,4 +1,4 @@
-"""The schedule of a periodic job: its scheduled times, their keys, and the rules for daylight saving and missed times."""
+"""The schedule of a periodic job: its scheduled times, their keys, and the rules for daylight saving."""
 
 import hashlib
 import re
@@ -34,6 +34,21 @@ class Schedule:
         """Return what the job type's fingerprint covers beside `row`."""
         return {"cron_tenants": self.tenants, "cron_arguments": hashlib.sha256(self.body).hexdigest()}
 
+    @property
+    def is_readable(self) -> bool:
+        """Return whether this host knows the expression and the zone. Another may have stored newer ones."""
+        from cronsim import CronSim, CronSimError  # only processes with a periodic job load it
+
+        try:
+            CronSim(self.cron, datetime.now(ZoneInfo(self.timezone)))
+        except (CronSimError, LookupError):
+            return False
+        return True
+
+    def has(self, time: datetime) -> bool:
+        """Return whether `time` is a scheduled time."""
+        return self.next_after(time - timedelta(seconds=1)) == time
+
     def next_after(self, moment: datetime) -> datetime | None:
         """Return the first scheduled time after `moment`, or None if there is none within HORIZON_YEARS.
 
@@ -61,18 +76,18 @@ class Schedule:
             following = self.next_after(datetime.fromtimestamp(second, UTC))
             return following is None or following > until
 
+        if has_no_later(int(since.timestamp())):
+            return None
         seconds = range(int(since.timestamp()), int(until.timestamp()) + 1)
         place = bisect_right(seconds, False, key=has_no_later)
-        return datetime.fromtimestamp(seconds[place], UTC) if place else None
+        return datetime.fromtimestamp(seconds[place], UTC)
 
-    def due(self, *, since: datetime, now: datetime) -> list[datetime]:
-        """Return the times after `since` to enqueue at `now`: all that are at most LATE, or else the latest missed one."""
-        times = []
-        time = self.next_after(max(since, now - LATE))
-        while time is not None and time <= now:
-            times.append(time)
+    def between(self, *, since: datetime, until: datetime) -> Iterator[datetime]:
+        """Yield the scheduled times after `since` and not after `until`, oldest first."""
+        time = self.next_after(since)
+        while time is not None and time <= until:
+            yield time
             time = self.next_after(time)
-        return times or list(filter(None, [self.latest(since=since, until=now)]))
 
     def _times_at(self, reading: datetime, zone: ZoneInfo) -> Iterator[datetime]:
         """Yield the scheduled times for a reading of the local clock that matches the expression, earliest first.

@@ -14,12 +14,16 @@ from fencewatch.workitems.errors import BadIdentifier, BadItem, BadJobType
 from fencewatch.workitems.identifiers import check_tenant_id
 from fencewatch.workitems.jobs import payloads
 from fencewatch.workitems.jobs.argument_types import TYPES, from_json
+from fencewatch.workitems.jobs.cron_spellings import translated
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.schedule import Schedule
 
 OPTIONS = ("cron", "timezone", "cron_arguments", "cron_tenants")
 _CRON_CHARS = 200
-_CRON = 'Write minute, hour, day of month, month and day of week, as in cron="0 6 * * *" for 06:00 each day.'
+_CRON = (
+    'Write minute, hour, day of month, month and day of week, as in cron="0 6 * * *" for 06:00 each day, or a shorthand'
+    ' such as "@daily". A sixth field for the seconds comes first.'
+)
 _ARGUMENTS = 'Give each required argument a value, as in cron_arguments={"days": 30}.'
 _TYPED = 'Match the annotation, as in cron_arguments={"days": 30} for `days: int`.'
 _PLAIN = (bool, int, float, str, list, dict, NoneType, *TYPES)
@@ -41,8 +45,8 @@ def schedule_of(job: JobType, *, cron: object, timezone: object, arguments: obje
         raise _bad(
             job.name, "hold_twins", "would hold the runs of a periodic job, which share one payload; leave it out."
         )
-    schedule = Schedule(cron=" ".join(cron.split()), timezone=_zone(job.name, timezone))
-    _require_times(job.name, schedule)
+    schedule = Schedule(cron=translated(cron), timezone=_zone(job.name, timezone))
+    _require_times(job.name, schedule, written=cron)
     return replace(schedule, tenants=_tenants(job.name, tenants), body=_body(job, arguments))
 
 
@@ -114,15 +118,15 @@ def _zone(name: str, given: object) -> str:
     )
 
 
-def _require_times(name: str, schedule: Schedule) -> None:
+def _require_times(name: str, schedule: Schedule, *, written: str) -> None:
     from cronsim import CronSimError  # only processes with a periodic job load it
 
     try:
         first = schedule.next_after(datetime.now(UTC))
     except CronSimError as error:
-        raise _bad(name, "cron", f"{schedule.cron!r} is invalid: {str(error).lower()}. {_CRON}") from None
+        raise _bad(name, "cron", f"{written!r} is invalid: {str(error).lower()}. {_CRON}") from None
     if first is None:
-        raise _bad(name, "cron", f"{schedule.cron!r} never fires in {schedule.timezone}. {_CRON}")
+        raise _bad(name, "cron", f"{written!r} never fires in {schedule.timezone}. {_CRON}")
 
 
 def _tenants(name: str, given: Any) -> Any:

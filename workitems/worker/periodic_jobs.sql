@@ -1,20 +1,32 @@
 -- Periodic jobs (docs/guides/periodic-jobs.md). Each worker computes the scheduled times of its job types, and enqueues
 -- them with the time as the key (periodic_jobs.py). The key alone prevents a second item, so there is no leader, and no
--- lock outlasts a statement. The table periodic_job says from when on times count, and what the dashboard shows.
+-- lock outlasts a statement. The table periodic_job says which schedule was in force when, how far its times have been
+-- enqueued or reported as skipped, and what the dashboard shows.
 
 -- Keep a row for each job type with a schedule. A new or changed schedule starts now, so that it does not run the past.
--- Any other change closes the times that were enqueued, which a tenant that is newly named would otherwise get.
+-- The last 100 that were replaced stay in `earlier`, from which workers learn the times that are still owed
+-- (jobs/schedule_history.py). Any change closes the times that were enqueued or reported, which a tenant that is newly
+-- named would otherwise get.
 CREATE OR REPLACE FUNCTION fencewatch.follow_schedule() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     IF NEW.schedule IS NULL OR NEW.retired_at IS NOT NULL THEN
         DELETE FROM fencewatch.periodic_job p WHERE p.job_type = NEW.name;
-    ELSIF NEW.schedule IS DISTINCT FROM OLD.schedule OR OLD.retired_at IS NOT NULL THEN
-        INSERT INTO fencewatch.periodic_job (job_type, since, timeline)
+        RETURN NULL;
+    END IF;
+    IF NEW.schedule IS DISTINCT FROM OLD.schedule OR OLD.retired_at IS NOT NULL THEN
+        INSERT INTO fencewatch.periodic_job AS p (job_type, since, timeline)
         VALUES (NEW.name, clock_timestamp(), fencewatch.timeline())
-        ON CONFLICT (job_type) DO UPDATE SET since = excluded.since, problem = NULL;
-    ELSIF NEW.fingerprint <> OLD.fingerprint THEN
-        UPDATE fencewatch.periodic_job p SET closed_until = p.last_at WHERE p.job_type = NEW.name;
+        ON CONFLICT (job_type) DO UPDATE
+           SET since = excluded.since, problem = NULL,
+               earlier = jsonb_path_query_array(
+                   coalesce(p.earlier, '[]') || (OLD.schedule - 'tenants' || jsonb_build_object('since', p.since)),
+                   '$[last - 99 to last]');
+    END IF;
+    IF NEW.fingerprint <> OLD.fingerprint THEN
+        UPDATE fencewatch.periodic_job p
+           SET closed_until = greatest(p.last_at, (SELECT max(h.value::timestamptz) FROM jsonb_each_text(p.handled) h))
+         WHERE p.job_type = NEW.name;
     END IF;
     RETURN NULL;
 END $$;
@@ -32,6 +44,28 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       FROM fencewatch.periodic_job p
       JOIN fencewatch.job_type t ON t.name = p.job_type
     WINDOW names AS (PARTITION BY coalesce(t.renamed_to, t.name))
+$$;
+
+-- Return each periodic job type's schedules with their starts, oldest first, and the times that it last skipped. The
+-- names of a renamed job share both.
+CREATE OR REPLACE FUNCTION fencewatch.schedule_histories()
+RETURNS TABLE (job_type text, changes jsonb, closed_until timestamptz, skipped jsonb)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    WITH named AS NOT MATERIALIZED (
+        SELECT t.name, coalesce(t.renamed_to, t.name) AS job, p.closed_until, p.skipped,
+               coalesce(p.earlier, '[]') || (t.schedule - 'tenants' || jsonb_build_object('since', p.since)) AS changes
+          FROM fencewatch.periodic_job p
+          JOIN fencewatch.job_type t ON t.name = p.job_type)
+    SELECT n.name,
+           (SELECT jsonb_agg(c.value ORDER BY (c.value ->> 'since')::timestamptz)
+              FROM named o, jsonb_array_elements(o.changes) c
+             WHERE o.job = n.job),
+           (SELECT max(o.closed_until) FROM named o WHERE o.job = n.job),
+           (SELECT o.skipped FROM named o
+             WHERE o.job = n.job AND o.skipped IS NOT NULL
+             ORDER BY o.skipped -> -1 ->> 'last' DESC
+             LIMIT 1)
+      FROM named n
 $$;
 
 -- Return whether a worker with these fingerprints may enqueue a job type's times: it has the definition in force, and
@@ -114,9 +148,52 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_tim
      WHERE p.job_type = of_type AND at <= clock_timestamp() AND at > coalesce(p.last_at, '-infinity')
 $$;
 
+-- Return this worker's key in `periodic_job.handled`. Workers that are limited to some tenants have their own progress,
+-- because they may be down while others run.
+CREATE OR REPLACE FUNCTION fencewatch.schedule_scope() RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN fencewatch.worker_tenants() IS NULL THEN '' ELSE session_user::text END
+$$;
+
+-- Return a job type's schedules, and the last time that workers of this scope have enqueued or reported as skipped. A
+-- scope that is new starts at the last time that any worker has enqueued.
+CREATE OR REPLACE FUNCTION fencewatch.schedule_progress(
+    of_type text, OUT changes jsonb, OUT closed_until timestamptz, OUT handled_until timestamptz)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
+DECLARE
+    scope CONSTANT text := fencewatch.schedule_scope();
+BEGIN
+    SELECT h.changes, h.closed_until INTO changes, closed_until
+      FROM fencewatch.schedule_histories() h
+     WHERE h.job_type = of_type;
+    SELECT CASE WHEN bool_or(p.handled ? scope) THEN max((p.handled ->> scope)::timestamptz) ELSE max(p.last_at) END
+      INTO handled_until
+      FROM fencewatch.periodic_job p
+     WHERE p.job_type = of_type OR p.job_type IN (SELECT o.name FROM fencewatch.namesakes(of_type) o);
+    UPDATE fencewatch.periodic_job p SET handled = coalesce(p.handled, '{}') || jsonb_build_object(scope, handled_until)
+     WHERE p.job_type = of_type AND NOT coalesce(p.handled ? scope, false);
+END $$;
+
+-- Record that the times after `seen` and up to `until` are enqueued, except for `skips` (null: none). False: another
+-- worker of this scope has recorded some of them first, or this one may no longer enqueue.
+CREATE OR REPLACE FUNCTION fencewatch.note_handled(
+    of_type text, fingerprints text[], seen timestamptz, until timestamptz, skips jsonb) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '1s' AS $$
+DECLARE
+    scope CONSTANT text := fencewatch.schedule_scope();
+BEGIN
+    UPDATE fencewatch.periodic_job p
+       SET handled = p.handled || jsonb_build_object(scope, until), skipped = coalesce(skips, p.skipped)
+     WHERE p.job_type = of_type AND until > coalesce(seen, '-infinity') AND until <= clock_timestamp()
+       AND coalesce((p.handled ->> scope)::timestamptz, '-infinity') <= coalesce(seen, '-infinity')
+       AND fencewatch.may_schedule(of_type, fingerprints);
+    RETURN FOUND;
+END $$;
+
 ALTER TABLE periodic_job ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON periodic_job TO fencewatch_owner USING (true) WITH CHECK (true);
 ALTER TABLE job_type ENABLE ALWAYS TRIGGER follow_schedule;
-GRANT EXECUTE ON FUNCTION fencewatch.poll_schedule, fencewatch.unscheduled_tenants, fencewatch.note_scheduled
-    TO fencewatch_worker;
+GRANT EXECUTE ON FUNCTION fencewatch.poll_schedule, fencewatch.unscheduled_tenants, fencewatch.note_scheduled,
+    fencewatch.schedule_progress, fencewatch.note_handled TO fencewatch_worker;
+GRANT EXECUTE ON FUNCTION fencewatch.schedule_histories TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.periodic_jobs TO fencewatch_web, fencewatch_keeper;

@@ -56,6 +56,17 @@ def test_a_missed_time_is_shown_until_it_is_enqueued(ada: Any, superuser: Any) -
     assert schedule(ada) == times | {"last_at": last.isoformat(), "missed_at": None}
 
 
+def test_skipped_times_are_shown_and_a_change_hides_no_missed_time(ada: Any, superuser: Any) -> None:
+    deploy(**ALL)
+    years_go_by(superuser)
+    code = deploy(cron="0 0,1 1 1 *", **ALL)
+    year = int(new_year(superuser)[:4])
+    assert schedule(ada)["missed_at"] == f"{year}-01-01T00:00:00+00:00"
+    assert "Last skipped" not in card(ada)
+    tick(code)
+    assert re.search(rf"Last skipped 2 times from \w+ 01 Jan {year - 2} 00:00 UTC to \w+ 01 Jan {year - 1}", card(ada))
+
+
 def test_a_hold_explains_a_missed_time(ada: Any, superuser: Any) -> None:
     deploy(**ALL)
     years_go_by(superuser)

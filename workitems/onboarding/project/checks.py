@@ -18,6 +18,7 @@ from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.errors import BadJobType, LivesElsewhere, NotSetUp, TenantNeeded, UnknownTenant
 from fencewatch.workitems.jobs import producer, registry
 from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
+from fencewatch.workitems.jobs.cron_spellings import seconds_warning
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.names import reused_names
 from fencewatch.workitems.jobs.orphans import orphans
@@ -28,6 +29,7 @@ def register_all() -> None:
     """Register the checks. The app does so, because test helpers also import this module in a project without it."""
     register(check_jobs)
     register(check_options)
+    register(check_cron_seconds)
     for check in (check_database, check_names, check_look_ups, check_schedules, check_orphans):
         register(check, Tags.database)
 
@@ -112,6 +114,22 @@ def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) ->
         return [*unproven_look_ups(_jobs().values(), using=options.DATABASE)]
     except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
         return []
+
+
+def check_cron_seconds(**ignored: Any) -> list[CheckMessage]:
+    """Django system check: show how cron expressions of six fields are read.
+
+    They are valid, so the level is Info: `check --fail-level WARNING` passes.
+    """
+    try:
+        jobs = [job for job in _jobs().values() if not job.is_former_name]
+    except (BadJobType, ImproperlyConfigured):  # `check_jobs` reports these
+        return []
+    return [
+        checks.Info(warning, obj=job.name, id="fencewatch.I001")
+        for job in jobs
+        if job.schedule and (warning := seconds_warning(job.schedule))
+    ]
 
 
 def check_schedules(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
