@@ -38,6 +38,7 @@ ARROWS: tuple[tuple[State, str, State], ...] = (
     (State.QUEUED, "approve", State.QUEUED),
     (State.QUEUED, "reject", State.FAILED_TERMINAL),
     (State.QUEUED, "reject", State.UNKNOWN),
+    (State.QUEUED, "cancel", State.FAILED_TERMINAL),
     (State.QUEUED, "webhook", State.SUCCEEDED),
     (State.QUEUED, "webhook", State.FAILED_TERMINAL),
     (State.QUEUED, "void", State.UNKNOWN),
@@ -72,6 +73,7 @@ ARROWS: tuple[tuple[State, str, State], ...] = (
     (State.QUARANTINED, "reject", State.UNKNOWN),
     (State.QUARANTINED, "replace", State.FAILED_TERMINAL),
     (State.QUARANTINED, "replace", State.UNKNOWN),
+    (State.QUARANTINED, "cancel", State.FAILED_TERMINAL),
     (State.QUARANTINED, "void", State.UNKNOWN),
     (State.FAILED_TERMINAL, "replace", State.FAILED_TERMINAL),
     (State.FAILED_TERMINAL, "void", State.FAILED_TERMINAL),
@@ -112,6 +114,8 @@ class QuarantineReason(StrEnum):
 
 PENDING = "pending"
 """The outcome code of a queued item that its provider has accepted but not finished."""
+CANCELLED = "cancelled_by_application"
+"""The outcome code of an item that `Job.cancel` has withdrawn. Handlers and providers have their own `cancelled`."""
 RATE_LIMITED = "away:rate_limited"
 """The outcome code of a queued item whose provider has asked for a pause."""
 

@@ -176,7 +176,7 @@ MAY_CALL: dict[str, set[str]] = {
             *("withdraw_stamp", "defer", "pause_job_type", "known_effects", "was_redriven", "for_old_worker"),
             *("take_kept_success", "note_late_answer"),
             *("settle", "apply_early_webhook", "job_types_without_code", "unproven_look_ups"),
-            *("names_of", "settle_job", "submit_calls"),
+            *("names_of", "settle_job", "submit_calls", "cancel_job"),
             *("submit_jobs", "enqueue_items", "backfill_items", "enqueue_with_priority"),
             *("start_task", "end_task", "task_result"),
             *("poll_schedule", "unscheduled_tenants", "note_scheduled"),
@@ -394,7 +394,7 @@ def test_the_role_of_another_project_can_enqueue_and_settle_and_nothing_else(
                 "unproven_look_ups",
             }
             | {"names_of", "settle_job", "submit_calls", "lock_claims", "complete_claims", "task_result"}
-            | {"submit_jobs", "enqueue_items", "backfill_items", "enqueue_with_priority"}
+            | {"submit_jobs", "enqueue_items", "backfill_items", "enqueue_with_priority", "cancel_job"}
             | {"enqueue", "enqueue_many", "take_in", "put_payload", "get_payload"},
             [],
         )

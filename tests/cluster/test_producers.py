@@ -17,6 +17,7 @@ from fencewatch.workitems.db import shards
 from fencewatch.workitems.errors import LivesElsewhere, TwoTransactions, UnknownTenant
 from fencewatch.workitems.jobs import routes
 from fencewatch.workitems.jobs.backfill import NewWork, backfill
+from fencewatch.workitems.jobs.cancellation import cancel
 from fencewatch.workitems.jobs.producer import Call, submit
 from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.messages.http.producers import revoke_producer
@@ -63,6 +64,14 @@ def test_every_database_says_where_a_tenant_lives_but_not_to_a_worker_of_other_t
         main.execute("INSERT INTO worker_scope (role, tenant_id) VALUES (%s, %s)", [role, EAST])
         main.execute(f"SET LOCAL SESSION AUTHORIZATION {role}")
         assert main.execute(*asked).fetchone()[0] == [None, "east", None, None]
+
+
+def test_a_cancel_follows_its_tenant_and_never_leaves_the_callers_transaction(three: Three) -> None:
+    enqueue(NORTH, f"{JOB}/1")
+    move("east")
+    with pytest.raises(LivesElsewhere), transaction.atomic(using="worker"):
+        cancel([JOB], key="1", tenant=NORTH)
+    assert cancel([JOB], key="1", tenant=NORTH).outcome == "applied"
 
 
 def test_an_enqueue_finds_its_database_once_and_needs_no_other_one(three: Three) -> None:

@@ -164,7 +164,7 @@ def test_a_type_checker_knows_the_arguments_of_enqueue(tmp_path):
 
 
 def test_the_example_of_the_guide_runs_later_with_its_headers(tenants, superuser):
-    (code,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/enqueueing.md").read_text(), re.DOTALL)
+    code = "".join(re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/enqueueing.md").read_text(), re.DOTALL))
     assert re.findall(r"https?://[^\"]+", code) == ["https://payments.example"]
     example, sent = {"__name__": "billing.jobs"}, []
 
@@ -180,6 +180,9 @@ def test_the_example_of_the_guide_runs_later_with_its_headers(tenants, superuser
         make_due(superuser)
         bank.answers.append(answer)
         run_one(example["pay_seller"].definition)
+        example["close_day"](ID, 990, date(2026, 3, 2))
+        said = [example["hold_payout"](ID, date(2026, 3, day)) for day in (1, 2)]
+    assert ["is cancelled" in one for one in said] == [False, True]
     assert sent == [("Bearer s3cret", {"to": ID.hex, "amount": 1050, "text": "Sales of 01 Mar"})]
 
 

@@ -74,6 +74,8 @@
 #define DOUBT_RESENT             45   /* an operation that arrives as new after a restore may have run in the lost time */
 #define REPORT_VOIDS_VERDICT     46   /* a late outcome voids "it did not happen", said by people who did not know it */
 #define REPORT_VOIDS_RERUN       47   /* and the redrive that followed, unless its claim has begun */
+#define CANCEL_NEVER_BEGUN       48   /* the application cancels no item that an earlier claim has begun */
+#define DOUBT_CANCELLED          49   /* nor one whose claim a failover may have lost */
 
 #define rule(name) (left_out != name)
 
@@ -156,7 +158,7 @@ byte left_out = LEFT_OUT, find = FIND;
 mtype = { queued, claimed, succeeded, failed_terminal, unknown, quarantined };                              /* states */
 mtype = { claim, takeover, heartbeat, begin, complete, fail, release, park, quarantine, sweep };            /* verbs of workers and keepers */
 mtype = { revoke, reconcile, redrive, verdict, abandon, approve, reject, replace };                         /* verbs of people */
-mtype = { webhook, void };                                                                                  /* of the provider; of a late outcome */
+mtype = { webhook, void, cancel };                                                                          /* of the provider; of a late outcome; of the application */
 mtype = { nobody, the_system, a_person };                                                                   /* who says that it did not happen */
 mtype = { idle, asking, ready, calling, answered, refused, adrift, found, absent, unclear };   /* how far a process is */
 mtype = { pending, declined, limited, withdrawn };                                                          /* and at an API */
@@ -641,6 +643,17 @@ end:
     od
 }
 
+#define never_begun (!(row.ever_begun && rule(CANCEL_NEVER_BEGUN)) && !row.foreign && (may_repeat || !(enqueue_lost && rule(DOUBT_CANCELLED))))   /* cancel_refusal */
+
+/* `cancel`. A call that comes too late changes nothing. */
+proctype Application() {
+end:
+    do
+    :: atomic { !suspended && row.state == queued && never_begun -> row.first_run_waits = false; move(queued, cancel, failed_terminal); raise_fence() }
+    :: atomic { !suspended && row.state == quarantined && never_begun -> move(quarantined, cancel, failed_terminal); raise_fence() }
+    od
+}
+
 #define machine_knows (can_be_asked && !held_by_others && (drops_repeats(system) || !rule(DENIAL_NEEDS_DECLARATION)))
 
 /* What becomes of an item that a person ends without success. */
@@ -812,7 +825,7 @@ init {
                               &now.old_worker, &now.first_run, &now.api, &now.no_look_up, &now.undeclared, &now.webhooks, &now.ceiling, &now.spare, &now.left_out, &now.find);
         };
         row.state = queued; row.left = at_most(target); row.denied_by = nobody; row.first_run_waits = first_run;
-        run Worker(0); run Worker(1); run Keeper(); run People(); run End();
+        run Worker(0); run Worker(1); run Keeper(); run People(); run Application(); run End();
         if :: target == B || target == C || acts_at[1] == B || acts_at[1] == C -> run Reconciler() :: else fi;
         if :: api -> run Provider() :: else fi;
         if :: webhooks -> run Webhook() :: else fi;

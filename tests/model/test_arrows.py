@@ -87,7 +87,7 @@ def allowed_arrows(superuser: Any, item: str) -> Iterator[Arrow]:
                 superuser.execute(
                     "SELECT set_config('fencewatch.worker', 'stamps', true), set_config('fencewatch.action',"
                     " %s, true), set_config('role', %s, true)",
-                    [json.dumps({"verb": verb}) if verb in (*PEOPLE, "webhook", "void") else "", role],
+                    [json.dumps({"verb": verb}) if verb in (*PEOPLE, "webhook", "void", "cancel") else "", role],
                 )
                 if superuser.execute(f"UPDATE work_item SET {change} WHERE operation_id = '{item}'").rowcount:
                     superuser.execute("RESET ROLE")
@@ -118,6 +118,7 @@ def all_changes() -> Iterator[tuple[str, str, str, str]]:
             for verb in PEOPLE:
                 yield "fencewatch_actions", verb, after, f"state = '{after}', fence = fence + 1, {OUTCOME}"
             yield "fencewatch_owner", "webhook", after, f"state = '{after}', fence = fence + 1, {OUTCOME}"
+            yield "fencewatch_owner", "cancel", after, f"state = '{after}', fence = fence + 1, outcome_code = 'tried'"
             yield "fencewatch_owner", "void", after, f"state = '{after}', fence = fence + 1, outcome_code = 'tried'"
             for verb in ("reconcile", "redrive"):
                 yield "fencewatch_reconciling", verb, after, f"state = '{after}', fence = fence + 1, {OUTCOME}"

@@ -8,14 +8,16 @@ from unittest import mock
 import httpx
 import pytest
 from asgiref.sync import sync_to_async
-from django.db import connections
+from django.db import connections, transaction
 from django.db.utils import ConnectionHandler
 from django.test import override_settings
 
 from fencewatch import Api, InputRefused, Terminal, job
 from fencewatch.testing import ScriptedProvider, assert_enqueued, run_jobs
 from fencewatch.workitems import protocol
+from fencewatch.workitems.conf import options as settings
 from fencewatch.workitems.db import stand_in
+from fencewatch.workitems.jobs.cancellation import cancel
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.jobs.webhooks import settle
@@ -70,7 +72,7 @@ def in_a_project_test() -> Iterator[None]:
 
 @pytest.fixture
 def compare(bank, superuser, tenants):
-    """Take a job through the same steps in both worlds, and return what both answered. A step may be a webhook."""
+    """Take a job through the same steps in both worlds, and return what both answered. A step may be a webhook or a call."""
     tenant = tenants[0]
 
     def really(made, answers):
@@ -96,7 +98,11 @@ def compare(bank, superuser, tenants):
 
     def follow(made, steps, run):
         seen = [made.enqueue(key="1", tenant=tenant).outcome]
-        seen += [made.settle(tenant=tenant, **step) if isinstance(step, dict) else run(made, step) for step in steps]
+        for step in steps:
+            if isinstance(step, dict):
+                seen.append(made.settle(tenant=tenant, **step))
+            else:
+                seen.append(step(made, tenant) if callable(step) else run(made, step))
         again = made.enqueue(key="1", tenant=tenant)
         return [*seen, (again.outcome, again.state, again.outcome_code)]
 
@@ -182,6 +188,50 @@ def test_a_webhook_during_the_job(compare, bank, tenants, moment, by, result, st
         compare(pays_async if is_async else pays, [[]], api=api, only_through_work=True)
     assert seen[: len(seen) // 2] == seen[len(seen) // 2 :]
     assert seen[0] == "call"
+
+
+def cancels(made, tenant):
+    return [made.cancel(key=key, tenant=tenant) for key in ("1", "1", "2")]
+
+
+def cancels_and_rolls_back(made, tenant):
+    with transaction.atomic(using=settings.DATABASE):
+        result = made.cancel(key="1", tenant=tenant)
+        transaction.set_rollback(True, using=settings.DATABASE)
+    return result
+
+
+@pytest.mark.parametrize(
+    ("before", "outcome"),
+    [
+        ([], "applied"),
+        ([cancels_and_rolls_back], "applied"),
+        ([[LIMITED]], "applied"),
+        ([[NO_LOGIN]], "applied"),
+        *(([[reply]], "too_late") for reply in (PAID, REFUSED, PENDING, LOST)),
+    ],
+    ids=["queued", "rolled back", "limited", "not signed in", "paid", "refused", "pending", "lost"],
+)
+def test_cancelling_a_call_to_a_provider(compare, bank, before, outcome):
+    assert compare(pays, [*before, cancels], api=Api(bank.url))[-2][0].outcome == outcome
+
+
+@pytest.mark.parametrize("options", [{}, {"same_database": True}, {"harmless": True}], ids=str)
+@pytest.mark.parametrize("error", [ValueError(), ImportError(), Terminal("cancelled"), InputRefused("odd")], ids=repr)
+def test_cancelling_a_job_that_has_raised(compare, options, error):
+    def raises(work):
+        raise error
+
+    compare(raises, [[], cancels], **options)
+
+
+def test_a_job_that_cancels_itself_comes_too_late(compare, tenants):
+    def regrets(work):
+        seen.append(cancel(["shop.pay"], key="1", tenant=tenants[0]))
+
+    seen = []
+    compare(regrets, [[]], same_database=True)
+    assert [(one.outcome, one.state) for one in seen] == [("too_late", "claimed")] * 2
 
 
 def test_the_stand_in_queue_keeps_priorities_and_runs_the_highest_first(database):

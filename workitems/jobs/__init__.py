@@ -5,6 +5,7 @@ Start with function_job.py (`@job`) and work.py (`Work`). The package `worker` r
 
 from fencewatch.workitems.errors import Conflict, InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.jobs.async_work import AsyncWork
+from fencewatch.workitems.jobs.cancellation import Cancellation
 from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.definition import JobType, KeyRecord
 from fencewatch.workitems.jobs.function_job import Job, job
@@ -20,6 +21,7 @@ __all__ = [
     "Answer",
     "Api",
     "AsyncWork",
+    "Cancellation",
     "Conflict",
     "InDoubt",
     "InputRefused",

@@ -3,6 +3,7 @@
 Workers discover jobs in each app's `jobs.py`. `fencewatch.job_type` is the lower-level form.
 """
 
+import logging
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from datetime import datetime
@@ -13,8 +14,9 @@ from asgiref.sync import sync_to_async
 from django.apps import apps
 
 from fencewatch.workitems.errors import BadItem, BadJobType, Conflict
-from fencewatch.workitems.jobs import webhooks
+from fencewatch.workitems.jobs import cancellation, webhooks
 from fencewatch.workitems.jobs.arguments import VERSION, body_of, schema_of
+from fencewatch.workitems.jobs.cancellation import Cancellation
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.function_handler import handler_of
 from fencewatch.workitems.jobs.producer import Call, submit
@@ -25,7 +27,7 @@ from fencewatch.workitems.jobs.schedule_options import with_payload
 from fencewatch.workitems.jobs.webhooks import Settled
 from fencewatch.workitems.protocol import Answer, Enqueued
 from fencewatch.workitems.protocol.enqueue import check_priority
-from fencewatch.workitems.states import SideEffect, Target
+from fencewatch.workitems.states import CANCELLED, SideEffect, Target
 
 if TYPE_CHECKING:
     import typing_extensions
@@ -33,6 +35,8 @@ if TYPE_CHECKING:
     Arguments = typing_extensions.ParamSpec("Arguments", default=...)  # so that a plain `Job` is a valid annotation
 else:
     Arguments = ParamSpec("Arguments")
+
+log = logging.getLogger(__name__)
 
 
 class Job(Generic[Arguments]):  # noqa: UP046 - Python 3.12 has no syntax for the default
@@ -109,10 +113,8 @@ class Job(Generic[Arguments]):  # noqa: UP046 - Python 3.12 has no syntax for th
             return await sync_to_async(self.enqueue)(**arguments)
 
     def _enqueue(self, key: object, tenant: str | None, at: datetime | None, arguments: Mapping[str, Any]) -> Enqueued:
-        if key in ("", None):
-            raise BadItem("key must name the business intent, such as refund-17.")
         call = Call(
-            operation_id=f"{self.definition.name}/{key}",
+            operation_id=f"{self.definition.name}/{_key_text(key)}",
             job_type=self.definition.name,
             body=self.body(arguments),
             at=at,
@@ -123,7 +125,24 @@ class Job(Generic[Arguments]):  # noqa: UP046 - Python 3.12 has no syntax for th
         (answer,) = submit([call], tenant=tenant)
         if answer.outcome == Answer.CONFLICT:
             raise Conflict
+        if answer.outcome_code == CANCELLED:
+            log.warning("%s was not enqueued: its key belongs to a cancelled job. Use a new key.", self.definition.name)
         return answer
+
+    def cancel(self, *, key: str, tenant: str | None = None) -> Cancellation:
+        """Withdraw the job with this key if it has never begun, inside the caller's transaction if there is one.
+
+        The result is true if the job is cancelled, by this call or an earlier one. If it is false, nothing changed, and
+        the job may have run or may still run. The call never waits for a running job. `key` and `tenant` are as for
+        `enqueue`. The key stays used: enqueueing it again is a replay, and runs nothing.
+
+        Raises: BadItem or BadIdentifier for an invalid key; the tenant and database errors of `enqueue`.
+        """
+        return cancellation.cancel(self.definition.names, key=_key_text(key), tenant=tenant)
+
+    async def acancel(self, *, key: str, tenant: str | None = None) -> Cancellation:
+        """Withdraw a job from async code. See `cancel`."""
+        return await sync_to_async(self.cancel)(key=key, tenant=tenant)
 
     def settle(
         self,
@@ -224,6 +243,12 @@ def job(
         return Job(function, definition)
 
     return make
+
+
+def _key_text(key: object) -> str:
+    if key in ("", None):
+        raise BadItem("key must name the business intent, such as refund-17.")
+    return f"{key}"
 
 
 def _of_api(api: Api) -> dict[str, Any]:

@@ -52,6 +52,11 @@ class Event:
         return self.verb == "webhook" or self.contradicted_by == "webhook"
 
     @property
+    def is_by_application(self) -> bool:
+        """True if the application cancelled the item."""
+        return self.verb == "cancel"
+
+    @property
     def contradicted_by(self) -> str:
         """The source of a report that disagrees with an earlier one: `webhook`, `reply`, `lookup`, or else empty."""
         is_report = self.verb == "late_outcome" and isinstance(self.detail, dict)
@@ -69,10 +74,11 @@ class Event:
 
     @property
     def shown_state(self) -> str:
-        """The resulting state for display, including `pending`, and `closed` if a user ended the item."""
+        """The resulting state for display, including `pending`, and `closed` if the item was ended on purpose."""
         if self.state_after == State.QUEUED and self.outcome_code == PENDING:
             return PENDING
-        return "closed" if self.state_after == State.FAILED_TERMINAL and self.by is not None else self.state_after
+        is_on_purpose = self.by is not None or self.is_by_application
+        return "closed" if self.state_after == State.FAILED_TERMINAL and is_on_purpose else self.state_after
 
     @property
     def evidence(self) -> Any:

@@ -255,7 +255,7 @@ def spell_window(hours: int) -> str:
 
 def _note(filters: Filters) -> str:
     if filters.closed:
-        return "Items that a person closed. They need no action."
+        return "Items that a person closed or the application cancelled. They need no action."
     if filters.pending:
         return "Their provider has taken them, and has not finished them. They need no action."
     if is_mirror() and (State.SUCCEEDED in filters.wanted or filters.looks_back):

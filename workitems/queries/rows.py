@@ -60,7 +60,7 @@ class Row:
     outcome_code: str | None
     fault: str
     awaits_approval: bool
-    closed: bool  # a user closed it as unresolved, or rejected, replaced or abandoned it; not a failure
+    closed: bool  # closed as unresolved, rejected, replaced, abandoned or cancelled; not a failure
     held: bool  # its job type is on hold
     is_pending: bool  # pending at the provider since `since`, even while a worker polls, unless that claim has stalled
     waits_for_pause: bool  # delayed by the provider's rate limit
@@ -191,7 +191,7 @@ class Row:
 
     @property
     def ended_by_person(self) -> bool:
-        """True if a user rejected, replaced or abandoned the item, which does not count as a failure."""
+        """True if the item was rejected, replaced, abandoned or cancelled, which does not count as a failure."""
         return self.closed and self.state is State.FAILED_TERMINAL
 
     @property

@@ -109,7 +109,10 @@ class Filters:
         "pending", "Only items that are pending at their provider.", "switch", flag="--pending"
     ).field(False)
     closed: bool = Filter(
-        "closed", "Only items closed as unresolved, rejected, replaced or abandoned.", "switch", flag="--closed"
+        "closed",
+        "Only items closed as unresolved, rejected, replaced, abandoned or cancelled.",
+        "switch",
+        flag="--closed",
     ).field(False)
     begun: bool | None = Filter(
         "begun",

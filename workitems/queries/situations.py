@@ -8,7 +8,7 @@ from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
 from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.queries.job_facts import JobFacts, held_words
-from fencewatch.workitems.states import AWAY, RATE_LIMITED, MirrorState, State, Target
+from fencewatch.workitems.states import AWAY, CANCELLED, RATE_LIMITED, MirrorState, State, Target
 from fencewatch.workitems.worker.provider_steps import REPEAT_PENDING_SECONDS
 
 LONG_DUE = 300  # seconds after which an unclaimed due item is shown as overdue
@@ -23,6 +23,7 @@ _ENDED = {
     "rejected": "A person rejected it",
     "superseded": "A person replaced it with a new operation",
     "abandoned": "A person abandoned it",
+    CANCELLED: "The application cancelled it before it began",
 }
 
 

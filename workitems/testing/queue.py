@@ -1,4 +1,4 @@
-"""The stand-in queue's side for producers: what jobs/submit.sql and jobs/webhooks.sql do in production."""
+"""The stand-in queue's side for producers: what submit.sql, cancellation.sql and webhooks.sql in jobs/ do."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import astuple
@@ -14,7 +14,7 @@ from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.jobs.repeats import spellings
 from fencewatch.workitems.onboarding.project.upgrade import TEST_TENANT
 from fencewatch.workitems.protocol import Answer, Enqueued, NewItem
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import CANCELLED, State, Target
 from fencewatch.workitems.testing import table, task_records
 from fencewatch.workitems.testing.item import KIND, Item, Payloads
 
@@ -98,6 +98,20 @@ class Queue:
         """Remove all items."""
         table.clear()
 
+    def cancel(self, tenant: str | None, job_type: str, key: str) -> tuple[str, str | None]:
+        """Cancel an item inside the caller's transaction, and return the outcome and its state. See `Job.cancel`."""
+        item = self.find(tenant, f"{job_type}/{key}")
+        if item is None or item.job_type != job_type:
+            return "no_such_item", None
+        item = self.running.get(item.op_digest, item)
+        if (item.state, item.outcome_code) == (State.FAILED_TERMINAL, CANCELLED):
+            return "replay", item.state
+        if refusal := _cancel_refusal(item):
+            return refusal, item.state
+        item.state, item.outcome_code = State.FAILED_TERMINAL, CANCELLED
+        item.save()
+        return "applied", item.state
+
     def settle(
         self, tenant: str | None, job_type: str, key: str | None, reference: str | None, state: str, code: str
     ) -> _Settled:
@@ -149,6 +163,14 @@ class Queue:
 def _keep(name: table.Key, state: str, code: str) -> None:
     if not table.add(name, [state, code]) and table.get(name)[0] != state:
         table.replace(name, [None, None])  # webhooks that contradict each other settle nothing
+
+
+def _cancel_refusal(item: Item) -> str | None:
+    if item.state in (State.CLAIMED, State.SUCCEEDED, State.FAILED_TERMINAL) or item.effect_attempt:
+        return "too_late"
+    job = job_types().get(item.job_type)
+    ran_unstamped = job and job.target == Target.E and item.attempts > (item.state == State.QUARANTINED)
+    return "in_doubt" if item.state == State.UNKNOWN or ran_unstamped else None
 
 
 def _is_past_stopping(item: Item) -> bool:

@@ -29,7 +29,7 @@ ADMINISTRATION = (
     *("rotate_key", "redigest", "retire_key", "export_audit", "end_export", "drill_record"),
 )
 SUGGESTED = {code: verb.button for code, verb in VERBS.items()} | dict.fromkeys(
-    ("webhook", "void", *ADMINISTRATION), ""
+    ("webhook", "cancel", "void", *ADMINISTRATION), ""
 )
 _COMPLETE = {
     "item": DIGEST,

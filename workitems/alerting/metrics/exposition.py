@@ -47,7 +47,7 @@ def _of_all(name: str, about: str, label: str = "", values: tuple[str, ...] = ()
 # Prometheus's rate() misses the first increment of a new series, so these counters are exported from 0.
 _VERBS = (
     *("enqueue", "claim", "takeover", "begin", "complete", "fail", "release", "park", "quarantine", "sweep"),
-    *("error", "late_outcome", "rejected", "reconcile", "redrive", "webhook"),
+    *("error", "late_outcome", "rejected", "reconcile", "redrive", "webhook", "cancel"),
 )
 _JOB_TYPE_PROBLEMS = tuple(kind for kind in ONE_JOB_TYPE if kind not in ("held", UNREGISTERED))
 METRICS = (

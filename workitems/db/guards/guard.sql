@@ -326,8 +326,8 @@ BEGIN
     RETURN NEW;
 END $$;
 
--- Validate an operator action, a reconcile (operations/) or a webhook (jobs/webhooks.sql). Each raises the fence, so
--- that the former worker can no longer write. The guard repeats the rule that the action's function checks, so that
+-- Validate an operator action, a reconcile (operations/), a webhook or a cancellation (jobs/). Each raises the fence,
+-- so that the former worker can no longer write. The guard repeats the rule that the action's function checks, so that
 -- writing to the table directly allows nothing more.
 CREATE OR REPLACE FUNCTION fencewatch.guard_verb() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
@@ -347,6 +347,10 @@ BEGIN
     ELSIF by_verb = 'webhook' AND current_user = 'fencewatch_owner' AND NEW.fence > OLD.fence THEN
         IF OLD.state NOT IN ('queued', 'claimed', 'unknown') OR NEW.state NOT IN ('succeeded', 'failed_terminal') THEN
             RAISE EXCEPTION 'no arrow from % to % by a webhook', OLD.state, NEW.state USING ERRCODE = 'FW002';
+        END IF;
+    ELSIF by_verb = 'cancel' AND current_user = 'fencewatch_owner' AND NEW.fence > OLD.fence THEN
+        IF NEW.state <> 'failed_terminal' OR fencewatch.cancel_refusal(OLD) IS NOT NULL THEN
+            RAISE EXCEPTION 'a cancellation ends an item that has never begun' USING ERRCODE = 'FW002';
         END IF;
     ELSIF by_verb = 'sweep' AND current_user = 'fencewatch_owner' THEN
         RETURN fencewatch.guard_restored(OLD, NEW);

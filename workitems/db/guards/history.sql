@@ -53,8 +53,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Insert an event for each row whose state, fence or effect stamp changed; heartbeats and withdrawn stamps get none. A
--- change by an operator, a reconcile or a webhook also gets an audit entry. Only those changes raise the fence and
--- leave the item unclaimed.
+-- change by an operator, a reconcile, a webhook or a cancellation also gets an audit entry. Only those changes raise
+-- the fence and leave the item unclaimed.
 --
 -- Without enable_nestloop = off, PostgreSQL would keep the plan that it made for a statement of one row. For a batch of
 -- 200 rows that plan compares 40,000 pairs.

@@ -98,6 +98,7 @@ FILES = (
     "protocol/refusals.sql",
     "messages/intake.sql",
     "jobs/submit.sql",
+    "jobs/cancellation.sql",
     "jobs/webhooks.sql",
     "jobs/webhook_tokens.sql",
     "task_backend/records.sql",

@@ -42,6 +42,19 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $
        AND w.available_at < '8999-12-31 00:00Z'   -- it waits already, as every first run of its job type may
 $$;
 
+-- Forget that a cancelled item had its payload, so that the same job under a new key is not held. The payload stays
+-- known if it has come twice already, since the other item may run.
+CREATE OR REPLACE FUNCTION fencewatch.forget_original(item fencewatch.work_item) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    DELETE FROM fencewatch.payload_seen s
+     WHERE s.tenant_digest = item.tenant_digest
+       AND s.job_type = ANY (fencewatch.names_of(item.job_type))
+       AND s.payload_hash = item.payload_hash
+       AND s.op_digest = item.op_digest
+       AND NOT EXISTS (SELECT FROM fencewatch.twin t
+                        WHERE t.tenant_digest = s.tenant_digest AND t.first_digest = s.op_digest)
+$$;
+
 -- Start a search: delete expired rows, and return the time from which to compare items. That is five minutes before the
 -- last search or, once an hour, an hour before the last hourly search. A quick retry is thus found within about five
 -- minutes and any other within about an hour, and each item is read four times.
@@ -67,7 +80,7 @@ END $$;
 -- Find suspected duplicates among the items enqueued since then, and return their number. Concurrent searches agree.
 --
 -- This adds no write to an enqueue. It filters on `updated_at`, the only index of ended items, which is never earlier
--- than the enqueue. Harmless job types, replacements and the scheduled times of periodic jobs are ignored.
+-- than the enqueue. Harmless job types, replacements, cancelled items and the times of periodic jobs are ignored.
 CREATE OR REPLACE FUNCTION fencewatch.find_twins(since timestamptz) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET work_mem = '64MB'
 AS $$
@@ -91,6 +104,7 @@ BEGIN
           LEFT JOIN fencewatch.job_name n ON n.name = w.job_type
          WHERE w.updated_at > since AND w.enqueued_at > since AND w.job_type <> ALL (harmless)
            AND w.payload_ref NOT LIKE 'replacement/%'
+           AND w.outcome_code IS DISTINCT FROM 'cancelled_by_application'
            AND NOT (w.job_type = ANY (periodic) AND w.operation_id LIKE '%/____-__-__T__:__:__Z')
         WINDOW same AS (PARTITION BY w.tenant_digest, coalesce(n.prefix, w.job_type), w.payload_hash
                         ORDER BY w.enqueued_at, w.item_id))
