@@ -16,9 +16,9 @@ from typing import Any
 from django.db import OperationalError, connections
 from psycopg.pq import TransactionStatus
 
-from fencewatch.workitems.db import libpq
 from fencewatch.workitems.errors import JobTypesDiffer
 from fencewatch.workitems.protocol.lease import PROTOCOL
+from fencewatch.workitems.protocol.locks import FunctionLock
 from tests.histories.crew import Hand, Killed
 
 SECONDS_TO_ANSWER = 30  # for one step; a process that takes longer waits for the lock of a sleeping one
@@ -34,25 +34,26 @@ MOMENTS = {
 }
 # By the first line of each statement's comment, since workers send variants of the statements.
 _OF_STATEMENT = {PROTOCOL[name].partition("\n")[0]: moment for moment, names in MOMENTS.items() for name in names}
+_COMMIT_OF_JOB = "COMMIT -- of a same-database job"
 _OF_FUNCTION = {
     "fencewatch.take_run": "take",
     "fencewatch.land_verdict": "land",
     "fencewatch.lock_claims": "lock",
-    "fencewatch.complete_claims": "outcome",
+    _COMMIT_OF_JOB: "outcome",
 }
 _of_thread = threading.local()
-_run = libpq.run_all
+_ask, _commit = FunctionLock._ask, FunctionLock._commit
 
 
-def _run_watched(session: Any, statements: Any) -> Any:
+def _watched(lock: FunctionLock, sql: str, run: Callable[[], Any]) -> Any:
     """Let the statements that bypass Django's execute wrappers stop too. Other threads are not affected."""
     if (process := getattr(_of_thread, "process", None)) is None:
-        return _run(session, statements)
-    sql, context = "; ".join(sql for sql, _ in statements), {"connection": connections["worker"]}
-    return process._statement(lambda *_: _run(session, statements), sql, (), False, context)
+        return run()
+    return process._statement(lambda *_: run(), sql, (), False, {"connection": connections[lock.using]})
 
 
-libpq.run_all = _run_watched
+FunctionLock._ask = lambda lock, sql, *values: _watched(lock, sql, lambda: _ask(lock, sql, *values))  # type: ignore[method-assign,assignment]
+FunctionLock._commit = lambda lock: _watched(lock, _COMMIT_OF_JOB, lambda: _commit(lock))  # type: ignore[method-assign,assignment]
 
 
 @dataclass(frozen=True)

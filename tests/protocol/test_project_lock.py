@@ -1,7 +1,10 @@
 """The project's role can lock and complete an item of target A whose whole claim it knows, and no other item."""
 
 import secrets
+import signal
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import psycopg
@@ -11,11 +14,13 @@ from django.db import connections
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.jobs import Target
+from fencewatch.workitems.jobs.watchdog import StoodStill
 from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.protocol.locks import FunctionLock
 from fencewatch.workitems.protocol.writes import send
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
+from tests.fixtures.processes import wait_until
 
 pytestmark = pytest.mark.usefixtures("own_job_types")
 CLAIM = "ARRAY[%s], ARRAY[%s], ARRAY[%s::bigint], ARRAY[%s], ARRAY[%s::text]"
@@ -156,3 +161,39 @@ def test_the_commit_does_not_follow_a_completion_that_finds_no_claim(tenants: tu
         held.complete([claim], "done")
 
     assert row(tenants[0])["state"] == "claimed"
+
+
+@pytest.mark.parametrize("timing", ["IMMEDIATE", "DEFERRED"], ids=["completion", "commit"])
+def test_an_interrupted_round_trip_closes_the_session(tenants: tuple[str, str], superuser: Any, timing: str) -> None:
+    claim = claimed(tenants[0])
+    superuser.execute(
+        "CREATE FUNCTION public.waits() RETURNS trigger LANGUAGE plpgsql"
+        " AS 'BEGIN PERFORM pg_advisory_xact_lock(78); RETURN NULL; END';"
+        "CREATE CONSTRAINT TRIGGER waits AFTER UPDATE ON work_item"
+        f" DEFERRABLE INITIALLY {timing} FOR EACH ROW EXECUTE FUNCTION public.waits();"
+        "SELECT pg_advisory_lock(78)"
+    )
+    held = FunctionLock([claim], silence=60, using="worker")
+
+    def interrupt() -> None:
+        waiting = "SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = %s AND NOT granted"
+        wait_until(lambda: superuser.execute(waiting, [pid]).rowcount, what="the statement waits")
+        signal.pthread_kill(main, signal.SIGUSR1)
+
+    def stand_still(*_: object) -> None:
+        raise StoodStill
+
+    connections["worker"].ensure_connection()
+    session, main = connections["worker"].connection, threading.get_ident()
+    pid, former = session.info.backend_pid, signal.signal(signal.SIGUSR1, stand_still)
+    try:
+        with ThreadPoolExecutor() as beside, pytest.raises(StoodStill), held.transaction():  # noqa: PT012
+            beside.submit(interrupt)
+            held.complete([claim], "done")
+    finally:
+        signal.signal(signal.SIGUSR1, former)
+        superuser.execute("SELECT pg_advisory_unlock(78)")
+        superuser.execute("DROP FUNCTION public.waits CASCADE")  # waits for the end of the closed session
+
+    assert session.closed
+    assert row(tenants[0])["state"] == ("succeeded" if timing == "DEFERRED" else "claimed")

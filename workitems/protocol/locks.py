@@ -4,16 +4,15 @@
 `WorkerLock` writes to the work table as a worker, and can join a transaction that is already open.
 """
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
 import psycopg
-from django.db import DataError, InterfaceError, OperationalError, connections, transaction
-from psycopg.errors import DivisionByZero, SerializationFailure
+from django.db import InterfaceError, OperationalError, connections, transaction
+from psycopg.errors import SerializationFailure
+from psycopg.pq import TransactionStatus
 
-from fencewatch.workitems.db import libpq
 from fencewatch.workitems.db.statements import array_text, is_cut_off
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.protocol.fence import lock
@@ -21,18 +20,16 @@ from fencewatch.workitems.protocol.lease import Claim
 from fencewatch.workitems.protocol.writes import Verb, Write, send
 
 TRIES = 4  # a dead connection, the look-up under SERIALIZABLE and a concurrent update may each cost one
-_LOCK = """
-SELECT fencewatch.lock_claims($1, $2, $3, $4, $5), pg_backend_pid(), current_setting('role'),
-       current_setting('transaction_isolation'), set_config('statement_timeout', $6, true),
-       set_config('idle_in_transaction_session_timeout', $7, true)
-"""
-# The commit is sent along with this statement, so a lost claim must raise an error. It does by dividing by zero.
-_COMPLETE = "SELECT 1 / (fencewatch.complete_claims($1, $2, $3, $4, $5, $6) = $7)::int"
-_SET_ROLE = "SELECT pg_catalog.current_setting('role'), pg_catalog.set_config('role', $1, true)"
 _CLAIMS = "%s::text[], %s::text[], %s::bigint[], %s::text[], %s::text[]"
+_LOCK = f"""
+SELECT fencewatch.lock_claims({_CLAIMS}), pg_backend_pid(), current_setting('role'),
+       current_setting('transaction_isolation'), set_config('statement_timeout', %s, true),
+       set_config('idle_in_transaction_session_timeout', %s, true)
+"""
+_COMPLETE = f"SELECT fencewatch.complete_claims({_CLAIMS}, %s::text)"
+_SET_ROLE = "SELECT pg_catalog.current_setting('role'), pg_catalog.set_config('role', %s, true)"
 _PUT = f"SELECT fencewatch.put_payload({_CLAIMS}, %b::text, %b::text, %b::bytea)"
 _GET = f"SELECT fencewatch.get_payload({_CLAIMS}, %b::text, %b::text, %s::int)"
-_PLACE = re.compile(r"(\(\d+,\d+\))|NULL")  # an element of an array of ctids
 
 _open: dict[object, "ProjectLock"] = {}  # by Django's connection
 
@@ -104,35 +101,49 @@ class FunctionLock(WorkerLock):
         """Lock the items. Return False if a new transaction must lock them again, by the ctids that this one found."""
         order = sorted(self.claims, key=lambda claim: (claim.tenant_id, claim.operation_id))
         limits = f"{order[0].lease_seconds}s", f"{round(self.silence)}s"
-        had_places, session = bool(self._places), self._connection.connection
-        _, found = self._ask((libpq.begin_statement(session), ()), (_LOCK, [*self._keys(order), *limits]))
-        places, pid, self._role, isolation, *_ = found
-        self._places = {claim: place or None for claim, place in zip(order, _PLACE.findall(places), strict=True)}
-        self.is_direct = int(pid) == session.pgconn.backend_pid  # a pooler makes up its own
+        had_places = bool(self._places)
+        places, pid, self._role, isolation, *_ = self._ask(_LOCK, *self._keys(order), *limits)
+        self._places = dict(zip(order, places, strict=True))
+        self.is_direct = pid == self._connection.connection.info.backend_pid  # a pooler makes up its own
         return had_places or isolation != "serializable"
 
     def complete(self, held: Sequence[Claim], code: str) -> None:
         """Mark the locked items as succeeded, and commit. Raise OwnershipLost, without a commit, unless all are."""
-        self._commit(held, code)
+        self._mark_succeeded(held, code)
+        self._commit()
 
-    def _commit(self, held: Sequence[Claim], code: str, *before_commit: libpq.Statement) -> None:
-        try:
-            self._ask((_COMPLETE, [*self._keys(held), code, str(len(held))]), *before_commit, ("COMMIT", ()))
-        except DataError as error:
-            if isinstance(error.__cause__, DivisionByZero) and not error.__cause__.diag.context:  # not a trigger's
-                raise OwnershipLost from None
-            raise
+    def _mark_succeeded(self, held: Sequence[Claim], code: str) -> None:
+        if self._ask(_COMPLETE, *self._keys(held), code) != (len(held),):
+            raise OwnershipLost
+
+    def _commit(self) -> None:
+        # If `atomic` sent the commit and were interrupted, it would raise an error of its own about the busy session.
+        with self._session() as session:
+            session.commit()
 
     def _keys(self, claims: Sequence[Claim]) -> list[str]:
         rows = [(one.tenant_id, one.operation_id, one.fence, one.worker, self._places.get(one)) for one in claims]
         return [array_text(column) for column in zip(*rows, strict=True)]
 
-    def _ask(self, *statements: libpq.Statement) -> Any:
+    def _ask(self, statement: str, *values: Any) -> Any:
+        """Run a statement, and return its row."""
         # Django's own cursor would write the raw ids into the statement, where pg_stat_activity shows them.
         # It would also hand them to the project's query logs.
+        with self._session() as session:
+            return psycopg.Cursor(session).execute(statement, values).fetchone()
+
+    @contextmanager
+    def _session(self) -> Iterator[psycopg.Connection[Any]]:
+        """Yield psycopg's connection, and close it if the block is interrupted while an answer is outstanding."""
         self._connection.validate_no_broken_transaction()
-        with self._connection.wrap_database_errors:
-            return libpq.run_all(self._connection.connection, statements)
+        session = self._connection.connection
+        try:
+            with self._connection.wrap_database_errors:
+                yield session
+        except BaseException:
+            if session.info.transaction_status == TransactionStatus.ACTIVE:
+                session.close()
+            raise
 
 
 class ProjectLock(FunctionLock):
@@ -151,8 +162,11 @@ class ProjectLock(FunctionLock):
     def complete(self, held: Sequence[Claim], code: str) -> None:
         """Mark the locked items as succeeded, and commit. Raise OwnershipLost, without a commit, unless all are."""
         # The handler may have taken a role with fewer privileges. Deferred triggers then run under that one.
-        ((of_handler, _),) = self._ask((_SET_ROLE, [self._role]))
-        self._commit(held, code, *([] if of_handler == self._role else [(_SET_ROLE, [of_handler])]))
+        of_handler, _ = self._ask(_SET_ROLE, self._role)
+        self._mark_succeeded(held, code)
+        if of_handler != self._role:
+            self._ask(_SET_ROLE, of_handler)
+        self._commit()
 
     def put_payload(self, parameters: Mapping[str, Any]) -> Any:
         """Store a `body` under `tenant_id` and `payload_ref`. Return whether these bytes are there, or None if none are."""
@@ -168,7 +182,4 @@ class ProjectLock(FunctionLock):
         return [claim for claim, place in self._places.items() if place]
 
     def _payload(self, statement: str, *values: Any) -> Any:
-        self._connection.validate_no_broken_transaction()
-        with self._connection.wrap_database_errors:
-            cursor = psycopg.Cursor(self._connection.connection)
-            return cursor.execute(statement.encode(), [*self._keys(self.held[:1]), *values]).fetchall()[0][0]
+        return self._ask(statement, *self._keys(self.held[:1]), *values)[0]
