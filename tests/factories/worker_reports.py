@@ -34,6 +34,26 @@ def report_work(worker: str = "host/1/aaaa", *, slots: int = 10, rate: float = 0
         return bool(cursor.fetchone()[0])
 
 
+STARVING = {
+    "slots": 50,
+    "connections": 10,
+    "job_types": {
+        "billing.invoice": {"slots": 4, "connections": 4, "hung": 0},
+        "billing.newsletter": {"slots": 6, "connections": 6, "hung": 2},
+    },
+    "starved": {"billing.book": "connections"},
+}
+
+
+def report_usage(usage: object, worker: str = "host/1/aaaa") -> None:
+    """Report as `report_work` does, with a usage. A string is sent as the JSON's text."""
+    with connections["worker"].cursor() as cursor:
+        cursor.execute(
+            "SELECT fencewatch.report_presence(%s, %s::jsonb, 10, 0, 0, false, %s::jsonb)",
+            [worker, json.dumps({"test.job": "test"}), usage if isinstance(usage, str) else json.dumps(usage)],
+        )
+
+
 def pass_minutes(superuser: Any, minutes: int, table: str = "worker_presence", column: str = "seen_at") -> None:
     superuser.execute(f"UPDATE {table} SET {column} = {column} - make_interval(mins => %s)", [minutes])
 

@@ -8,6 +8,7 @@ The own tenant's users fetch every route before and after the foreign tenant's u
 import difflib
 import html
 import io
+import json
 import re
 import zipfile
 from collections.abc import Iterator
@@ -194,6 +195,7 @@ def outcome(cluster: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
             planting.post_everywhere(world, user, token, only_about_objects=user == chief)
         planting.sign_off(world.foreign.colleague)
         planting.change_work(world, chief)
+        superuser.execute("UPDATE worker_presence SET usage = %s", [json.dumps(worker_reports.STARVING)])
         rollups.add_minute(superuser, minute, FOREIGN, **{figure.name: 77 for figure in fields(Totals)})
         count()
         seal_and_publish()

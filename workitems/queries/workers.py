@@ -13,10 +13,12 @@ from fencewatch.workitems.models import WorkerPresence
 from fencewatch.workitems.queries.lists import open_kinds
 from fencewatch.workitems.queries.reading import database_clock, in_parts
 from fencewatch.workitems.queries.scope import CAP, Scope, range_of
+from fencewatch.workitems.queries.worker_usage import Shortage, Usage, parse_usage, shortages
 from fencewatch.workitems.states import State
 
 SILENT_AFTER = datetime.timedelta(seconds=20)  # workers report every 5 seconds
 _RELEASE = "SELECT r.release FROM fencewatch.worker_release r WHERE r.worker = worker_presence.worker"
+_USAGE = "fencewatch.worker_usage(worker_presence.worker)::text"
 # Rows with a job type count claims. The other rows each name a foreign worker; at least one such row is returned.
 _CLAIMS = """\
 SELECT c.lease_owner, c.job_type, count(*), NULL::timestamptz, NULL::boolean FROM ({claimed}) c GROUP BY 1, 2
@@ -41,6 +43,7 @@ class Worker:
     release: str = (
         ""  # the application's; empty if unknown, or if the worker serves only tenants that the user cannot see
     )
+    usage: Usage | None = None  # None unless it runs and reports one, and the user sees all tenants
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -72,6 +75,11 @@ class Workers:
         """The number of workers that have reported recently and have not shut down."""
         return sum(worker.is_running for worker in self.listed)
 
+    @property
+    def shortages(self) -> tuple[Shortage, ...]:
+        """The resources for lack of which running workers cannot start some job type."""
+        return shortages(worker.usage for worker in self.listed if worker.usage)
+
 
 def workers(scope: Scope) -> Workers:
     """Return the workers, with how many items of `scope` each has claimed. Counts stop at 10,000 per index scan."""
@@ -90,7 +98,9 @@ def workers(scope: Scope) -> Workers:
     for name, counts in by_name.items():
         held[_start_of(name)] += counts
     listed = []
-    for row in WorkerPresence.objects.annotate(release=RawSQL(_RELEASE, ())).order_by("worker"):  # noqa: S611
+    reports = WorkerPresence.objects.annotate(release=RawSQL(_RELEASE, ()), usage=RawSQL(_USAGE, ()))  # noqa: S611
+    for row in reports.order_by("worker"):
+        is_running = row.slots != 0 and row.seen_at > at - SILENT_AFTER
         host, process, *_ = row.worker.split("/")
         listed.append(
             Worker(
@@ -101,9 +111,10 @@ def workers(scope: Scope) -> Workers:
                 needs_beat=row.woken_at is not None,
                 slots=row.slots,
                 rate=row.rate,
-                is_running=row.slots != 0 and row.seen_at > at - SILENT_AFTER,
+                is_running=is_running,
                 holds=tuple(held.pop(_start_of(row.worker), Counter()).most_common()),
                 release=row.release or "",
+                usage=parse_usage(row.usage) if is_running else None,
             )
         )
     listed.sort(key=lambda worker: (worker.is_running, worker.host, worker.started_at))

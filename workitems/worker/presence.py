@@ -3,7 +3,7 @@
 import json
 import time
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from django.db import connections
@@ -18,7 +18,9 @@ RELEASE_SECONDS = 60.0
 # NOTIFY serialises the producers' commits. After this many notifications in a second, a worker polls for a while.
 FLOOD = 80
 FLOOD_SECONDS = 10.0
-_REPORT = "SELECT fencewatch.report_work(%s, %s::jsonb, %s, %s, %s, %s), fencewatch.serves_several_tenants()"
+_REPORT = (
+    "SELECT fencewatch.report_presence(%s, %s::jsonb, %s, %s, %s, %s, %s::jsonb), fencewatch.serves_several_tenants()"
+)
 
 
 def fingerprints_as_json(job_types: Iterable[JobType]) -> str:
@@ -48,23 +50,27 @@ class Presence:
         self._slots = slots
         self._using = using
         self._reported_at = 0.0
+        self._starved: dict[str, str] = {}  # as last reported
         self._release_due = 0.0
         self._listens: Any = None
         self._is_notified = False
         self._notified_at: deque[float] = deque(maxlen=FLOOD)
         self._flooded_until = 0.0
 
-    def report(self, *, held: int, rate: float, sleeps: bool) -> None:
+    def report(self, *, held: int, rate: float, sleeps: bool, usage: Mapping[str, Any] | None = None) -> None:
         """Tell the database how many claims this worker holds, its items per second, and whether to notify it.
 
-        A report is sent only every REPORT_SECONDS, and whenever `sleeps` changes.
+        `usage` is JSON for the Workers page: the worker's `slots` and `connections`; under `job_types`, the `slots`,
+        `connections` and `hung` handlers of each one that runs; and under `starved`, "slots" or "connections" for each
+        one that cannot start. A report is sent only every REPORT_SECONDS, and whenever `sleeps` or `starved` changes.
         """
-        now = time.monotonic()
-        if sleeps == self.sleeps and now - self._reported_at < REPORT_SECONDS:
+        now, starved = time.monotonic(), dict(usage.get("starved", {})) if usage else {}
+        if (sleeps, starved) == (self.sleeps, self._starved) and now - self._reported_at < REPORT_SECONDS:
             return
-        parameters = [self._worker, self._job_types, self._slots, held, rate, sleeps]
+        as_json = json.dumps(usage, default=dict) if usage else None
+        parameters = [self._worker, self._job_types, self._slots, held, rate, sleeps, as_json]
         _, self.serves_several = fetch_row(_REPORT, parameters, using=self._using)
-        self.sleeps, self._reported_at = sleeps, now
+        self.sleeps, self._starved, self._reported_at = sleeps, starved, now
         if now >= self._release_due:  # repeated, because a long silence deletes the record
             report_release(self._worker, using=self._using)
             self._release_due = now + RELEASE_SECONDS

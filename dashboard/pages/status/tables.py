@@ -19,6 +19,7 @@ class WorkersTable(Table):
     started = Cell("Started", order_by="started_at")
     slots = Cell("Slots", order_by="slots")
     rate = Cell("Ended per second", order_by="rate")
+    usage = Cell("In use")
     holds = Cell("Holds")
 
     class Meta(Table.Meta):

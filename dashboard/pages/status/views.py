@@ -19,10 +19,11 @@ def workers_page(request: PersonRequest) -> HttpResponse:
     """Show the running workers and the items that they have claimed."""
     seen = workers.workers(request.person.scope)
     stamp = stamp_of(seen.at, seen.listed, seen.foreign, seen.elsewhere, seen.left_out)
+    unreported = () if any(worker.usage for worker in seen.listed) else ("usage",)
     context = {
         "workers": seen,
         "at": seen.at,
-        "own_table": WorkersTable(seen.listed).sorted_for(request),
+        "own_table": WorkersTable(seen.listed, exclude=unreported).sorted_for(request),
         "foreign_table": ForeignWorkersTable(seen.foreign).sorted_for(request),
     }
     return live(request, "workers", context, stamp=stamp)
