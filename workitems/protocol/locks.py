@@ -11,7 +11,6 @@ from typing import Any
 import psycopg
 from django.db import InterfaceError, OperationalError, connections, transaction
 from psycopg.errors import SerializationFailure
-from psycopg.pq import TransactionStatus
 
 from fencewatch.workitems.db.statements import array_text, is_cut_off
 from fencewatch.workitems.errors import OwnershipLost
@@ -117,9 +116,10 @@ class FunctionLock(WorkerLock):
             raise OwnershipLost
 
     def _commit(self) -> None:
-        # If `atomic` sent the commit and were interrupted, it would raise an error of its own about the busy session.
-        with self._session() as session:
-            session.commit()
+        # Inside `atomic`, an interrupted commit leads to a rollback, which fails and closes the busy session.
+        # If `atomic` sent the commit, it would keep that session and hide the interruption behind its own error.
+        with self._connection.wrap_database_errors:
+            self._connection.connection.commit()
 
     def _keys(self, claims: Sequence[Claim]) -> list[str]:
         rows = [(one.tenant_id, one.operation_id, one.fence, one.worker, self._places.get(one)) for one in claims]
@@ -129,21 +129,9 @@ class FunctionLock(WorkerLock):
         """Run a statement, and return its row."""
         # Django's own cursor would write the raw ids into the statement, where pg_stat_activity shows them.
         # It would also hand them to the project's query logs.
-        with self._session() as session:
-            return psycopg.Cursor(session).execute(statement, values).fetchone()
-
-    @contextmanager
-    def _session(self) -> Iterator[psycopg.Connection[Any]]:
-        """Yield psycopg's connection, and close it if the block is interrupted while an answer is outstanding."""
         self._connection.validate_no_broken_transaction()
-        session = self._connection.connection
-        try:
-            with self._connection.wrap_database_errors:
-                yield session
-        except BaseException:
-            if session.info.transaction_status == TransactionStatus.ACTIVE:
-                session.close()
-            raise
+        with self._connection.wrap_database_errors:
+            return psycopg.Cursor(self._connection.connection).execute(statement, values).fetchone()
 
 
 class ProjectLock(FunctionLock):
