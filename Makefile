@@ -51,7 +51,7 @@ soak: venv ## run workers under random faults, and account for every effect: MIN
 	@exec $(PYTHON) -m tests.soak $(if $(MINUTES),--minutes=$(MINUTES)) $(if $(SEED),--seed=$(SEED)) \
 		$(if $(RATE),--rate=$(RATE)) $(ARGS)
 
-bench: venv .venv-peers/installed requirements/node_modules/.package-lock.json ## compare the speed with other queues, and measure the dashboard: an hour; ARGS="--rounds 1 --share 0.2" is quicker
+bench: venv .venv-peers/installed ## compare the speed with other queues, and measure the dashboard: 40 minutes; ARGS="--rounds 3" only compares, ARGS=def runs one workload
 	@failed=; $(PYTHON) -m tests.benchmarks $(ARGS) || failed="$$failed comparison"; \
 	$(if $(ARGS),,$(PYTHON) -m tests.benchmarks.pages || failed="$$failed dashboard"; \
 		$(BENCH_TESTS) || failed="$$failed tests";) \
@@ -76,7 +76,7 @@ sizing: venv ## measure what one item costs, for docs/scale/sizing.md: ten minut
 .venv-peers/installed: requirements/peers.txt | venv
 	.uv/bin/uv venv --quiet --no-project --clear --python $(PYTHON) .venv-peers
 	UV_SYSTEM_CERTS=1 .uv/bin/uv pip sync --quiet --link-mode copy --python .venv-peers/bin/python --require-hashes \
-		--only-binary :all: --no-binary erlpack requirements/peers.txt
+		--only-binary :all: requirements/peers.txt
 	@touch $@
 
 # So does the fuzzer of the HTTP API.
@@ -91,10 +91,6 @@ sizing: venv ## measure what one item costs, for docs/scale/sizing.md: ten minut
 	.uv/bin/uv venv --quiet --no-project --clear --python $(PYTHON) .venv-procrastinate
 	UV_SYSTEM_CERTS=1 .uv/bin/uv pip sync --quiet --link-mode copy --python .venv-procrastinate/bin/python \
 		--require-hashes --only-binary :all: requirements/procrastinate.txt
-	@touch $@
-
-requirements/node_modules/.package-lock.json: requirements/package-lock.json
-	npm ci --prefix requirements --no-audit --no-fund --loglevel error
 	@touch $@
 
 mutate: venv ## remove each condition of the SQL in turn and check that a test fails; ARGS=workitems/db/guards/guard.sql

@@ -24,7 +24,7 @@ import psycopg
 from fencewatch.dashboard.embedded.processes import wheel
 from fencewatch.demo import servers
 from fencewatch.demo.descendants import descendants
-from tests.benchmarks.__main__ import FOLDER, SETTINGS, machine
+from tests.benchmarks.server import FOLDER, SETTINGS, machine
 from tests.factories.plain_table import INDEX, KEY, TABLE
 
 HOME = FOLDER / "attach"

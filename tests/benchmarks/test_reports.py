@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.benchmarks.cells import ROOT
+from tests.benchmarks.server import ROOT
 
 
 @pytest.mark.long

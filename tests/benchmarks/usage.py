@@ -10,10 +10,6 @@ from fencewatch.demo.descendants import descendants
 TICKS = os.sysconf("SC_CLK_TCK")  # per second
 
 
-def parent(pid: int) -> int:
-    return int(_stat(pid)[1])
-
-
 def cpu_seconds(roots: Iterable[int]) -> float:
     """Return the user and system time of these processes and their descendants, including those that have ended."""
     ticks = 0

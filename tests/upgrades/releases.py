@@ -1,16 +1,8 @@
-"""The code of earlier releases, from git."""
+"""The commits of earlier releases, and their code."""
 
-import io
-import shutil
-import subprocess
-import tarfile
-import tempfile
-from contextlib import suppress
-from pathlib import Path
+from tests.fixtures.releases import code_of
 
-import pytest
-
-from tests.fixtures.processes import ROOT
+__all__ = ["FORMATS", "HARMLESS", "LAST_FORMAT", "SCHEMAS", "code_of"]
 
 FORMATS = {1: "1199ad57", 2: "41715c8e", 3: "efb2c616"}
 LAST_FORMAT = FORMATS[max(FORMATS)]
@@ -38,23 +30,3 @@ HARMLESS = {
     "constraint outcome_known on audit_entry": "it allows one more outcome, which only a mirror writes",
     "constraint epoch_suspended_because_check on epoch": "it allows one more reason, which only a mirror writes",
 }
-
-
-def code_of(commit: str) -> Path:
-    """A folder with the files of this commit. It stays for later runs, so that they need not compile it again."""
-    folder = ROOT / ".test/releases" / commit
-    if folder.exists():
-        return folder
-    if not (shutil.which("git") and (ROOT / ".git").exists()):
-        pytest.skip(f"The release {commit} comes from git, and this is no clone.")
-    archive = subprocess.run(["git", "archive", commit, ":!tests"], cwd=ROOT, capture_output=True, check=False)
-    if archive.returncode:
-        pytest.skip(f"This clone lacks the release {commit}. Run `git fetch --unshallow`.")
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    unpacked = Path(tempfile.mkdtemp(dir=folder.parent))
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(unpacked, filter="tar")
-    with suppress(OSError):  # another runner was first
-        unpacked.rename(folder)
-    shutil.rmtree(unpacked, ignore_errors=True)
-    return folder

@@ -10,11 +10,10 @@ from typing import Any, TextIO
 import psycopg
 
 from fencewatch.demo import servers
-from tests.benchmarks.__main__ import FOLDER, SETTINGS, machine
-from tests.benchmarks.cells import ENGINES
+from tests.benchmarks.load.queue import Queue
 from tests.benchmarks.pages import crowd, data, sizes
 from tests.benchmarks.pages.site import served
-from tests.benchmarks.runs import Queue
+from tests.benchmarks.server import FOLDER, SETTINGS, machine
 
 FINISHED, FEW, STUCK, OPEN = 1_000_000, 100, 150_000, 20_000
 LOG = FOLDER / "pages.log"
@@ -74,7 +73,7 @@ def _sizes(server: servers.Postgres, sessions: Mapping[str, str], options: Any, 
 
 def _crowd(server: servers.Postgres, sessions: Mapping[str, str], options: Any, out: TextIO) -> list[str]:
     _copy(server, "crowd", of="finished", each=OPEN // len(data.OPEN_STATES))
-    queue = Queue(engine=ENGINES["fencewatch"], url=server.url(database="crowd"), log=LOG)
+    queue = Queue(url=server.url(database="crowd"), log=LOG)
     with served("crowd", log=LOG, settings={}) as port:
         found = crowd.measure(port, queue, sessions=sessions, seconds=options.seconds)
     print(f"\n{OPEN:,} open items, {found}", file=out)
@@ -91,7 +90,7 @@ def _set_up(server: servers.Postgres) -> dict[str, str]:
         "FENCEWATCH_POOL_SIZE": "0",
         "FENCEWATCH_STATIC_ROOT": str(FOLDER / "static"),
     }
-    from tests.benchmarks.engines import fencewatch as engine
+    from tests.benchmarks.load import engine
 
     engine.set_up()
     engine.prepare()

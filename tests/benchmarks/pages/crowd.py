@@ -7,10 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from statistics import median, quantiles
 
-from tests.benchmarks.cells import Cell
+from tests.benchmarks.load.queue import Queue
 from tests.benchmarks.pages.data import EVERY_TENANT
 from tests.benchmarks.pages.site import ask
-from tests.benchmarks.runs import Queue
 
 CLIENTS, JOBS_A_SECOND = 50, 1_000
 POLL_SECONDS = 5  # unlike a browser, a client never asks less often
@@ -50,7 +49,7 @@ def measure(port: int, queue: Queue, *, sessions: Mapping[str, str], seconds: in
     people = [teams[number % len(teams)] if number % 2 else sessions[EVERY_TENANT] for number in range(CLIENTS)]
     with ThreadPoolExecutor(CLIENTS) as threads:
         list(threads.map(lambda session: ask(port, "/", session=session), people[:8]))  # the server loads its code
-        with queue.fed(Cell(task="c", jobs=JOBS_A_SECOND * seconds), rate=JOBS_A_SECOND) as waits:
+        with queue.fed(jobs=JOBS_A_SECOND * seconds, rate=JOBS_A_SECOND) as waits:
             times = list(threads.map(lambda session: _look(port, session, seconds=seconds), people))
     return Crowd(answers=[took for of_client in times for took in of_client], waits=waits)
 

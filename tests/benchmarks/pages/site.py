@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from http.client import HTTPConnection
 from pathlib import Path
 
-from tests.benchmarks.runs import Void
+from tests.benchmarks.server import Void
 
 PLAIN = "/work/find/"  # the frame of every page for a person who is signed in, and one sentence
 

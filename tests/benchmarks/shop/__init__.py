@@ -1,1 +1,1 @@
-"""An ordinary Django project with one job and one view, for each queue that `BENCH_QUEUE` can name."""
+"""An ordinary Django project with the jobs that `make bench` measures, for the queue that `BENCH_QUEUE` names."""

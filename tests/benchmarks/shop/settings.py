@@ -39,6 +39,3 @@ DATABASES = {
 
 if QUEUE == "procrastinate":
     INSTALLED_APPS.insert(0, "procrastinate.contrib.django")
-elif QUEUE == "django-tasks-db":
-    INSTALLED_APPS.append("django_tasks_db")
-    TASKS = {"default": {"BACKEND": "django_tasks_db.DatabaseBackend", "QUEUES": ["default"]}}

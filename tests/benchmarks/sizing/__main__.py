@@ -5,9 +5,11 @@ import json
 import os
 import sys
 
+import psycopg
+
 from fencewatch.demo import servers
-from tests.benchmarks.__main__ import FOLDER, SETTINGS, _queue, machine
-from tests.benchmarks.runs import Void
+from tests.benchmarks.load.queue import Queue
+from tests.benchmarks.server import FOLDER, SETTINGS, Void, machine
 from tests.benchmarks.sizing import life
 from tests.benchmarks.sizing.tables import tables
 
@@ -28,7 +30,7 @@ def main() -> int:
     try:
         print(machine(server), flush=True)
         for size in sizes:
-            figures = life.measure(server, _queue("fencewatch", server), size=size)
+            figures = life.measure(server, _new_queue(server), size=size)
             measured[size] = {name: round(value, 2) for name, value in figures.items()}
             (FOLDER / "sizing.json").write_text(json.dumps(measured, indent=1) + "\n")
             print(f"{size:,} items are measured; load {os.getloadavg()[0]:.1f}", flush=True)
@@ -40,6 +42,13 @@ def main() -> int:
         servers.erase_postgres(folder=FOLDER / "sizing")
     print("", *tables(measured), sep="\n\n")
     return 0
+
+
+def _new_queue(server: servers.Postgres) -> Queue:
+    with psycopg.connect(server.url(), autocommit=True) as superuser:
+        superuser.execute("DROP DATABASE IF EXISTS fencewatch WITH (FORCE)")
+        superuser.execute("CREATE DATABASE fencewatch TEMPLATE template0")
+    return Queue(url=server.url(database="fencewatch"), log=FOLDER / "sizing.log")
 
 
 if __name__ == "__main__":

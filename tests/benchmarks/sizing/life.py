@@ -1,7 +1,5 @@
 """The whole life of items in one database: enqueued, done, archived and removed."""
 
-import subprocess
-import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,10 +8,11 @@ from dataclasses import dataclass
 import psycopg
 
 from fencewatch.demo import servers
-from tests.benchmarks.cells import ROOT
-from tests.benchmarks.runs import LONGEST_SECONDS, Queue, Void, Worker, _ask, _told
+from tests.benchmarks.load.queue import ENGINE, IS_LEFT, Program, Queue, ask, told
+from tests.benchmarks.server import Void
 from tests.benchmarks.sizing.meter import Figures, Meter
 
+PROGRAMS = "tests.benchmarks.sizing.programs"
 STEP = 2_000  # items that wait at most, while the table is filled
 VACUUMS = 5  # while it is filled; autovacuum looks only once a minute
 # name: task, items, items of one enqueue, items a second
@@ -41,13 +40,18 @@ RETURNS timestamptz LANGUAGE sql STABLE RETURN CASE of_kind WHEN '{kind}' THEN t
 
 def measure(server: servers.Postgres, queue: Queue, *, size: int) -> Figures:
     """What one item costs in a table of this size. Raises: Void."""
-    queue._answer("prepare")
-    with queue._connect() as superuser:
+    queue.run("prepare")
+    with queue.connect() as superuser:
         superuser.execute(_BORN_OLD)
         meter = Meter(server=server, superuser=superuser)
-        with queue._worker("c") as worker, _program(queue, "producer") as producer, _program(queue, "keeper") as keeper:
-            _told(worker)
-            _told(keeper)
+        with (
+            queue.started(ENGINE, "work") as worker,
+            queue.started(PROGRAMS, "producer") as producer,
+            queue.started(PROGRAMS, "keeper") as keeper,
+        ):
+            told(worker)
+            ask(worker)
+            told(keeper)
             _work(Crew(meter=meter, queue=queue, producer=producer, worker=worker, keeper=keeper), size=size)
         _keep(meter, queue, items=int(size * ARCHIVED))
     return meter.figures
@@ -57,20 +61,16 @@ def measure(server: servers.Postgres, queue: Queue, *, size: int) -> Figures:
 class Crew:
     meter: Meter
     queue: Queue
-    producer: Worker
-    worker: Worker
-    keeper: Worker
+    producer: Program
+    worker: Program
+    keeper: Program
     enqueued: int = 0
 
     def do(self, task: str, items: int, batch: int, rate: int) -> None:
         """Enqueue items, and wait until their handlers have run."""
-        _ask([self.producer], f"{task} {items} {batch} {rate}")
+        ask(self.producer, f"{task} {items} {batch} {rate}")
         self.enqueued += items
-        deadline = time.monotonic() + LONGEST_SECONDS
-        while (ran := _ask([self.worker])[0]["ran"]) != self.enqueued:
-            if time.monotonic() > deadline:
-                raise Void(f"{ran:,} handlers ran instead of {self.enqueued:,}; see {self.queue.log}")
-            time.sleep(0.05)
+        self.queue.await_handlers(self.worker, self.enqueued)
 
     @contextmanager
     def measuring(self, name: str, *, items: int) -> Iterator[None]:
@@ -78,7 +78,7 @@ class Crew:
         with self.meter.measuring(name, items=items, programs=programs):
             yield
             self.meter.figures[f"{name}: connections"] = self.meter.one(_CONNECTIONS)
-            while self.meter.one(self.queue.engine.is_left):
+            while self.meter.one(IS_LEFT):
                 time.sleep(0.05)
         _require(self.meter, "work_item WHERE state = 'succeeded' AND attempts = 1", self.enqueued)
 
@@ -142,18 +142,3 @@ def _growth(meter: Meter, *parts: str, items: int) -> Iterator[None]:
     yield
     after = meter.one(sizes)
     meter.figures.update({part: (after[part] - before[part]) / items for part in parts})
-
-
-@contextmanager
-def _program(queue: Queue, name: str) -> Iterator[Worker]:
-    command = [sys.executable, "-m", "tests.benchmarks.sizing.programs", name]
-    with (
-        queue.log.open("a") as errors,
-        subprocess.Popen(
-            command, cwd=ROOT, env=queue._environment(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors
-        ) as process,
-    ):
-        try:
-            yield process
-        finally:
-            process.kill()

@@ -1,4 +1,4 @@
-"""The producer and the keeper of `make sizing`. The worker and the job types are those of `make bench`."""
+"""The producer and the keeper of `make sizing`. The worker and the job types are in load/engine.py."""
 
 import json
 import sys
@@ -7,7 +7,7 @@ from itertools import count, islice
 
 from django.core.management import call_command
 
-from tests.benchmarks.engines import fencewatch, program
+from tests.benchmarks.load import engine, program
 
 
 def produce() -> None:
@@ -22,17 +22,17 @@ def produce() -> None:
         for step in range(items // batch):
             time.sleep(max(0, began + step * batch / rate - time.monotonic()))
             calls = [
-                Call(operation_id=f"{n:036}", job_type=f"bench.{task}", body=json.dumps(program._payload()).encode())
+                Call(operation_id=f"{n:036}", job_type=f"bench.{task}", body=json.dumps(program.payload()).encode())
                 for n in islice(numbers, batch)
             ]
-            submit(calls, tenant=fencewatch.TENANTS[step % 2], using="worker")
-        program._answer()
+            submit(calls, tenant=engine.TENANTS[step % 2], using="worker")
+        program.answer()
 
 
 if __name__ == "__main__":
-    fencewatch.set_up()
+    engine.set_up()
     if sys.argv[1] == "producer":
         produce()
     else:
-        program._answer()
+        program.answer()
         call_command("keeper")

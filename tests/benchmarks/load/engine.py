@@ -1,26 +1,30 @@
-"""Fencewatch, with a job type for each kind of work that is measured."""
+"""Fencewatch with two job types that do nothing, and the steps of its program.
+
+prepare          makes the tables
+feed JOBS RATE   enqueues so many jobs in each second
+work             answers once it has loaded, and is a worker from the first line of its input on
+"""
 
 import json
 import os
+import sys
 import time
-from collections.abc import Sequence
 from datetime import date, timedelta
-from functools import partial
-from itertools import chain, count, repeat
+from threading import Thread
 from urllib.parse import urlsplit
 
 import django
 import psycopg
-from django.core.management import BaseCommand, call_command, load_command_class
+from django.core.management import call_command, load_command_class
 from django.db import connections
 
-from fencewatch import __version__
 from fencewatch.workitems.jobs import AsyncWork, KeyRecord, SideEffect, Target, Work, did_not_happen, job_type
 from fencewatch.workitems.onboarding.project.database_setup import VARIABLES
-from tests.benchmarks.engines import floor, program
+from tests.benchmarks.load import program
 
 ADDRESS = urlsplit(program.DATABASE)
 TENANTS = ("north", "south")
+CONCURRENCY = 2_000
 SCHEMA = {
     1: {
         "type": "object",
@@ -48,51 +52,11 @@ def same_database(work: Work) -> str:
     return "done"
 
 
-@job_type("bench.together", target=Target.A, side_effect=SideEffect.REVERSIBLE, together=True, **LIMITS)
-def same_database_together(works: Sequence[Work]) -> str:
-    for work in works:
-        program.count(work.payload)
-    return "done"
-
-
-@job_type("bench.b", target=Target.B, **ASKED)
-async def conditional_store(work: AsyncWork) -> str:
-    async with work.effect():
-        program.count(work.payload)
-    return "done"
-
-
 @job_type("bench.c", target=Target.C, key=KEY, **ASKED)
 async def idempotent_api(work: AsyncWork) -> str:
     async with work.effect():
         program.count(work.payload)
     return "done"
-
-
-@job_type("bench.e", target=Target.E, side_effect=SideEffect.REVERSIBLE, **LIMITS)
-async def harmless(work: AsyncWork) -> str:
-    program.count(work.payload)
-    return "done"
-
-
-@job_type("bench.call", target=Target.C, key=KEY, **ASKED)
-async def slow_api(work: AsyncWork) -> str:
-    async with work.effect():
-        await program.call(**work.payload)
-    return "done"
-
-
-@job_type("bench.thread", target=Target.C, key=KEY, **ASKED)
-def slow_api_in_threads(work: Work) -> str:
-    with work.effect():
-        program.count(work.payload)
-        time.sleep(program.CALL_SECONDS)
-    return "done"
-
-
-CONCURRENCY = {"thread": 100, "a": 50}
-USUAL_CONCURRENCY = 2_000
-FLOORS = {"a-floor": floor.type_a, "c-floor": floor.type_c, "c-idle-floor": floor.type_c_idle}  # instead of a worker
 
 
 def set_up() -> None:
@@ -111,7 +75,7 @@ def set_up() -> None:
     django.setup()
 
 
-def prepare(tenants: Sequence[str] = TENANTS) -> None:
+def prepare() -> None:
     from django.conf import settings
 
     from fencewatch.workitems.db.guards.role_script import script
@@ -123,44 +87,45 @@ def prepare(tenants: Sequence[str] = TENANTS) -> None:
         superuser.execute(script(passwords=dict.fromkeys(VARIABLES, ADDRESS.password)).encode())
     call_command("migrate", database="owner", verbosity=0, interactive=False)
     install_context_key(key=settings.CONTEXT_KEY)
-    for tenant_id in tenants:
+    for tenant_id in TENANTS:
         add_tenant(tenant_id=tenant_id, label=tenant_id.title())
     sync(job_types())
 
 
-def enqueue(task: str, batches: program.Batches) -> None:
+def feed(*, jobs: int, rate: int) -> None:
+    """Enqueue ten batches a second. A job waits from when it was due, so a producer that falls behind counts too."""
     from fencewatch.workitems.jobs.backfill import NewWork, backfill
 
-    run, name = f"{time.time_ns():x}", f"bench.{task.partition('-')[0]}"
-    work = (
-        [
+    connections["worker"].ensure_connection()
+    run, began = f"{time.time_ns():x}", time.monotonic()
+    for first in range(0, jobs, rate // 10):
+        due = began + first / rate
+        time.sleep(max(0, due - time.monotonic()))
+        backfill(
             NewWork(
                 tenant_id=TENANTS[number % 2],
                 operation_id=f"{run}-{number:08}",
-                job_type=name,
-                body=json.dumps(payload).encode(),
+                job_type="bench.c",
+                body=json.dumps(program.payload() | {"at": due}).encode(),
             )
-            for number, payload in zip(numbers, batch, strict=False)
-        ]
-        for numbers, batch in zip(repeat(count()), batches, strict=False)
-    )
-    connections["worker"].ensure_connection()
-    first = next(work)
-    if len(first) < program.BATCH:  # jobs that come one by one, or at a steady rate
-        for each in chain([first], work):
-            backfill(each)
-    else:
-        backfill(chain(first, chain.from_iterable(work)))
+            for number in range(first, min(first + rate // 10, jobs))
+        )
 
 
-def work(task: str, *, command: BaseCommand) -> None:
-    if task in FLOORS:
-        os.environ["DJANGO_ALLOW_ASYNC_UNSAFE"] = "1"  # their event loops have nothing else to do during a query
-        FLOORS[task]()
-    call_command(command, concurrency=CONCURRENCY.get(task, USUAL_CONCURRENCY))
+def work() -> None:
+    command = load_command_class("fencewatch.workitems", "worker")
+    program.answer(ran=0)
+    sys.stdin.readline()
+    Thread(target=program.report, daemon=True).start()
+    call_command(command, concurrency=CONCURRENCY)
 
 
 if __name__ == "__main__":
     set_up()
-    worker = load_command_class("fencewatch.workitems", "worker")  # all queues load their code before the start
-    program.main(__version__, prepare=prepare, enqueue=enqueue, work=partial(work, command=worker))
+    match sys.argv[1:]:
+        case ["prepare"]:
+            prepare()
+        case ["feed", jobs, rate]:
+            feed(jobs=int(jobs), rate=int(rate))
+        case ["work"]:
+            work()
