@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
+from functools import partial
 
 from tests.benchmarks import usage
 from tests.benchmarks.provider import Provider
@@ -49,11 +50,11 @@ def drain(queue: Queue, name: str, *, jobs: int, concurrency: int, conn_max_age:
         shop.fill(jobs, name)
         shop.tidy()
         with shop.worker(concurrency=concurrency) as worker:
-            _await(shop, worker, lambda: starts.count(shop.folder) > 0)
+            _await(shop, worker, partial(_have_started, shop, 1))
             before = _cpu_seconds(shop, worker)
-            _await(shop, worker, lambda: starts.count(shop.folder) >= jobs / 2)
+            _await(shop, worker, partial(_have_started, shop, jobs / 2))
             sessions = shop.value(_SESSIONS)
-            _await(shop, worker, lambda: starts.count(shop.folder) >= jobs)
+            _await(shop, worker, partial(_have_started, shop, jobs))
             seconds = _await(shop, worker, lambda: not shop.value(queue.is_left)) - starts.first(shop.folder)
             cpu = [(now - then) / jobs * 1e6 for now, then in zip(_cpu_seconds(shop, worker), before, strict=True)]
             megabytes = usage.memory_bytes([worker.pid]) / 1e6
@@ -99,7 +100,7 @@ def quick_jobs(*, jobs: int, others_hang: bool) -> Run:
             ended = _await(
                 shop,
                 worker,
-                lambda: starts.count(shop.folder) >= jobs and shop.value(_QUICK_DONE) == jobs,
+                lambda: _have_started(shop, jobs) and shop.value(_QUICK_DONE) == jobs,
                 at_most=STALLED_SECONDS,
             )
             done = shop.value(_QUICK_DONE)
@@ -143,7 +144,8 @@ def memory_after_failures(*, jobs: int) -> Run:
         shop.fill(jobs, "upload")
         shop.tidy()
         with shop.worker(concurrency=CONCURRENCY) as worker:
-            ended = _await(shop, worker, lambda: starts.count(shop.folder) >= jobs)
+            for tenths in range(1, 11):  # a slow worker is not stuck, and its memory still counts
+                ended = _await(shop, worker, partial(_have_started, shop, jobs * tenths / 10))
             rate = jobs / (ended - starts.first(shop.folder))
             time.sleep(SETTLE_SECONDS)  # the last jobs end
             require(jobs, started=starts.count(shop.folder))
@@ -169,6 +171,10 @@ def _await(shop: Shop, worker: Process, is_reached: Callable[[], bool], *, at_mo
         if worker.poll() is not None or now > began + LONGEST_SECONDS:
             raise Void(f"the worker of {shop.queue.name} ended or is stuck; see {shop.queue.log}")
         time.sleep(LOOK_SECONDS)
+
+
+def _have_started(shop: Shop, jobs: float) -> bool:
+    return starts.count(shop.folder) >= jobs
 
 
 def _has_settled(provider: Provider) -> bool:
