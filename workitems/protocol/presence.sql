@@ -71,7 +71,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE worker = of_worker AND db_role = session_user
 $$;
 
--- Return whether the calling worker serves more than one tenant.
+-- Return whether the calling worker serves more than one tenant. Only workers of schema 14 and earlier ask.
 CREATE OR REPLACE FUNCTION fencewatch.serves_several_tenants() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.tenant t

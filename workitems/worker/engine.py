@@ -263,7 +263,7 @@ class Engine:
             if not self._listens:
                 self._poll_due_at = 0.0  # work may have arrived just before
         usage = self._dispatcher.usage
-        self._presence.report(held=len(self._claims.held), rate=usage.rate, sleeps=listens)
+        self._presence.report(held=len(self._claims.held), rate=usage.rate, sleeps=listens, usage=usage.report)
 
     def _wait(self, seconds: float) -> None:
         """Sleep until the dispatcher wants a claim, an enqueue notifies this worker, or a poll or check is due."""

@@ -9,7 +9,7 @@ from typing import Any
 from django.db import connections
 
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.db.statements import execute, fetch_row, fetch_value
+from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.worker.wakeup import Wakeup
 
@@ -18,9 +18,7 @@ RELEASE_SECONDS = 60.0
 # NOTIFY serialises the producers' commits. After this many notifications in a second, a worker polls for a while.
 FLOOD = 80
 FLOOD_SECONDS = 10.0
-_REPORT = (
-    "SELECT fencewatch.report_presence(%s, %s::jsonb, %s, %s, %s, %s, %s::jsonb), fencewatch.serves_several_tenants()"
-)
+_REPORT = "SELECT fencewatch.report_presence(%s, %s::jsonb, %s, %s, %s, %s, %s::jsonb)"
 
 
 def fingerprints_as_json(job_types: Iterable[JobType]) -> str:
@@ -44,7 +42,6 @@ class Presence:
 
     def __init__(self, worker: str, job_types: Iterable[JobType], *, slots: int, using: str = "worker") -> None:
         self.sleeps = False  # enqueues notify this worker
-        self.serves_several = False  # tenants
         self._worker = worker
         self._job_types = fingerprints_as_json(job_types)
         self._slots = slots
@@ -69,7 +66,7 @@ class Presence:
             return
         as_json = json.dumps(usage, default=dict) if usage else None
         parameters = [self._worker, self._job_types, self._slots, held, rate, sleeps, as_json]
-        _, self.serves_several = fetch_row(_REPORT, parameters, using=self._using)
+        execute(_REPORT, parameters, using=self._using)
         self.sleeps, self._starved, self._reported_at = sleeps, starved, now
         if now >= self._release_due:  # repeated, because a long silence deletes the record
             report_release(self._worker, using=self._using)
