@@ -26,7 +26,8 @@ def add(job: JobType, tenant: str, name: str, number: int = 1, **arguments: Any)
 
 
 def pass_time(superuser: Any, seconds: float) -> None:
-    """Make every recorded start older."""
+    """Make every recorded start older, and let the cursors expire."""
+    superuser.execute("UPDATE limit_cursor SET valid_until = made_at")
     superuser.execute(
         "UPDATE limit_start SET at = at - make_interval(secs => %(s)s),"
         " expires_at = expires_at - make_interval(secs => %(s)s)",

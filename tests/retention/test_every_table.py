@@ -40,7 +40,7 @@ NOT_OF_TENANTS = {
     *("replaced_task", "report_columns", "retention_count", "retention_round", "retention_rule", "sign_in_failure"),
     *("archive_round", "sign_in_limit", "history_part", "history_round", "held_snapshot"),
     *("team_member", "teams_decide", "this_database", "turn", "task_run", "verb_right", "worker_presence"),
-    *("rolled_up", "worker_release", "limit_state"),
+    *("rolled_up", "worker_release", "limit_state", "limit_cursor"),
     *("account_tie", "one_time_link"),  # an invitation lists digests, and is void after an erasure
     *("decided", "parcel_key", "shared_hold", "periodic_job"),
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "epoch", "server_run", "job_name"),

@@ -34,8 +34,10 @@ BEGIN
     FOR at, tenant, key IN
         SELECT q.ctid, q.tenant_digest, fencewatch.current_limit_key(q.claim_limit_key, prefix)
           FROM fencewatch.work_item q
-         WHERE q.state = 'claimed' AND q.attempts > 0 AND q.job_type = of_type
-           AND q.lease_expires_at < expired_by
+         WHERE q.ctid = ANY (ARRAY(SELECT w.at
+                                     FROM fencewatch.claimed_items(fencewatch.cursor_of(limits, names),
+                                                                   ARRAY[of_type]) w
+                                    WHERE w.lease_expires_at < expired_by))
            AND (q.attempts < q.max_attempts OR fencewatch.ran_beside_others(q))
            AND coalesce(q.tenant_id = ANY (scope), true)
          ORDER BY q.claimed_at
@@ -78,7 +80,7 @@ BEGIN
 END $$;
 
 -- Return up to `wanted` due items of one partition that the limits of its tenant and keys admit. The partition's items
--- are due from `head` on.
+-- are due from `head` on, except those that a limit by an argument has held back.
 --
 -- Under a limit by an argument this never reads a key's backlog. It tries the keys of the oldest items, `free_key`
 -- (from next_free_key), up to 1,000 others from a point that changes every second, and then those of the newest items.
@@ -111,12 +113,13 @@ BEGIN
                    ORDER BY q.available_at
                    LIMIT wanted + spare), wanted, locks);
     ELSE
+        head := least(head, (fencewatch.cursor_of(t.limits, names)).due_from);
         start := prefix || sha256(timestamptz_send(date_trunc('second', clock)));
         FOR key, depth IN
             WITH RECURSIVE oldest AS MATERIALIZED (
                 SELECT q.claim_limit_key, q.available_at FROM fencewatch.work_item q
                  WHERE nullif(q.state, 'queued') IS NULL AND q.job_type = t.name AND q.tenant_digest = tenant
-                   AND q.claim_priority = priority AND q.available_at <= clock
+                   AND q.claim_priority = priority AND q.available_at BETWEEN head AND clock
                  ORDER BY q.available_at
                  LIMIT wanted + at_each_end),
             walk (key, steps, has_wrapped) AS (
@@ -127,7 +130,7 @@ BEGIN
                   LEFT JOIN LATERAL (SELECT q.claim_limit_key FROM fencewatch.work_item q
                                       WHERE q.state || '' = 'queued' AND q.job_type = t.name
                                         AND q.tenant_digest = tenant AND q.claim_priority = priority
-                                        AND q.claim_limit_key > w.key
+                                        AND q.available_at >= head AND q.claim_limit_key > w.key
                                         AND q.claim_limit_key <= CASE WHEN w.has_wrapped THEN start
                                                                       ELSE prefix || decode(repeat('ff', 12), 'hex') END
                                       ORDER BY q.claim_limit_key
@@ -142,7 +145,7 @@ BEGIN
             (SELECT q.claim_limit_key, wanted FROM fencewatch.work_item q
               WHERE EXISTS (SELECT FROM walk w WHERE w.steps = 1000)
                 AND nullif(q.state, 'queued') IS NULL AND q.job_type = t.name AND q.tenant_digest = tenant
-                AND q.claim_priority = priority AND q.available_at <= clock
+                AND q.claim_priority = priority AND q.available_at BETWEEN head AND clock
               ORDER BY q.available_at DESC
               LIMIT at_each_end)
         LOOP
@@ -155,7 +158,8 @@ BEGIN
             found_items := fencewatch.first_unlocked(
                 ARRAY(SELECT q.ctid FROM fencewatch.work_item q
                        WHERE q.state || '' = 'queued' AND q.job_type = t.name AND q.tenant_digest = tenant
-                         AND q.claim_priority = priority AND q.claim_limit_key = key AND q.available_at <= clock
+                         AND q.claim_priority = priority AND q.claim_limit_key = key
+                         AND q.available_at BETWEEN head AND clock
                          AND (q.fence > 0 OR NOT t.approve_first_run) AND q.ctid <> ALL (items)
                        ORDER BY q.available_at
                        LIMIT depth + spare), depth, locks);
@@ -236,6 +240,7 @@ DECLARE
     names text[];
     running jsonb;
     kept jsonb;
+    due_from timestamptz;
     opens_at timestamptz;
     one record;
     total int := 0;
@@ -253,6 +258,9 @@ BEGIN
     SELECT least(wanted, l.places), l.opens_at INTO places, opens_at
       FROM fencewatch.places_left(t.limits, names, running, kept, 'job_type', NULL, NULL, clock) l;
     IF places > 0 THEN
+        IF t.limits ? 'argument' THEN
+            due_from := (fencewatch.cursor_of(t.limits, names)).due_from;
+        END IF;
         items := array_fill(NULL::int, ARRAY[cardinality(digests)]);
         FOR i IN 1 .. cardinality(digests) LOOP
             CONTINUE WHEN NOT fencewatch.is_served(digests[i], scope, resting);
@@ -262,7 +270,7 @@ BEGIN
                    SELECT FROM fencewatch.work_item q
                     WHERE nullif(q.state, 'queued') IS NULL AND q.job_type = of_type AND q.tenant_digest = digests[i]
                       AND q.claim_priority = priorities[i] AND q.available_at <= clock
-                      AND q.available_at >= CASE WHEN t.limits ? 'argument' THEN '-infinity' ELSE heads[i] END) THEN
+                      AND q.available_at >= least(heads[i], due_from)) THEN
                 items[i] := cardinality(one.items);
                 total := total + items[i];
                 opens_at := least(opens_at, one.opens_at);
@@ -320,6 +328,7 @@ BEGIN
     END;
     clock := clock_timestamp();
     names := fencewatch.limited_together(t.limits);
+    PERFORM fencewatch.move_cursor(t.limits, names, heads);
     running := fencewatch.running_by_scope(t.limits, names, true);
     IF overdue THEN   -- one at a time, since each runs alone
         RETURN fencewatch.first_unlocked(
@@ -348,6 +357,8 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enab
 SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     clock CONSTANT timestamptz := clock_timestamp();   -- after each claimed_at, so no start leaves its period early
+    limits CONSTANT jsonb := (SELECT j.limits FROM fencewatch.job_type j WHERE j.name = of_type);
+    expiring_from CONSTANT timestamptz := (fencewatch.cursor_of(limits, ARRAY[of_type])).expiring_from;
 BEGIN
     INSERT INTO fencewatch.limit_start (job_type, tenant_digest, limit_key, at, total, starts, expires_at)
     SELECT of_type, n.tenant, n.key, greatest(clock, last.at), coalesce(last.total, 0) + n.starts, n.starts,
@@ -355,8 +366,8 @@ BEGIN
       FROM (SELECT CASE r.by WHEN 'job_type' THEN '' ELSE w.tenant_digest END AS tenant,
                    CASE r.by WHEN 'argument' THEN w.claim_limit_key ELSE '' END AS key, r.seconds, count(*) AS starts
               FROM (SELECT r.by, max(r.seconds) AS seconds
-                      FROM fencewatch.job_type t, jsonb_to_recordset(t.limits -> 'rules') AS r (by text, seconds float8)
-                     WHERE t.name = of_type AND r.seconds IS NOT NULL
+                      FROM jsonb_to_recordset(limits -> 'rules') AS r (by text, seconds float8)
+                     WHERE r.seconds IS NOT NULL
                      GROUP BY r.by) r
              CROSS JOIN unnest(tenants, operations) AS c (tenant_id, operation_id)
              CROSS JOIN LATERAL (SELECT * FROM fencewatch.work_item i
@@ -371,7 +382,7 @@ BEGIN
                           LIMIT 1) last ON true;
     DELETE FROM fencewatch.limit_start s
      WHERE s.ctid = ANY (ARRAY(SELECT o.ctid FROM fencewatch.limit_start o
-                                WHERE o.expires_at < clock - interval '1 second'
+                                WHERE o.expires_at >= expiring_from AND o.expires_at < clock - interval '1 second'
                                 ORDER BY o.expires_at
                                 LIMIT 300
                                   FOR UPDATE SKIP LOCKED));

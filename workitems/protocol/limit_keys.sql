@@ -72,13 +72,14 @@ END $$;
 
 -- Assign keys to items of a job type that lack one. No index lists those, because every job type would pay for it. So
 -- this reads a bounded part of the queue: both ends of the given partitions, the items whose lease has expired, and, if
--- `swept_to` is given, the 2,000 items that are due last before it.
+-- `swept_to` is given, the 2,000 items that are due last before it. A partition begins at its head or at the cursor
+-- (limit_cursor.sql), whichever is earlier.
 --
 -- `is_crowded`: there may be more new items than the ends show. `is_found`: this sweep met some, and `has_more` that it
 -- left some. `sweep_from`: the next `swept_to`, or null at the start of the queue. `elsewhere` has the tenant,
 -- operation and reference of some items whose payload is not in this database.
-CREATE OR REPLACE FUNCTION fencewatch.assign_limit_keys(
-    of_type text, digests bytea[], priorities smallint[], swept_to timestamptz,
+CREATE OR REPLACE FUNCTION fencewatch.assign_limit_keys_at(
+    of_type text, digests bytea[], priorities smallint[], heads timestamptz[], swept_to timestamptz,
     OUT assigned int, OUT is_crowded boolean, OUT is_found boolean, OUT has_more boolean, OUT sweep_from text,
     OUT elsewhere text[])
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
@@ -91,6 +92,7 @@ DECLARE
     scope CONSTANT text[] := fencewatch.worker_tenants();
     resting CONSTANT bytea[] := fencewatch.resting_tenants();
     clock CONSTANT timestamptz := clock_timestamp();
+    c CONSTANT fencewatch.limit_cursor := fencewatch.cursor_of(limits, ARRAY[of_type]);
     places tid[];
     swept tid[] := '{}';
     boundary timestamptz;
@@ -101,26 +103,27 @@ BEGIN
     END IF;
     WITH ends AS (
         SELECT e.*
-          FROM unnest(digests, priorities) AS p (digest, priority)
+          FROM unnest(digests, priorities, heads) AS p (digest, priority, head)
          CROSS JOIN LATERAL (
                (SELECT q.ctid AS at, q.tenant_id, q.claim_limit_key, false AS is_new
                   FROM fencewatch.work_item q
                  WHERE nullif(q.state, 'queued') IS NULL AND q.job_type = of_type AND q.tenant_digest = p.digest
-                   AND q.claim_priority = p.priority AND q.available_at <= clock
+                   AND q.claim_priority = p.priority AND q.available_at BETWEEN least(p.head, c.due_from) AND clock
                  ORDER BY q.available_at
                  LIMIT at_each_end)
                UNION ALL
                (SELECT q.ctid, q.tenant_id, q.claim_limit_key, true
                   FROM fencewatch.work_item q
                  WHERE nullif(q.state, 'queued') IS NULL AND q.job_type = of_type AND q.tenant_digest = p.digest
-                   AND q.claim_priority = p.priority AND q.available_at <= clock
+                   AND q.claim_priority = p.priority AND q.available_at BETWEEN least(p.head, c.due_from) AND clock
                  ORDER BY q.available_at DESC
                  LIMIT at_each_end)) e
          WHERE p.digest <> ALL (resting)
          UNION ALL
         SELECT q.ctid, q.tenant_id, q.claim_limit_key, false
           FROM fencewatch.work_item q
-         WHERE q.state = 'claimed' AND q.attempts > 0 AND q.job_type = of_type AND q.lease_expires_at < clock)
+         WHERE q.ctid = ANY (ARRAY(SELECT w.at FROM fencewatch.claimed_items(c, ARRAY[of_type]) w
+                                    WHERE w.lease_expires_at < clock)))
     SELECT coalesce(array_agg(DISTINCT e.at), '{}'), count(*) FILTER (WHERE e.is_new) >= at_each_end
       INTO places, is_crowded
       FROM ends e
@@ -164,6 +167,16 @@ BEGIN
     END IF;
 END $$;
 
+-- Do the same for the workers of earlier releases, which name no heads.
+CREATE OR REPLACE FUNCTION fencewatch.assign_limit_keys(
+    of_type text, digests bytea[], priorities smallint[], swept_to timestamptz,
+    OUT assigned int, OUT is_crowded boolean, OUT is_found boolean, OUT has_more boolean, OUT sweep_from text,
+    OUT elsewhere text[])
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM fencewatch.assign_limit_keys_at(
+        of_type, digests, priorities, array_fill('-infinity'::timestamptz, ARRAY[cardinality(digests)]), swept_to)
+$$;
+
 -- Assign keys from payloads that a worker has read from another store, and return how many there were. A null body is
 -- missing there too.
 CREATE OR REPLACE FUNCTION fencewatch.assign_limit_keys_from(
@@ -180,4 +193,5 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_s
      GROUP BY t.limits
 $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.assign_limit_keys, fencewatch.assign_limit_keys_from TO fencewatch_worker;
+GRANT EXECUTE ON FUNCTION fencewatch.assign_limit_keys_at, fencewatch.assign_limit_keys,
+    fencewatch.assign_limit_keys_from TO fencewatch_worker;

@@ -23,7 +23,10 @@ RETRY_SECONDS = 10.0  # after that store has failed
 _IS_LIMITED = "SELECT t.limits IS NOT NULL FROM fencewatch.job_type t WHERE t.name = %s"
 _ROOM = "SELECT * FROM fencewatch.limit_room(%s, %b::bytea[], %b::smallint[], %b::timestamptz[], %s, %s, %b::bytea[])"
 _NEXT_FREE = "SELECT * FROM fencewatch.next_free_key(%s, %s, %s::smallint, %s)"
-_ASSIGN = "SELECT * FROM fencewatch.assign_limit_keys(%s, %b::bytea[], %b::smallint[], %s::text::timestamptz)"
+_ASSIGN = (
+    "SELECT * FROM fencewatch.assign_limit_keys_at("
+    "%s, %b::bytea[], %b::smallint[], %b::timestamptz[], %s::text::timestamptz)"
+)
 _ASSIGN_FROM = "SELECT fencewatch.assign_limit_keys_from(%s, %s::text[], %s::text[], %b::bytea[])"
 
 
@@ -57,8 +60,8 @@ def is_limited(job_type: str, *, using: str) -> bool:
 
 def room(job_type: str, partitions: Sequence[_Partition], *, wanted: int, is_all: bool = False, using: str) -> Room:
     """Return how many of `wanted` items the limits admit. `is_all`: no other partition has admitted items."""
-    heads, free_keys = [one.head for one in partitions], [one.free_key for one in partitions]
-    return Room(*fetch_row(_ROOM, [job_type, *_arrays(partitions), heads, wanted, is_all, free_keys], using=using))
+    free_keys = [one.free_key for one in partitions]
+    return Room(*fetch_row(_ROOM, [job_type, *_arrays(partitions), wanted, is_all, free_keys], using=using))
 
 
 def next_free_key(job_type: str, partition: _Partition, *, after: bytes, using: str) -> tuple[bytes | None, bool]:
@@ -67,8 +70,9 @@ def next_free_key(job_type: str, partition: _Partition, *, after: bytes, using: 
     return key, bool(is_free)
 
 
-def _arrays(partitions: Sequence[_Partition]) -> tuple[list[bytes], list[int]]:
-    return [one.tenant_digest for one in partitions], [one.priority for one in partitions]
+def _arrays(partitions: Sequence[_Partition]) -> tuple[list[bytes], list[int], list[datetime]]:
+    digests, priorities = [one.tenant_digest for one in partitions], [one.priority for one in partitions]
+    return digests, priorities, [one.head for one in partitions]
 
 
 @dataclass(slots=True)

@@ -62,10 +62,9 @@ BEGIN
                       FROM (SELECT DISTINCT r.by
                               FROM jsonb_to_recordset(limits -> 'rules') AS r (by text, seconds float8)
                              WHERE r.seconds IS NULL) r
-                     CROSS JOIN fencewatch.work_item w
-                     WHERE w.state = 'claimed' AND w.attempts > 0 AND w.job_type = ANY (names)
-                       AND CASE WHEN w.lease_expires_at >= clock THEN true
-                                WHEN tries_locks THEN fencewatch.is_in_transaction(w.job_type, w.ctid) END
+                     CROSS JOIN fencewatch.claimed_items(fencewatch.cursor_of(limits, names), names) w
+                     WHERE CASE WHEN w.lease_expires_at >= clock THEN true
+                                WHEN tries_locks THEN fencewatch.is_in_transaction(w.job_type, w.at) END
                      GROUP BY 1) c);
 END $$;
 

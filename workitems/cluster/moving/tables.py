@@ -97,6 +97,6 @@ OF_NO_TENANT = (
     *("parcel_key", "probe", "replaced_task", "report_columns", "retention_count", "retention_round"),
     *("retention_rule", "shadow_application", "shadow_finding", "shadow_period", "shadow_task", "shared_hold"),
     *("sign_in_failure", "sign_in_limit", "statement", "team_member", "teams_decide", "this_database", "turn"),
-    *("epoch", "job_name", "limit_state", "rolled_up", "server_run", "task_run", "periodic_job"),
+    *("epoch", "job_name", "limit_cursor", "limit_state", "rolled_up", "server_run", "task_run", "periodic_job"),
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "twin_search", "verb_right", "worker_presence"),
 )

@@ -46,6 +46,7 @@ FILES = (
     "operations/duplicates/duplicates.sql",
     "protocol/enqueue.sql",
     "protocol/presence.sql",
+    "protocol/limit_cursor.sql",
     "protocol/limits.sql",
     "protocol/limit_keys.sql",
     "protocol/admission.sql",
