@@ -116,6 +116,14 @@ class JobType:
         function = getattr(self.handler, "function", None)
         return {} if function is None else defaults_of(function)
 
+    @property
+    def claim_lease(self) -> int:
+        """Return the lease that a worker takes. One that is shorter than `lease` is renewed (worker/renewal.py).
+
+        It is no part of the fingerprint, so workers that take the whole lease can serve the same job type.
+        """
+        return min(self.lease, getattr(self.handler, "claim_lease", self.lease))
+
     @cached_property
     def is_async(self) -> bool:
         """Return whether this job type's handler is an `async def` function."""

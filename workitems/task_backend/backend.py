@@ -87,6 +87,8 @@ class Backend(_Base):  # type: ignore[misc]
             "enqueued_at": None,
             "updated_at": None,
         }
+        task = job.task if job.key else task  # this may be a replay, and the record has the first call's options
+        task = payload.task_as_enqueued(task, {"backend": self.alias, "queue_name": job.queue_of(definition.name)})
         result = results.result_of(task, results.id_of(answer.op_digest), record, {"args": args, "kwargs": kwargs})
         if answer.outcome == Answer.ENQUEUED:
             framework.module("signals").task_enqueued.send(type(self), task_result=result)
@@ -109,7 +111,8 @@ class Backend(_Base):  # type: ignore[misc]
             stored = json.loads(record["body"])
         except (TypeError, ValueError):  # the payload is lost or damaged, and a worker quarantines the item
             stored = {}
-        task = payload.task_as_enqueued(task, with_alias(task, stored.get(payload.USING, {})))
+        queue = catalogue.job_of(task).queue_of(record["job_type"])
+        task = payload.task_as_enqueued(task, with_alias(task, stored.get(payload.USING, {})) | {"queue_name": queue})
         return results.result_of(task, result_id, record, stored)
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:

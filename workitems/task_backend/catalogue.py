@@ -22,6 +22,7 @@ from fencewatch.workitems.jobs.limits import Limits
 from fencewatch.workitems.task_backend import frameworks, options, payload, running
 
 LEASE = 3_600  # of an at-most-once task, which was not written to send heartbeats, and is never taken over
+CLAIM_LEASE = 60  # the part of LEASE that a worker takes at a time, so that its death shows soon
 _NAME = re.compile(r"[a-z][a-z0-9_]*(\.[a-z][a-z0-9_]*)*")
 _NAME_CHARS = 100
 
@@ -38,6 +39,10 @@ class TaskJob:
     def definition(self, queue: str) -> JobType:
         """Return the job type for a queue. A queue that QUEUES does not list counts as the task's own."""
         return self.by_queue.get(queue) or self.by_queue[self.task.queue_name]
+
+    def queue_of(self, job_type: str) -> str | None:
+        """Return the queue whose job type has or had this name, or None."""
+        return next((queue for queue, definition in self.by_queue.items() if job_type in definition.names), None)
 
 
 _declared: dict[str, Any] = {}  # by module path
@@ -79,7 +84,7 @@ def jobs() -> list[TaskJob]:
 
 def task_named(job_type: str) -> Any:
     """Return the imported task whose job type has or had this name, or None."""
-    return next((one.task for one in jobs() if any(job_type in kind.names for kind in one.by_queue.values())), None)
+    return next((one.task for one in jobs() if one.queue_of(job_type) is not None), None)
 
 
 def in_queues(job_types: Iterable[JobType], queues: Collection[str]) -> list[JobType]:
@@ -103,10 +108,11 @@ def _register(task: Any, given: dict[str, Any]) -> TaskJob:
     if "limits" in given:
         given["limits"] = Limits.given(given["limits"], of=name, arguments=payload.located_arguments(task))
     given = schedule_options.with_payload(name, given, task.func, partial(_scheduled_call, task))
+    has_long_lease = "lease" not in given and not any(given.get(target) for target in options.TARGETS)
     defaults = {
         "owner": task.module_path.partition(".")[0],
         "schema": {VERSION: payload.schema_of(task)},
-        **({} if any(given.get(target) for target in options.TARGETS) else {"lease": LEASE}),
+        **({"lease": LEASE} if has_long_lease else {}),
         **({} if given.get("cron") is None else {"priority": int(task.priority)}),  # other runs bring their own
     }
     by_queue: dict[str, JobType] = {}
@@ -116,6 +122,8 @@ def _register(task: Any, given: dict[str, Any]) -> TaskJob:
         names = {"name": _name(name + suffix), "former_names": [_name(former + suffix) for former in formers]}
         definition = job(**defaults | given | names)(running.function_of(task, fails_on)).definition
         vars(definition.handler).update(function=task.func, queue=queue)  # for `JobType.reach` and `in_queues`
+        if has_long_lease:
+            vars(definition.handler).update(claim_lease=CLAIM_LEASE)
         by_queue[queue] = definition
         # A periodic task is enqueued in its own queue only.
         given = {option: value for option, value in given.items() if option not in schedule_options.OPTIONS}

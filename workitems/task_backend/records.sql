@@ -1,18 +1,22 @@
 -- What django.tasks reports about a task beside its item's state: attempts, errors and the return value.
 
--- Describe an item and its attempts, oldest first.
+-- Describe an item and its attempts, oldest first. `run_after` is null if the item was due at once.
 CREATE OR REPLACE FUNCTION fencewatch.task_record(of_tenant text, of_operation text) RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT to_jsonb(i) - 'item_id' || jsonb_build_object('attempts', coalesce(
+    SELECT to_jsonb(i) - 'item_id' - 'due_at' || jsonb_build_object(
+               -- Items that wait for an approval are due in the year 8999.
+               'run_after', CASE WHEN i.due_at > i.enqueued_at AND i.due_at < '8999-12-31 00:00Z' THEN i.due_at END,
+               'attempts', coalesce(
                (SELECT jsonb_agg(to_jsonb(a) - 'item_id' - 'fence' ORDER BY a.fence)
                   FROM fencewatch.task_attempt a
                  WHERE a.item_id = i.item_id), '[]'))
       FROM (SELECT w.item_id, w.job_type, w.state, w.outcome_code, w.enqueued_at, w.updated_at,
-                   w.claim_priority AS priority
+                   w.claim_priority AS priority, coalesce(w.start_when_approved, w.available_at) AS due_at
               FROM fencewatch.work_item w
              WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation
              UNION ALL
-            SELECT w.item_id, w.job_type, w.state, w.outcome_code, w.enqueued_at, w.updated_at, w.claim_priority
+            SELECT w.item_id, w.job_type, w.state, w.outcome_code, w.enqueued_at, w.updated_at, w.claim_priority,
+                   w.available_at
               FROM fencewatch.archived_item w
              WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation) i
 $$;

@@ -50,7 +50,7 @@ def result_of(task: Any, result_id: str, record: Record, payload: Mapping[str, A
     if state == State.FAILED_TERMINAL and not (attempts and attempts[-1]["error_class"]):
         errors.append(("fencewatch.Terminal", f"fencewatch.Terminal: {Terminal(str(code))}\n"))
     result = framework.base.TaskResult(
-        task=task_as_enqueued(task, {"priority": record.get("priority")}),  # a replay keeps the first one
+        task=_as_stored(task, record),
         id=result_id,
         status=framework.base.TaskResultStatus(STATUSES[state]),
         enqueued_at=_time(record["enqueued_at"]),
@@ -66,6 +66,13 @@ def result_of(task: Any, result_id: str, record: Record, payload: Mapping[str, A
     if state == State.SUCCEEDED and attempts and attempts[-1]["returned"] is not None:
         object.__setattr__(result, "_return_value", json.loads(attempts[-1]["returned"]))
     return result
+
+
+def _as_stored(task: Any, record: Record) -> Any:
+    """Copy a task with its item's priority and due time, which a replay does not change, and a retry does."""
+    due = _time(record.get("run_after"))
+    run_after = None if due is None or due == task.run_after else due.isoformat()  # an equal one keeps its time zone
+    return task_as_enqueued(task, {"priority": record.get("priority"), "run_after": run_after})
 
 
 def _time(text: str | None) -> datetime | None:

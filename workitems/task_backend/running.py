@@ -53,7 +53,8 @@ class Attempt:
         except TypeError:  # the function has gained a required argument
             detail = {"path": "/args", "rule": "minItems", "version": work.payload["version"]}
             raise PayloadRefused(NotUnderstood(QuarantineReason.SCHEMA_INVALID, detail)) from None
-        self._task = payload.task_as_enqueued(task, with_alias(task, work.payload[payload.USING]))
+        using = with_alias(task, work.payload[payload.USING]) | {"queue_name": getattr(work.job.handler, "queue", None)}
+        self._task = payload.task_as_enqueued(task, using)
         record = records.start(work)
         if record is None:
             work.lose(Verb.BEGIN)
@@ -102,7 +103,9 @@ class Attempt:
 
     def raised(self, error: Exception) -> None:
         """Store the error that ends this attempt, while the claim still holds."""
-        self._keep(self._error or error)
+        if self._error is None:
+            self._error = error
+        self._keep(self._error)
 
     def _keep(self, error: BaseException) -> None:
         text = "".join(format_exception(error)).encode(errors="replace").decode().replace("\x00", "\ufffd")
@@ -114,13 +117,31 @@ class Attempt:
     def ended(self) -> None:
         """Send `task_finished` if this claim has left the item succeeded or failed."""
         try:
+            self._report_end()
+        finally:
+            self._error = None  # its traceback refers to this object, and holds the task's variables
+
+    def _report_end(self) -> None:
+        try:
             record = records.reread(self._work)
         except (DatabaseError, InterfaceError) as fault:
             log.warning("task_finished was not sent for %s", show(self._work.claim.op_digest), exc_info=fault)
             return
         if record is not None and (result := self._result_of(record)).is_finished:
             self._result = result
-            cycle.run(lambda _: self._send("task_finished"), self._work)
+            cycle.run(lambda _: self._send_finished(), self._work)
+
+    def _send_finished(self) -> None:
+        """Send `task_finished`. Receivers find a failed task's error in `sys.exc_info()`, as Django expects."""
+        if self._error is None or self._result.status != "FAILED":
+            self._send("task_finished")
+            return
+        traceback = self._error.__traceback__
+        try:
+            raise self._error
+        except BaseException as error:  # noqa: BLE001 - it is raised only to be the error that is being handled
+            error.__traceback__ = traceback
+            self._send("task_finished")
 
     def _result_of(self, record: records.Record) -> Any:
         return results.result_of(self._task, results.id_of(self._work.claim.op_digest), record, self._work.payload)
