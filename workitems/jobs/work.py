@@ -23,7 +23,7 @@ from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.payloads import NotUnderstood
 from fencewatch.workitems.jobs.references import References
 from fencewatch.workitems.jobs.repeats import with_defaults
-from fencewatch.workitems.jobs.runtime.run import Run, Stage
+from fencewatch.workitems.jobs.runtime.run import Run, SlotUse
 from fencewatch.workitems.jobs.schedule import time_of
 from fencewatch.workitems.jobs.stores import PayloadStore
 from fencewatch.workitems.protocol import Claim, Verb, Write
@@ -57,6 +57,7 @@ class Work(BaseWork):
     """The context of a handler or reconciler for one claim. After `OwnershipLost`, stop at once and retry nothing."""
 
     _is_stamped = False  # `start` has written the stamp of the handler's first `begin`
+    renewed_for = 0  # the worker renews the lease until this many seconds after the claim or the last heartbeat
 
     def __init__(
         self,
@@ -71,7 +72,7 @@ class Work(BaseWork):
         self.job = job
         self.using = using
         self.run: Run | None = None  # while the item has a slot in an engine
-        self.stage = Stage.WAITING
+        self.slot = SlotUse.AWAITED
         self.has_started = False
         self.has_begun = False
         self.is_lost = False
@@ -85,6 +86,7 @@ class Work(BaseWork):
         self.act_before: float | None = None
         self._store = store
         self._deadline = claim.deadline
+        self._moved_at = claim.deadline - claim.lease_seconds
         self._mark = self._first_mark = 0
         self.send = send or partial(protocol.write, using=using)
         self._payload: Mapping[str, Any] | NotUnderstood | None = None
@@ -252,6 +254,7 @@ class Work(BaseWork):
     def extended(self, heartbeat: Write, *, since: float) -> None:
         """Update the local lease deadline after a successful heartbeat that was sent at the monotonic time `since`."""
         self._deadline, self._mark = since + self.claim.lease_seconds, heartbeat.progress
+        self._moved_at = since
 
     def lasts_until(self, deadline: float) -> None:
         """Move the local lease deadline to the monotonic time `deadline`, after the worker has extended the lease."""
@@ -316,6 +319,10 @@ class Work(BaseWork):
         self._deadline = time.monotonic() + self.claim.lease_seconds
 
     def seconds_left(self) -> float:
+        """Return the seconds until the job is stopped: the rest of its lease, with the renewals still to come."""
+        return max(self._deadline, self._moved_at + self.renewed_for) - time.monotonic()
+
+    def lease_left(self) -> float:
         """Return the seconds until the lease expires, by this host's monotonic clock. It never overestimates."""
         return self._deadline - time.monotonic()
 

@@ -24,6 +24,7 @@ _LIMITED = statements(Path(__file__).with_name("limited_claim.sql"))
 FOREIGN = "?"  # work_item.effect_system after a worker or job that may have used its own idempotency key
 COUNTED = 5_000  # `due` counts the items of each partition only if fewer than this many are due
 OLDEST: dict[str, Any] = {
+    "lease": None,
     "limited": False,
     "by_partition": False,
     **{array: [] for array in ("digests", "priorities", "heads", "shares", "free_keys")},
@@ -129,6 +130,7 @@ def claim(
     limit: int = 1,
     alone: bool | None = None,
     fingerprint: str | None = None,
+    lease: int | None = None,
     with_payload: bool = False,
     since: datetime | None = None,
     shares: Mapping[Partition, int] | None = None,
@@ -144,7 +146,7 @@ def claim(
     `shares` says how many items to take from which partitions. Without it the oldest items are taken, whatever their
     tenant and priority; `since` then skips those that were due earlier, which keeps the query fast. `fingerprint` is the
     hash of the job type's definition; if the database has another, nothing is claimed. A claim that may not have reached
-    the synchronous standby is not returned, and its lease expires.
+    the synchronous standby is not returned, and its lease expires. `lease` shortens the job type's lease, in seconds.
 
     Only items that the job type's limits admit are claimed, at most 50 at once. `limited` says whether it has any, which
     saves a query. A limit by an argument needs the payload `store`, unless payloads are in the database.
@@ -164,6 +166,7 @@ def claim(
         "worker": worker,
         "alone": alone,
         "fingerprint": fingerprint,
+        "lease": lease,
         "with_payload": with_payload,
         "since": since,
     }

@@ -35,7 +35,8 @@
 -- join into a table scan. `w.state || ''` keeps the planner from rereading the whole index of queued items, which it
 -- does if its statistics date from an empty queue.
 WITH t AS MATERIALIZED (   -- or the table of job types would be searched again for each item
-    SELECT t.target, t.lease_seconds, t.system, t AS type FROM fencewatch.job_type t
+    SELECT t.target, least(t.lease_seconds, %(lease)s::int) AS lease_seconds, t.system, t AS type
+      FROM fencewatch.job_type t
      WHERE t.name = %(job_type)s
        AND (t.limits IS NOT NULL) = %(limited)s
        AND t.fingerprint = coalesce(%(fingerprint)s, t.fingerprint))   -- this worker has the current definition
@@ -289,8 +290,9 @@ UPDATE fencewatch.work_item w
 RETURNING mine.place, w.state, (pg_current_wal_insert_lsn() - '0/0')::bigint;
 
 -- name: extend
--- Give claims back the time for which their own worker held them up (worker/delays.py). This reports no progress and
--- never shortens a lease. A row is missing from the result if its claim is lost.
+-- Give claims back the time for which their own worker held them up (worker/delays.py), or renew short leases
+-- (worker/renewal.py). This reports no progress and never shortens a lease. A row is missing from the result if its
+-- claim is lost.
 WITH mine AS MATERIALIZED (
     SELECT w.ctid AS at, w.tenant_id, w.operation_id, w.fence, mine.seconds, mine.place
       FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],

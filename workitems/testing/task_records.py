@@ -3,6 +3,7 @@
 from datetime import UTC, datetime
 from typing import Any
 
+from fencewatch.workitems.states import State
 from fencewatch.workitems.testing import table
 from fencewatch.workitems.testing.item import KIND, Item, clock
 
@@ -19,11 +20,14 @@ def find(digest: bytes, tenant: str | None) -> dict[str, Any] | None:
 def record(item: Item) -> dict[str, Any]:
     """Describe an item and its attempts."""
     attempts = table.get(_key(item)) or []
+    asked_for = datetime.fromisoformat(item.at).timestamp() if item.at else 0
+    due = item.available_at if item.state == State.QUEUED else asked_for
     return {
         "job_type": item.job_type,
         "state": item.state,
         "outcome_code": item.outcome_code,
         "priority": item.priority,
+        "run_after": _text(due) if due > item.enqueued_at else None,
         "attempts": attempts,
         "enqueued_at": _text(item.enqueued_at),
         "updated_at": attempts[-1]["ended_at"] if attempts else _text(item.enqueued_at),

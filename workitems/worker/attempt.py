@@ -31,6 +31,7 @@ from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker import failures, late_reports, other_release, provider_steps
 from fencewatch.workitems.worker.final_write import ClaimOutcome as ClaimOutcome
 from fencewatch.workitems.worker.final_write import LastWrites, write
+from fencewatch.workitems.worker.renewal import renewed
 
 log = logging.getLogger(__name__)
 
@@ -73,7 +74,9 @@ def _attempt(work: Work, run: Callable[[Work], ClaimOutcome]) -> ClaimOutcome:
     cycle.begin_attempt(work.run)
     with traces.attempt(work):
         try:
-            ended = watchdog.over(lambda: run(work), seconds_left=work.seconds_left, lease=work.claim.lease_seconds)
+            with renewed(work):
+                lease = max(work.claim.lease_seconds, work.renewed_for)
+                ended = watchdog.over(lambda: run(work), seconds_left=work.seconds_left, lease=lease)
         except StoodStill:  # while the outcome was being written
             return ClaimOutcome.LEFT
         if work.observer is not None and ended not in (ClaimOutcome.LOST, ClaimOutcome.LEFT):

@@ -15,7 +15,7 @@ from fencewatch.workitems.db.statements import is_cut_off
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.runtime import cycle, job_connections
-from fencewatch.workitems.jobs.runtime.run import Stage
+from fencewatch.workitems.jobs.runtime.run import SlotUse
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS, StoodStill
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Verb, Write
@@ -83,17 +83,17 @@ class Claims:
         before, self._late = self._late, late
         for work in late & before:
             is_in_grace = work.seconds_left() > -GRACE_SECONDS
-            if work.stage == Stage.RUNNING and work.job.is_async and loop is not None and is_in_grace:
+            if work.slot == SlotUse.HELD and work.job.is_async and loop is not None and is_in_grace:
                 loop.cancel(work)
-            elif work.stage == Stage.RUNNING:
+            elif work.slot == SlotUse.HELD:
                 self._give_up(work)
-            elif work.stage == Stage.ENDING and not is_in_grace:
+            elif work.slot == SlotUse.RETURNED and not is_in_grace:
                 self.end(work, ClaimOutcome.LEFT)  # the final write is hanging
 
     def _leave_loop(self) -> None:
         """End the claims of all async handlers. Only those that may have acted are left in doubt."""
         for work in tuple(self.held):
-            if not work.job.is_async or work.stage == Stage.ENDING or work in self._settling:
+            if not work.job.is_async or work.slot == SlotUse.RETURNED or work in self._settling:
                 continue
             if work.has_begun or (work.has_started and work.job.target == Target.D):
                 self._give_up(work, hangs=False)
@@ -116,8 +116,8 @@ class Claims:
 
     def give_back(self, work: Work, *, is_miss: bool = False) -> None:
         """Put a claimed item whose handler has not started back in the queue. `is_miss`: a database has refused it."""
-        if work.stage != Stage.ENDING:
-            work.is_lost, work.stage = True, Stage.ENDING
+        if work.slot != SlotUse.RETURNED:
+            work.is_lost, work.slot = True, SlotUse.RETURNED
             ended = ClaimOutcome.AWAY if is_miss else ClaimOutcome.RELEASED
             self._writer.ask(Write(Verb.RELEASE, work.claim, waiting=True), partial(self._released, work, ended))
 

@@ -15,7 +15,7 @@ from threading import Event, Thread
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.async_work import event_loop
 from fencewatch.workitems.jobs.runtime import cycle
-from fencewatch.workitems.jobs.runtime.run import Stage
+from fencewatch.workitems.jobs.runtime.run import SlotUse
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Verb, Write
@@ -146,7 +146,7 @@ class Delays(Thread):
             self._owed[work] = min(self._owed.get(work, MARGIN_SECONDS) + seconds, most)
 
     def _extend(self, work: Work) -> None:
-        if work.is_lost or work.stage == Stage.ENDING or work in self._extending:
+        if work.is_lost or work.slot == SlotUse.RETURNED or work in self._extending:
             return
         now, left = time.monotonic(), work.seconds_left()
         seconds = min(left + self._owed[work], work.claim.lease_seconds)

@@ -13,7 +13,7 @@ from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.runtime import cycle, job_connections
 from fencewatch.workitems.jobs.runtime.needs import need_of
 from fencewatch.workitems.jobs.runtime.own_statements import OwnStatements
-from fencewatch.workitems.jobs.runtime.run import Run, Stage
+from fencewatch.workitems.jobs.runtime.run import Run, SlotUse
 from fencewatch.workitems.jobs.runtime.threads import Threads
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.states import Target
@@ -111,7 +111,7 @@ class Dispatcher:
         ended = dict.fromkeys(works, ClaimOutcome.LEFT)
         try:
             for work in works:
-                work.stage = Stage.RUNNING
+                work.slot = SlotUse.HELD
             if works and works[0].job.together:
                 ended.update(zip(works, carry_out_together(works), strict=True))
             elif works:
@@ -136,7 +136,7 @@ class Dispatcher:
         if had_connection:
             job_connections.release(run)
         for work, how in ended:
-            if work.stage != Stage.ENDING:
+            if work.slot != SlotUse.RETURNED:
                 self.claims.end(work, how)
         for work in run.works:
             work.run = None
@@ -220,7 +220,7 @@ class Dispatcher:
     def _give_back_unless_started(self, run: Run) -> None:
         for work in run.works:
             is_refused = run.waits_since is not None and not work.has_started and not work.has_begun
-            if not work.is_lost and (is_refused or work.stage == Stage.WAITING):
+            if not work.is_lost and (is_refused or work.slot == SlotUse.AWAITED):
                 self.claims.give_back(work, is_miss=is_refused and not self._is_stopping)
 
     def stop(self) -> None:

@@ -168,6 +168,7 @@ class Engine:
             limit=limit,
             alone=self.slots == 1,
             fingerprint=job.fingerprint,
+            lease=job.claim_lease,
             with_payload=type(self._store) is PostgresPayloads,
             since=self._cursor.since.get(name),
             shares=shares,

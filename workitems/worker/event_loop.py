@@ -13,7 +13,7 @@ from typing import Any
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.async_work import AsyncWork, event_loop
 from fencewatch.workitems.jobs.runtime import cycle
-from fencewatch.workitems.jobs.runtime.run import Run, Stage
+from fencewatch.workitems.jobs.runtime.run import Run, SlotUse
 from fencewatch.workitems.jobs.watchdog import StoodStill
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Write
@@ -76,7 +76,7 @@ class Loop:
         ended = ClaimOutcome.LEFT
         try:
             if not work.is_lost:  # otherwise it is back in the queue
-                work.stage = Stage.RUNNING
+                work.slot = SlotUse.HELD
                 cycle.begin_attempt(run)
                 with traces.attempt(work):
                     ended = await self._attempt(work)

@@ -14,7 +14,7 @@ from fencewatch.workitems.db.statements import is_cut_off
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.runtime import cycle
-from fencewatch.workitems.jobs.runtime.run import Run, Stage
+from fencewatch.workitems.jobs.runtime.run import Run, SlotUse
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Verb, Write, providers
 from fencewatch.workitems.states import PENDING, State
@@ -91,7 +91,7 @@ class LastWrites:
         if work.is_lost or last.verb != Verb.COMPLETE or work.observer is not None:
             return False
         traces.outcome(work, last.outcome_code)
-        work.stage = Stage.ENDING
+        work.slot = SlotUse.RETURNED
         self._ask(last, partial(self._written, work, work.run, last))
         return True
 

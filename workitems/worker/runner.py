@@ -79,6 +79,7 @@ def _run_one(
         job_type=job.name,
         worker=worker or worker_name(),
         fingerprint=job.fingerprint,
+        lease=job.claim_lease,
         with_payload=type(store) is PostgresPayloads,
         limited=job.limits is not None,
         store=store,

@@ -4,19 +4,19 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from enum import Enum, auto
+from enum import IntEnum
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
     from fencewatch.workitems.jobs.work import Work
 
 
-class Stage(Enum):
-    """The place of a claimed item in an engine."""
+class SlotUse(IntEnum):
+    """The value of `Work.slot`: how far a claimed item has come in an engine."""
 
-    WAITING = auto()
-    RUNNING = auto()
-    ENDING = auto()  # only its last write is outstanding
+    AWAITED = 0
+    HELD = 1
+    RETURNED = -1  # only its last write is outstanding
 
 
 class Host(Protocol):

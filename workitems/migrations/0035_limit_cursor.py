@@ -23,5 +23,5 @@ CREATE TABLE limit_cursor (
 class Migration(migrations.Migration):
     """The table by which limits skip the rows that an old snapshot keeps."""
 
-    dependencies: ClassVar = [("workitems", "0033_free_text")]
+    dependencies: ClassVar = [("workitems", "0034_skipped_times")]
     operations: ClassVar = [migrations.RunSQL(TABLE)]

@@ -9,5 +9,5 @@ class Migration(migrations.Migration):
     """The slots and connections that each job type holds in a worker."""
 
     atomic = False
-    dependencies: ClassVar = [("workitems", "0033_free_text")]
+    dependencies: ClassVar = [("workitems", "0035_limit_cursor")]
     operations: ClassVar = [AddColumn("worker_presence", "usage", "jsonb")]  # null: the worker reports none
