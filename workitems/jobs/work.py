@@ -4,6 +4,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from datetime import datetime
+from enum import IntEnum
 from functools import cached_property, partial
 from typing import Any, Protocol
 
@@ -23,7 +24,6 @@ from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.payloads import NotUnderstood
 from fencewatch.workitems.jobs.references import References
 from fencewatch.workitems.jobs.repeats import with_defaults
-from fencewatch.workitems.jobs.runtime.run import Run, SlotUse
 from fencewatch.workitems.jobs.schedule import time_of
 from fencewatch.workitems.jobs.stores import PayloadStore
 from fencewatch.workitems.protocol import Claim, Verb, Write
@@ -33,6 +33,14 @@ from fencewatch.workitems.telemetry import traces
 type Handler = Callable[[Work], str]
 
 WHOLE_LEASE = 0.99  # a lease with this share left is as good as renewed
+
+
+class SlotUse(IntEnum):
+    """The value of `Work.slot`: how far a claimed item has come in an engine."""
+
+    AWAITED = 0
+    HELD = 1
+    RETURNED = -1  # only its last write is outstanding
 
 
 class PayloadRefused(FencewatchError):
@@ -71,7 +79,7 @@ class Work(BaseWork):
         self.claim = claim
         self.job = job
         self.using = using
-        self.run: Run | None = None  # while the item has a slot in an engine
+        self.run: Any = None  # the `Run` (runtime/run.py), while the item has a slot in an engine
         self.slot = SlotUse.AWAITED
         self.has_started = False
         self.has_begun = False

@@ -19,7 +19,6 @@ from fencewatch.workitems.jobs.raised import ordinary, unwrapped
 from fencewatch.workitems.jobs.reconcile import ask, clearance_holds, earlier_effect_possible, may_send_again
 from fencewatch.workitems.jobs.runtime import children, cycle, fresh_thread, job_connections
 from fencewatch.workitems.jobs.runtime.cycle import in_empty_context
-from fencewatch.workitems.jobs.runtime.needs import need_of
 from fencewatch.workitems.jobs.stores import StoreUnreachable
 from fencewatch.workitems.jobs.targets.celery_task import BrokerAway
 from fencewatch.workitems.jobs.targets.same_database import run_and_complete
@@ -31,6 +30,7 @@ from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker import failures, late_reports, other_release, provider_steps
 from fencewatch.workitems.worker.final_write import ClaimOutcome as ClaimOutcome
 from fencewatch.workitems.worker.final_write import LastWrites, write
+from fencewatch.workitems.worker.needs import need_of
 from fencewatch.workitems.worker.renewal import renewed
 
 log = logging.getLogger(__name__)

@@ -11,11 +11,10 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.runtime import cycle, job_connections
-from fencewatch.workitems.jobs.runtime.needs import need_of
 from fencewatch.workitems.jobs.runtime.own_statements import OwnStatements
-from fencewatch.workitems.jobs.runtime.run import Run, SlotUse
+from fencewatch.workitems.jobs.runtime.run import Run
 from fencewatch.workitems.jobs.runtime.threads import Threads
-from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.jobs.work import SlotUse, Work
 from fencewatch.workitems.states import Target
 from fencewatch.workitems.worker.attempt import carry_out_in_engine, carry_out_together
 from fencewatch.workitems.worker.batch_writer import MAX_BATCH, BatchWriter
@@ -23,6 +22,7 @@ from fencewatch.workitems.worker.claims import Claims
 from fencewatch.workitems.worker.delays import Delays
 from fencewatch.workitems.worker.event_loop import Loop
 from fencewatch.workitems.worker.final_write import ClaimOutcome, LastWrites
+from fencewatch.workitems.worker.needs import need_of
 from fencewatch.workitems.worker.scheduler import GIVE_BACK_SECONDS, Lane, Scheduler, Slot
 from fencewatch.workitems.worker.usage import Usage
 from fencewatch.workitems.worker.wakeup import Wakeup

@@ -13,9 +13,9 @@ from typing import Any
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.async_work import AsyncWork, event_loop
 from fencewatch.workitems.jobs.runtime import cycle
-from fencewatch.workitems.jobs.runtime.run import Run, SlotUse
+from fencewatch.workitems.jobs.runtime.run import Run
 from fencewatch.workitems.jobs.watchdog import StoodStill
-from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.jobs.work import SlotUse, Work
 from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces

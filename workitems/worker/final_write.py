@@ -14,8 +14,8 @@ from fencewatch.workitems.db.statements import is_cut_off
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.runtime import cycle
-from fencewatch.workitems.jobs.runtime.run import Run, SlotUse
-from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.jobs.runtime.run import Run
+from fencewatch.workitems.jobs.work import SlotUse, Work
 from fencewatch.workitems.protocol import Verb, Write, providers
 from fencewatch.workitems.states import PENDING, State
 from fencewatch.workitems.telemetry import traces

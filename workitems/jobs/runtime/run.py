@@ -4,19 +4,9 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
-from enum import IntEnum
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from fencewatch.workitems.jobs.work import Work
-
-
-class SlotUse(IntEnum):
-    """The value of `Work.slot`: how far a claimed item has come in an engine."""
-
-    AWAITED = 0
-    HELD = 1
-    RETURNED = -1  # only its last write is outstanding
+from fencewatch.workitems.jobs.work import Work
 
 
 class Host(Protocol):
@@ -40,7 +30,7 @@ class Run:
 
     __slots__ = ("aliases", "host", "is_over", "waits_since", "works")
 
-    def __init__(self, works: "Sequence[Work]", host: Host) -> None:
+    def __init__(self, works: Sequence[Work], host: Host) -> None:
         self.works, self.host = works, host
         self.aliases: frozenset[str] = frozenset()  # to which job code has connected, or tried to
         self.waits_since: float | None = None  # for a connection, on the monotonic clock
