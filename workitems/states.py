@@ -114,6 +114,8 @@ PENDING = "pending"
 """The outcome code of a queued item that its provider has accepted but not finished."""
 RATE_LIMITED = "away:rate_limited"
 """The outcome code of a queued item whose provider has asked for a pause."""
+RETRY = "retry"
+"""The outcome code of a queued item whose last attempt had begun, and ended without an outcome."""
 
 AWAY: dict[str, str] = {
     "away:payloads": "The payload store did not answer",

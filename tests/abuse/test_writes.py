@@ -174,7 +174,7 @@ MAY_CALL: dict[str, set[str]] = {
             "note_rejected",
             *("refer", "refer_with_call", "references_of", "call_of"),
             *("withdraw_stamp", "defer", "pause_job_type", "known_effects", "was_redriven", "for_old_worker"),
-            *("take_kept_success", "note_late_answer"),
+            *("take_kept_success", "note_late_answer", "retry", "is_first_takeover"),
             *("settle", "apply_early_webhook", "job_types_without_code", "unproven_look_ups"),
             *("names_of", "settle_job", "submit_calls"),
             *("submit_jobs", "enqueue_items", "backfill_items", "enqueue_with_priority"),

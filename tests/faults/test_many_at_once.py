@@ -101,7 +101,7 @@ def kills(database: Any) -> JobType:
 def test_an_item_that_kills_its_worker_costs_only_itself(
     tenants: tuple[str, str], kills: JobType, start_process: StartProcess, superuser: Any
 ) -> None:
-    """The others run again, each alone, so that the next death shows which item it is."""
+    """After a second death the items run each alone, so that the next one shows which item it is."""
     mates = [f"mate-{number}" for number in range(5)]
     for operation in ("killer", *mates):
         enqueue(tenants[0], operation, job=kills)
@@ -109,7 +109,7 @@ def test_an_item_that_kills_its_worker_costs_only_itself(
     dead, log = start()
     wait_until(lambda: dead.poll() is not None, what=f"the worker died (see {log})")
     let_leases_run_out(superuser)
-    _, log = start()
+    heir, log = start()
     wait_until(
         lambda: (
             {row(tenants[0], name)["state"] for name in ("killer", *mates)} == {"failed_terminal", "succeeded"}
@@ -120,6 +120,8 @@ def test_an_item_that_kills_its_worker_costs_only_itself(
     found = {name: row(tenants[0], name) for name in ("killer", *mates)}
     assert {item["state"] for name, item in found.items() if name != "killer"} == {"succeeded"}
     assert {item["attempts"] - item["unspent_attempts"] for item in found.values()} == {1, 2}
+    assert heir.poll() is None
+    assert found["killer"]["unspent_attempts"] == 2, "it ended the worker and the shared child, and then ran alone"
 
 
 def test_a_worker_that_is_asked_to_end_finishes_what_runs(

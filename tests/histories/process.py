@@ -30,7 +30,7 @@ MOMENTS = {
     "lock": ("lock",),
     "refer": ("refer", "proceed"),
     "withdraw": ("withdraw",),
-    "outcome": ("finish", "release", "defer"),
+    "outcome": ("finish", "release", "defer", "retry"),
 }
 # By the first line of each statement's comment, since workers send variants of the statements.
 _OF_STATEMENT = {PROTOCOL[name].partition("\n")[0]: moment for moment, names in MOMENTS.items() for name in names}

@@ -24,7 +24,7 @@ from tests.factories.second_person import decide, request_verb
 PAID = answer(200, {"id": "re_1", "status": "succeeded"})
 DECLINED = answer(200, {"id": "re_1", "state": "declined"})
 BY_KEY = "/payments/{key}"
-WAITS = ("claimed", None)  # for the end of its lease
+WAITS = ("queued", "retry")
 both = pytest.mark.parametrize("function", [pays, pays_async])
 
 

@@ -209,9 +209,9 @@ def test_an_effect_that_has_not_arrived_is_left_to_the_next_claim(
 
     ledger.before_the_write.append(breaks)
 
-    assert run_once(job) == ClaimOutcome.LEFT
-    assert row(tenants[0])["state"] == "claimed"
-    let_leases_run_out(superuser)
+    assert run_once(job) == ClaimOutcome.RELEASED
+    assert row(tenants[0])["state"] == "queued"
+    make_due(superuser)
     assert run_once(job) == ClaimOutcome.COMPLETED
     assert ledger.written == ["written"]
 

@@ -80,7 +80,7 @@ def test_without_the_time_of_the_first_effect_the_key_window_is_unknown(
     run_one(job)
     with guard_off(superuser):
         superuser.execute("UPDATE work_item SET first_effect_at = NULL")
-    let_leases_run_out(superuser)
+    make_due(superuser)
     run_one(job)
     assert calls == []
     assert state_and_outcome(tenants[0]) == ("unknown", "cannot_tell")
@@ -114,7 +114,7 @@ def test_a_worker_does_not_call_after_the_key_window_ended(
     enqueue(tenants[0], job=job)
     run_one(job)
     age_item(superuser, 23)
-    let_leases_run_out(superuser)
+    make_due(superuser)
     ran = run_one(job)
     assert ran is not None
     assert ran.ended == ClaimOutcome.RELEASED
@@ -137,7 +137,7 @@ def test_an_item_does_not_fail_while_an_earlier_call_may_still_arrive(
     job = define_and_sync(Target.C, pay)
     enqueue(tenants[0], job=job)
     run_one(job)
-    let_leases_run_out(superuser)
+    make_due(superuser)
     run_one(job)
     assert state_and_outcome(tenants[0]) == ("unknown", "ambiguous:account_closed")
 
@@ -152,7 +152,7 @@ def test_an_item_is_not_quarantined_while_an_earlier_call_may_still_arrive(
     job = define_and_sync(Target.C, pay)
     enqueue(tenants[0], job=job)
     run_one(job)
-    let_leases_run_out(superuser)
+    make_due(superuser)
     superuser.execute("DELETE FROM payload")
     run_one(job)
     assert state_and_outcome(tenants[0]) == ("unknown", "ambiguous:payload_missing")
@@ -181,7 +181,7 @@ def test_a_mismatch_answer_is_doubt_if_the_key_may_have_acted(
             answer(422),
         ]  # the lookup does not know the payment yet
         run_one(job)
-        let_leases_run_out(superuser)
+        make_due(superuser)
         run_one(job)
         assert state_and_outcome(tenants[0]) == ("unknown", "ambiguous:refused_422")
         assert len(bank.effects) == 1
@@ -245,7 +245,7 @@ def test_a_verdict_with_invalid_evidence_is_recorded_without_it(
     job = define_and_sync(Target.C, pay, reconcile=lambda work: happened("paid", said=evidence))
     enqueue(tenants[0], job=job)
     run_one(job)
-    let_leases_run_out(superuser)
+    make_due(superuser)
     run_one(job)
     assert state_and_outcome(tenants[0]) == ("succeeded", "paid")
     assert notes(superuser)[-1][2] == {"withheld": "the evidence is not text"}

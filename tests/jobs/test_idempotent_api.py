@@ -11,7 +11,7 @@ from fencewatch.workitems.jobs import Answer, JobType, Target, Work, cannot_tell
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call, look_up, look_up_by_key
 from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import guard_off, let_leases_run_out, row
-from tests.factories.jobs import KEY, define_and_sync, enqueue, notes, run_once, state_and_outcome
+from tests.factories.jobs import KEY, define_and_sync, enqueue, make_due, notes, run_once, state_and_outcome
 from tests.factories.payment_provider import Provider, act_and_hang_up, answer, hang_up
 from tests.fixtures.processes import wait_until
 
@@ -64,8 +64,8 @@ def test_a_call_that_never_arrived_is_repeated_with_the_same_key(
     bank.answers = [hang_up]
     enqueue(tenants[0], job=job)
 
-    assert run_once(job) == ClaimOutcome.LEFT
-    let_leases_run_out(superuser)
+    assert run_once(job) == ClaimOutcome.RELEASED
+    make_due(superuser)
     assert run_once(job) == ClaimOutcome.COMPLETED
 
     assert [method for method, _ in bank.requests] == ["POST", "GET", "GET", "POST"]
@@ -150,7 +150,7 @@ def test_after_the_key_window_a_missing_key_proves_nothing(
         superuser.execute(
             "UPDATE work_item SET first_effect_at = first_effect_at - %s", [KEY.window - timedelta(seconds=30)]
         )
-    let_leases_run_out(superuser)
+    make_due(superuser)
 
     assert run_once(job) == ClaimOutcome.PARKED
 
@@ -173,7 +173,7 @@ def in_doubt(response: httpx.Response) -> Answer:
             ("unknown", "ambiguous:RemoteProtocolError"),
             {"asked": "by key"},
         ),
-        (hang_up, None, ("claimed", None), {"asked": "by key", "status": 404}),
+        (hang_up, None, ("queued", "retry"), {"asked": "by key", "status": 404}),
         (hang_up, answer(200, {}), ("unknown", "ambiguous:RemoteProtocolError"), {"error": "KeyError"}),
         (hang_up, answer(302), ("unknown", "ambiguous:RemoteProtocolError"), {"error": "http_302"}),
         (hang_up, answer(401), ("unknown", "ambiguous:RemoteProtocolError"), {"error": "http_401"}),

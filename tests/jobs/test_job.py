@@ -325,8 +325,8 @@ def test_an_error_after_the_call_is_no_success_and_calls_nobody_again(
     bank.answers += [answer(201, {"id": "re_1"}), *[answer(200, {"id": "re_1", "status": "paid"})] * 2]
     pay_back.enqueue(tenant=tenants[0], key="1")
 
-    assert getattr(run_one(pay_back.definition), "ended", None) == ClaimOutcome.LEFT
-    let_leases_run_out(superuser)
+    assert getattr(run_one(pay_back.definition), "ended", None) == ClaimOutcome.RELEASED
+    make_due(superuser)
     assert getattr(run_one(pay_back.definition), "ended", None) == ClaimOutcome.RELEASED
     assert state_and_outcome(tenants[0], f"{pay_back.definition.name}/1") == ("unknown", "attempts_used_up")
     assert [method for method, _ in bank.requests] == ["POST", "GET", "GET"]
@@ -357,8 +357,8 @@ def test_without_a_look_up_a_lost_call_is_sent_again_under_its_key(
 
     bank.answers += [act_and_hang_up]
     ready(pay_back).enqueue(tenant=tenants[0], key="7")
-    assert ends(pay_back) == ClaimOutcome.LEFT
-    let_leases_run_out(superuser)
+    assert ends(pay_back) == ClaimOutcome.RELEASED
+    make_due(superuser)
     assert ends(pay_back) == ClaimOutcome.COMPLETED
     assert (len(bank.effects), bank.repeats) == (1, 1)
 
@@ -372,8 +372,8 @@ def test_without_a_look_up_nothing_is_sent_again_once_the_key_may_be_forgotten(
 
     bank.answers += [act_and_hang_up]
     ready(pay_back).enqueue(tenant=tenants[0], key="7")
-    assert ends(pay_back) == ClaimOutcome.LEFT
-    let_leases_run_out(superuser)
+    assert ends(pay_back) == ClaimOutcome.RELEASED
+    make_due(superuser)
     with guard_off(superuser):
         superuser.execute("UPDATE work_item SET first_effect_at = first_effect_at - interval '10 minutes'")
     assert ends(pay_back) == ClaimOutcome.PARKED
@@ -392,8 +392,8 @@ def test_while_the_look_up_gets_no_answer_the_job_waits_and_then_runs_to_its_end
     down = answer(500)
     bank.answers += [act_and_hang_up, down, down, answer(200, {"id": "re_1", "status": "paid"})]
     ready(pay_back).enqueue(tenant=tenants[0], key="7")
-    assert ends(pay_back) == ClaimOutcome.LEFT
-    let_leases_run_out(superuser)
+    assert ends(pay_back) == ClaimOutcome.RELEASED
+    make_due(superuser)
     assert ends(pay_back) == ClaimOutcome.RELEASED
     make_due(superuser)
     assert ends(pay_back) == ClaimOutcome.COMPLETED
@@ -423,7 +423,7 @@ def test_no_function_can_hide_that_its_call_failed(tenants: tuple[str, str], ban
 
     ready(hides).enqueue(tenant=tenants[0], key="7")
     bank.answers += [answer(500), answer(404)]
-    assert ends(hides) == ClaimOutcome.LEFT, "the next claim asks again, and then sends it"
+    assert ends(hides) == ClaimOutcome.RELEASED, "the next claim asks again, and then sends it"
 
     forgets_to_wait.enqueue(tenant=tenants[0], key="7")
     assert ends(forgets_to_wait) == ClaimOutcome.RELEASED

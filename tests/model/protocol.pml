@@ -57,7 +57,7 @@
 #define DOUBT_LOST_MOVES         28   /* after a failover, a job type that moved there and back may have acted in between */
 #define CLEARANCE_IS_USED        29   /* a clearance covers one claim, also one that does not count since it ran beside others */
 #define D_RUNS_ALONE             30   /* a claim of type D counts as one that ran alone, so that nobody takes it over */
-#define TAKEOVER_RUNS_ALONE      31   /* only a worker that runs nothing else takes over, so that this claim counts */
+#define TAKEOVER_RUNS_ALONE      31   /* every takeover but the first runs alone, so that this claim counts */
 #define LAST_ATTEMPT_TAKEN_OVER  32  /* an item whose last claim ran beside others is taken over, also where no attempt is left */
 #define START_OF_THIS_TIMELINE   33   /* after a failover, nothing starts under a claim from before */
 #define PENDING_IS_NO_SUCCESS    34   /* an item whose call is answered pending waits, and is asked about */
@@ -169,6 +169,7 @@ typedef Row {
     bool first_run_waits;          /* for a person to approve it */
     bool waiting;                  /* claimed, but its handler has not started: known of type D alone */
     bool beside;                   /* claimed by a worker that runs other items too: ran_beside_others */
+    bool rescued;                  /* and that claim is a takeover: not is_first_takeover */
     bool stamps;                   /* the worker of the last claim is one that stamps `begin` */
     bool begun;                    /* and it has done so */
     bool ever_begun;               /* some claim has */
@@ -262,6 +263,7 @@ inline take(stamping, alone) {
     row.left = (stamping && target == D -> uncounted && !rule(NOBODY_TAKES_OVER_D) : row.left + uncounted - 1);
     row.spent = row.spent + 1 - uncounted;
     raise_fence();
+    row.rescued = row.state == claimed && stamping && !alone;
     row.stamps = stamping; row.foreign = row.foreign || !stamping;
     row.begun = false; row.denied = false;
     row.waiting = stamping && target == D;
@@ -280,7 +282,7 @@ inline let_go(unspent) {
         row.ever_begun = row.ever_begun || started_unstamped
     :: else
     fi;
-    row.waiting = false; row.beside = false; row.asked = false
+    row.waiting = false; row.beside = false; row.rescued = false; row.asked = false
 }
 
 #define same_server (fence / SPAN == timeline)
@@ -317,6 +319,14 @@ inline write_release(unspent) {
     :: mine && !row.begun && (unspent || may_run_again) -> move(claimed, release, queued); let_go(unspent)
     :: mine && !row.begun && !(unspent || may_run_again) && may_still_land -> move(claimed, park, unknown); let_go(0)
     :: mine && !row.begun && !(unspent || may_run_again) && !may_still_land -> move(claimed, fail, failed_terminal); let_go(0)
+    fi
+}
+
+/* `retry`: the item goes back to the queue with its stamp, and the attempt counts. */
+inline write_retry() {
+    if
+    :: mine && row.left > 0 && (target == B || target == C) -> move(claimed, release, queued); let_go(0)
+    :: else -> write_park()
     fi
 }
 
@@ -406,7 +416,9 @@ end:
             :: row.state == queued -> take(true, true); move(queued, claim, claimed)
             :: row.state == queued && spare > 0 && (target != D || !rule(D_RUNS_ALONE)) ->
                 spare--; take(true, false); move(queued, claim, claimed)
-            :: row.state == claimed -> take(true, rule(TAKEOVER_RUNS_ALONE)); move(claimed, takeover, claimed)
+            :: row.state == claimed -> take(true, true); move(claimed, takeover, claimed)
+            :: row.state == claimed && row.beside && target != D && (!row.rescued || !rule(TAKEOVER_RUNS_ALONE)) ->
+                take(true, false); move(claimed, takeover, claimed)
             fi;
             fence = row.fence; decision = row.decision; at = system; asks = may_have_acted;
             open = target == C && (asks || row.cleared);
@@ -450,6 +462,7 @@ end:
             :: is_api(at) && spare > 0 -> spare--; call[me] = 0; phase = limited      /* not now: nothing was done */
             :: call[me] = 0; phase = refused                                          /* refused for good: nothing was done */
             :: mine -> write_park(); phase = adrift                                   /* no answer: the call may still arrive */
+            :: mine && acts_at[at] != D -> write_retry(); phase = adrift              /* or the next claim asks */
             :: mine && started_unstamped && !rule(START_OF_D_COUNTS) -> write_release(1); phase = adrift
             :: phase = adrift                                                         /* the worker dies */
             fi
@@ -735,6 +748,7 @@ end:
 inline copy(to, other) {
     to.state = other.state; to.fence = other.fence; to.left = other.left; to.spent = other.spent;
     to.first_run_waits = other.first_run_waits; to.waiting = other.waiting; to.beside = other.beside;
+    to.rescued = other.rescued;
     to.stamps = other.stamps; to.begun = other.begun; to.ever_begun = other.ever_begun; to.begun_at = other.begun_at; to.foreign = other.foreign; to.cleared = other.cleared;
     to.is_pending = other.is_pending; to.redriven = other.redriven;
     to.asked = other.asked; to.denied_by = other.denied_by; to.denied_late = other.denied_late; to.denied = other.denied;

@@ -113,6 +113,9 @@ MANY = {
     "heartbeat": lambda n: {"leases": [60] * n, "progress": [1] * n},
     "extend": lambda n: {"seconds": [5.0] * n},
     "finish": lambda n: {"states": ["succeeded"] * n, "codes": ["done"] * n, "faults": [""] * n},
+    "withdraw": lambda n: {"systems": [""] * n},
+    "defer": lambda n: {"codes": ["pending"] * n, "seconds": [5.0] * n},
+    "retry": lambda n: {},
     "release": lambda n: {"waiting": [False] * n, "away": [None] * n},
 }
 CLAIM = {
@@ -149,6 +152,13 @@ def test_claim_and_takeover_use_their_own_indexes(busy: list[protocol.Claim]) ->
     assert "Index Scan using work_item_in_flight" in plan, plan
     assert "Seq Scan on work_item" not in plan, plan
     assert "Tid Scan on work_item" in plan, plan
+
+
+@pytest.mark.usefixtures("busy")
+def test_the_search_for_takeovers_reads_only_claimed_items() -> None:
+    plan = explain("overdue", {"job_types": ["test.job"], "seconds_ago": 2})
+    assert "work_item_in_flight" in plan, plan
+    assert "Seq Scan on work_item" not in plan, plan
 
 
 @pytest.mark.usefixtures("busy")

@@ -25,7 +25,7 @@ def as_worker(statement):
         cursor.execute(statement)
 
 
-@both
+@pytest.mark.parametrize("verb", [Verb.WITHDRAW, Verb.DEFER, Verb.RETRY])
 @pytest.mark.parametrize("wrong", ["fence", "worker", "tenant_id", "operation_id"])
 def test_only_the_claim_itself_can_write(tenants, verb, wrong):
     claim = begun(tenants[0])
@@ -48,6 +48,7 @@ def test_only_a_provider_can_have_turned_a_call_away(tenants, verb):
         "effect_fence = NULL, effect_at = NULL",
         "effect_fence = fence - 1",
         "state = 'queued', outcome_code = 'pending'",
+        "state = 'queued', outcome_code = 'retry'",
         "state = 'succeeded', fence = fence + 1",
     ],
 )

@@ -127,9 +127,9 @@ def test_old_processes_never_repeat_a_call_that_was_sent_with_a_uuid(
     shop.run("new", "fencewatch", "sync_job_types")
     shop.bank.answers += [act_and_hang_up, AWAY]
     shop.do("new", "1", "work")
-    let_leases_run_out(superuser)
+    make_due(superuser)
     shop.bank.answers.clear()
-    shop.do("old", "take over")
+    shop.do("old", "work")
     assert shop.item("1")["state"] == "unknown"
     if look_up:
         shop.ask_again("1")

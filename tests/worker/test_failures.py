@@ -69,14 +69,14 @@ def test_an_async_handler_without_a_stamp_is_an_error(tenants, caplog):
     assert message.endswith("is unknown (returned_without_begin)")
 
 
-def test_a_last_attempt_that_is_left_to_the_sweep_is_an_error(tenants, superuser, caplog):
+def test_of_attempts_in_doubt_only_the_last_is_an_error(tenants, superuser, caplog):
     with provider() as bank:
         shop = Shop(bank, superuser, tenants[0])
         shop.define(remembers_keys=DAY, options={"max_attempts": 2})
-        assert (shop.run(act_and_hang_up)[0], errors(caplog)) == ("claimed", [])
-        assert shop.run(act_and_hang_up)[0] == "claimed"
+        assert (shop.run(act_and_hang_up)[0], errors(caplog)) == ("queued", [])
+        assert shop.run(act_and_hang_up)[0] == "unknown"
     ((message, kind),) = errors(caplog)
-    assert (message.endswith("raised in its last attempt"), kind.__name__) == (True, "RemoteProtocolError")
+    assert (message.endswith("(attempts_used_up)"), kind.__name__) == (True, "RemoteProtocolError")
 
 
 def test_the_sweep_reports_the_item_of_a_dead_worker(tenants, superuser, caplog):

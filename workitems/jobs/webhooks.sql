@@ -194,6 +194,7 @@ DECLARE
     type fencewatch.job_type;
     item record;
     is_ambiguous boolean;
+    is_unfinished boolean;
 BEGIN
     SELECT * INTO locked FROM fencewatch.work_item w
      WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation
@@ -204,6 +205,9 @@ BEGIN
     is_ambiguous := next_state = 'failed_terminal' AND fencewatch.was_redriven(of_tenant, of_operation)
         AND (type.target <> 'C' OR NOT type.drops_repeats OR locked.effect_system = '?'
              OR type.moved_at > locked.enqueued_at) IS TRUE;
+    -- The job raised after its call, and only its retry can run the rest.
+    is_unfinished := next_state = 'succeeded'
+        AND (locked.state = 'queued' AND locked.outcome_code = 'retry' AND locked.proceed_fence = locked.fence) IS TRUE;
     PERFORM set_config('fencewatch.action',
                        jsonb_build_object('verb', 'webhook', 'detail', said, 'subject', subject)::text, true);
     UPDATE fencewatch.work_item w
@@ -214,6 +218,7 @@ BEGIN
        AND w.fence = item.fence
        AND j.name = w.job_type
        AND NOT is_ambiguous
+       AND NOT is_unfinished
        AND NOT fencewatch.is_past_stopping(w, j)
        AND (w.state = 'unknown'
             OR w.state IN ('queued', 'claimed')
@@ -235,7 +240,7 @@ BEGIN
             PERFORM fencewatch.enter('webhook', outcome, because, item.tenant_digest, item.op_digest, state, state,
                                      item.fence, item.fence, subject);
         END IF;
-    ELSIF fencewatch.is_past_stopping(locked, type) THEN
+    ELSIF is_unfinished OR fencewatch.is_past_stopping(locked, type) THEN
         PERFORM fencewatch.keep_webhook(token, fencewatch.item_hash(item.tenant_digest, item.item_id),
                                         next_state, code);
         outcome := 'kept';

@@ -131,10 +131,25 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Return whether the claim shared its worker process with other items. Any of them may have crashed the process, so the
--- claim does not count as an attempt, and the next one runs alone.
+-- claim does not count as an attempt.
 CREATE OR REPLACE FUNCTION fencewatch.ran_beside_others(item fencewatch.work_item) RETURNS boolean
 LANGUAGE sql IMMUTABLE PARALLEL SAFE
 RETURN NOT item.runs_alone AND item.stamping_fence IS NOT DISTINCT FROM item.fence;
+
+-- Return whether a takeover of this claim may run beside other takeovers: the claim came from the queue, and shared its
+-- process. Every other takeover runs alone and counts, so an item that crashes its process uses up its attempts.
+-- SECURITY DEFINER, because workers cannot read the history.
+CREATE OR REPLACE FUNCTION fencewatch.is_first_takeover(item fencewatch.work_item) RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET plan_cache_mode = force_generic_plan AS $$
+BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
+    RETURN fencewatch.ran_beside_others(item)
+           AND EXISTS (SELECT FROM fencewatch.work_item w
+                         JOIN fencewatch.work_event e ON e.item_id = w.item_id AND e.fence = w.fence
+                        WHERE w.tenant_id = item.tenant_id AND w.operation_id = item.operation_id
+                          AND e.verb = 'claim' AND fencewatch.worker_may(item.tenant_id));
+END $$;
+GRANT EXECUTE ON FUNCTION fencewatch.is_first_takeover TO fencewatch_worker;
 
 -- Return whether a claim may have acted without an effect stamp. That holds at target D once the handler has started,
 -- because no system can tell later what it did.

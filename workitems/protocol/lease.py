@@ -122,6 +122,14 @@ class Due:
     partitions: Sequence[Partition] = ()
 
 
+@dataclass(frozen=True, kw_only=True, slots=True)
+class Overdue:
+    """The kinds of takeovers that wait in one job type."""
+
+    first: bool  # of a claim from the queue that shared its process; they may run side by side
+    alone: bool  # of any other claim
+
+
 def claim(
     *,
     job_type: str,
@@ -180,6 +188,31 @@ def claim(
     limit = min(limit, limits.MOST_PER_CLAIM)
     taken = _take_limited(job_type, wanted, limit, shares, takes_over=takes_over, store=store, using=using)
     return _with_payloads(taken, using=using) if taken and with_payload else taken
+
+
+def take_over(
+    *,
+    job_type: str,
+    worker: str,
+    limit: int,
+    fingerprint: str | None,
+    with_payload: bool,
+    limited: bool,
+    store: limits.Payloads | None = None,
+    using: str = "worker",
+) -> list[Claim]:
+    """Claim up to `limit` first takeovers of a job type, to run side by side. Under limits, claim at most one.
+
+    One of them may have crashed its worker, so run no other items in this process. The arguments are those of `claim`.
+    """
+    marks.check_in(using=using)
+    if limited:
+        limits.keys_of(job_type, using).assign((), store)
+    wanted = {"job_type": job_type, "worker": worker, "limit": limit, "fingerprint": fingerprint, "limited": limited}
+    return take(
+        {**wanted, "overdue": True, "alone": False, "with_payload": with_payload and not limited, "since": None},
+        using=using,
+    )
 
 
 def _with_payloads(claims: list[Claim], *, using: str) -> list[Claim]:
@@ -302,6 +335,12 @@ def due(
         if key[0] is not None:
             partitions[name].append(Partition(key[0], key[1], key[2], head=key[3], items=items or COUNTED))
     return found
+
+
+def overdue(job_types: Iterable[str], *, seconds_ago: float = 0, using: str = "worker") -> dict[str, Overdue]:
+    """Return an `Overdue` for each job type that is not paused, and has a lease that expired `seconds_ago` or earlier."""
+    rows = fetch_all(PROTOCOL["overdue"], {"job_types": list(job_types), "seconds_ago": seconds_ago}, using=using)
+    return {name: Overdue(first=first, alone=alone) for name, first, alone in rows}
 
 
 def sweep(*, limit: int = 1_000, using: str = "keeper") -> Swept:

@@ -16,13 +16,13 @@
 -- batch then gives up after a lock timeout, and its writes are retried alone, without one.
 
 -- name: claim
--- Claim items of one job type: `overdue` ones, whose lease has expired, for a worker that runs nothing else; or due
--- ones (one at a time at target D). Those are a number of the oldest from each given partition, or else the oldest of
--- all. The items of a `limited` job type are chosen by admission.sql, and this statement then runs inside that of
--- limited_claim.sql. Zero rows: there are none, or other workers were quicker.
+-- Claim items of one job type: `overdue` ones, whose lease has expired; or due ones (one at a time at target D). Those
+-- are a number of the oldest from each given partition, or else the oldest of all. The items of a `limited` job type
+-- are chosen by admission.sql, and this statement then runs inside that of limited_claim.sql. Zero rows: there are
+-- none, or other workers were quicker.
 --
 -- An overdue item needs an attempt left, unless it shared its process with others: any of them may have crashed it, so
--- that claim does not count.
+-- that claim does not count. Unless the worker runs nothing else (`alone`), it gets only first takeovers.
 --
 -- `since` skips items that were due earlier. While an old snapshot keeps the index entries of claimed items alive,
 -- every claim would otherwise read them all. It is in a sub-select, because under row security PostgreSQL does not use
@@ -62,6 +62,7 @@ UPDATE fencewatch.work_item w
                               AND q.job_type = %(job_type)s
                               AND q.lease_expires_at < (SELECT clock_timestamp())
                               AND (q.attempts < q.max_attempts OR fencewatch.ran_beside_others(q))
+                              AND (%(alone)s OR fencewatch.is_first_takeover(q))
                             ORDER BY q.claimed_at
                             LIMIT %(limit)s::bigint
                               FOR UPDATE SKIP LOCKED)
@@ -110,6 +111,7 @@ UPDATE fencewatch.work_item w
                               FOR UPDATE SKIP LOCKED)
                      END)
    AND (w.state || '' = 'queued' OR w.state || '' = 'claimed' AND w.lease_expires_at < (SELECT clock_timestamp()))
+   AND (NOT %(overdue)s OR %(alone)s OR fencewatch.is_first_takeover(w))   -- admission.sql does not check this
    AND %(job_type)s <> ALL ((SELECT fencewatch.held_types())::text[])   -- checked once, before any item is read
 RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_owner AS worker, w.attempts,
           w.max_attempts, w.payload_ref, w.payload_hash, t.lease_seconds,
@@ -180,6 +182,19 @@ SELECT t.name, date_part('epoch', q.available_at - clock_timestamp()) AS due_in,
         WHERE NOT EXISTS (SELECT FROM heads)
         GROUP BY 1, 2, 3) p ON p.tenant_digest <> ALL ((SELECT fencewatch.resting_tenants())::bytea[])
  WHERE t.name <> ALL ((SELECT fencewatch.held_types())::text[]);
+
+-- name: overdue
+-- Return, for each job type with items that could have been taken over some seconds ago, whether one of them is a
+-- first takeover, and whether one must run alone. Job types on hold are omitted.
+SELECT o.job_type, bool_or(o.is_first), bool_or(NOT o.is_first)
+  FROM (SELECT i.job_type, fencewatch.is_first_takeover(i) AS is_first FROM fencewatch.work_item i
+         WHERE i.state = 'claimed' AND i.attempts > 0 AND i.job_type = ANY (%(job_types)s::text[])
+           AND i.job_type <> ALL ((SELECT fencewatch.held_types())::text[])
+           AND i.claimed_at <= (SELECT clock_timestamp() - make_interval(secs => %(seconds_ago)s))
+           AND i.lease_expires_at < (SELECT clock_timestamp() - make_interval(secs => %(seconds_ago)s))
+           AND (i.attempts < i.max_attempts OR fencewatch.ran_beside_others(i))
+           FOR KEY SHARE SKIP LOCKED) o   -- as in `due`
+ GROUP BY o.job_type;
 
 -- name: begin
 -- Record that external effects may start now. A row is missing from the result if its claim is lost, or if a failover
@@ -413,24 +428,66 @@ SELECT mine.place, noted.state
  WHERE (SELECT set_config('lock_timeout', '100ms', true)) IS NOT NULL;
 
 -- name: withdraw
--- Withdraw the effect stamps of claims that certainly did nothing (providers.sql).
+-- Withdraw the effect stamps of claims that certainly did nothing (providers.sql). Like the next two statements, this
+-- locks the rows first, so that the function need not wait for one.
 -- A row is missing from the result if its claim is lost.
+WITH mine AS MATERIALIZED (
+    SELECT mine.*
+      FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
+                  %(systems)s::text[])
+           WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, system, place)
+      JOIN fencewatch.work_item w
+        ON w.tenant_id = mine.tenant_id
+       AND w.operation_id = mine.operation_id
+       AND w.fence = mine.fence
+       AND w.state = 'claimed'
+       AND w.lease_owner = mine.lease_owner
+     ORDER BY mine.place
+       FOR UPDATE OF w SKIP LOCKED)
 SELECT mine.place, done.state
-  FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
-              %(systems)s::text[])
-       WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, system, place)
+  FROM mine
  CROSS JOIN LATERAL fencewatch.withdraw_stamp(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner,
                                               mine.system) AS done (state);
 
 -- name: defer
 -- Requeue items that are pending or rate-limited at their provider (providers.sql).
 -- A row is missing from the result if its claim is lost.
+WITH mine AS MATERIALIZED (
+    SELECT mine.*
+      FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
+                  %(codes)s::text[], %(seconds)s::float8[])
+           WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, code, seconds, place)
+      JOIN fencewatch.work_item w
+        ON w.tenant_id = mine.tenant_id
+       AND w.operation_id = mine.operation_id
+       AND w.fence = mine.fence
+       AND w.state = 'claimed'
+       AND w.lease_owner = mine.lease_owner
+     ORDER BY mine.place
+       FOR UPDATE OF w SKIP LOCKED)
 SELECT mine.place, done.state
-  FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],
-              %(codes)s::text[], %(seconds)s::float8[])
-       WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, code, seconds, place)
+  FROM mine
  CROSS JOIN LATERAL fencewatch.defer(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner, mine.code,
                                      mine.seconds) AS done (state);
+
+-- name: retry
+-- Requeue items that have begun and may be repeated, or make them unknown after their last attempt (providers.sql).
+-- A row is missing from the result if its claim is lost.
+WITH mine AS MATERIALIZED (
+    SELECT mine.*
+      FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[])
+           WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, place)
+      JOIN fencewatch.work_item w
+        ON w.tenant_id = mine.tenant_id
+       AND w.operation_id = mine.operation_id
+       AND w.fence = mine.fence
+       AND w.state = 'claimed'
+       AND w.lease_owner = mine.lease_owner
+     ORDER BY mine.place
+       FOR UPDATE OF w SKIP LOCKED)
+SELECT mine.place, done.state
+  FROM mine
+ CROSS JOIN LATERAL fencewatch.retry(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner) AS done (state);
 
 -- name: sweep
 -- Move items with an expired lease and no attempts left (sweep.sql). Zero rows: there are none, or another sweep has

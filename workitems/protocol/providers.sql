@@ -1,4 +1,4 @@
--- A worker's writes for operations that its provider has neither finished nor refused. The guard allows these changes
+-- A worker's writes for operations that their target has neither finished nor refused. The guard allows these changes
 -- only to the owner's functions, so that no plain statement can erase an effect stamp by mistake.
 
 -- Withdraw the effect stamp of a claim that certainly did nothing: its request was never sent, or the provider rejected
@@ -48,6 +48,40 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_s
     RETURNING w.state
 $$;
 
+-- End a claim that has begun and may be repeated. The attempt counts. The effect stamp stays, so the next claim
+-- reconciles first, under a higher fence. The item becomes unknown instead if it has no attempt left, or if its target
+-- (any but B and C) has no protection against this claim's call, which may still be in flight.
+--
+-- The backoff is that of `release` in protocol.sql. The last attempt also waits until a lease for each spent attempt
+-- has passed since the first stamp. So an item outlasts any outage that it would outlast if its workers had crashed.
+-- Return the state; no row: the claim is lost.
+CREATE OR REPLACE FUNCTION fencewatch.retry(of_tenant text, of_operation text, my_fence bigint, my_lease_owner text)
+RETURNS SETOF text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off ROWS 1 AS $$
+    UPDATE fencewatch.work_item w
+       SET (state, outcome_code, available_at) = (
+               SELECT CASE WHEN d.repeats THEN 'queued' ELSE 'unknown' END,
+                      CASE WHEN d.repeats THEN 'retry' ELSE 'attempts_used_up' END,
+                      CASE WHEN d.repeats THEN greatest(
+                          clock_timestamp() + make_interval(secs =>
+                              least(3600, t.backoff_seconds * 2 ^ least(d.spent - 1, 12)) * (0.5 + random() / 2)),
+                          CASE w.max_attempts - w.attempts
+                              WHEN 1 THEN w.first_effect_at + d.spent * make_interval(secs => t.lease_seconds) END)
+                           ELSE w.available_at END
+                 FROM fencewatch.job_type t
+                CROSS JOIN LATERAL (SELECT w.attempts < w.max_attempts AND t.target IN ('B', 'C') AS repeats,
+                                           w.attempts - w.unspent_attempts AS spent) d
+                WHERE t.name = w.job_type)
+     WHERE w.tenant_id = of_tenant
+       AND w.operation_id = of_operation
+       AND w.fence = my_fence
+       AND w.state = 'claimed'
+       AND w.lease_owner = my_lease_owner
+       AND fencewatch.worker_may(of_tenant)
+       AND EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = w.job_type)
+    RETURNING w.state
+$$;
+
 -- Stop workers from claiming a job type for some seconds, at most an hour (fencewatch.held_types). A pause is never
 -- shortened. `since` is kept while pauses follow each other within a minute. A worker that sees only some tenants must
 -- not stop the work of others.
@@ -91,6 +125,6 @@ $$;
 
 GRANT SELECT ON rate_limit
     TO fencewatch_worker, fencewatch_keeping, fencewatch_actions, fencewatch_reconciling, fencewatch_web;
-GRANT EXECUTE ON FUNCTION fencewatch.withdraw_stamp, fencewatch.defer TO fencewatch_worker;
+GRANT EXECUTE ON FUNCTION fencewatch.withdraw_stamp, fencewatch.defer, fencewatch.retry TO fencewatch_worker;
 GRANT EXECUTE ON FUNCTION fencewatch.pause_job_type, fencewatch.known_effects, fencewatch.was_redriven
     TO fencewatch_worker, fencewatch_reconciler;

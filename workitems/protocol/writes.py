@@ -31,6 +31,7 @@ class Verb(StrEnum):
     WITHDRAW = "withdraw"
     DEFER = "defer"
     PROCEED = "proceed"
+    RETRY = "retry"
 
 
 ENDS_IN = {
@@ -49,7 +50,7 @@ class Write:
 
     verb: Verb
     claim: Claim
-    outcome_code: str | None = None
+    outcome_code: str | None = None  # retry: only for the late report, if the claim is lost
     detail: Mapping[str, Any] = _NO_DETAIL  # quarantine: where the payload is wrong
     progress: int = 0  # heartbeat
     waiting: bool = False  # release: the handler never started
@@ -142,6 +143,7 @@ _MORE: dict[str, Callable[[Sequence[Write]], dict[str, list[Any]]]] = {
         "codes": [write.outcome_code for write in group],
         "seconds": [float(write.seconds) for write in group],
     },
+    "retry": lambda group: {},
     "heartbeat": lambda group: {
         "leases": [write.claim.lease_seconds for write in group],
         "progress": [write.progress for write in group],

@@ -8,7 +8,7 @@ from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
 from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.queries.job_facts import JobFacts, held_words
-from fencewatch.workitems.states import AWAY, RATE_LIMITED, MirrorState, State, Target
+from fencewatch.workitems.states import AWAY, RATE_LIMITED, RETRY, MirrorState, State, Target
 from fencewatch.workitems.worker.provider_steps import REPEAT_PENDING_SECONDS
 
 LONG_DUE = 300  # seconds after which an unclaimed due item is shown as overdue
@@ -138,6 +138,8 @@ def _queued_reason(item: Any, *, facts: JobFacts) -> str:
     when = f"in {spell(-item.age)}" if item.age < 0 else "as soon as a worker is free"
     if item.outcome_code == RATE_LIMITED:
         return f"The provider has asked for a pause. It runs again {when}.{free}"
+    if item.outcome_code == RETRY and item.age < LONG_DUE:
+        return f"Its last attempt ended without an outcome; {acted(item)}. It is retried {when}."
     if item.outcome_code in AWAY:
         return f"{AWAY[item.outcome_code]}, so it did not run. It runs again {when}. This does not count as an attempt."
     if item.age < 0:

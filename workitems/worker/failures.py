@@ -17,7 +17,7 @@ _NAMED = 10  # items in one record of a sweep
 def report(work: Work, last: Write, state: State) -> None:
     """Log an error if the write `last` has left the item failed, unknown or quarantined."""
     if state in _WORDS:
-        code = "attempts_used_up" if last.verb == Verb.RELEASE else last.outcome_code
+        code = "attempts_used_up" if last.verb in (Verb.RELEASE, Verb.RETRY) else last.outcome_code
         _log(work, f"{_WORDS[state]} ({code})")
 
 

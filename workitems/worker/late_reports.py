@@ -40,7 +40,10 @@ def _replied(work: Work) -> tuple[str, str]:
 
 def keep_write(work: Work, last: protocol.Write) -> None:
     """Record, as evidence for operators, the outcome that a worker could not write because its claim was lost."""
-    keep(work, protocol.Verb.RELEASE if last.verb == protocol.Verb.DEFER else last.verb, last.outcome_code)
+    if last.verb == protocol.Verb.RETRY:  # its call may have acted, and may have run until now
+        keep(work, protocol.Verb.PARK, last.outcome_code)
+    else:
+        keep(work, protocol.Verb.RELEASE if last.verb == protocol.Verb.DEFER else last.verb, last.outcome_code)
 
 
 def keep(work: Work, tried: str, code: object = None) -> None:

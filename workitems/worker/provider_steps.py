@@ -9,7 +9,7 @@ from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import pauses
 from fencewatch.workitems.jobs.definition import PENDING_FOR
 from fencewatch.workitems.jobs.reconcile import Answer, earlier_effect_possible, may_send_again
-from fencewatch.workitems.jobs.work import Work, is_code
+from fencewatch.workitems.jobs.work import Work, is_code, kind_of
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import PENDING, RATE_LIMITED, Target
 
@@ -156,6 +156,11 @@ def pending(work: Work) -> Write:
     if left <= 0:
         return Write(Verb.PARK, work.claim, PENDING_TOO_LONG)
     return Write(Verb.DEFER, work.claim, PENDING, seconds=min(max(age, work.job.backoff, 1), left))
+
+
+def retry(error: Exception, work: Work) -> Write:
+    """Return the write that requeues an item with its stamp after `error`, or makes it unknown without attempts left."""
+    return Write(Verb.RETRY, work.claim, f"ambiguous:{kind_of(error)}")
 
 
 def rate_limited(work: Work) -> Write:

@@ -4,12 +4,10 @@ import logging
 import os
 import secrets
 import socket
-import subprocess
-import sys
-import time
 from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from functools import partial
 
 from fencewatch.compat.names import restore
 from fencewatch.workitems import protocol
@@ -22,15 +20,13 @@ from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker.attempt import ClaimOutcome, carry_out, carry_out_in_worker
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor
 from fencewatch.workitems.worker.engine import Engine
+from fencewatch.workitems.worker.rescuers import rescuers
 
 log = logging.getLogger(__name__)
 
 Ended = ClaimOutcome  # its name in format 1, where this module was public
 
 _of_this_start = secrets.token_hex(4)
-_rescuers: list[subprocess.Popen[bytes]] = []
-_RESCUE_SECONDS = 5.0  # between two starts
-_rescued_at = -_RESCUE_SECONDS
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)
@@ -109,11 +105,12 @@ def work_until_idle(
     found the code, payload store or database unavailable. `lookout` remembers the position in the queue: pass the same
     one to repeated calls, to keep polling fast.
     """
+    jobs = list(job_types)
     engine = Engine(
-        job_types,
+        jobs,
         concurrency=concurrency,
         worker=worker or worker_name(),
-        overdue=start_rescuer,
+        overdue=partial(rescuers.start, jobs, concurrency=concurrency, using=using),
         store=store,
         cursor=lookout,
         using=using,
@@ -140,27 +137,15 @@ def rescue(
     return ended
 
 
-def start_rescuer() -> None:
-    """Start a subprocess that takes over items with an expired lease, unless two are running or one has just started.
+def rescue_together(
+    job_types: Iterable[JobType], *, concurrency: int, stop: Callable[[], bool] = never, using: str = "worker"
+) -> Counter[ClaimOutcome]:
+    """Run first takeovers side by side until none is left, also those that come meanwhile (rescuers.py).
 
-    It runs the items one at a time, because such an item may crash its process.
+    Run nothing else in this process, because such an item may have crashed its previous worker.
     """
-    global _rescued_at
-    _rescuers[:] = [process for process in _rescuers if process.poll() is None]
-    if len(_rescuers) < 2 and time.monotonic() - _rescued_at >= _RESCUE_SECONDS:
-        _rescued_at = time.monotonic()
-        try:
-            _rescuers.append(subprocess.Popen([sys.executable, "-P", "-m", "fencewatch", "worker", "--overdue"]))
-        except OSError as error:
-            log.error("no process could be started for overdue items", exc_info=error)
-
-
-def end_rescuers() -> None:
-    """Ask the subprocesses that run items with expired leases to exit after their current item, and wait for them."""
-    for process in _rescuers:
-        process.terminate()
-    for process in _rescuers:
-        process.wait()
+    engine = Engine(job_types, concurrency=concurrency, worker=worker_name(), overdue=None, using=using)
+    return engine.run(seconds=float("inf"), stop=stop, until_idle=True)
 
 
 restore(__name__)  # the names of format 1

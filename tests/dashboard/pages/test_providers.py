@@ -215,6 +215,15 @@ def test_a_stamp_that_stays_in_a_pause_is_not_called_withdrawn(shop: Shop, noor:
     assert not item.claims[0].is_withdrawn
 
 
+def test_an_item_that_waits_for_its_retry_may_have_acted(shop: Shop, client: Client, noor: Any) -> None:
+    shop.define(remembers_keys=DAY, options={"backoff": 600})
+    assert shop.run(act_and_hang_up) == ("queued", "retry")
+    assert not read(shop, noor).claims[0].is_withdrawn
+    page = words(client, address(shop))
+    assert "it may have acted since" in page
+    assert "It is retried in" in page
+
+
 def test_a_webhook_and_its_contradiction_show_in_history_and_audit_log(shop: Shop, client: Client, noor: Any) -> None:
     make_pending(shop)
     for result, key in (("failed", "1"), ("succeeded", "1"), ("failed", "none")):

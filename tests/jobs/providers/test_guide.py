@@ -91,7 +91,7 @@ def test_after_a_lost_reply_the_same_call_is_sent_again(page: Page, name: str) -
     page.server.answer = lambda seen: (
         Reply(200, {"_embedded": {"refunds": []}}) if seen.method == "GET" else of_calls(seen)
     )
-    assert [page.start(provider.job, **provider.arguments), page.run()] == ["claimed", "succeeded done"]
+    assert [page.start(provider.job, **provider.arguments), page.run()] == ["queued retry", "succeeded done"]
     first, second = (
         (seen.path, seen.body, re.findall(str(provider.key), f"{seen.headers}{seen.body}"))
         for seen in page.server.calls
@@ -119,7 +119,7 @@ def test_after_a_lost_reply_mollies_refund_is_found_by_its_key(page: Page) -> No
 
 def test_after_a_lost_reply_gocardless_names_the_payment_and_it_is_fetched(page: Page) -> None:
     page.server.plan(None, CONFLICT, Reply(200, GOCARDLESS.succeeded.body))
-    assert [page.start(GOCARDLESS.job, **GOCARDLESS.arguments), page.run()] == ["claimed", "succeeded done"]
+    assert [page.start(GOCARDLESS.job, **GOCARDLESS.arguments), page.run()] == ["queued retry", "succeeded done"]
     assert page.server.seen[-1].path == "/payments/PMNUMBER"
 
 
@@ -128,7 +128,7 @@ def test_after_a_lost_reply_gocardless_names_the_payment_and_it_is_fetched(page:
 def test_the_sdk_sends_once_for_each_claim_and_always_the_same_key(page: Page, name: str) -> None:
     page.server.plan(None, STRIPE.pending, STRIPE.succeeded)
     stands = [page.start(name, charge="ch_1"), page.run(), page.run()]
-    assert stands == ["claimed", "queued pending", "succeeded done"]
+    assert stands == ["queued retry", "queued pending", "succeeded done"]
     assert [seen.headers["Idempotency-Key"] for seen in page.server.calls] == [str(page.item["idempotency_key"])] * 2
 
     page.server.plan(stripe_error(402, "card_error", "card_declined"))

@@ -163,7 +163,7 @@ def test_after_a_lost_reply_only_a_refusal_that_stripe_has_saved_fails_the_item(
     shop: Shop, server: Server, second: Reply, end: tuple[str, str]
 ) -> None:
     server.plan(None, second)
-    assert shop.call(Stripe(SECRET, base_url=server.url))[0] == "claimed"
+    assert shop.call(Stripe(SECRET, base_url=server.url)) == ("queued", "retry")
     assert shop.run() == end
 
 
@@ -301,4 +301,4 @@ def test_no_look_up_takes_a_cancellation_that_the_job_has_made_for_a_refusal(
     sync(job_types())
     cancel.enqueue(tenant=shop.tenant, key="7")
     state, _ = shop.run()
-    assert (shop.run()[0] if state == "claimed" else state) == end
+    assert (shop.run()[0] if state == "queued" else state) == end

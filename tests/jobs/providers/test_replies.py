@@ -31,7 +31,7 @@ AS_A_CALL: dict[Means, tuple[Stand, Stand]] = {
     Means.RATE_LIMIT: (("away:rate_limited", 0), ("succeeded", 1)),
     Means.NOT_SIGNED_IN: (("queued", 0), ("succeeded", 1)),
     Means.CREATED_BEFORE: (("pending", 1), ("succeeded", 1)),
-    Means.DOUBT: (("claimed", 1), ("succeeded", 1)),
+    Means.DOUBT: (("retry", 1), ("succeeded", 1)),
     Means.UNJUDGED: (("unknown", 1), ("unknown", 1)),
     Means.LASTING_DOUBT: (("unknown", 1), ("unknown", 1)),
 }
@@ -118,7 +118,7 @@ class Bench:
         assert set(claims.values()) <= {1}
         stands = self.superuser.execute(
             "SELECT split_part(operation_id, '/', 2),"
-            " CASE WHEN outcome_code IN ('pending', 'away:rate_limited') AND state = 'queued' THEN outcome_code"
+            " CASE WHEN outcome_code IN ('pending', 'away:rate_limited', 'retry') AND state = 'queued' THEN outcome_code"
             " ELSE state END FROM work_item"
         )
         items = self.counterpart.items

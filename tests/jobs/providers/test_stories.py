@@ -79,23 +79,16 @@ def test_each_story_has_its_true_end_and_one_effect(stage):
 
 def test_a_worker_process_tells_each_story_the_same(stage, start_process):
     teller = stage.enqueue(STORIES)
-    repeated = {name for name, story in STORIES.items() if story.calls > 1}
 
-    def work_until(*, left: set[str]) -> None:
-        def has_ended() -> bool:
-            results = teller.results(stage.superuser).items()
-            return left == {
-                name for name, ((state, _), calls, *_) in results if state in ("queued", "claimed") or not calls
-            }
+    def have_ended() -> bool:
+        make_due(stage.superuser)
+        results = teller.results(stage.superuser).values()
+        return all(calls and state not in ("queued", "claimed") for (state, _), calls, *_ in results)
 
-        worker, _ = start_process("manage.py", "worker", FENCEWATCH_JOB_MODULES=JOBS, PROVIDER_URL=stage.server.url)
-        wait_until(has_ended, what="the stories have ended", process=worker)
-        worker.terminate()
-        assert worker.wait(120) == 0
-
-    work_until(left=repeated)  # these wait for the end of their lease
-    let_leases_run_out(stage.superuser)
-    work_until(left=set())
+    worker, _ = start_process("manage.py", "worker", FENCEWATCH_JOB_MODULES=JOBS, PROVIDER_URL=stage.server.url)
+    wait_until(have_ended, what="the stories have ended", process=worker)
+    worker.terminate()
+    assert worker.wait(120) == 0
     assert teller.results(stage.superuser) == teller.expected()
 
 

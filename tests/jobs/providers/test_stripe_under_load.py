@@ -19,6 +19,7 @@ import pytest
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
 from tests.factories.items import let_leases_run_out
+from tests.factories.jobs import make_due
 from tests.factories.lossy_proxy import Exchange, Fate, LossyProxy
 from tests.fixtures.processes import StartProcess, wait_until
 from tests.fixtures.stripe_mock import SECRET_KEY, StripeMock
@@ -103,7 +104,7 @@ def refund(
         return start_process("manage.py", "worker", "--concurrency=4", **own)[0]
 
     def run(orders: int, *, ways: Sequence[str], kill_at: Collection[int], is_quick: bool = False) -> Result:
-        """`is_quick`: after the last kill nothing is lost, and the leases of that moment end at once."""
+        """`is_quick`: after the last kill nothing is lost, and the leases and backoffs of that moment end at once."""
         large, small = stripe_mock.charge(), stripe_mock.charge(cents=50)
         refusable = {order: small if order % 20 == 9 else "ch_missing" for order in range(9, orders, 10)}
         for order in range(orders):
@@ -121,6 +122,7 @@ def refund(
                 is_quick = False
                 stripe_proxy.lose(requests=0, replies=0)
                 let_leases_run_out(superuser)
+                make_due(superuser)
             workers.replace_the_killed()
             return not {"queued", "claimed"} & set(states().values())
 

@@ -116,7 +116,6 @@ def test_nothing_can_double_a_refund(
         stripe_proxy.plan.append(Fate.REPLY_LOST)
         assert click(2) == "enqueued"
         wait_until(lambda: stripe_mock.refunds(charges[1]), what="Stripe has paid")
-        let_leases_run_out(connection)
 
         # The third one is pending, until the webhook comes.
         stripe_proxy.meanwhile = lambda exchange: keep_pending(exchange, charge=charges[2])

@@ -31,7 +31,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
 from fencewatch.workitems.task_backend.catalogue import in_queues
 from fencewatch.workitems.telemetry import export as trace_export
-from fencewatch.workitems.worker.runner import rescue
+from fencewatch.workitems.worker.runner import rescue, rescue_together
 
 
 class Command(PlainCommand):
@@ -55,12 +55,18 @@ class Command(PlainCommand):
             help="run only this queue of django.tasks; may be repeated (default: all, or FENCEWATCH_WORKER_QUEUES)",
         )
         parser.add_argument("--overdue", action="store_true", help="run items with expired leases one by one, and exit")
+        parser.add_argument(
+            "--side-by-side",
+            action="store_true",
+            help="like --overdue, but run only first takeovers, and up to --concurrency of them at once",
+        )
         commands.add_scope_verbs(parser)
 
-    def handle(self, *args: Any, concurrency: int, overdue: bool, **more: Any) -> None:
+    def handle(self, *args: Any, concurrency: int, overdue: bool, side_by_side: bool, **more: Any) -> None:
         if more["what"]:
             commands.run_scope_verb(more)
             return
+        overdue |= side_by_side
         if concurrency < 1:
             raise CommandError("--concurrency takes a number of handlers, from 1.")
         try:
@@ -90,7 +96,10 @@ class Command(PlainCommand):
         cycle.prepare_process()
         if overdue:
             stopped = catch_stop_signals()
-            rescue(jobs, stop=lambda: bool(stopped))
+            if side_by_side:
+                rescue_together(jobs, concurrency=concurrency, stop=lambda: bool(stopped))
+            else:
+                rescue(jobs, stop=lambda: bool(stopped))
             return
         self._warn(job_types.values())
         run_worker(jobs, concurrency=concurrency, say=self.stdout.write)

@@ -1,0 +1,150 @@
+"""First takeovers run side by side in one child of a worker, and all others alone in a bounded number of children."""
+
+import logging
+from threading import Barrier, Event
+from types import SimpleNamespace
+
+import pytest
+
+from fencewatch import Limit
+from fencewatch.workitems import protocol
+from fencewatch.workitems.jobs import Target
+from fencewatch.workitems.protocol import lease, limits
+from fencewatch.workitems.worker import rescuers
+from fencewatch.workitems.worker.runner import ClaimOutcome, rescue_together
+from tests.factories import limits as limited_jobs
+from tests.factories.items import guard_off, row
+from tests.factories.jobs import define_and_sync, enqueue
+
+pytestmark = pytest.mark.system
+
+SHARED = ["--side-by-side", "--concurrency=50"]
+
+
+def crash(superuser, worker="dead"):
+    """Make the leases of a worker expire a minute ago."""
+    with guard_off(superuser):
+        superuser.execute(
+            "UPDATE work_item SET claimed_at = clock_timestamp() - interval '2 min',"
+            " lease_expires_at = clock_timestamp() - interval '1 min' WHERE lease_owner = %s",
+            [worker],
+        )
+
+
+def claim_as_dead(job, tenant, *operations, alone=False):
+    for operation in operations:
+        enqueue(tenant, operation, job=job)
+    assert protocol.claim(job_type=job.name, worker="dead", limit=len(operations), alone=alone)
+
+
+def take_over(job):
+    is_limited = job.limits is not None
+    return lease.take_over(
+        job_type=job.name, worker="dead", limit=9, fingerprint=None, with_payload=False, limited=is_limited
+    )
+
+
+@pytest.mark.parametrize("is_limited", [False, True])
+def test_only_a_first_takeover_shares_its_process_and_neither_crash_costs_an_attempt(tenants, superuser, is_limited):
+    limits.keys_of.cache_clear()
+    job = limited_jobs.limited(Limit(running=5)) if is_limited else define_and_sync(Target.C)
+    claim_as_dead(job, tenants[0], "op-1")
+    assert (lease.overdue([job.name]), take_over(job)) == ({}, [])
+
+    crash(superuser)
+    assert lease.overdue([job.name]) == {job.name: lease.Overdue(first=True, alone=False)}
+    assert len(take_over(job)) == 1
+
+    crash(superuser)
+    assert lease.overdue([job.name]) == {job.name: lease.Overdue(first=False, alone=True)}
+    assert take_over(job) == []
+    assert len(protocol.claim(job_type=job.name, worker="dead", alone=True)) == 1
+    assert (row(tenants[0])["attempts"], row(tenants[0])["unspent_attempts"]) == (3, 2)
+
+
+@pytest.mark.parametrize(("target", "alone"), [(Target.C, True), (Target.D, False)])
+def test_an_item_that_ran_alone_or_is_a_plain_external_call_joins_no_others(tenants, superuser, target, alone):
+    job = define_and_sync(target)
+    claim_as_dead(job, tenants[0], "op-1", alone=alone)
+    crash(superuser)
+    assert take_over(job) == []
+
+
+def test_first_takeovers_run_at_once_and_no_fresh_item_joins_them(tenants, superuser):
+    together = Barrier(30, timeout=30)
+
+    def handler(work):
+        together.wait()
+        return "done"
+
+    job = define_and_sync(Target.E, handler)
+    claim_as_dead(job, tenants[0], *(f"op-{number}" for number in range(together.parties)))
+    enqueue(tenants[0], "fresh", job=job)
+    crash(superuser)
+
+    assert rescue_together([job], concurrency=50) == {ClaimOutcome.COMPLETED: together.parties}
+    assert row(tenants[0], "fresh")["attempts"] == 0
+
+
+def test_a_long_takeover_delays_no_later_one(tenants, superuser):
+    has_run = Event()
+
+    def handler(work):
+        if work.operation_id == "later":
+            has_run.set()
+        else:
+            crash(superuser)
+            assert has_run.wait(30)
+        return "done"
+
+    job = define_and_sync(Target.E, handler, backoff=600)
+    claim_as_dead(job, tenants[0], "long")
+    crash(superuser)
+    claim_as_dead(job, tenants[0], "later")
+
+    assert rescue_together([job], concurrency=5) == {ClaimOutcome.COMPLETED: 2}
+
+
+@pytest.fixture
+def children(monkeypatch):
+    """The children that were started. None of them claims anything, or ends before its `status` is set."""
+    started = []
+
+    def start(command):
+        child = SimpleNamespace(options=command[command.index("--overdue") + 1 :], status=None)
+        child.poll = lambda: child.status
+        started.append(child)
+        return child
+
+    monkeypatch.setattr(rescuers, "subprocess", SimpleNamespace(Popen=start))
+    monkeypatch.setattr(rescuers, "START_SECONDS", 0)
+    return started
+
+
+def test_children_are_bounded_and_the_log_names_what_waits(tenants, superuser, children, caplog):
+    job, pool = define_and_sync(Target.C), rescuers.Rescuers()
+    claim_as_dead(job, tenants[0], "op-1")
+    crash(superuser)
+
+    for _ in range(10):
+        pool.start([job], concurrency=50)
+
+    assert [child.options for child in children] == [SHARED, *[[]] * rescuers.MOST_ALONE]
+    (warning,) = (record for record in caplog.records if record.name == rescuers.log.name)
+    assert (warning.levelno, warning.args[0]) == (logging.WARNING, job.name)
+
+
+def test_a_child_is_started_only_for_the_kind_of_takeover_that_waits(tenants, superuser, children):
+    job, pool = define_and_sync(Target.C), rescuers.Rescuers()
+    claim_as_dead(job, tenants[0], "op-1")
+    pool.start([job], concurrency=50)
+    assert children == []
+
+    crash(superuser)
+    pool.start([job], concurrency=50)
+    take_over(job)
+    children[0].status = -9
+    crash(superuser)
+    pool.start([job], concurrency=50)
+
+    assert [child.options for child in children] == [SHARED, []]
