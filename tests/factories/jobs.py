@@ -125,6 +125,14 @@ def make_due(superuser: Any) -> None:
         )
 
 
+def make_retries_due(superuser: Any) -> None:
+    """End the backoff of each attempt in doubt. Unlike `make_due`, this leaves the guard on, so workers may run."""
+    superuser.execute(
+        "UPDATE work_item SET available_at = clock_timestamp()"
+        " WHERE state = 'queued' AND outcome_code = 'retry' AND available_at > clock_timestamp()"
+    )
+
+
 def notes(superuser: Any) -> list[tuple[str, str, dict[str, Any]]]:
     """The history entries of reconciles and payload checks, oldest first: verb, code, detail."""
     return list(

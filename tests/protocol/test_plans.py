@@ -156,7 +156,7 @@ def test_claim_and_takeover_use_their_own_indexes(busy: list[protocol.Claim]) ->
 
 @pytest.mark.usefixtures("busy")
 def test_the_search_for_takeovers_reads_only_claimed_items() -> None:
-    plan = explain("overdue", {"job_types": ["test.job"], "seconds_ago": 2})
+    plan = explain("overdue", {"job_types": ["test.job"], "first": True, "seconds_ago": 2})
     assert "work_item_in_flight" in plan, plan
     assert "Seq Scan on work_item" not in plan, plan
 

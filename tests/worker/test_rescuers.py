@@ -37,6 +37,10 @@ def claim_as_dead(job, tenant, *operations, alone=False):
     assert protocol.claim(job_type=job.name, worker="dead", limit=len(operations), alone=alone)
 
 
+def waiting(job):
+    return [kind for kind in ("first", "alone") if lease.overdue([job.name], first=kind == "first")]
+
+
 def take_over(job):
     is_limited = job.limits is not None
     return lease.take_over(
@@ -49,14 +53,14 @@ def test_only_a_first_takeover_shares_its_process_and_neither_crash_costs_an_att
     limits.keys_of.cache_clear()
     job = limited_jobs.limited(Limit(running=5)) if is_limited else define_and_sync(Target.C)
     claim_as_dead(job, tenants[0], "op-1")
-    assert (lease.overdue([job.name]), take_over(job)) == ({}, [])
+    assert (waiting(job), take_over(job)) == ([], [])
 
     crash(superuser)
-    assert lease.overdue([job.name]) == {job.name: lease.Overdue(first=True, alone=False)}
+    assert waiting(job) == ["first"]
     assert len(take_over(job)) == 1
 
     crash(superuser)
-    assert lease.overdue([job.name]) == {job.name: lease.Overdue(first=False, alone=True)}
+    assert waiting(job) == ["alone"]
     assert take_over(job) == []
     assert len(protocol.claim(job_type=job.name, worker="dead", alone=True)) == 1
     assert (row(tenants[0])["attempts"], row(tenants[0])["unspent_attempts"]) == (3, 2)

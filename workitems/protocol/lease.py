@@ -122,14 +122,6 @@ class Due:
     partitions: Sequence[Partition] = ()
 
 
-@dataclass(frozen=True, kw_only=True, slots=True)
-class Overdue:
-    """The kinds of takeovers that wait in one job type."""
-
-    first: bool  # of a claim from the queue that shared its process; they may run side by side
-    alone: bool  # of any other claim
-
-
 def claim(
     *,
     job_type: str,
@@ -337,10 +329,13 @@ def due(
     return found
 
 
-def overdue(job_types: Iterable[str], *, seconds_ago: float = 0, using: str = "worker") -> dict[str, Overdue]:
-    """Return an `Overdue` for each job type that is not paused, and has a lease that expired `seconds_ago` or earlier."""
-    rows = fetch_all(PROTOCOL["overdue"], {"job_types": list(job_types), "seconds_ago": seconds_ago}, using=using)
-    return {name: Overdue(first=first, alone=alone) for name, first, alone in rows}
+def overdue(job_types: Iterable[str], *, first: bool, seconds_ago: float = 0, using: str = "worker") -> set[str]:
+    """Return the job types that are not paused, and have a lease that expired at least `seconds_ago` seconds ago.
+
+    With `first`, only first takeovers count (`is_first_takeover` in earlier_claims.sql). Otherwise only the others do.
+    """
+    wanted = {"job_types": list(job_types), "first": first, "seconds_ago": seconds_ago}
+    return {name for (name,) in fetch_all(PROTOCOL["overdue"], wanted, using=using)}
 
 
 def sweep(*, limit: int = 1_000, using: str = "keeper") -> Swept:

@@ -184,17 +184,19 @@ SELECT t.name, date_part('epoch', q.available_at - clock_timestamp()) AS due_in,
  WHERE t.name <> ALL ((SELECT fencewatch.held_types())::text[]);
 
 -- name: overdue
--- Return, for each job type with items that could have been taken over some seconds ago, whether one of them is a
--- first takeover, and whether one must run alone. Job types on hold are omitted.
-SELECT o.job_type, bool_or(o.is_first), bool_or(NOT o.is_first)
-  FROM (SELECT i.job_type, fencewatch.is_first_takeover(i) AS is_first FROM fencewatch.work_item i
-         WHERE i.state = 'claimed' AND i.attempts > 0 AND i.job_type = ANY (%(job_types)s::text[])
-           AND i.job_type <> ALL ((SELECT fencewatch.held_types())::text[])
-           AND i.claimed_at <= (SELECT clock_timestamp() - make_interval(secs => %(seconds_ago)s))
-           AND i.lease_expires_at < (SELECT clock_timestamp() - make_interval(secs => %(seconds_ago)s))
-           AND (i.attempts < i.max_attempts OR fencewatch.ran_beside_others(i))
-           FOR KEY SHARE SKIP LOCKED) o   -- as in `due`
- GROUP BY o.job_type;
+-- Return the job types with an item that could have been taken over some seconds ago: as a `first` takeover, or else
+-- only alone. Job types on hold are omitted.
+SELECT t.name
+  FROM unnest(%(job_types)s::text[]) AS t (name)
+ CROSS JOIN LATERAL (SELECT FROM fencewatch.work_item i
+                      WHERE i.state = 'claimed' AND i.attempts > 0 AND i.job_type = t.name
+                        AND i.claimed_at <= (SELECT clock_timestamp() - make_interval(secs => %(seconds_ago)s))
+                        AND i.lease_expires_at < (SELECT clock_timestamp() - make_interval(secs => %(seconds_ago)s))
+                        AND (i.attempts < i.max_attempts OR fencewatch.ran_beside_others(i))
+                        AND fencewatch.is_first_takeover(i) = %(first)s
+                      LIMIT 1
+                        FOR KEY SHARE SKIP LOCKED) o   -- as in `due`
+ WHERE t.name <> ALL ((SELECT fencewatch.held_types())::text[]);
 
 -- name: begin
 -- Record that external effects may start now. A row is missing from the result if its claim is lost, or if a failover

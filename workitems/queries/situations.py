@@ -139,7 +139,7 @@ def _queued_reason(item: Any, *, facts: JobFacts) -> str:
     if item.outcome_code == RATE_LIMITED:
         return f"The provider has asked for a pause. It runs again {when}.{free}"
     if item.outcome_code == RETRY and item.age < LONG_DUE:
-        return f"Its last attempt ended without an outcome; {acted(item)}. It is retried {when}."
+        return f"An attempt ended without an outcome; {acted(item)}. It is retried {when}."
     if item.outcome_code in AWAY:
         return f"{AWAY[item.outcome_code]}, so it did not run. It runs again {when}. This does not count as an attempt."
     if item.age < 0:

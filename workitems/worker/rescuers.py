@@ -39,10 +39,12 @@ class Rescuers:
             self._start_at = time.monotonic() + START_SECONDS
             for children in (self._together, self._alone):
                 children[:] = [child for child in children if child.poll() is None]
-            waiting = lease.overdue((job.name for job in job_types), seconds_ago=LATE_SECONDS, using=using)
-            if not self._together and any(kinds.first for kinds in waiting.values()):
+            names = [job.name for job in job_types]
+            waiting = lease.overdue(names, first=True, seconds_ago=LATE_SECONDS, using=using)
+            if waiting and not self._together:
                 self._together += _started("--side-by-side", f"--concurrency={concurrency}")
-                waiting = {name: kinds for name, kinds in waiting.items() if kinds.alone}
+                waiting.clear()
+            waiting |= lease.overdue(names, first=False, seconds_ago=LATE_SECONDS, using=using)
             if waiting and len(self._alone) < MOST_ALONE:
                 self._alone += _started()
             elif waiting and time.monotonic() >= self._warn_at:

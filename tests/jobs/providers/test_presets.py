@@ -21,7 +21,8 @@ from fencewatch.workitems.jobs.http_request import Exchange
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
-from tests.factories.items import let_leases_run_out, row
+from tests.factories.items import row
+from tests.factories.jobs import make_due
 from tests.factories.replies_server import TOKEN, Reply, Server, serving
 from tests.jobs.providers.replies import PAYPAL, STRIPE, adyen_error, paypal_error, stripe_error
 
@@ -61,7 +62,7 @@ class Shop:
         return self.run()
 
     def run(self) -> tuple[str, str | None]:
-        let_leases_run_out(self.superuser)
+        make_due(self.superuser)
         assert run_one(self.job.definition)
         self.item = row(self.tenant, "billing.refund/7")
         return self.item["state"], self.item["outcome_code"]

@@ -21,7 +21,7 @@ from fencewatch.workitems.worker.runner import run_one
 from tests.factories import provider_stories as stories
 from tests.factories.api_jobs import Shop
 from tests.factories.items import claim_one, guard_off, let_leases_run_out
-from tests.factories.jobs import make_due
+from tests.factories.jobs import make_due, make_retries_due
 from tests.factories.payment_provider import Provider
 from tests.factories.provider_stories import DONE, LOST, STORIES, Story, Teller, at_stripe, batch, ok, payouts
 from tests.factories.replies_server import Reply, Server, serving
@@ -81,7 +81,7 @@ def test_a_worker_process_tells_each_story_the_same(stage, start_process):
     teller = stage.enqueue(STORIES)
 
     def have_ended() -> bool:
-        make_due(stage.superuser)
+        make_retries_due(stage.superuser)
         results = teller.results(stage.superuser).values()
         return all(calls and state not in ("queued", "claimed") for (state, _), calls, *_ in results)
 

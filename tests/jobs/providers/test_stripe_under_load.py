@@ -19,7 +19,7 @@ import pytest
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
 from tests.factories.items import let_leases_run_out
-from tests.factories.jobs import make_due
+from tests.factories.jobs import make_retries_due
 from tests.factories.lossy_proxy import Exchange, Fate, LossyProxy
 from tests.fixtures.processes import StartProcess, wait_until
 from tests.fixtures.stripe_mock import SECRET_KEY, StripeMock
@@ -122,7 +122,7 @@ def refund(
                 is_quick = False
                 stripe_proxy.lose(requests=0, replies=0)
                 let_leases_run_out(superuser)
-                make_due(superuser)
+                make_retries_due(superuser)
             workers.replace_the_killed()
             return not {"queued", "claimed"} & set(states().values())
 
