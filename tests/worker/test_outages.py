@@ -113,9 +113,11 @@ def test_after_a_stamp_without_an_answer_the_next_claim_runs_the_item(
     job = define_and_sync(Target.C, pays)
     enqueue(tenants[0], job=job)
     with monkeypatch.context() as outage:
+        outage.setattr(final_write, "sleep", lambda _: None)
         run_one(job)
-    assert state_and_outcome(tenants[0]) == ("claimed", None)
+    assert state_and_outcome(tenants[0]) == (("claimed", None) if stays_away else ("queued", "retry"))
     let_leases_run_out(superuser)
+    make_due(superuser)
     run_one(job)
     assert state_and_outcome(tenants[0]) == ("succeeded", "paid")
 
