@@ -118,6 +118,8 @@ CANCELLED = "cancelled_by_application"
 """The outcome code of an item that `Job.cancel` has withdrawn. Handlers and providers have their own `cancelled`."""
 RATE_LIMITED = "away:rate_limited"
 """The outcome code of a queued item whose provider has asked for a pause."""
+RETRY = "retry"
+"""The outcome code of a queued item whose last attempt had begun, and ended without an outcome."""
 
 AWAY: dict[str, str] = {
     "away:payloads": "The payload store did not answer",

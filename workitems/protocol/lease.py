@@ -185,6 +185,31 @@ def claim(
     return _with_payloads(taken, using=using) if taken and with_payload else taken
 
 
+def take_over(
+    *,
+    job_type: str,
+    worker: str,
+    limit: int,
+    fingerprint: str | None,
+    with_payload: bool,
+    limited: bool,
+    store: limits.Payloads | None = None,
+    using: str = "worker",
+) -> list[Claim]:
+    """Claim up to `limit` first takeovers of a job type, to run side by side. Under limits, claim at most one.
+
+    One of them may have crashed its worker, so run no other items in this process. The arguments are those of `claim`.
+    """
+    marks.check_in(using=using)
+    if limited:
+        limits.keys_of(job_type, using).assign((), store)
+    wanted = {"job_type": job_type, "worker": worker, "limit": limit, "fingerprint": fingerprint, "limited": limited}
+    return take(
+        {**wanted, "overdue": True, "alone": False, "with_payload": with_payload and not limited, "since": None},
+        using=using,
+    )
+
+
 def _with_payloads(claims: list[Claim], *, using: str) -> list[Claim]:
     references = {"tenants": [one.tenant_id for one in claims], "refs": [one.payload_ref for one in claims]}
     try:
@@ -305,6 +330,15 @@ def due(
         if key[0] is not None:
             partitions[name].append(Partition(key[0], key[1], key[2], head=key[3], items=items or COUNTED))
     return found
+
+
+def overdue(job_types: Iterable[str], *, first: bool, seconds_ago: float = 0, using: str = "worker") -> set[str]:
+    """Return the job types that are not paused, and have a lease that expired at least `seconds_ago` seconds ago.
+
+    With `first`, only first takeovers count (`is_first_takeover` in earlier_claims.sql). Otherwise only the others do.
+    """
+    wanted = {"job_types": list(job_types), "first": first, "seconds_ago": seconds_ago}
+    return {name for (name,) in fetch_all(PROTOCOL["overdue"], wanted, using=using)}
 
 
 def sweep(*, limit: int = 1_000, using: str = "keeper") -> Swept:

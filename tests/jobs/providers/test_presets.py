@@ -21,7 +21,8 @@ from fencewatch.workitems.jobs.http_request import Exchange
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
-from tests.factories.items import let_leases_run_out, row
+from tests.factories.items import row
+from tests.factories.jobs import make_due
 from tests.factories.replies_server import TOKEN, Reply, Server, serving
 from tests.jobs.providers.replies import PAYPAL, STRIPE, adyen_error, paypal_error, stripe_error
 
@@ -61,7 +62,7 @@ class Shop:
         return self.run()
 
     def run(self) -> tuple[str, str | None]:
-        let_leases_run_out(self.superuser)
+        make_due(self.superuser)
         assert run_one(self.job.definition)
         self.item = row(self.tenant, "billing.refund/7")
         return self.item["state"], self.item["outcome_code"]
@@ -163,7 +164,7 @@ def test_after_a_lost_reply_only_a_refusal_that_stripe_has_saved_fails_the_item(
     shop: Shop, server: Server, second: Reply, end: tuple[str, str]
 ) -> None:
     server.plan(None, second)
-    assert shop.call(Stripe(SECRET, base_url=server.url))[0] == "claimed"
+    assert shop.call(Stripe(SECRET, base_url=server.url)) == ("queued", "retry")
     assert shop.run() == end
 
 
@@ -301,4 +302,4 @@ def test_no_look_up_takes_a_cancellation_that_the_job_has_made_for_a_refusal(
     sync(job_types())
     cancel.enqueue(tenant=shop.tenant, key="7")
     state, _ = shop.run()
-    assert (shop.run()[0] if state == "claimed" else state) == end
+    assert (shop.run()[0] if state == "queued" else state) == end
