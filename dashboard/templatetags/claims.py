@@ -10,7 +10,7 @@ from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
 from fencewatch.workitems.queries.overview import ClaimEpisode, Item
-from fencewatch.workitems.states import PENDING, RATE_LIMITED
+from fencewatch.workitems.states import PENDING, RATE_LIMITED, RETRY
 
 register = template.Library()
 
@@ -27,7 +27,11 @@ ENDINGS = {
     "void": "stopped by a late outcome",
     "webhook": "settled by a webhook",
 }
-GIVEN_BACK = {PENDING: "pending at the provider", RATE_LIMITED: "the provider asked for a pause"}
+GIVEN_BACK = {
+    PENDING: "pending at the provider",
+    RATE_LIMITED: "the provider asked for a pause",
+    RETRY: "no outcome, queued for a retry",
+}
 LOST = {"takeover", "sweep", "revoke", "claim", "void"}
 
 

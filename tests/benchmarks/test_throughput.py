@@ -68,7 +68,7 @@ def on_bare(statement: str) -> str:
     without_functions = re.sub(
         r"fencewatch\.(may_have_acted|window_from|acted_in)\(w, [^()]*fencewatch\.timeline\(\)\)",
         "NULL",
-        statement.replace("fencewatch.ran_beside_others(q)", "false"),
+        re.sub(r"fencewatch\.(ran_beside_others|is_first_takeover)\([qw]\)", "false", statement),
     )
     return without_functions.replace("fencewatch.work_item", "bare.work_item")
 

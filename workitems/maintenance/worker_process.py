@@ -5,6 +5,7 @@ import hashlib
 import os
 import signal
 from collections.abc import Callable, Collection
+from functools import partial
 
 from django.db import connections
 
@@ -17,7 +18,8 @@ from fencewatch.workitems.maintenance.scheduler import Scheduler
 from fencewatch.workitems.worker.engine import Engine
 from fencewatch.workitems.worker.periodic_jobs import Timer
 from fencewatch.workitems.worker.presence import Presence
-from fencewatch.workitems.worker.runner import end_rescuers, start_rescuer, worker_name
+from fencewatch.workitems.worker.rescuers import rescuers
+from fencewatch.workitems.worker.runner import worker_name
 
 ALWAYS = 4  # connections: one for claims, two of the batch writer, one for the leader election
 
@@ -34,7 +36,8 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
     scheduler = Scheduler(_tasks(), is_leader=election.is_leader)
     timer = Timer(jobs)
     presence = Presence(name, jobs, slots=concurrency)
-    engine = Engine(jobs, concurrency=concurrency, worker=name, overdue=start_rescuer, presence=presence)
+    overdue = partial(rescuers.start, jobs, concurrency=concurrency)
+    engine = Engine(jobs, concurrency=concurrency, worker=name, overdue=overdue, presence=presence)
 
     def end(number: int, _: object) -> None:
         if stopped:
@@ -64,7 +67,7 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
     gc.freeze()  # later collections skip everything loaded so far
     engine.run(seconds=float("inf"), stop=stop, until_idle=False)
     scheduler.stop()
-    end_rescuers()
+    rescuers.end()
 
 
 def connections_of_worker(places: int) -> int:

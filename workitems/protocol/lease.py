@@ -191,6 +191,7 @@ def take_over(
     worker: str,
     limit: int,
     fingerprint: str | None,
+    lease: int | None = None,
     with_payload: bool,
     limited: bool,
     store: limits.Payloads | None = None,
@@ -205,7 +206,14 @@ def take_over(
         limits.keys_of(job_type, using).assign((), store)
     wanted = {"job_type": job_type, "worker": worker, "limit": limit, "fingerprint": fingerprint, "limited": limited}
     return take(
-        {**wanted, "overdue": True, "alone": False, "with_payload": with_payload and not limited, "since": None},
+        {
+            **wanted,
+            "lease": lease,
+            "overdue": True,
+            "alone": False,
+            "with_payload": with_payload and not limited,
+            "since": None,
+        },
         using=using,
     )
 

@@ -7,7 +7,7 @@ from itertools import groupby
 from typing import Any
 
 from fencewatch.workitems.queries.history import ClaimEpisode, Event
-from fencewatch.workitems.states import PENDING, RATE_LIMITED, State
+from fencewatch.workitems.states import PENDING, RATE_LIMITED, RETRY, State
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -93,4 +93,4 @@ def _is_withdrawn(claim: ClaimEpisode, item: Any) -> bool:
         return True
     if claim.ended_at is not None and item.first_effect_at is not None and item.first_effect_at > claim.ended_at:
         return True
-    return claim.ended_by in ("release", "quarantine") and claim.outcome_code not in (PENDING, RATE_LIMITED)
+    return claim.ended_by in ("release", "quarantine") and claim.outcome_code not in (PENDING, RATE_LIMITED, RETRY)

@@ -15,7 +15,7 @@ from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.protocol.writes import ENDS_IN
-from fencewatch.workitems.states import PENDING, State
+from fencewatch.workitems.states import PENDING, RETRY, State, Target
 from fencewatch.workitems.testing.item import Item, clock
 from fencewatch.workitems.testing.provider import require_script
 from fencewatch.workitems.testing.queue import queue
@@ -78,6 +78,8 @@ class InlineWork(Work):
                 item.available_at = clock() + min(write.seconds, 3600)
             case Verb.RELEASE:
                 self._release(write)
+            case Verb.RETRY:
+                self._retry()
             case verb if verb in ENDS_IN:
                 item.state, item.outcome_code = ENDS_IN[verb], write.outcome_code
         return State(item.state)
@@ -104,6 +106,17 @@ class InlineWork(Work):
         else:
             item.state = State.UNKNOWN if item.effect_attempt else State.FAILED_TERMINAL
             item.outcome_code = "attempts_used_up"
+
+    def _retry(self) -> None:
+        item, job = self.item, self.job
+        spent = item.attempts - item.unspent_attempts
+        if spent >= job.max_attempts or job.target not in (Target.B, Target.C):
+            item.state, item.outcome_code = State.UNKNOWN, "attempts_used_up"
+            return
+        item.state, item.outcome_code = State.QUEUED, RETRY
+        item.available_at = clock() + min(3600, job.backoff * 2 ** min(spent - 1, 12))
+        if spent + 1 == job.max_attempts and item.first_effect_at is not None:
+            item.available_at = max(item.available_at, item.first_effect_at + spent * job.lease)
 
 
 def sweep(item: Item, job: JobType) -> bool:

@@ -14,7 +14,7 @@ from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.jobs.repeats import spellings
 from fencewatch.workitems.onboarding.project.upgrade import TEST_TENANT
 from fencewatch.workitems.protocol import Answer, Enqueued, NewItem
-from fencewatch.workitems.states import CANCELLED, State, Target
+from fencewatch.workitems.states import CANCELLED, RETRY, State, Target
 from fencewatch.workitems.testing import table, task_records
 from fencewatch.workitems.testing.item import KIND, Item, Payloads
 
@@ -138,7 +138,8 @@ class Queue:
     def _end(self, item: Item, state: str, code: str) -> _Settled:
         if item.state == state:
             return "replay", None, state
-        if _is_past_stopping(item):
+        is_unfinished = item.outcome_code == RETRY and item.proceed_attempt == item.attempts
+        if _is_past_stopping(item) or (is_unfinished and state == State.SUCCEEDED):
             _keep((_WEBHOOK, item.tenant_id, item.op_digest.hex()), state, code)
             return "kept", None, item.state
         if item.state != State.UNKNOWN and not (item.is_waiting and item.effect_attempt):

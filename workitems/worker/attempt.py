@@ -179,6 +179,9 @@ def admit(work: Work) -> None:
 
 
 def _start(work: Work) -> object:
+    if work.run is None and cycle.is_worker():  # a lone takeover, which nothing has admitted
+        for alias in need_of(work.job).aliases(work.using):
+            connections[alias].ensure_connection()
     work.start()
     return _call(work)
 
@@ -277,11 +280,12 @@ def _after(error: Exception, work: Work) -> ClaimOutcome:
 
 def _in_doubt(error: Exception, work: Work) -> ClaimOutcome:
     doubt = Write(Verb.PARK, work.claim, f"ambiguous:{kind_of(error)}")
+    retry = provider_steps.retry(error, work)
     if isinstance(error, BadHandler) and work.job.api is not None:
         return write(work, doubt)  # a retry would break the same rule
     if work.job.reconcile is None:
         # If the call may be repeated, the next claim sends it again.
-        return ClaimOutcome.LEFT if provider_steps.may_repeat(work) else write(work, doubt)
+        return write(work, retry if provider_steps.may_repeat(work) else doubt)
     try:
         answer = ask(work.job.reconcile, work)
     except OwnershipLost:
@@ -292,7 +296,7 @@ def _in_doubt(error: Exception, work: Work) -> ClaimOutcome:
         # An unrecorded verdict does not count. Leave the item to the next claim, because parking it would need an
         # operator.
         log.warning("could not record the verdict for %s", show(work.claim.op_digest), exc_info=fault)
-        return ClaimOutcome.LEFT
+        return write(work, retry)
     if answer.verdict == Verdict.HAPPENED:
         if work.call.found is not None and work.call.is_made:
             return _run_to_the_end(work)
@@ -302,12 +306,12 @@ def _in_doubt(error: Exception, work: Work) -> ClaimOutcome:
     # This claim's write may still be in flight, and its own fence does not block it. So the next claim reconciles
     # again.
     if work.job.api is None:
-        return ClaimOutcome.LEFT if answer.verdict == Verdict.DID_NOT_HAPPEN else write(work, doubt)
+        return write(work, retry if answer.verdict == Verdict.DID_NOT_HAPPEN else doubt)
     is_missing = answer.verdict == Verdict.DID_NOT_HAPPEN or work.call.found_nothing
     # The next claim would repeat a call whose reply was read, if its own lookup found nothing.
     was_read = work.call.is_read and not provider_steps.may_repeat(work)
     can_retry = (work.call.is_unanswered and not was_read) or (is_missing and provider_steps.may_repeat(work))
-    return ClaimOutcome.LEFT if can_retry else write(work, doubt)
+    return write(work, retry if can_retry else doubt)
 
 
 def _run_to_the_end(work: Work) -> ClaimOutcome:
@@ -324,7 +328,7 @@ def _run_to_the_end(work: Work) -> ClaimOutcome:
         last = provider_steps.contested(error, work)
     except Exception as error:  # noqa: BLE001 - the effect has happened, so this is no doubt
         handler_errors.keep(error, work, work.job.handler)
-        return ClaimOutcome.LEFT
+        last = provider_steps.retry(error, work)
     return write(work, last)
 
 

@@ -29,9 +29,9 @@ type Inbox = SimpleQueue[tuple[Write, Reply] | Future[None] | None]  # a future 
 MAX_BATCH = 1_000  # writes in one commit
 FEW = 8  # so many locked items of a batch each wait by themselves
 GATHER_SECONDS = 0.05  # the longest wait for the rest of a burst of writes
-_HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.EXTEND, Verb.REFER, Verb.PROCEED})
-# A quarantine adds a history entry in the same transaction, and the other two cannot skip locked rows.
-_SINGLE = frozenset({Verb.QUARANTINE, Verb.WITHDRAW, Verb.DEFER})
+_HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.EXTEND, Verb.REFER, Verb.PROCEED, Verb.WITHDRAW})
+# A quarantine adds a history entry in the same transaction.
+_SINGLE = frozenset({Verb.QUARANTINE})
 
 
 class BatchWriter:

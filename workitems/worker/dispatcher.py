@@ -40,10 +40,19 @@ class Dispatcher:
     """The running side of an engine: its claims, its scheduler, and the threads of each job type."""
 
     def __init__(
-        self, job_types: Collection[JobType], *, slots: int, wakeup: Wakeup, connects: bool, using: str
+        self,
+        job_types: Collection[JobType],
+        *,
+        slots: int,
+        wakeup: Wakeup,
+        prefetches: bool,
+        connects: bool,
+        using: str,
     ) -> None:
         self._size = options.WORKER_CONNECTIONS
-        self._scheduler = Scheduler(map(_lane_of, job_types), slots=slots, connections=self._size)
+        self._scheduler = Scheduler(
+            [_lane_of(job, prefetches) for job in job_types], slots=slots, connections=self._size
+        )
         self.lanes = self._scheduler.lanes
         self._wakeup = wakeup
         self._changed = Condition()  # guards the scheduler, and tells of connections that it has granted
@@ -242,11 +251,11 @@ class Dispatcher:
         self._own.close()
 
 
-def _lane_of(job: JobType) -> Lane[Work]:
+def _lane_of(job: JobType, prefetches: bool) -> Lane[Work]:
     is_single = job.target == Target.D
     return Lane(
         job.name,
-        prefetches=job.limits is None and not is_single,  # a limit counts each claim as a start
+        prefetches=prefetches and job.limits is None and not is_single,  # a limit counts each claim as a start
         per_claim=1 if is_single else MAX_BATCH,
         per_slot=TOGETHER if job.together else 1,
         uses_database=need_of(job).uses_database,

@@ -5,28 +5,26 @@ The dispatcher runs them, `async def` handlers in one event loop and all others 
 
 import logging
 import time
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 import psycopg
 from django.db import DatabaseError, InterfaceError, connections
 
-from fencewatch.workitems import protocol
 from fencewatch.workitems.db.restore import marks
-from fencewatch.workitems.jobs import job_type_table
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.runtime import job_connections
 from fencewatch.workitems.jobs.runtime.sessions import pool
-from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, payload_store
+from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS, watchdog
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.worker.attempt import ClaimOutcome
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor
 from fencewatch.workitems.worker.dispatcher import Dispatcher
-from fencewatch.workitems.worker.limited_backlog import LimitedBacklog
 from fencewatch.workitems.worker.presence import Presence
 from fencewatch.workitems.worker.scheduler import Lane
+from fencewatch.workitems.worker.sources import Queue, Source, Takeovers
 from fencewatch.workitems.worker.wakeup import Wakeup
 
 log = logging.getLogger(__name__)
@@ -35,7 +33,6 @@ POLL_SECONDS = (0.005, 2.0)  # the shortest and longest pause between polls for 
 BUSY_POLL_SECONDS = 0.1  # a busy worker still polls this often
 IDLE_SECONDS = 0.04  # after this long without work, a worker polls less and less often
 WATCH_SECONDS = 0.5
-OVERDUE_SECONDS = 2.0
 
 
 class Engine:
@@ -44,7 +41,7 @@ class Engine:
     Of these, WORKER_CONNECTIONS may use a database.
 
     It calls `overdue` when it finds expired leases, so that a separate process can take those items over. Such an item
-    may have crashed its last worker, and so must not run alongside others.
+    may have crashed its last worker, and so must not run alongside others. Without `overdue`, this is that process.
     """
 
     def __init__(
@@ -53,7 +50,7 @@ class Engine:
         *,
         concurrency: int,
         worker: str,
-        overdue: Callable[[], None],
+        overdue: Callable[[], None] | None,
         presence: Presence | None = None,
         store: PayloadStore | None = None,
         cursor: ClaimCursor | None = None,
@@ -61,26 +58,26 @@ class Engine:
     ) -> None:
         self.worker, self.slots = worker, concurrency
         self.job_types = {job.name: job for job in job_types}
-        self._in_force = dict(self.job_types)  # the definitions that the job_type table has
         self._using = using
-        self._overdue = overdue
         self._presence = presence
-        self._store = store or payload_store(using)  # before claiming, so that a failure loses no claim
-        self._cursor = cursor or ClaimCursor()
-        self._limited = {
-            name: LimitedBacklog(name, by_argument=bool(job.limits.argument_names), store=self._store, using=using)
-            for name, job in self.job_types.items()
-            if job.limits is not None
-        }
-        for name, backlog in self._limited.items():
-            backlog.continue_turns_of(self._cursor.backlogs[name])
-        self._cursor.backlogs.update(self._limited)
-        self._cursor.since.update(dict.fromkeys(self._limited))
-        self._due: set[str] = set()  # the job types that have items to claim
-        self._expired: set[str] = set()  # those that have expired leases
+        self._store = store = store or payload_store(using)  # before claiming, so that a failure loses no claim
+        jobs = self.job_types.values()
+        self._source: Source
+        if overdue is None:
+            self._source = Takeovers(jobs, worker=worker, store=store, using=using)
+        else:
+            cursor, alone = cursor or ClaimCursor(), concurrency == 1
+            self._source = Queue(
+                jobs, worker=worker, store=store, using=using, cursor=cursor, alone=alone, overdue=overdue
+            )
         self._wakeup = Wakeup()
         self._dispatcher = Dispatcher(
-            self.job_types.values(), slots=concurrency, wakeup=self._wakeup, connects=presence is not None, using=using
+            jobs,
+            slots=concurrency,
+            wakeup=self._wakeup,
+            prefetches=overdue is not None,  # a takeover that went back to the queue could crash a worker again
+            connects=presence is not None,
+            using=using,
         )
         self._claims = self._dispatcher.claims
         self._watched_at = self._polled_at = self._poll_due_at = 0.0
@@ -143,105 +140,45 @@ class Engine:
 
     def _claim(self) -> bool:
         """Make the first claim of the scheduler's plan that gets items, and return whether there was one."""
+        writer = self._dispatcher.writer
         for lane, limit in self._plan():
-            if self._take(self._in_force[lane.name], limit):
-                self._plan()
+            writer.connect()
+            claims, job = self._source.take(lane.name, limit), self._source.jobs[lane.name]
+            if claims:
+                self._dispatcher.add(
+                    [Work(claim, job, store=self._store, using=self._using, send=writer.send) for claim in claims]
+                )
+            self._plan()  # starts them, or gives the slots that were kept for them to others
+            if claims:
                 return True
-            self._plan()  # the slots that were kept for it go to the others
         return False
 
     def _plan(self) -> list[tuple[Lane[Work], int]]:
         waiting = self._waiting()
-        backlogs = self._cursor.backlogs
         return self._dispatcher.next_claims(
-            {name: backlogs[name].priority if len(waiting) > 1 else 0 for name in waiting}
+            {name: self._source.priority(name) if waiting[1:] else 0 for name in waiting}
         )
-
-    def _take(self, job: JobType, limit: int) -> int:
-        """Claim up to `limit` items of a job type, hand them to the dispatcher, and return their number."""
-        name, backlog, writer = job.name, self._cursor.backlogs[job.name], self._dispatcher.writer
-        shares = backlog.shares(limit)
-        writer.connect()
-        claims = protocol.claim(
-            job_type=name,
-            worker=self.worker,
-            limit=limit,
-            alone=self.slots == 1,
-            fingerprint=job.fingerprint,
-            lease=job.claim_lease,
-            with_payload=type(self._store) is PostgresPayloads,
-            since=self._cursor.since.get(name),
-            shares=shares,
-            takes_over=name in self._expired,
-            limited=job.limits is not None,
-            store=self._store,
-            using=self._using,
-        )
-        self._cursor.claimed(name, shares, claims)
-        if not any(claim.attempts > 1 for claim in claims):  # takeovers come first
-            self._expired.discard(name)
-        if not self._has_work(name):
-            self._due.discard(name)
-        if not claims:
-            job_type_table.forget()  # another definition may be in force now
-            return 0
-        works = [Work(claim, job, store=self._store, using=self._using, send=writer.send) for claim in claims]
-        self._dispatcher.add(works)
-        return len(works)
-
-    def _has_work(self, name: str) -> bool:
-        return bool(self._cursor.backlogs[name]) or (name in self._expired and self.slots == 1)
-
-    def _follow_limits(self) -> None:
-        """Tell each limited job type which places this worker holds, also for job types that share its limits."""
-        lanes, tenants = self._dispatcher.lanes, defaultdict(list)
-        for work in tuple(self._claims.held) if any(lanes[name].held for name in self._limited) else ():
-            if work.job.limits is not None:
-                tenants[work.job.limits.of].append(work.claim.tenant_id)
-        for name, backlog in self._limited.items():
-            limits = self._in_force[name].limits
-            assert limits is not None
-            backlog.follow(tenants[limits.of])
-            if backlog:
-                self._due.add(name)
 
     def _waiting(self) -> list[str]:
         """Return the names of the job types that have due items, and could run them."""
-        if self._limited:
-            self._follow_limits()
-        now, lanes = time.monotonic(), self._dispatcher.lanes
-        due = [name for name in self._due if lanes[name].rests_until <= now]
+        source, lanes, now = self._source, self._dispatcher.lanes, time.monotonic()
+        if source.limited:
+            source.follow_limits(tuple(self._claims.held) if any(lanes[name].held for name in source.limited) else ())
+        due = [name for name in source.due if lanes[name].rests_until <= now]
         if self._dispatcher.delays.is_loop_blocked:
-            return [name for name in due if not self._in_force[name].is_async]
+            return [name for name in due if not source.jobs[name].is_async]
         return due
 
     def _poll(self, *, until_idle: bool) -> bool:
         """Query which job types have due items, and return whether any has."""
         now = time.monotonic()
         # Enqueues notify a worker that listens. A second poll would only be in the way of the next one's claim.
-        is_fresh = not self._idle or (now < self._polled_at + IDLE_SECONDS and not self._limited)
+        is_fresh = not self._idle or (now < self._polled_at + IDLE_SECONDS and not self._source.limited)
         if now < self._poll_due_at and (self._waiting() or (self._listens and is_fresh)):
             return False
         self._polled_at, self._poll_due_at = now, now + BUSY_POLL_SECONDS
-        # The handlers of this process may still settle items whose lease has just run out.
-        found = self._cursor.poll(
-            self.job_types,
-            is_idle=(until_idle and not self._claims.held) or (self._idle >= IDLE_SECONDS and not self._waiting()),
-            seconds_ago=0 if self.slots == 1 else OVERDUE_SECONDS,
-            using=self._using,
-        )
-        backlogs = self._cursor.backlogs
-        found = {name: due for name, due in found.items() if due.due_in is not None or due.overdue or backlogs[name]}
-        ours = job_type_table.matching({name: self.job_types[name] for name in found}, using=self._using)
-        self._due -= found.keys() - ours.keys()  # their claims would get nothing, tenant after tenant
-        self._in_force.update(ours)
-        self._expired.update(name for name in ours if found[name].overdue)
-        self._due.update(filter(self._has_work, ours))
-        overdue = (name for name in ours if found[name].overdue)
-        if self.slots > 1 and any(
-            name not in self._limited or self._limited[name].admits_takeover() for name in overdue
-        ):
-            self._overdue()
+        is_idle = (until_idle and not self._claims.held) or (self._idle >= IDLE_SECONDS and not self._waiting())
+        self._source.poll(is_idle=is_idle)
         return bool(self._waiting())
 
     @property
@@ -268,8 +205,8 @@ class Engine:
 
     def _wait(self, seconds: float) -> None:
         """Sleep until the dispatcher wants a claim, an enqueue notifies this worker, or a poll or check is due."""
-        for name, backlog in self._limited.items():
-            if name not in self._due and (pause := backlog.seconds_to_wait()) is not None:
+        for name, backlog in self._source.limited.items():
+            if name not in self._source.due and (pause := backlog.seconds_to_wait()) is not None:
                 seconds = min(seconds, pause)
         seconds = min(seconds, WATCH_SECONDS) if self._claims.held else seconds
         if self._presence is not None and self._listens:
@@ -285,7 +222,7 @@ class Engine:
         self._watched_at = now
         self._dispatcher.watch()
         self._claims.write_late()
-        for backlog in self._limited.values():
+        for backlog in self._source.limited.values():
             backlog.renew()
         self._report()
 

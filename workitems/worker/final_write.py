@@ -36,7 +36,7 @@ class ClaimOutcome(StrEnum):
     QUARANTINED = "quarantined"
     LOST = "lost"  # a newer claim exists or the item changed, so nothing was written
     AWAY = "away"  # released, because the payload store, database, broker or code was unavailable
-    LEFT = "left"  # left to expire; the next claim has a higher fence, and reconciles first
+    LEFT = "left"  # nothing could be written, so the lease expires and the item is taken over
 
 
 def write(work: Work, last: Write) -> ClaimOutcome:
@@ -152,4 +152,5 @@ _ENDS = {
     Verb.QUARANTINE: ClaimOutcome.QUARANTINED,
     Verb.RELEASE: ClaimOutcome.RELEASED,
     Verb.DEFER: ClaimOutcome.RELEASED,
+    Verb.RETRY: ClaimOutcome.RELEASED,
 }

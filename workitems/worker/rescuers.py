@@ -13,13 +13,13 @@ from threading import Lock
 
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.protocol import lease
+from fencewatch.workitems.worker.sources import OVERDUE_SECONDS
 
 log = logging.getLogger(__name__)
 
 MOST_ALONE = 4  # children that run one item at a time
 START_SECONDS = 5.0  # a child gets this long to claim, before another one is started
 WARN_SECONDS = 60.0
-LATE_SECONDS = 2.0  # a living worker may still settle an item whose lease has just expired
 
 
 class Rescuers:
@@ -40,11 +40,11 @@ class Rescuers:
             for children in (self._together, self._alone):
                 children[:] = [child for child in children if child.poll() is None]
             names = [job.name for job in job_types]
-            waiting = lease.overdue(names, first=True, seconds_ago=LATE_SECONDS, using=using)
+            waiting = lease.overdue(names, first=True, seconds_ago=OVERDUE_SECONDS, using=using)
             if waiting and not self._together:
                 self._together += _started("--side-by-side", f"--concurrency={concurrency}")
                 waiting.clear()
-            waiting |= lease.overdue(names, first=False, seconds_ago=LATE_SECONDS, using=using)
+            waiting |= lease.overdue(names, first=False, seconds_ago=OVERDUE_SECONDS, using=using)
             if waiting and len(self._alone) < MOST_ALONE:
                 self._alone += _started()
             elif waiting and time.monotonic() >= self._warn_at:

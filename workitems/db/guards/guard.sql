@@ -288,8 +288,8 @@ BEGIN
         RETURN NEW;
     END IF;
     IF NEW.state IN ('queued', 'quarantined') AND OLD.effect_fence = OLD.fence
-       AND (current_user = 'fencewatch_owner' AND NEW.outcome_code IN ('pending', 'away:rate_limited'))
-           IS NOT TRUE THEN   -- fencewatch.defer
+       AND (current_user = 'fencewatch_owner' AND NEW.outcome_code IN ('pending', 'away:rate_limited', 'retry'))
+           IS NOT TRUE THEN   -- fencewatch.defer and fencewatch.retry
         RAISE EXCEPTION 'begun under this claim: neither released nor quarantined, the effect may have happened'
             USING ERRCODE = 'FW002';
     END IF;

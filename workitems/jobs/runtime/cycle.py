@@ -46,6 +46,11 @@ def prepare_process() -> None:
     children.reset_signals_at_fork()
 
 
+def is_worker() -> bool:
+    """Return whether this process is a worker, and not a program that only runs some jobs."""
+    return _is_worker
+
+
 def in_empty_context[T](function: Callable[..., T], *arguments: Any) -> T:
     """Call `function` in an empty `contextvars.Context`, with this thread's connections."""
     context = Context()
