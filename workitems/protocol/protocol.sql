@@ -87,9 +87,7 @@ UPDATE fencewatch.work_item w
                                    LIMIT p.share
                                      FOR UPDATE SKIP LOCKED) mine (at)
                             WHERE p.tenant_digest <> ALL ((SELECT fencewatch.resting_tenants())::bytea[])
-                            LIMIT (SELECT CASE d.target WHEN 'D' THEN 1 ELSE %(limit)s::bigint END
-                                     FROM fencewatch.job_type d
-                                    WHERE d.name = %(job_type)s))
+                            LIMIT (SELECT %(limit)s::bigint))
                      ELSE
                      ARRAY(SELECT q.ctid FROM fencewatch.work_item q
                             WHERE q.state = 'queued'

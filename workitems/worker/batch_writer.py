@@ -6,6 +6,7 @@ Writes that a running handler waits for, such as `begin` and heartbeats, use a s
 A batch skips locked items. Their writes are sent again on the connections for the worker's own statements.
 """
 
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
@@ -27,6 +28,7 @@ type Batch = list[tuple[Write, Reply]]
 type Inbox = SimpleQueue[tuple[Write, Reply] | Future[None] | None]  # a future asks the thread to connect
 
 MAX_BATCH = 1_000  # writes in one commit
+BUSY_SECONDS = 0.01  # while outcomes keep coming, they gather for this long, as a statement costs what 50 rows do
 FEW = 8  # so many locked items of a batch each wait by themselves
 GATHER_SECONDS = 0.05  # the longest wait for the rest of a burst of writes
 _HANDLERS_WAIT = frozenset({Verb.BEGIN, Verb.HEARTBEAT, Verb.EXTEND, Verb.REFER, Verb.PROCEED, Verb.WITHDRAW})
@@ -101,7 +103,8 @@ class BatchWriter:
 
     def _write_many(self, inbox: Inbox, using: str) -> None:
         while self._write_next(inbox, using):
-            pass
+            if inbox is self._endings and 0 < inbox.qsize() < MAX_BATCH:
+                time.sleep(BUSY_SECONDS)
         connections.close_all()
 
     def _write_next(self, inbox: Inbox, using: str) -> bool:

@@ -15,7 +15,6 @@ from fencewatch.workitems.jobs.runtime.own_statements import OwnStatements
 from fencewatch.workitems.jobs.runtime.run import Run
 from fencewatch.workitems.jobs.runtime.threads import Threads
 from fencewatch.workitems.jobs.work import SlotUse, Work
-from fencewatch.workitems.states import Target
 from fencewatch.workitems.worker.attempt import carry_out_in_engine, carry_out_together
 from fencewatch.workitems.worker.batch_writer import MAX_BATCH, BatchWriter
 from fencewatch.workitems.worker.claims import Claims
@@ -252,11 +251,10 @@ class Dispatcher:
 
 
 def _lane_of(job: JobType, prefetches: bool) -> Lane[Work]:
-    is_single = job.target == Target.D
     return Lane(
         job.name,
-        prefetches=prefetches and job.limits is None and not is_single,  # a limit counts each claim as a start
-        per_claim=1 if is_single else MAX_BATCH,
+        prefetches=prefetches and job.limits is None,  # a limit counts each claim as a start
+        per_claim=MAX_BATCH,
         per_slot=TOGETHER if job.together else 1,
         uses_database=need_of(job).uses_database,
     )
