@@ -33,9 +33,10 @@ def main() -> int:
 
 
 def compare(workloads: Mapping[str, Workload], *, rounds: int, share: float) -> int:
-    """Measure the workloads and print their table. Return 1 if one is void or unfinished, or misses a target."""
+    """Measure the workloads and print their table. Return 1 if one is void or unfinished, or breaks a promise."""
     lines: list[tuple[str, ...]] = []
     failures = {name: [f"not measured: {name}"] for name in workloads}
+    notes: list[str] = []
     with suppress(KeyboardInterrupt):
         for name, workload in workloads.items():
             try:
@@ -44,8 +45,10 @@ def compare(workloads: Mapping[str, Workload], *, rounds: int, share: float) -> 
                 failures[name] = [f"void: {name}: {why}"]
                 continue
             lines += [line.cells(found, settings=workload.settings) for line in workload.lines]
-            failures[name] = [f"missed: {line.title}" for line in workload.lines if line.is_missed(found)]
-    print(table(lines), "", *(line for some in failures.values() for line in some), sep="\n")
+            missed = [line for line in workload.lines if line.is_missed(found)]
+            failures[name] = [f"missed: {line.title}" for line in missed if line.is_promise]
+            notes += [f"short of its target: {line.title}" for line in missed if not line.is_promise]
+    print(table(lines), "", *notes, *(line for some in failures.values() for line in some), sep="\n")
     return 1 if any(failures.values()) else 0
 
 

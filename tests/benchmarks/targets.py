@@ -20,6 +20,7 @@ class Line:
     unit: str = "jobs/s"
     at_least: float = 0
     at_most: float = math.inf
+    is_promise: bool = False  # a miss fails the command; a race with another program depends too much on the machine
 
     def value(self, rounds: Rounds) -> float:
         """Return the median of the rounds' ratios, or of their figures."""

@@ -38,8 +38,14 @@ def test_a_ratio_is_the_median_of_the_ratios_of_each_round(capsys: pytest.Captur
         (Line(title="no target", ours="ours", other="peer"), 1, 0),
     ],
 )
-def test_the_command_fails_beyond_a_bound(line: Line, ours: float, status: int) -> None:
-    assert compare({"one": workload(line, ours=[ours], peer=[100])}, rounds=1, share=1) == status
+def test_a_missed_promise_fails_the_command_and_another_miss_is_reported(
+    line: Line, ours: float, status: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    promise = replace(line, is_promise=True)
+    assert compare({"one": workload(promise, ours=[ours], peer=[100])}, rounds=1, share=1) == status
+    capsys.readouterr()
+    assert compare({"one": workload(line, ours=[ours], peer=[100])}, rounds=1, share=1) == 0
+    assert capsys.readouterr().out.count("short of its target") == status
 
 
 def test_a_wrong_count_voids_its_workload_and_the_others_still_run(capsys: pytest.CaptureFixture[str]) -> None:

@@ -90,7 +90,15 @@ WORKLOADS = {
         measure=in_turn(
             {"alone": partial(runs.quick_jobs, others_hang=False), "beside": partial(runs.quick_jobs, others_hang=True)}
         ),
-        lines=[Line(title="quick jobs while three other types hang", ours="beside", other="alone", at_least=0.5)],
+        lines=[
+            Line(
+                title="quick jobs while three other types hang",
+                ours="beside",
+                other="alone",
+                at_least=0.5,
+                is_promise=True,
+            )
+        ],
     ),
     "outage": Workload(
         settings=DEFAULTS,
@@ -99,7 +107,7 @@ WORKLOADS = {
             {"no fault": runs.calls, "429": partial(runs.calls, fault=429), "502": partial(runs.calls, fault=502)}
         ),
         lines=[
-            Line(title=f"1,000 calls after 5 s of {fault}", ours=fault, other="no fault", at_least=0.8)
+            Line(title=f"1,000 calls after 5 s of {fault}", ours=fault, other="no fault", at_least=0.8, is_promise=True)
             for fault in ("429", "502")
         ],
     ),
@@ -107,7 +115,7 @@ WORKLOADS = {
         settings=DEFAULTS,
         jobs=10_000,
         measure=in_turn({OURS: runs.memory_after_failures}),
-        lines=[Line(title="memory after 10,000 failing jobs", ours=OURS, unit="MB", at_most=150)],
+        lines=[Line(title="memory after 10,000 failing jobs", ours=OURS, unit="MB", at_most=150, is_promise=True)],
         is_repeated=False,
     ),
 }

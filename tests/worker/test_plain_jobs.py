@@ -50,3 +50,16 @@ def test_other_code_before_the_stamp_or_a_shortened_lease_costs_a_heartbeat(tena
 def test_an_item_whose_stamp_was_not_written_is_queued_again(tenants: tuple[str, str]) -> None:
     assert steps_of(tenants[0], fails=Verb.BEGIN) == [Verb.BEGIN, Verb.RELEASE]
     assert state_and_outcome(tenants[0])[0] == "queued"
+
+
+def test_a_crash_leaves_only_the_started_items_of_a_batch_in_doubt(tenants, superuser):
+    job = define_and_sync(Target.D)
+    for number in range(3):
+        enqueue(tenants[0], f"op-{number}", job=job)
+    (partition,) = protocol.due({job.name: None})[job.name].partitions
+    claims = protocol.claim(job_type=job.name, worker="w", limit=3, shares={partition: 3})
+    Work(claims[0], job, store=payload_store("worker")).start()
+    superuser.execute("UPDATE work_item SET lease_expires_at = clock_timestamp() - interval '1 second'")
+
+    assert protocol.sweep() == protocol.Swept(queued=2, failed_terminal=0, unknown=1)
+    assert state_and_outcome(tenants[0], claims[0].operation_id)[0] == "unknown"

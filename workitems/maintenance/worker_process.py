@@ -21,6 +21,7 @@ from fencewatch.workitems.worker.presence import Presence
 from fencewatch.workitems.worker.rescuers import rescuers
 from fencewatch.workitems.worker.runner import worker_name
 
+OBJECTS_PER_SLOT = 40  # that the garbage collector tracks, for a running job and the items claimed ahead
 ALWAYS = 4  # connections: one for claims, two of the batch writer, one for the leader election
 
 
@@ -65,6 +66,8 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
 
     gc.collect(1)  # a full collection would find little more, and delay the first claim by a tenth of a second
     gc.freeze()  # later collections skip everything loaded so far
+    # Thousands of running jobs would start a collection all the time. With the default concurrency, nothing changes.
+    gc.set_threshold(max(gc.get_threshold()[0], OBJECTS_PER_SLOT * concurrency))
     engine.run(seconds=float("inf"), stop=stop, until_idle=False)
     scheduler.stop()
     rescuers.end()

@@ -139,7 +139,7 @@ def claim(
     store: limits.Payloads | None = None,
     using: str = "worker",
 ) -> list[Claim]:
-    """Claim up to `limit` due items of a job type. Items of target D are by default claimed one at a time.
+    """Claim up to `limit` due items of a job type. Without `shares`, items of target D are claimed one at a time.
 
     `alone` promises that this process runs nothing else until the claim ends; it defaults to `limit == 1`. Only then
     are expired leases taken over (first, unless `takes_over` is false), because such an item may crash its worker.

@@ -16,10 +16,10 @@
 -- batch then gives up after a lock timeout, and its writes are retried alone, without one.
 
 -- name: claim
--- Claim items of one job type: `overdue` ones, whose lease has expired; or due ones (one at a time at target D). Those
--- are a number of the oldest from each given partition, or else the oldest of all. The items of a `limited` job type
--- are chosen by admission.sql, and this statement then runs inside that of limited_claim.sql. Zero rows: there are
--- none, or other workers were quicker.
+-- Claim items of one job type: `overdue` ones, whose lease has expired; or due ones. Those are a number of the oldest
+-- from each given partition, or else the oldest of all (then one at a time at target D). The items of a `limited` job
+-- type are chosen by admission.sql, and this statement then runs inside that of limited_claim.sql. Zero rows: there
+-- are none, or other workers were quicker.
 --
 -- An overdue item needs an attempt left, unless it shared its process with others: any of them may have crashed it, so
 -- that claim does not count. Unless the worker runs nothing else (`alone`), it gets only first takeovers.

@@ -5,7 +5,7 @@ import os
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
-from threading import Condition
+from threading import Condition, Lock
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.identifiers import show
@@ -54,7 +54,8 @@ class Dispatcher:
         )
         self.lanes = self._scheduler.lanes
         self._wakeup = wakeup
-        self._changed = Condition()  # guards the scheduler, and tells of connections that it has granted
+        self._lock = Lock()  # guards the scheduler
+        self._granted = Condition(self._lock)  # tells of the connections that it has handed out
         self._slots: dict[Run, Slot[Work]] = {}
         self._is_stopping = False
         self._own = OwnStatements(using)
@@ -70,12 +71,12 @@ class Dispatcher:
     def add(self, works: list[Work]) -> None:
         """Take newly claimed items of one job type. They start at the next dispatch."""
         self.claims.add(works)
-        with self._changed:
+        with self._lock:
             self._scheduler.add(self.lanes[works[0].job.name], works, time.monotonic())
 
     def next_claims(self, priorities: Mapping[str, int]) -> list[tuple[Lane[Work], int]]:
         """Start what can start, and return what to claim, given the highest due priority of each job type."""
-        with self._changed:
+        with self._lock:
             self._scheduler.note_due(priorities)
         return self._carry_out_plan()
 
@@ -86,15 +87,15 @@ class Dispatcher:
 
     def has_room_for_others(self) -> bool:
         """Return whether a job type that has no due items could start one."""
-        with self._changed:
+        with self._lock:
             return self._scheduler.has_room_for_others()
 
     def _carry_out_plan(self) -> list[tuple[Lane[Work], int]]:
         of_loop = []
-        with self._changed:
+        with self._lock:
             plan = self._scheduler.plan(time.monotonic())
             if plan.connects:
-                self._changed.notify_all()
+                self._granted.notify_all()
             for slot in plan.starts:
                 run = Run(slot.items, self)
                 self._slots[run] = slot
@@ -133,13 +134,13 @@ class Dispatcher:
 
     def _finish(self, run: Run, ended: Iterable[tuple[Work, ClaimOutcome]]) -> None:
         """Free the slot of a run, and end those of its claims whose last write is not under way."""
-        with self._changed:
+        with self._lock:
             run.is_over, slot = True, self._slots.pop(run)
             had_connection = slot.has_connection
             if run.aliases or (slot.lane.uses_database is None and run.works[0].has_started):
                 self._learn(run, slot.lane)
             if run.waits_since is not None:  # a thread that the job has left behind
-                self._changed.notify_all()
+                self._granted.notify_all()
             self._scheduler.finish(slot, time.monotonic())
         if had_connection:
             job_connections.release(run)
@@ -147,7 +148,6 @@ class Dispatcher:
             if work.slot != SlotUse.RETURNED:
                 self.claims.end(work, how)
         for work in run.works:
-            work.run = None
             cycle.end_attempt(work)
 
     def _learn(self, run: Run, lane: Lane[Work]) -> None:
@@ -157,13 +157,13 @@ class Dispatcher:
 
     def _end(self, work: Work, ended: ClaimOutcome) -> None:
         lane = self.lanes[work.job.name]
-        with self._changed:
+        with self._lock:
             self._scheduler.end(lane, time.monotonic(), is_miss=ended == ClaimOutcome.AWAY)
         if not lane.held or work.job.limits is not None:  # only the engine can tell what a limit admits now
             self._wakeup.notify()
 
     def _hang(self, work: Work) -> None:
-        with self._changed:
+        with self._lock:
             if work.run in self._slots:
                 self._scheduler.hang(self._slots[work.run])
 
@@ -174,14 +174,14 @@ class Dispatcher:
 
     def await_connection(self, run: Run) -> None:
         """Block until the budget has a connection for `run`. Return at once if it has one already."""
-        with self._changed:
+        with self._lock:
             if run.is_over or self.has_connection(run):
                 return
             self._scheduler.ask(self._slots[run])
         with run.waiting():
             self.dispatch()
-            with self._changed:
-                self._changed.wait_for(lambda: run.is_over or self.has_connection(run))
+            with self._lock:
+                self._granted.wait_for(lambda: run.is_over or self.has_connection(run))
 
     def in_background(self, run: Run, task: Callable[[], object]) -> None:
         """Run a blocking call of async job code in one of the threads of its job type."""
@@ -199,7 +199,7 @@ class Dispatcher:
     def watch(self) -> None:
         """Give back the items that cannot start, give up those that hang, and review the budget. Call this often."""
         in_use, now = job_connections.collect(), time.monotonic()
-        with self._changed:
+        with self._lock:
             late = self._scheduler.take_waiting(claimed_before=now - GIVE_BACK_SECONDS)
             runs = list(self._slots.items())
             quiet = [run for run, slot in runs if _is_quiet(run, slot, now)]
@@ -233,7 +233,7 @@ class Dispatcher:
 
     def stop(self) -> None:
         """Start nothing more, and give back the items that have not started."""
-        with self._changed:
+        with self._lock:
             self._is_stopping = True
             self._scheduler.note_due({})
             waiting = self._scheduler.take_waiting(claimed_before=float("inf"))

@@ -57,8 +57,9 @@ class Loop:
         self._loop.call_soon_threadsafe(self._start_all, runs, context=Context())
 
     def _start_all(self, runs: Sequence[Run]) -> None:
+        cycle.begin_attempt(runs[0])  # in this callback's empty context, which each task gets a copy of
         for run in runs:
-            task = asyncio.Task(self._run(run), loop=self._loop, context=Context(), eager_start=True)
+            task = asyncio.Task(self._run(run), loop=self._loop, context=copy_context(), eager_start=True)
             if not task.done():
                 self._tasks[run.works[0]] = task
 
@@ -77,7 +78,6 @@ class Loop:
         try:
             if not work.is_lost:  # otherwise it is back in the queue
                 work.slot = SlotUse.HELD
-                cycle.begin_attempt(run)
                 with traces.attempt(work):
                     ended = await self._attempt(work)
         except BaseException as error:

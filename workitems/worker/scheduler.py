@@ -223,7 +223,9 @@ class Scheduler[T]:
                 connections.take(lane, step)
 
     def _start(self, lane: Lane[T], now: float, *, has_connection: bool) -> Slot[T]:
-        items = [lane.waiting.popleft()[1] for _ in range(min(lane.per_slot, len(lane.waiting)))]
+        items = [lane.waiting.popleft()[1]]
+        while lane.waiting and len(items) < lane.per_slot:
+            items.append(lane.waiting.popleft()[1])
         lane.slots.add(slot := Slot(lane, items, now, has_connection))
         lane.connections += has_connection
         lane.turn, lane.starved_since = next(self._turns), None

@@ -92,7 +92,7 @@ def test_every_two_person_rule_refuses_an_unconfirmed_account_on_either_side(
     assert ONE_PERSON[UNCONFIRMED].partition(",")[2][:60] in text(signed_in(second).get("/requests/"))
     assert ['id="unconfirmed"' in signed_in(one).get("/requests/").text for one in (noor, olga)] == [True, False]
     assert confirm(olga, noor) == 303
-    assert set(refusals()) <= {OWN_WORD, *ASK_AGAIN * invitee_requests}
+    assert refusals() == [OWN_WORD] * 4
     assert confirm(iris, noor) == 303
     assert refusals() == (ASK_AGAIN if invitee_requests else [None] * 4)
 

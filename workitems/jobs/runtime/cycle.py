@@ -72,8 +72,11 @@ def begin_attempt(run: Run | None) -> None:
 
 def end_attempt(work: Work) -> None:
     """Free what an ended attempt has loaded. Errors and their frames form cycles, which a collection finds only late."""
+    work.run = work.observer = None
+    if work.error is None and work.call.error is None:
+        return
     errors: list[BaseException | None] = [work.error, work.call.error]
-    work.error = work.call.error = work.observer = None
+    work.error = work.call.error = None
     seen = set()
     while errors:
         if (error := errors.pop()) is not None and id(error) not in seen:
