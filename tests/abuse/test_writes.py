@@ -188,6 +188,7 @@ MAY_CALL: dict[str, set[str]] = {
             "report_release",
             "channel_of",
             *("limit_room", "admit", "note_starts", "assign_limit_keys", "assign_limit_keys_from"),
+            "assign_limit_keys_at",
             "next_free_key",
             "await_turn",
             *("lock_claims", "complete_claims"),

@@ -94,4 +94,6 @@ def test_every_statement_of_the_protocol_has_a_function_of_the_same_name() -> No
         "defer",
         "withdraw",
         "extend",
+        "retry",
+        "overdue",
     }

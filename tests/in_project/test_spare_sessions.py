@@ -109,3 +109,27 @@ def test_a_session_that_no_reset_would_make_like_a_new_one_is_closed(shop: Host,
 
     assert first["pid"] != second["pid"]
     assert second["seen"] == CLEAN
+
+
+def test_another_backend_sets_a_reused_session_up_like_a_new_one(host: Host) -> None:
+    host.write(
+        "billing/backend/base.py",
+        """
+        from django.db.backends.postgresql import base
+
+        class DatabaseWrapper(base.DatabaseWrapper):
+            def get_new_connection(self, parameters):
+                session = super().get_new_connection(parameters)
+                session.autocommit = True
+                session.execute("SET statement_timeout = '77s'")
+                return session
+        """,
+    )
+    host.append("shop/settings.py", 'DATABASES["default"].update(ENGINE="billing.backend", CONN_MAX_AGE=600)')
+    host.write_jobs(JOBS.replace("connection_created.connect(", "dict(receiver="))
+    host.start_worker(FENCEWATCH_WORKER_CONNECTIONS="1")
+
+    ran = run(host, "unseen", "unseen", "nothing")
+
+    assert [one["seen"] for one in ran] == [CLEAN] * 3
+    assert len({one["pid"] for one in ran}) == 1

@@ -2,6 +2,7 @@
 
 from threading import Barrier
 
+import psycopg
 import pytest
 
 from fencewatch import job
@@ -9,6 +10,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs.http_request import retry_after
 from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.runtime import own_statements
 from fencewatch.workitems.jobs.stores import payload_store
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.worker.attempt import carry_out
@@ -93,6 +95,18 @@ def test_full_concurrency_returns_afterwards(shop):
     make_due(shop.superuser)
     shop.bank.answers = [with_all_others(act_and_answer)] * 12
     assert work_until_idle([shop.job.definition], seconds=60, concurrency=12) == {ClaimOutcome.COMPLETED: 12}
+
+
+def test_many_429s_at_once_go_back_over_the_workers_own_few_connections(shop, monkeypatch):
+    shop.define()
+    for key in range(2, 41):
+        shop.enqueue(str(key))
+    together, opened, connect = Barrier(40), [], psycopg.connect
+    shop.bank.answers = [lambda *call: (together.wait(30), slow_down()(*call))] * 40
+    monkeypatch.setattr(psycopg, "connect", lambda **options: opened.append(options["user"]) or connect(**options))
+
+    assert work_until_idle([shop.job.definition], seconds=60, concurrency=50) == {ClaimOutcome.RELEASED: 40}
+    assert 0 < len(opened) <= 2 + own_statements.CONNECTIONS  # two are the batch writer's
 
 
 @pytest.mark.parametrize(

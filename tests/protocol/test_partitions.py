@@ -52,11 +52,12 @@ def test_a_claim_takes_no_more_than_its_limit(tenants):
     assert len(claim(dict.fromkeys(partitions().values(), 2), limit=3)) == 3
 
 
-def test_items_of_target_d_are_claimed_one_at_a_time(tenants):
+def test_items_of_target_d_are_claimed_one_at_a_time_unless_by_partition(tenants):
     add_job_type(target="D", max_attempts=1)
     for number in range(4):
         enqueue(tenants[number % 2], f"op-{number}")
-    assert len(claim(dict.fromkeys(partitions().values(), 2))) == 1
+    assert len(claim(None)) == 1
+    assert len(claim(dict.fromkeys(partitions().values(), 2))) == 3
 
 
 @pytest.mark.parametrize(

@@ -19,6 +19,7 @@ from fencewatch.workitems.jobs.stores import store
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.worker.batch_writer import BatchWriter
 from fencewatch.workitems.worker.engine import Engine
+from fencewatch.workitems.worker.needs import need_of
 from fencewatch.workitems.worker.presence import Presence
 from fencewatch.workitems.worker.runner import ClaimOutcome, work_until_idle
 from tests.factories.items import row
@@ -365,6 +366,7 @@ def test_async_jobs_that_start_together_share_one_begin(tenants, superuser, monk
     monkeypatch.setattr("fencewatch.workitems.worker.batch_writer.GATHER_SECONDS", 60)
     monkeypatch.setattr(BatchWriter, "ask", ask_slowly)
     fill(tenants[0], job := define_and_sync(Target.C, handler))
+    need_of(job).note(set())  # as after its first run
     assert work_until_idle([job], seconds=60, concurrency=2 * MANY) == {ClaimOutcome.COMPLETED: MANY}
     assert superuser.execute("SELECT count(DISTINCT xid) FROM work_event WHERE verb = 'begin'").fetchone() == (1,)
 

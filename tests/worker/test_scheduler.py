@@ -139,6 +139,17 @@ def test_a_job_type_that_meets_outages_claims_one_item_at_a_time_and_then_rests(
     assert scheduler.plan(REST_SECONDS).claims == [(lane, 1)]
 
 
+def test_a_long_job_does_not_prolong_the_caution_after_a_miss():
+    scheduler = Scheduler([lane := Lane("mail", uses_database=False)], slots=50, connections=10)
+    scheduler.note_due({"mail": 0})
+    scheduler.add(lane, ["long", "missed"], 0)
+    scheduler.finish(scheduler.plan(0).starts[1], 1)
+    scheduler.end(lane, 1, is_miss=True)
+
+    assert scheduler.plan(2).claims == []
+    assert scheduler.plan(1 + 2 * REST_SECONDS).claims == [(lane, 49)]
+
+
 @pytest.fixture
 def exhausted():
     """A worker whose two connections belong to two job types that hang, while a third has a due job."""

@@ -115,10 +115,9 @@ class Claims:
 
     def give_back(self, work: Work, *, is_miss: bool = False) -> None:
         """Put a claimed item whose handler has not started back in the queue. `is_miss`: a database has refused it."""
-        if work.slot != SlotUse.RETURNED:
-            work.is_lost, work.slot = True, SlotUse.RETURNED
-            ended = ClaimOutcome.AWAY if is_miss else ClaimOutcome.RELEASED
-            self._writer.ask(Write(Verb.RELEASE, work.claim, waiting=True), partial(self._released, work, ended))
+        work.is_lost, work.slot = True, SlotUse.RETURNED
+        ended = ClaimOutcome.AWAY if is_miss else ClaimOutcome.RELEASED
+        self._writer.ask(Write(Verb.RELEASE, work.claim, waiting=True), partial(self._released, work, ended))
 
     def _released(self, work: Work, ended: ClaimOutcome, answer: State | Exception) -> None:
         if isinstance(answer, Exception):

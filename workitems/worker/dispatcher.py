@@ -116,11 +116,9 @@ class Dispatcher:
         self._threads[work.job.name].submit(task)
 
     def _run(self, run: Run) -> None:
-        works = [work for work in run.works if not work.is_lost]  # the others are back in the queue
+        works = run.start()
         ended = dict.fromkeys(works, ClaimOutcome.LEFT)
         try:
-            for work in works:
-                work.slot = SlotUse.HELD
             if works and works[0].job.together:
                 ended.update(zip(works, carry_out_together(works), strict=True))
             elif works:
@@ -214,7 +212,9 @@ class Dispatcher:
             self.claims.give_back(work)
         for run, slot in runs:
             if self._is_stopping or now - slot.started_at > START_SECONDS:
-                self._give_back_unless_started(run)
+                is_refused = run.waits_since is not None and not self._is_stopping
+                for work in run.withdraw():
+                    self.claims.give_back(work, is_miss=is_refused)
         self.claims.watch(self._loop)
         self.dispatch()
 
@@ -224,12 +224,6 @@ class Dispatcher:
         size = self._size - min(max(in_use - len(granted), 0), self._size // 2)
         # Nothing waits for a hung handler at a shutdown, so the last jobs must not wait for its connection either.
         return size + 2 * sum(slot.is_hung for slot in granted) if self._is_stopping else size
-
-    def _give_back_unless_started(self, run: Run) -> None:
-        for work in run.works:
-            is_refused = run.waits_since is not None and not work.has_started and not work.has_begun
-            if not work.is_lost and (is_refused or work.slot == SlotUse.AWAITED):
-                self.claims.give_back(work, is_miss=is_refused and not self._is_stopping)
 
     def stop(self) -> None:
         """Start nothing more, and give back the items that have not started."""

@@ -15,7 +15,7 @@ from fencewatch.workitems.jobs.async_work import AsyncWork, event_loop
 from fencewatch.workitems.jobs.runtime import cycle
 from fencewatch.workitems.jobs.runtime.run import Run
 from fencewatch.workitems.jobs.watchdog import StoodStill
-from fencewatch.workitems.jobs.work import SlotUse, Work
+from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces
@@ -74,18 +74,18 @@ class Loop:
 
     async def _run(self, run: Run) -> None:
         (work,) = run.works
-        ended = ClaimOutcome.LEFT
+        ended: list[tuple[Work, ClaimOutcome]] = []
         try:
-            if not work.is_lost:  # otherwise it is back in the queue
-                work.slot = SlotUse.HELD
+            if run.start():
+                ended = [(work, ClaimOutcome.LEFT)]
                 with traces.attempt(work):
-                    ended = await self._attempt(work)
+                    ended = [(work, await self._attempt(work))]
         except BaseException as error:
             log.error("%s of %s ended its task", show(work.claim.op_digest), work.job.name, exc_info=error)
         finally:
             self._tasks.pop(work, None)
             self._begin_burst()
-            self._finish(run, [(work, ended)])
+            self._finish(run, ended)
 
     async def _attempt(self, work: Work) -> ClaimOutcome:
         """Process one claimed item, and return how the claim ended."""

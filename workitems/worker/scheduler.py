@@ -38,6 +38,7 @@ class Lane[T]:
     asking: "deque[Slot[T]]" = field(default_factory=deque)  # slots that began without a connection, and need one
     turn: int = 0  # the number of its last start
     misses: int = 0
+    missed_at: float = 0.0
     rests_until: float = 0.0
     starved_since: float | None = None
     _quick: int = 0  # items that have ended quickly since `_measured_at`
@@ -133,6 +134,7 @@ class Scheduler[T]:
         """Note that a claim has ended. `is_miss`: for an outage, which the type's other items would meet too."""
         lane.held -= 1
         lane.misses = lane.misses + 1 if is_miss else 0
+        lane.missed_at = now
         if lane.misses >= MISSES:
             lane.rests_until = now + REST_SECONDS
 
@@ -237,6 +239,8 @@ class Scheduler[T]:
             return 0
         if self.slots == 1:  # its claim counts as an attempt if the process ends, so nothing else may be under way
             return int(not any(one.held for one in self.lanes.values()))
+        if now >= lane.missed_at + 2 * REST_SECONDS:  # a long job must not keep its type waiting for proof
+            lane.misses = 0
         if lane.misses:
             return int(not lane.held)
         ahead = lane.ahead(now)

@@ -4,9 +4,12 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
+from threading import Lock
 from typing import Protocol
 
-from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.jobs.work import SlotUse, Work
+
+_starting = Lock()  # an item either starts or goes back to the queue, never both
 
 
 class Host(Protocol):
@@ -36,6 +39,28 @@ class Run:
         self.waits_since: float | None = None  # for a connection, on the monotonic clock
         self.is_over = False
 
+    def start(self) -> list[Work]:
+        """Mark the items as running and return them, but for those that have gone back to the queue."""
+        with _starting:
+            works = [work for work in self.works if not work.is_lost]
+            for work in works:
+                work.slot = SlotUse.HELD
+        return works
+
+    def withdraw(self) -> list[Work]:
+        """Keep the items from starting that still wait for their thread or their first connection, and return them."""
+        with _starting:
+            is_waiting = self.waits_since is not None
+            works = [
+                work
+                for work in self.works
+                if not (work.is_lost or work.has_started or work.has_begun)
+                and (is_waiting or work.slot == SlotUse.AWAITED)
+            ]
+            for work in works:
+                work.is_lost, work.slot = True, SlotUse.RETURNED
+        return works
+
     @contextmanager
     def waiting(self) -> Iterator[None]:
         """Mark the block as a wait for a connection, during which the worker extends the items' leases."""
@@ -43,7 +68,8 @@ class Run:
         try:
             yield
         finally:
-            self.waits_since = None
+            with _starting:
+                self.waits_since = None
 
 
 current_run: ContextVar[Run | None] = ContextVar("current_run", default=None)

@@ -30,8 +30,12 @@ class Threads:
             self._tasks.put(task)
             if len(self._threads) < min(self._unfinished, self._size):
                 thread = Thread(target=lambda: self._serve(thread), daemon=True)
-                thread.start()
-                self._threads.add(thread)
+                try:
+                    thread.start()
+                except RuntimeError:  # the task waits for a thread that exists, or that a later one starts
+                    log.exception("the worker cannot start another thread")
+                else:
+                    self._threads.add(thread)
 
     def close(self, *, waits: bool) -> None:
         """End the threads once they are idle. With `waits`, block until all tasks are done and the threads have ended."""
