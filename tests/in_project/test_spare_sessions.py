@@ -9,6 +9,7 @@ from tests.fixtures.host import Host
 
 JOBS = """
 from django.db.backends.signals import connection_created
+from psycopg.types.numeric import FloatLoader
 
 
 def ask(statement):
@@ -24,6 +25,9 @@ connection_created.connect(
 
 def unseen():
     connection.tenant = "north"
+    connection.connection.adapters.register_loader("numeric", FloatLoader)
+    connection.connection.add_notice_handler(lambda _: record("notice"))
+    connection.connection.add_notify_handler(print)
     connection.connection.execute(
         "SET lock_timeout = 5; SET TIME ZONE 'Asia/Tokyo'; CREATE TEMP TABLE mine (); LISTEN news;"
         " SELECT pg_advisory_lock(7); PREPARE mine AS SELECT; DECLARE mine CURSOR WITH HOLD FOR SELECT"
@@ -46,6 +50,11 @@ def other_parameters():
     connection.settings_dict["OPTIONS"]["application_name"] = "other"
 
 
+def open_cursor():
+    open_cursor.rows = connection.chunked_cursor()
+    open_cursor.rows.execute("SELECT generate_series(1, 9)")
+
+
 def nothing():
     pass
 
@@ -59,7 +68,8 @@ def step(work, then):
         " (SELECT pg_listening_channels()), (SELECT name FROM pg_prepared_statements),"
         " (SELECT name FROM pg_cursors WHERE name <> ''))"
     )
-    seen = [state, getattr(connection, "tenant", None), connection.connection.read_only]
+    seen = [state, getattr(connection, "tenant", None), connection.connection.read_only, repr(ask("SELECT 1.5"))]
+    ask("DO $$ BEGIN RAISE NOTICE 'hello'; END $$")
     record(work.key, pid=ask("SELECT pg_backend_pid()"), seen=seen)
     globals()[then]()
 
@@ -69,7 +79,7 @@ def keeps_busy(work):
     while True:
         time.sleep(1)
 """
-CLEAN = ["0 77s UTC", None, None]
+CLEAN = ["0 77s UTC", None, None, "Decimal('1.5')"]
 _keys = itertools.count()
 
 
@@ -99,11 +109,12 @@ def test_the_next_job_gets_the_session_without_its_state_and_the_worker_closes_i
 
     assert [one["seen"] for one in ran] == [CLEAN] * 5
     assert len({one["pid"] for one in ran}) < 5
+    assert shop.records("notice") == []
     pids = [one["pid"] for one in ran]
     shop.wait(lambda: not shop.sql("SELECT 1 FROM pg_stat_activity WHERE pid = ANY (%s)", pids), "the sessions ended")
 
 
-@pytest.mark.parametrize("then", ["custom_setting", "read_only", "fork", "other_parameters"])
+@pytest.mark.parametrize("then", ["custom_setting", "read_only", "fork", "open_cursor", "other_parameters"])
 def test_a_session_that_no_reset_would_make_like_a_new_one_is_closed(shop: Host, then: str) -> None:
     first, second = run(shop, then, "nothing")
 
@@ -133,3 +144,47 @@ def test_another_backend_sets_a_reused_session_up_like_a_new_one(host: Host) -> 
 
     assert [one["seen"] for one in ran] == [CLEAN] * 3
     assert len({one["pid"] for one in ran}) == 1
+
+
+def test_a_backend_chooses_the_session_when_the_job_connects_and_not_before(host: Host) -> None:
+    host.write(
+        "billing/backend/base.py",
+        """
+        from contextvars import ContextVar
+        from django.db.backends.postgresql import base
+
+        region = ContextVar("region", default="none")
+
+        class DatabaseWrapper(base.DatabaseWrapper):
+            def get_new_connection(self, parameters):
+                return super().get_new_connection(parameters | {"application_name": region.get()})
+        """,
+    )
+    host.append("shop/settings.py", 'DATABASES["default"].update(ENGINE="billing.backend", CONN_MAX_AGE=600)')
+    host.write_jobs("""
+        from billing.backend.base import region
+
+        @job(owner="billing")
+        def regional(work):
+            region.set(work.key)
+            record("ran", pair=[work.key, connection.cursor().execute("SHOW application_name").fetchone()[0]])
+    """)
+    host.as_view("for key in 'abc': regional.enqueue(key=key)")
+    host.start_worker()
+
+    assert host.final_states() == {"succeeded": 3}
+    assert sorted(one["pair"] for one in host.records("ran")) == [[key, key] for key in "abc"]
+
+
+def test_an_async_job_returns_the_unused_session_of_djangos_pool(host: Host) -> None:
+    host.append("shop/settings.py", 'DATABASES["default"]["OPTIONS"] = {"pool": {"min_size": 1, "max_size": 1}}')
+    host.write_jobs("""
+        @job(owner="billing")
+        async def counts(work):
+            if work.key.startswith("query"):
+                await Invoice.objects.acount()
+    """)
+    host.start_worker()
+    for number, key in enumerate(("query", "quiet", "query again"), 1):
+        host.as_view(f"counts.enqueue(key={key!r})")
+        assert host.final_states() == {"succeeded": number}

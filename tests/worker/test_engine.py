@@ -432,6 +432,19 @@ def test_many_writes_that_found_their_items_locked_are_retried_together(
     assert commits < 20
 
 
+def test_a_worker_that_exits_stops_waiting_for_a_locked_item(tenants, superuser, monkeypatch):
+    monkeypatch.setattr("fencewatch.workitems.jobs.runtime.own_statements.CLOSING_SECONDS", 0)
+    enqueue(tenants[0], job=(job := define_and_sync(Target.C)))
+    (claim,) = protocol.claim(job_type=job.name, worker="w")
+    writer, answers = BatchWriter(own := OwnStatements("worker")), []
+    with superuser.transaction():
+        superuser.execute("SELECT FROM work_item FOR UPDATE")
+        writer.ask(Write(Verb.COMPLETE, claim, "done"), answers.append)
+        writer.close()
+        own.close()
+    assert [type(answer.__cause__).__name__ for answer in answers] == ["LockNotAvailable"]
+
+
 def test_an_outcome_is_written_although_the_row_changed_while_it_waited(
     tenants: tuple[str, str], superuser: Any
 ) -> None:

@@ -21,7 +21,7 @@ from fencewatch.workitems.protocol.writes import Verb, Write, send
 TRIES = 4  # a dead connection, the look-up under SERIALIZABLE and a concurrent update may each cost one
 _CLAIMS = "%s::text[], %s::text[], %s::bigint[], %s::text[], %s::text[]"
 _LOCK = f"""
-SELECT fencewatch.lock_claims({_CLAIMS}), pg_backend_pid(), current_setting('role'),
+SELECT fencewatch.lock_claims({_CLAIMS}), current_setting('role'),
        current_setting('transaction_isolation'), set_config('statement_timeout', %s, true),
        set_config('idle_in_transaction_session_timeout', %s, true)
 """
@@ -64,7 +64,6 @@ class FunctionLock(WorkerLock):
 
     def __init__(self, claims: Sequence[Claim], *, silence: float, using: str) -> None:
         super().__init__(claims, silence=silence, using=using)
-        self.is_direct = False  # whether the lock has shown that no pooler is in between
         self._connection: Any = connections[using]
         self._role = ""
         self._places: dict[Claim, str | None] = {}  # each item's ctid, or None if its claim is lost
@@ -101,9 +100,8 @@ class FunctionLock(WorkerLock):
         order = sorted(self.claims, key=lambda claim: (claim.tenant_id, claim.operation_id))
         limits = f"{order[0].lease_seconds}s", f"{round(self.silence)}s"
         had_places = bool(self._places)
-        places, pid, self._role, isolation, *_ = self._ask(_LOCK, *self._keys(order), *limits)
+        places, self._role, isolation, *_ = self._ask(_LOCK, *self._keys(order), *limits)
         self._places = dict(zip(order, places, strict=True))
-        self.is_direct = pid == self._connection.connection.info.backend_pid  # a pooler makes up its own
         return had_places or isolation != "serializable"
 
     def complete(self, held: Sequence[Claim], code: str) -> None:

@@ -4,6 +4,7 @@ Django has no hook before it connects or closes, and a subclass of its backend w
 `connection_created`. So `_Managed` replaces four public attributes of each connection object. No other module does.
 """
 
+import asyncio
 import logging
 import re
 import time
@@ -57,6 +58,7 @@ class _Managed(Changes):
         self.connection, self.is_of_project = connection, NAME_KEY not in connection.settings_dict
         super().__init__(reads_all=self.is_of_project or current_run.get() is not None)
         self.session: Session | None = None
+        self._offered: Session | None = None  # to the driver
         self._opened: list[Session] | None = None  # by the driver, during `open`
         self._connect, self._get_new, self._close = connection.connect, connection.get_new_connection, connection.close
         connection.connect, connection.get_new_connection, connection.close = self.connect, self.get_new, self.close
@@ -81,7 +83,17 @@ class _Managed(Changes):
             run.aliases |= {alias}
             run.host.await_connection(run)
         is_of_no_item = run is None and is_job_code.get()  # such as a scheduled reconcile
-        self.session = (None if is_of_no_item else _take_reserved(run, alias)) or self._open_for(run, parameters)
+        reserved = None if is_of_no_item else _take_reserved(run, alias)
+        if reserved is not None and reserved.parameters is None and reserved.asked_for == parameters:
+            self.session = reserved
+        else:
+            self._offered = reserved  # the backend still chooses, as it may by the job's tenant
+            if reserved is not None and reserved.parameters is None:
+                self._drop_offer()  # first, since it may be the last one of the backend's pool
+            try:
+                self.session = self._open_for(run, parameters)
+            finally:
+                self._drop_offer()
         _in_use[self] = current_thread()
         return self.session.raw
 
@@ -107,15 +119,26 @@ class _Managed(Changes):
                 raw = self._get_new(parameters)
         finally:
             self._opened = None
-        return next((session for session in opened if session.raw is raw), None) or Session(raw, self.connection.alias)
+        ours = next((session for session in opened if session.raw is raw), None)
+        return ours or Session(raw, self.connection.alias, asked_for=parameters)
 
     def _reuse_or_connect(self, *arguments: Any, **parameters: Any) -> Any:
         if arguments or self._opened is None:
             return self._driver.connect(*arguments, **parameters)
         alias = self.connection.alias
-        session = pool.take(alias, parameters) or Session(self._driver.connect(**parameters), alias, parameters)
+        session = self._offered
+        if session is not None and session.parameters == parameters:
+            self._offered = None
+        else:
+            self._drop_offer()
+            session = pool.take(alias, parameters) or Session(self._driver.connect(**parameters), alias, parameters)
         self._opened.append(session)
         return session.raw
+
+    def _drop_offer(self) -> None:
+        session, self._offered = self._offered, None
+        if session is not None:
+            _give_back(session)
 
     def close(self) -> None:
         connection, session = self.connection, self.session
@@ -126,6 +149,7 @@ class _Managed(Changes):
             if not self._clean(session):
                 session.raw.close()  # Django's pool would hand it on
             elif session.parameters is not None:
+                session.forget_handlers()
                 connection.connection, session.used_at = None, time.monotonic()
                 pool.keep(session, max_age=connection.settings_dict["CONN_MAX_AGE"])
         self._close()
@@ -133,7 +157,7 @@ class _Managed(Changes):
     def _clean(self, session: Session) -> bool:
         """Reset a session if that is possible, and return whether the next job may have it."""
         connection, settings = self.connection, self.connection.settings_dict
-        if connection.in_atomic_block or not session.is_as_before():
+        if connection.in_atomic_block or self.has_open_cursor or not session.is_as_before():
             return False
         is_ours = session.parameters is not None
         must_be_new = is_ours and settings["CONN_MAX_AGE"] == 0
@@ -209,6 +233,15 @@ def _give_back(session: Session) -> None:
     if session.parameters is not None and not session.raw.closed:
         pool.keep(session, max_age=connections.settings[session.alias]["CONN_MAX_AGE"])
         return
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        _close_by_backend(session)
+    else:  # where Django refuses to close
+        Thread(target=_close_by_backend, args=(session,), daemon=True).start()
+
+
+def _close_by_backend(session: Session) -> None:
     connection = connections.create_connection(session.alias)  # only the backend knows whether it has a pool
     connection.connection = session.raw
     with suppress(Error):

@@ -1,5 +1,6 @@
 """The connections for a worker's occasional statements, such as error texts. No job can hold one, or block it by a lock."""
 
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from functools import partial
@@ -12,6 +13,7 @@ from fencewatch.workitems.jobs.runtime.job_connections import close_if_ended
 from fencewatch.workitems.jobs.runtime.threads import Threads
 
 CONNECTIONS = 3
+CLOSING_SECONDS = 10.0  # then a worker that exits no longer waits for row locks
 LOCK_TIMEOUT = "250ms"  # then a statement lets the others pass, and tries again
 
 
@@ -21,6 +23,7 @@ class OwnStatements:
     def __init__(self, using: str) -> None:
         self.using = using
         self._threads = Threads(CONNECTIONS)
+        self._gives_up_at = float("inf")
 
     def submit[T](self, transaction: Callable[[], T], reply: Callable[[T | Exception], None]) -> None:
         """Queue a function that runs one transaction. Another thread calls `reply` with its result or its error."""
@@ -37,6 +40,7 @@ class OwnStatements:
 
     def close(self) -> None:
         """Wait for the queued transactions, and close the connections."""
+        self._gives_up_at = time.monotonic() + CLOSING_SECONDS
         self._threads.close(waits=True)
 
     def _run[T](self, transaction: Callable[[], T], reply: Callable[[T | Exception], None]) -> None:
@@ -47,7 +51,11 @@ class OwnStatements:
                 execute(f"SET lock_timeout = '{LOCK_TIMEOUT}'", using=self.using)
             result = transaction()
         except Exception as error:  # noqa: BLE001 - it is passed to the caller
-            if isinstance(error, Error) and isinstance(error.__cause__, LockNotAvailable):
+            if (
+                isinstance(error, Error)
+                and isinstance(error.__cause__, LockNotAvailable)
+                and time.monotonic() < self._gives_up_at
+            ):
                 self.submit(transaction, reply)
             else:
                 reply(error)

@@ -15,6 +15,7 @@ from threading import Lock
 from typing import Any
 
 import psycopg
+from psycopg.adapt import AdaptersMap
 from psycopg.pq import TransactionStatus
 from psycopg.sql import Literal
 
@@ -36,11 +37,26 @@ class Session:
     raw: Any
     alias: str
     parameters: dict[str, Any] | None = None  # with which it was opened; None: it is not this pool's to keep
+    asked_for: dict[str, Any] | None = None  # the parameters that the backend got, if it is not
     opened_at: float = field(default_factory=time.monotonic)
     used_at: float = field(default_factory=time.monotonic)
     expires_at: float = 0.0  # while it is idle
     _modes: tuple[object, ...] = ()
     _is_direct: bool | None = None
+    _adapters: AdaptersMap | None = None
+
+    def __post_init__(self) -> None:
+        if self.parameters is not None:
+            self._adapters = AdaptersMap(self.raw.adapters)
+
+    def forget_handlers(self) -> None:
+        """Remove the adapters and handlers that a job has registered, which would change the next one's results.
+
+        psycopg has no public way to do so.
+        """
+        self.raw._adapters = AdaptersMap(self._adapters)
+        self.raw._notice_handlers.clear()
+        self.raw._notify_handlers.clear()
 
     @property
     def is_psycopg(self) -> bool:
