@@ -55,6 +55,17 @@ def open_cursor():
     open_cursor.rows.execute("SELECT generate_series(1, 9)")
 
 
+def keeps_cursor():
+    keeps_cursor.cursor = connection.cursor()
+
+
+def uses_kept_cursor():
+    try:
+        keeps_cursor.cursor.execute("SELECT 1")
+    except Exception as error:
+        record("refused", error=type(error).__name__)
+
+
 def nothing():
     pass
 
@@ -112,6 +123,12 @@ def test_the_next_job_gets_the_session_without_its_state_and_the_worker_closes_i
     assert shop.records("notice") == []
     pids = [one["pid"] for one in ran]
     shop.wait(lambda: not shop.sql("SELECT 1 FROM pg_stat_activity WHERE pid = ANY (%s)", pids), "the sessions ended")
+
+
+def test_a_cursor_that_outlives_its_job_cannot_reach_the_next_jobs_session(shop: Host) -> None:
+    run(shop, "keeps_cursor", "uses_kept_cursor")
+
+    assert shop.records("refused") == [{"error": "OperationalError"}]
 
 
 @pytest.mark.parametrize("then", ["custom_setting", "read_only", "fork", "open_cursor", "other_parameters"])

@@ -67,6 +67,11 @@ class _Managed(Changes):
             connection.Database = _Driver(self._driver, self._reuse_or_connect)
         connection.execute_wrappers.insert(0, self)  # `execute_wrapper` blocks remove the last one
 
+    def __call__(self, execute: Callable[..., Any], sql: object, parameters: Any, many: bool, context: Any) -> Any:
+        if self.connection.connection is None:  # the cursor has outlived it, and its session may serve another job
+            raise OperationalError("the connection is closed")
+        return super().__call__(execute, sql, parameters, many, context)
+
     def connect(self) -> None:
         self._connect()
         self.clear()  # what the receivers of `connection_created` set, they set for each job
