@@ -238,7 +238,7 @@ def test_harmless_work_that_may_have_started_is_in_doubt(shop, how):
     [
         (answer(200, {"id": "re_1", "status": "pending"}), "queued"),
         (answer(503, headers={"Retry-After": "9"}), "queued"),
-        (hang_up, "claimed"),
+        (hang_up, "queued"),
     ],
     ids=["pending", "paused", "lost"],
 )

@@ -29,6 +29,7 @@ def crash(superuser, worker="dead"):
             " lease_expires_at = clock_timestamp() - interval '1 min' WHERE lease_owner = %s",
             [worker],
         )
+        superuser.execute("DELETE FROM limit_cursor")  # it would have expired in that time
 
 
 def claim_as_dead(job, tenant, *operations, alone=False):
