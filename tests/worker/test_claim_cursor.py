@@ -1,6 +1,7 @@
 """Under an old snapshot, a worker does not read the index entries of finished items again and again, and misses nothing."""
 
 from collections.abc import Iterator
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -127,3 +128,23 @@ def test_the_keeper_rests_after_two_slow_sweeps_that_found_nothing(
     for _ in range(5):
         tasks.sweep()
     assert moved == [7]
+
+
+def test_an_item_that_a_claim_passed_over_is_found_when_its_backlog_ends(tenants, superuser, monkeypatch):
+    monkeypatch.setattr(Throttle, "is_throttled", lambda _: True)
+    defined, cursor = define_and_sync(Target.E), ClaimCursor()
+    for number in range(3):
+        enqueue(tenants[0], f"op-{number}", job=defined)
+
+    def poll_and_claim():
+        cursor.poll([defined.name], is_idle=False, seconds_ago=0, using="worker")
+        shares = cursor.backlogs[defined.name].shares(9)
+        claims = protocol.claim(job_type=defined.name, worker="w", limit=9, shares=shares)
+        cursor.claimed(defined.name, shares, claims)
+        return [claim.operation_id for claim in claims]
+
+    monkeypatch.setattr("fencewatch.workitems.worker.claim_cursor.OVERLAP", timedelta(0))
+    with superuser.transaction():
+        superuser.execute("SELECT FROM work_item WHERE operation_id = 'op-0' FOR UPDATE")
+        assert poll_and_claim() == ["op-1", "op-2"]
+    assert poll_and_claim() == ["op-0"]

@@ -5,6 +5,7 @@ import gc
 import threading
 import weakref
 from contextlib import contextmanager
+from datetime import timedelta
 
 import pytest
 from django.db import connections
@@ -15,6 +16,7 @@ from fencewatch.workitems.jobs import Target, happened
 from fencewatch.workitems.jobs.runtime import own_statements
 from fencewatch.workitems.worker import dispatcher, engine, presence, usage
 from fencewatch.workitems.worker.backlog import Backlog
+from fencewatch.workitems.worker.claim_cursor import Throttle
 from fencewatch.workitems.worker.runner import work_until_idle
 from fencewatch.workitems.worker.scheduler import Lane
 from tests.factories.items import row
@@ -135,6 +137,19 @@ def test_prefetched_items_that_cannot_start_go_back_at_no_cost(gate, tenants, su
             "SELECT attempts, unspent_attempts, available_at < clock_timestamp() FROM work_item WHERE state = 'queued'"
         )
         assert superuser.execute(back).fetchall() == [(1, 1, True)] * 8
+
+
+def test_a_worker_finds_the_items_that_it_gave_back_without_searching_the_whole_queue(tenants, superuser, monkeypatch):
+    gate = Gate()
+    monkeypatch.setattr(Lane, "ahead", lambda *_: 0 if gate.started else 8)
+    monkeypatch.setattr(Throttle, "is_throttled", lambda _: True)
+    monkeypatch.setattr("fencewatch.workitems.worker.claim_cursor.QUICK_SECONDS", 0)
+    monkeypatch.setattr("fencewatch.workitems.worker.claim_cursor.RECENT", timedelta(0))
+    gate.fill(tenants[0], 10)
+    with working(gate, slots=2):
+        wait_until(lambda: len(gate.started) == claimed(superuser) == 2, what="the others are back")
+        gate.permits.release(10)
+        wait_until(lambda: len(gate.started) == 10, what="all have started")
 
 
 def test_an_item_goes_back_while_its_event_loop_is_blocked(tenants, monkeypatch):

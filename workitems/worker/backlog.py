@@ -21,6 +21,7 @@ class Backlog:
 
     def __init__(self) -> None:
         self._tenants: dict[str, dict[int, Partition]] = {}  # by tenant and priority
+        self._began: dict[Partition, datetime] = {}  # each partition's head when it was found
         self._served: Counter[str] = Counter()  # for each tenant, the number of its last turn
         self._lead: dict[str, int] = {}  # for each tenant, the places by which its highest priority is ahead
         self._numbers = count(1)
@@ -48,7 +49,7 @@ class Backlog:
             if found.items >= COUNTED:
                 found.items = _MANY
             if (known := of_tenant.get(found.priority)) is None:
-                of_tenant[found.priority] = found
+                of_tenant[found.priority], self._began[found] = found, found.head
             elif found.head <= known.head:  # the poll has seen all of its items
                 known.head, known.items = found.head, found.items
             else:
@@ -93,7 +94,7 @@ class Backlog:
     def claimed(self, shares: Shares, claims: Sequence[Claim]) -> datetime | None:
         """Advance the partitions past the `claims` that were made with `shares`, and forget those that are empty.
 
-        One may only seem so, as when its items are locked. Return the earliest time at which such items were due.
+        One may only seem so, since claims pass over locked items. Return the earliest time at which those were due.
         """
         taken: dict[tuple[str, int], list[Claim]] = {(one.tenant_id, one.priority): [] for one in shares}
         for claim in claims:
@@ -106,7 +107,7 @@ class Backlog:
                 partition.head = max(partition.head, mine[-1].available_at or partition.head)
             partition.items -= len(mine)
             if len(mine) < share or partition.items <= 0:
-                emptied.append(partition.head)
+                emptied.append(min(self._began[partition], partition.head))
                 self._forget(partition)
         return min(emptied, default=None)
 
@@ -118,6 +119,7 @@ class Backlog:
 
     def _forget(self, partition: Partition) -> None:
         of_tenant = self._tenants[partition.tenant_id]
+        del self._began[partition]
         del of_tenant[partition.priority]
         if not of_tenant:
             del self._tenants[partition.tenant_id]

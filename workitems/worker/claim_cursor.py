@@ -72,6 +72,11 @@ class ClaimCursor:
             self.backlogs[name].add(due.partitions)
         return found
 
+    def rewind(self, claim: protocol.Claim) -> None:
+        """Let the next poll find an item that has gone back to its old place in the queue."""
+        if (since := self.since.get(claim.job_type)) is not None and claim.available_at is not None:
+            self.since[claim.job_type] = min(since, claim.available_at)
+
     def claimed(self, name: str, shares: Shares, claims: Sequence[protocol.Claim]) -> None:
         """Advance the position past the `claims` that were made with these `shares` of a job type's backlog."""
         emptied, since = self.backlogs[name].claimed(shares, claims), self.since.get(name)

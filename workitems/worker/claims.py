@@ -17,7 +17,7 @@ from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.runtime import cycle, job_connections
 from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS, StoodStill
 from fencewatch.workitems.jobs.work import SlotUse, Work
-from fencewatch.workitems.protocol import Verb, Write
+from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker.attempt import ClaimOutcome, settle
@@ -40,6 +40,7 @@ class Claims:
     ) -> None:
         self.held: set[Work] = set()
         self.counts: Counter[ClaimOutcome] = Counter()  # of those that have ended
+        self.returned: deque[Claim] = deque()  # given back, and not yet known to the engine's search
         self.is_loop_dead = False  # the event loop is blocked, and is not expected to turn again
         self._lock = Lock()
         self._writer, self._ended, self._hangs = writer, ended, hangs
@@ -122,6 +123,8 @@ class Claims:
     def _released(self, work: Work, ended: ClaimOutcome, answer: State | Exception) -> None:
         if isinstance(answer, Exception):
             ended = ClaimOutcome.LOST if isinstance(answer, OwnershipLost) else ClaimOutcome.LEFT
+        else:
+            self.returned.append(work.claim)
         self.end(work, ended)
 
     def _give_up(self, work: Work, *, hangs: bool = True) -> None:

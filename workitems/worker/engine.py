@@ -177,6 +177,8 @@ class Engine:
         if now < self._poll_due_at and (self._waiting() or (self._listens and is_fresh)):
             return False
         self._polled_at, self._poll_due_at = now, now + BUSY_POLL_SECONDS
+        while self._claims.returned:
+            self._source.rewind(self._claims.returned.popleft())
         is_idle = (until_idle and not self._claims.held) or (self._idle >= IDLE_SECONDS and not self._waiting())
         self._source.poll(is_idle=is_idle)
         return bool(self._waiting())

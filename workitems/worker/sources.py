@@ -39,6 +39,9 @@ class Source(ABC):
         """Return the highest priority among a job type's due items."""
         return 0
 
+    def rewind(self, claim: Claim) -> None:  # noqa: B027 - only the queue has a position
+        """Note that a claimed item has gone back to the queue."""
+
     def follow_limits(self, held: Iterable[Work]) -> None:
         """Tell each limited job type which places this worker holds, also for job types that share its limits."""
         tenants = defaultdict(list)
@@ -134,6 +137,10 @@ class Queue(Source):
     def priority(self, name: str) -> int:
         """Return the highest priority among a job type's due items."""
         return self._cursor.backlogs[name].priority
+
+    def rewind(self, claim: Claim) -> None:
+        """Note that a claimed item has gone back to the queue, behind this worker's position."""
+        self._cursor.rewind(claim)
 
     def _has_work(self, name: str) -> bool:
         return bool(self._cursor.backlogs[name]) or (self._alone and name in self._expired)
