@@ -190,6 +190,11 @@ def _within_key_window(answer: Answer, work: Work) -> Answer:
 
 
 def _seconds_since(moment: datetime, work: Work) -> float:
+    """Return the time since a moment on the database's clock. It is never too short."""
+    claim = work.claim
+    if claim.claimed_at is not None and claim.claimed_at.tzinfo is not None:  # saves each retry a statement
+        since_claim = time.monotonic() - (claim.deadline - claim.lease_seconds)
+        return claim.claimed_at.timestamp() - moment.timestamp() + since_claim
     return float(fetch_value(SQL["seconds_since"], {"moment": moment}, using=work.using))
 
 

@@ -43,7 +43,7 @@ class Claim(NamedTuple):
     `deadline`: the lease's end on this host's monotonic clock, never later than its real end.
     `idempotency_key`: None if the item uses the first release's key, which `identifiers.identity_key` computes.
     `pending_seconds`: the time since the provider first reported the operation as pending, or None.
-    `priority`: from -100 to 100; higher runs first.
+    `priority`: from -100 to 100; higher runs first. `claimed_at`: by the database's clock.
     """
 
     tenant_id: str
@@ -71,6 +71,7 @@ class Claim(NamedTuple):
     idempotency_key: str | None = None
     pending_seconds: float | None = None
     priority: int = 0
+    claimed_at: datetime | None = None
 
     def __repr__(self) -> str:
         return f"<Claim {self.op_digest.hex()[:16]} fence {self.fence}>"  # no identifiers, since logs may hold this
@@ -284,8 +285,8 @@ def take(parameters: Mapping[str, Any], *, using: str) -> list[Claim]:
     rows = cursor.fetchall()
     if watch.unreplicated or not rows:
         return []
-    rows.sort(key=itemgetter(-5))  # by available_at: the statement returns no order
-    rows.sort(key=itemgetter(-2), reverse=True)  # by priority
+    rows.sort(key=itemgetter(_COLUMNS.index("available_at")))  # the statement returns no order
+    rows.sort(key=itemgetter(_COLUMNS.index("priority")), reverse=True)
     claims = _claims_of(rows, before=before)
     if not connection.in_atomic_block:
         marks.note(rows[-1][-1], using=using, item=claims[-1].op_digest, fence=claims[-1].fence)

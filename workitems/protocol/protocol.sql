@@ -124,7 +124,7 @@ RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_ow
                       WHERE p.tenant_id = w.tenant_id AND p.payload_ref = w.payload_ref
                         AND octet_length(p.body) <= 8192) END AS payload,
           w.available_at, w.idempotency_key::text,
-          date_part('epoch', w.claimed_at - w.pending_since) AS pending_seconds, w.claim_priority,
+          date_part('epoch', w.claimed_at - w.pending_since) AS pending_seconds, w.claim_priority, w.claimed_at,
           -- For the high-water mark.
           (pg_current_wal_insert_lsn() - '0/0')::bigint AS lsn;
 
