@@ -231,17 +231,20 @@ def test_jobs_wait_for_a_pool_that_is_smaller_than_the_budget(shop):
 
 
 @pytest.mark.long
-def test_a_worker_that_stops_returns_the_jobs_that_wait_for_a_connection(shop):
+def test_a_worker_that_stops_finishes_a_job_that_waits_at_its_first_query(shop):
     worker = start(shop)
     enqueue(shop, 4, "in_thread", "in_transaction", gate="gate")
     shop.wait(lambda: len(shop.records("gate")) == PLACES, "the budget is used")
     enqueue(shop, 1, "in_loop", gate="gate")
-    shop.wait(lambda: shop.states("in_loop") == {"claimed": 1}, "a job waits in the worker")
+    stamped = "SELECT 1 FROM fencewatch.work_item WHERE job_type = 'billing.in_loop' AND effect_fence IS NOT NULL"
+    shop.wait(lambda: shop.sql(stamped), "the new job type's first job has begun")
+    leads = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory'"
+    shop.wait(lambda: shop.sql(leads), "the worker is the leader")
     worker.terminate()
-    shop.wait(lambda: shop.states("in_loop") == {"queued": 1}, "it is back in the queue")
+    shop.wait(lambda: not shop.sql(leads), "the worker has begun to stop")
     shop.write("gate", "")
     assert worker.wait(60) == 0
-    assert shop.states() == {"succeeded": PLACES, "queued": 9 - PLACES}
+    assert shop.states() == {"succeeded": PLACES + 1, "queued": 8 - PLACES}
     assert shop.sql("SELECT max(attempts - unspent_attempts) FROM fencewatch.work_item WHERE state = 'queued'") == [
         (0,)
     ]
@@ -249,7 +252,7 @@ def test_a_worker_that_stops_returns_the_jobs_that_wait_for_a_connection(shop):
 
 @pytest.mark.long
 def test_a_burst_of_failures_stays_within_the_stated_number_and_idle_connections_are_closed(shop):
-    start(shop)
+    start(shop, "--concurrency", "80")
     own = int(re.search(r"opens up to (\d+) connections", shop.log)[1]) - PLACES
     shop.sql(f"ALTER ROLE fencewatch_worker CONNECTION LIMIT {own + 3}")  # a closed session counts for a moment longer
     enqueue(shop, 40, "fails")

@@ -98,6 +98,7 @@ class Loop:
             _ = work.payload
             last = outcome(work, await cycle.run_async(self._start, work))
         except asyncio.CancelledError:
+            self._tasks.pop(work, None)  # after an interrupt, a cancellation may still be on its way
             return await self._in_thread(work, partial(settle, StoodStill()))
         except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
             return await self._in_thread(work, partial(settle, error))
