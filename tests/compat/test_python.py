@@ -210,4 +210,4 @@ print(claim[16:])
 @pytest.mark.programs
 def test_a_claim_is_made_without_the_fields_that_came_later(database: Database) -> None:
     done = shell("python -", database.environment | {"DJANGO_SETTINGS_MODULE": "dashboard.settings"}, typed=OLD_CLAIM)
-    assert done.stdout == "('', '', None, None, None, 7.0, None, None, 0)\n", done.stderr
+    assert done.stdout == "('', '', None, None, None, 7.0, None, None, 0, None)\n", done.stderr
