@@ -8,6 +8,7 @@ import httpx
 
 from fencewatch.workitems.errors import BadHandler
 from fencewatch.workitems.jobs.http_request import Once
+from fencewatch.workitems.jobs.targets.http_connections import DEFAULT_LIMITS, AsyncTransport, Transport
 
 __all__ = ["async_http", "async_once", "http", "once", "refuse_repeats"]
 
@@ -19,30 +20,28 @@ def http(*, base_url: str, timeout: float = 10.0, **options: Any) -> httpx.Clien
     """Create an httpx client that never retries or follows redirects, because a resend could be an unrecorded effect.
 
     `timeout` is in seconds, and applies separately to connecting, sending and each read. `options` go to httpx.Client.
-    Whatever they are, an attempt to resend a request raises InDoubt (`sent_again`).
+    Whatever they are, an attempt to resend a request raises InDoubt (`sent_again`). Connections are unlimited unless
+    you pass `limits`, because a pool timeout would put the outcome in doubt.
     """
-    return httpx.Client(base_url=base_url, timeout=timeout, **_once_only(options, httpx.HTTPTransport, _watch, timeout))
+    transport = httpx.HTTPTransport if options.get("http2") else Transport  # with HTTP/2, requests share a connection
+    return httpx.Client(base_url=base_url, timeout=timeout, **_once_only(options, transport, _watch, timeout))
 
 
 def async_http(*, base_url: str, timeout: float = 10.0, **options: Any) -> httpx.AsyncClient:
-    """Create an async httpx client that never resends a request. See `http`.
-
-    Connections are unlimited unless you pass `limits`, because a pool timeout would put the outcome in doubt.
-    """
-    options.setdefault("limits", httpx.Limits(max_connections=None, max_keepalive_connections=100))
+    """Create an async httpx client that never resends a request. See `http`."""
 
     async def watch(request: httpx.Request) -> None:
         request.extensions.setdefault("trace", async_once())
 
-    return httpx.AsyncClient(
-        base_url=base_url, timeout=timeout, **_once_only(options, httpx.AsyncHTTPTransport, watch, timeout)
-    )
+    transport = httpx.AsyncHTTPTransport if options.get("http2") else AsyncTransport
+    return httpx.AsyncClient(base_url=base_url, timeout=timeout, **_once_only(options, transport, watch, timeout))
 
 
 def _once_only(
     options: dict[str, Any], transport: Callable[..., Any], watch: Callable[..., Any], timeout: object
 ) -> dict[str, Any]:
     hooks: Mapping[str, list[Callable[..., Any]]] = options.pop("event_hooks", {})
+    options.setdefault("limits", DEFAULT_LIMITS)
     # Without this transport, httpx would send through the proxy in the variable HTTP_PROXY.
     of_transport: dict[str, Any] = {
         name: options[name] for name in ("verify", "cert", "limits", "http1", "http2") if name in options
@@ -53,6 +52,8 @@ def _once_only(
         of_transport["socket_options"] = [
             (socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(min(timeout, 86_400) * 1000))
         ]
+    if proxy := options.pop("proxy", None):  # httpx would mount a transport of its own
+        options["mounts"] = {"all://": transport(proxy=proxy, **of_transport), **(options.get("mounts") or {})}
     return {
         "transport": transport(**of_transport),
         "follow_redirects": False,
