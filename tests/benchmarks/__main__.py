@@ -16,7 +16,7 @@ from tests.benchmarks.workloads import WORKLOADS, Workload
 def main() -> int:
     parser = argparse.ArgumentParser(prog="make bench", epilog="Ctrl-C ends it early, with what was measured so far.")
     parser.add_argument("workloads", nargs="*", help=f"some of: {', '.join(WORKLOADS)} (default: all)")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--share", type=float, default=1, help="the share of the jobs of each run, for a quick look")
     options = parser.parse_args()
     if unknown := [name for name in options.workloads if name not in WORKLOADS]:
