@@ -51,7 +51,7 @@ soak: venv ## run workers under random faults, and account for every effect: MIN
 	@exec $(PYTHON) -m tests.soak $(if $(MINUTES),--minutes=$(MINUTES)) $(if $(SEED),--seed=$(SEED)) \
 		$(if $(RATE),--rate=$(RATE)) $(ARGS)
 
-bench: venv .venv-peers/installed ## compare the speed with other queues, and measure the dashboard: 40 minutes; ARGS="--rounds 3" only compares, ARGS=def runs one workload
+bench: venv .venv-peers/installed ## compare the speed with other queues, and measure the dashboard: 45 minutes; ARGS="--rounds 5" only compares, ARGS=def runs one workload
 	@failed=; $(PYTHON) -m tests.benchmarks $(ARGS) || failed="$$failed comparison"; \
 	$(if $(ARGS),,$(PYTHON) -m tests.benchmarks.pages || failed="$$failed dashboard"; \
 		$(BENCH_TESTS) || failed="$$failed tests";) \
