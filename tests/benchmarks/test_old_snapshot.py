@@ -45,6 +45,7 @@ def work_off(job: JobType, lookout: ClaimCursor, concurrency: int, jobs: int) ->
 
 
 @pytest.mark.bench
+@pytest.mark.usefixtures("own_job_types")
 def test_an_old_snapshot_costs_a_worker_at_most_a_tenth(cluster: Cluster) -> None:
     job = define(Target.E, nothing)
     found = []

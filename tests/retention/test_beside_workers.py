@@ -27,6 +27,7 @@ AT_LEAST = 0.9
 
 
 @pytest.mark.bench
+@pytest.mark.usefixtures("own_job_types")
 def test_retention_costs_workers_less_than_a_tenth(tenants: tuple[str, str], superuser: Any) -> None:
     job = define_and_sync(Target.E, lambda work: "done")
     fill(superuser, rows=DUE, types=(job.name,))
