@@ -66,6 +66,17 @@ def uses_kept_cursor():
         record("refused", error=type(error).__name__)
 
 
+def reconnects_with_a_cursor():
+    cursor = connection.cursor()
+    connection.close()
+    ask("SELECT 1")
+    for name, use in {"execute": cursor.execute, "copy": lambda sql: cursor.copy(sql).__enter__()}.items():
+        try:
+            use("COPY (SELECT 1) TO STDOUT" if name == "copy" else "SELECT 1")
+        except Exception as error:
+            record("stale", use=name, error=type(error).__name__)
+
+
 def nothing():
     pass
 
@@ -129,6 +140,12 @@ def test_a_cursor_that_outlives_its_job_cannot_reach_the_next_jobs_session(shop:
     run(shop, "keeps_cursor", "uses_kept_cursor")
 
     assert shop.records("refused") == [{"error": "OperationalError"}]
+
+
+def test_a_cursor_is_closed_with_its_connection_although_the_job_connects_again(shop: Host) -> None:
+    run(shop, "reconnects_with_a_cursor")
+
+    assert shop.records("stale") == [{"use": use, "error": "OperationalError"} for use in ("execute", "copy")]
 
 
 @pytest.mark.parametrize("then", ["custom_setting", "read_only", "fork", "open_cursor", "other_parameters"])

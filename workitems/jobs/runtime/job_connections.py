@@ -1,7 +1,7 @@
 """Django's connections in job code: each waits for the worker's budget, and borrows its session from the pool.
 
 Django has no hook before it connects or closes, and a subclass of its backend would be another sender of
-`connection_created`. So `_Managed` replaces four public attributes of each connection object. No other module does.
+`connection_created`. So `_Managed` replaces five public attributes of each connection object. No other module does.
 """
 
 import asyncio
@@ -15,6 +15,7 @@ from functools import cache
 from itertools import count
 from threading import Lock, Thread, current_thread
 from typing import Any
+from weakref import WeakSet
 
 import psycopg
 from django.db import Error, OperationalError, connections
@@ -60,17 +61,18 @@ class _Managed(Changes):
         self.session: Session | None = None
         self._offered: Session | None = None  # to the driver
         self._opened: list[Session] | None = None  # by the driver, during `open`
+        self._cursors: WeakSet[Any] = WeakSet()  # of the session
         self._connect, self._get_new, self._close = connection.connect, connection.get_new_connection, connection.close
         connection.connect, connection.get_new_connection, connection.close = self.connect, self.get_new, self.close
         if connection.vendor == "postgresql":  # beneath the backend, so that it sets a reused session up as a new one
-            self._driver = connection.Database
+            self._driver, self._create_cursor = connection.Database, connection.create_cursor
+            connection.create_cursor = self.create_cursor
             connection.Database = _Driver(self._driver, self._reuse_or_connect)
         connection.execute_wrappers.insert(0, self)  # `execute_wrapper` blocks remove the last one
 
-    def __call__(self, execute: Callable[..., Any], sql: object, parameters: Any, many: bool, context: Any) -> Any:
-        if self.connection.connection is None:  # the cursor has outlived it, and its session may serve another job
-            raise OperationalError("the connection is closed")
-        return super().__call__(execute, sql, parameters, many, context)
+    def create_cursor(self, name: str | None = None) -> Any:
+        self._cursors.add(cursor := self._create_cursor(name))
+        return cursor
 
     def connect(self) -> None:
         self._connect()
@@ -157,12 +159,14 @@ class _Managed(Changes):
                 session.forget_handlers()
                 connection.connection, session.used_at = None, time.monotonic()
                 pool.keep(session, max_age=connection.settings_dict["CONN_MAX_AGE"])
+        self._cursors.clear()
         self._close()
 
     def _clean(self, session: Session) -> bool:
         """Reset a session if that is possible, and return whether the next job may have it."""
         connection, settings = self.connection, self.connection.settings_dict
-        if connection.in_atomic_block or self.has_open_cursor or not session.is_as_before():
+        has_open_cursor = any(not cursor.closed for cursor in self._cursors)  # it would write into the next job
+        if connection.in_atomic_block or has_open_cursor or not session.is_as_before():
             return False
         is_ours = session.parameters is not None
         must_be_new = is_ours and settings["CONN_MAX_AGE"] == 0

@@ -4,7 +4,6 @@ import re
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any
-from weakref import WeakSet
 
 _CHANGES_SESSION = re.compile(
     r"(?:^|;)\s*(?:(?:set|reset)\s+(?!local\b|transaction\b|constraints\b)|listen\b|create\s+temp)"
@@ -26,12 +25,6 @@ class Changes:
     def __init__(self, *, reads_all: bool) -> None:
         self._reads_all = reads_all
         self.is_changed = self.defines_setting = False
-        self._server_cursors: WeakSet[Any] = WeakSet()
-
-    @property
-    def has_open_cursor(self) -> bool:
-        """Return whether a server-side cursor is open, as of `iterator()`. Whenever it is freed, it sends CLOSE."""
-        return any(not cursor.closed for cursor in self._server_cursors)
 
     def __call__(self, execute: Callable[..., Any], sql: object, parameters: Any, many: bool, context: Any) -> Any:
         """Run a statement, and note whether it looks as if it changes the session."""
@@ -39,8 +32,6 @@ class Changes:
             text = str(sql).lower()
             self.is_changed = self.is_changed or _finds(_CHANGES_SESSION, text)
             self.defines_setting = self.defines_setting or _finds(_DEFINES_SETTING, text)
-            if getattr(cursor := context["cursor"].cursor, "name", None):
-                self._server_cursors.add(cursor)
         return execute(sql, parameters, many, context)
 
     def clear(self) -> None:
