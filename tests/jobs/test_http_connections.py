@@ -115,30 +115,38 @@ def test_idle_connections_expire_while_another_is_in_use(server):
         )
 
 
-def test_a_limit_holds_and_a_failed_call_frees_its_place(server):
-    with http(base_url=server.url, timeout=httpx.Timeout(5, pool=0), limits=httpx.Limits(max_connections=1)) as client:
-        with pytest.raises(httpx.RemoteProtocolError):
-            client.get("/drop")
+def test_a_limit_of_connections_holds(server):
+    limits = httpx.Limits(max_connections=1)
+    with http(base_url=server.url, timeout=httpx.Timeout(5, pool=0), limits=limits) as client:
         with client.stream("GET", "/"), pytest.raises(httpx.PoolTimeout):
             client.get("/")
         assert client.get("/next").text == "/next"
 
 
-def test_an_async_client_keeps_its_limit_after_a_failed_and_a_cancelled_call(server):
+def test_a_client_goes_on_after_a_failed_and_a_cancelled_call(server):
     async def call():
-        timeout, limits = httpx.Timeout(5, pool=0), httpx.Limits(max_connections=1)
-        async with async_http(base_url=server.url, timeout=timeout, limits=limits) as client:
+        async with async_http(base_url=server.url) as client:
             with pytest.raises(httpx.RemoteProtocolError):
                 await client.get("/drop")
             with pytest.raises(TimeoutError):
                 async with asyncio.timeout(0):
                     await client.get("/")
-            async with client.stream("GET", "/"):
-                with pytest.raises(httpx.PoolTimeout):
-                    await client.get("/")
             return (await client.get("/next")).text
 
     assert asyncio.run(call()) == "/next"
+
+
+def test_connections_to_two_hosts_are_both_kept(server):
+    other_host = server.url.replace("127.0.0.1", "localhost")
+    with http(base_url=server.url) as client:
+        assert [client.get(url).text for url in [server.url, other_host] * 3] == ["/"] * 6
+    assert len(server.connections) == 2
+
+
+@pytest.mark.parametrize("client", [http, async_http])
+def test_a_bad_proxy_is_refused_before_any_call(client):
+    with pytest.raises(ValueError, match="proxy"):
+        client(base_url="http://127.0.0.1", proxy="127.0.0.1")
 
 
 def test_an_async_client_uses_its_connections_again_and_closes_them(server):

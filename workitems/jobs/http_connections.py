@@ -5,13 +5,11 @@ then close it during the call, which puts the outcome in doubt (encode/httpcore,
 pool at the same time: each borrows a whole transport, until its response is closed.
 """
 
-import asyncio
 import math
-import sys
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
@@ -21,14 +19,20 @@ import httpx
 DEFAULT_LIMITS = httpx.Limits(max_connections=None, max_keepalive_connections=100)
 
 
+def must_share(options: Mapping[str, Any]) -> bool:
+    """Return whether a client's options make its requests share connections, so that it needs httpx's own transport."""
+    return bool(options.get("http2")) or options.get("limits", DEFAULT_LIMITS).max_connections is not None
+
+
 class _Transports[T]:
-    """The transports that no request uses. Each keeps at most one connection open."""
+    """The transports that no request uses. Each keeps at most one connection to a host open."""
 
     def __init__(
         self, kind: Callable[..., T], limits: httpx.Limits, *, verify: Any = True, cert: Any = None, **options: Any
     ) -> None:
-        one = httpx.Limits(max_keepalive_connections=1, keepalive_expiry=limits.keepalive_expiry)
-        self._create = partial(kind, verify=httpx.create_ssl_context(verify=verify, cert=cert), limits=one, **options)
+        each = httpx.Limits(keepalive_expiry=limits.keepalive_expiry)
+        self._create = partial(kind, verify=httpx.create_ssl_context(verify=verify, cert=cert), limits=each, **options)
+        self._create()  # a bad option must raise now, and not after an effect has begun
         self._max_idle = math.inf if limits.max_keepalive_connections is None else limits.max_keepalive_connections
         self._idle_seconds = math.inf if limits.keepalive_expiry is None else limits.keepalive_expiry
         self._idle: deque[tuple[float, T]] = deque()  # by the time of expiry
@@ -63,12 +67,9 @@ class Transport(httpx.BaseTransport):
 
     def __init__(self, *, limits: httpx.Limits = DEFAULT_LIMITS, **options: Any) -> None:
         self._transports = _Transports(httpx.HTTPTransport, limits, **options)
-        self._permits = threading.Semaphore(limits.max_connections or sys.maxsize)
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
         """Send a request on a connection that no other request has."""
-        if not self._permits.acquire(timeout=_pool_timeout(request)):
-            raise httpx.PoolTimeout("all connections are in use", request=request)
         transport = self._transports.borrow()
         try:
             response = transport.handle_request(request)
@@ -85,9 +86,7 @@ class Transport(httpx.BaseTransport):
             transport.close()
 
     def _give_back(self, transport: httpx.HTTPTransport) -> None:
-        surplus = self._transports.give_back(transport)
-        self._permits.release()
-        for unused in surplus:
+        for unused in self._transports.give_back(transport):
             unused.close()
 
 
@@ -96,15 +95,9 @@ class AsyncTransport(httpx.AsyncBaseTransport):
 
     def __init__(self, *, limits: httpx.Limits = DEFAULT_LIMITS, **options: Any) -> None:
         self._transports = _Transports(httpx.AsyncHTTPTransport, limits, **options)
-        self._permits = asyncio.Semaphore(limits.max_connections or sys.maxsize)
 
     async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
         """Send a request on a connection that no other request has."""
-        try:
-            async with asyncio.timeout(_pool_timeout(request)):
-                await self._permits.acquire()
-        except TimeoutError:
-            raise httpx.PoolTimeout("all connections are in use", request=request) from None
         transport = self._transports.borrow()
         try:
             response = await transport.handle_async_request(request)
@@ -121,9 +114,7 @@ class AsyncTransport(httpx.AsyncBaseTransport):
             await transport.aclose()
 
     async def _give_back(self, transport: httpx.AsyncHTTPTransport) -> None:
-        surplus = self._transports.give_back(transport)
-        self._permits.release()
-        for unused in surplus:
+        for unused in self._transports.give_back(transport):
             await unused.aclose()
 
 
@@ -153,8 +144,3 @@ class _AsyncBody(httpx.AsyncByteStream):
             await self._stream.aclose()
         finally:
             await self._on_close()
-
-
-def _pool_timeout(request: httpx.Request) -> float | None:
-    seconds: float | None = request.extensions.get("timeout", {}).get("pool")
-    return seconds

@@ -7,7 +7,7 @@ from typing import Any
 import httpx
 
 from fencewatch.workitems.errors import BadHandler
-from fencewatch.workitems.jobs.http_connections import DEFAULT_LIMITS, AsyncTransport, Transport
+from fencewatch.workitems.jobs.http_connections import DEFAULT_LIMITS, AsyncTransport, Transport, must_share
 from fencewatch.workitems.jobs.http_request import Once
 
 __all__ = ["async_http", "async_once", "http", "once", "refuse_repeats"]
@@ -23,7 +23,7 @@ def http(*, base_url: str, timeout: float = 10.0, **options: Any) -> httpx.Clien
     Whatever they are, an attempt to resend a request raises InDoubt (`sent_again`). Connections are unlimited unless
     you pass `limits`, because a pool timeout would put the outcome in doubt.
     """
-    transport = httpx.HTTPTransport if options.get("http2") else Transport  # with HTTP/2, requests share a connection
+    transport = httpx.HTTPTransport if must_share(options) else Transport
     return httpx.Client(base_url=base_url, timeout=timeout, **_once_only(options, transport, _watch, timeout))
 
 
@@ -33,7 +33,7 @@ def async_http(*, base_url: str, timeout: float = 10.0, **options: Any) -> httpx
     async def watch(request: httpx.Request) -> None:
         request.extensions.setdefault("trace", async_once())
 
-    transport = httpx.AsyncHTTPTransport if options.get("http2") else AsyncTransport
+    transport = httpx.AsyncHTTPTransport if must_share(options) else AsyncTransport
     return httpx.AsyncClient(base_url=base_url, timeout=timeout, **_once_only(options, transport, watch, timeout))
 
 
