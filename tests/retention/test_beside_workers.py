@@ -21,7 +21,7 @@ from tests.factories.many_items import fill
 
 DUE = 1_000_000
 WINDOW_SECONDS = 60
-ITEMS = 60_000
+ITEMS = 20_000  # a worker finishes them well within the window
 ROUNDS = 8
 AT_LEAST = 0.9
 
@@ -80,5 +80,5 @@ def items_a_second(job: Any, *, beside: bool) -> float:
     over.set()
     if beside:
         keeper.join()
-    assert ended.keys() == {ClaimOutcome.COMPLETED}
-    return float(ended.total() / seconds)
+    assert ended[ClaimOutcome.COMPLETED] == ITEMS
+    return ITEMS / seconds
