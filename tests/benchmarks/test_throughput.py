@@ -22,7 +22,7 @@ ORDINARY = {"alone": False, "overdue": False, "fingerprint": None, "with_payload
 BATCH = 200
 ROWS = 10_000  # per table and round
 ROUNDS = 7
-AT_LEAST = 0.6  # well below the published figure, so that only a slower guard fails
+AT_LEAST = 0.7
 HOT_AT_LEAST = 0.95
 
 
@@ -97,7 +97,7 @@ def work_off_batch(cursor: Any, claim: str, complete: str) -> float:
 
 
 @pytest.mark.bench
-def test_claim_and_complete_have_at_least_sixty_percent_of_a_bare_tables_speed(
+def test_claim_and_complete_have_at_least_seventy_percent_of_a_bare_tables_speed(
     both: tuple[str, str], superuser: Any
 ) -> None:
     claim, complete = STATEMENTS["claim"], STATEMENTS["finish"]

@@ -80,5 +80,5 @@ def items_a_second(job: Any, *, beside: bool) -> float:
     over.set()
     if beside:
         keeper.join()
-    assert ended[ClaimOutcome.COMPLETED] == ITEMS
+    assert ended == {ClaimOutcome.COMPLETED: ITEMS}
     return ITEMS / seconds
