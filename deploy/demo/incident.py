@@ -20,8 +20,8 @@ JOB_TYPE = "payout.send"
 PREFIX = "generated-payout-"  # of the operation ids
 SLOW_WORKER = "payouts-2/4117/9c1e07d2"
 OTHER_WORKERS = ("payouts-1/3980/51b6a4f0", "payouts-3/4052/e8d3327b")
-ITEMS = 240
-UNKNOWN_EVERY = 16
+ITEMS = 320  # enough for a takeover rate above 5% at the busiest hour of the day, too
+UNKNOWN_EVERY = 22
 RECONCILES = 8  # as many as are scheduled for an item
 BEGINS, ENDS = timedelta(minutes=2), timedelta(minutes=58)  # the release and its rollback, within the hour
 TIMED_OUT = "ambiguous:ReadTimeout"

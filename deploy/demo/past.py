@@ -70,20 +70,25 @@ class Past:
         self._hold = (self._hour - timedelta(hours=11), self._hour - timedelta(hours=10, minutes=15))
         self.payouts = incident.payouts(self._hour, self._random)
 
+    def figures(self) -> Iterator[tuple[int, datetime, str, str, Totals]]:
+        """Yield the minutes and the start of each bucket, with a tenant's id, a job type and their figures."""
+        for (start, minutes), (tenant, size), job_type in itertools.product(
+            self._slices(), zip(TENANTS, TENANT_SIZES, strict=True), PER_MINUTE
+        ):
+            end = start + minutes * _MINUTE
+            totals = self._usual(job_type, start, end, size=size)
+            if job_type == incident.JOB_TYPE:
+                totals = self._with_incident(totals, tenant.tenant_id, start, end)
+            yield minutes, start, tenant.tenant_id, job_type, totals
+
     def add_rollups(self, superuser: psycopg.Connection[Any]) -> None:
         """Write the figures of every bucket, as the keeper would have."""
         digests = dict(superuser.execute("SELECT tenant_id, tenant_digest FROM fencewatch.tenant").fetchall())
         superuser.execute("CREATE TEMPORARY TABLE slice (LIKE fencewatch.rollup) ON COMMIT DROP")
         columns = f"minutes, bucket, tenant_digest, job_type, {_COLUMNS}"
         with superuser.cursor().copy(f"COPY slice ({columns}) FROM STDIN".encode()) as copy:
-            for (start, minutes), (tenant, size), job_type in itertools.product(
-                self._slices(), zip(TENANTS, TENANT_SIZES, strict=True), PER_MINUTE
-            ):
-                end = start + minutes * _MINUTE
-                totals = self._usual(job_type, start, end, size=size)
-                if job_type == incident.JOB_TYPE:
-                    totals = self._with_incident(totals, tenant.tenant_id, start, end)
-                copy.write_row((minutes, start, digests[tenant.tenant_id], job_type, *astuple(totals)))
+            for minutes, start, tenant_id, job_type, totals in self.figures():
+                copy.write_row((minutes, start, digests[tenant_id], job_type, *astuple(totals)))
         superuser.execute(_ROLLUP.encode())
         for period in (NEW_CAUSE, OLD_CAUSE):
             superuser.execute(_CAUSE, {"minutes": period.minutes, "buckets": period.starts(self._now)})

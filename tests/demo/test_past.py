@@ -67,3 +67,18 @@ def test_takeovers_rise_with_a_release_and_their_items_exist(superuser: Any, pay
     assert paid == Tally(effects=paid.identities, identities=paid.identities)
     assert states["succeeded"] < paid.effects < incident.ITEMS
     assert superuser.execute("SELECT count(*) FROM work_item w, job_type t, next_ask(w, t)").fetchone() == (0,)
+
+
+@pytest.mark.parametrize("hour", range(24))
+@pytest.mark.parametrize("day", [datetime.date(2026, 3, 3), datetime.date(2026, 3, 8)], ids=["weekday", "weekend"])
+def test_the_incident_lifts_the_takeover_rate_above_five_percent_whenever_the_demo_starts(day, hour):
+    now = datetime.datetime.combine(day, datetime.time(hour, 20), datetime.UTC)
+    claims, takeovers = Counter(), Counter()
+    for minutes, start, tenant_id, _, totals in past.Past(now).figures():
+        if minutes == DAY.minutes:
+            for whose in ("all", "first two") if tenant_id != TENANTS[2].tenant_id else ("all",):
+                claims[whose, start] += totals.claims
+                takeovers[whose, start] += totals.takeovers
+
+    high = {(whose, start.hour) for (whose, start), count in claims.items() if takeovers[whose, start] > 0.05 * count}
+    assert high == {(whose, (hour - past.HOURS_AGO) % 24) for whose in ("all", "first two")}
