@@ -1,6 +1,9 @@
 """On-call, an approver and an auditor finish their jobs on a new demo, with the mouse and with the keyboard alone."""
 
+import contextlib
 import datetime
+import json
+import os
 import re
 import shutil
 import signal
@@ -15,9 +18,10 @@ from playwright.sync_api import expect
 from python_calamine import CalamineWorkbook
 
 from fencewatch.demo import incident, servers
+from fencewatch.demo.descendants import descendants
 from fencewatch.demo.past import FAULTY_RELEASE
-from tests.demo.running import command, start
-from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
+from tests.demo.running import start
+from tests.fixtures.processes import WAIT_SECONDS, wait_until
 from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
 pytestmark = [pytest.mark.programs, pytest.mark.browser]
@@ -103,12 +107,18 @@ def user(request, demo, new_page):
     return User(new_page(), demo, has_mouse=request.param == "mouse")
 
 
-def fencewatch(demo, *words):
-    """Do a task of the keeper now, instead of waiting for it. It may fail if the keeper does the same."""
-    environment = command(folder=demo.folder, port=demo.port)[1] | demo.exports
-    environment["FENCEWATCH_AUDIT_PUBLISH"] = str(demo.folder / "published")
-    environment["FENCEWATCH_AUDIT_KEY_FILE"] = str(demo.folder / "audit.key")
-    subprocess.run([sys.executable, "-m", "fencewatch", *words], cwd=ROOT, env=environment, check=False)
+@pytest.fixture
+def without_faults(demo):
+    """Suspend the demo's fault injection. A seal waits for every older transaction, also a paused worker's."""
+    injector = json.loads((demo.folder / "pids.json").read_text())["faults"]
+    os.kill(injector, signal.SIGSTOP)
+    try:
+        for pid in set(descendants(demo.process.pid)) - {injector}:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGCONT)
+        yield
+    finally:
+        os.kill(injector, signal.SIGCONT)
 
 
 def ask(demo, sql, *values):
@@ -196,6 +206,7 @@ def test_an_approver_reads_on_the_page_of_a_group_what_is_wrong(user):
     user.can_read_the_page()
 
 
+@pytest.mark.usefixtures("without_faults")
 def test_an_auditor_signs_off_last_month_and_verifies_its_bundle_offline(user, demo, tmp_path):
     name = "udo" if user.has_mouse else "ute"  # of all tenants, and of three
     ((month,),) = ask(demo, "SELECT date_trunc('month', clock_timestamp() AT TIME ZONE 'UTC') - interval '1 month'")
