@@ -11,7 +11,10 @@ from django.db import connections
 
 from fencewatch import Api, SideEffect, Target, did_not_happen, drill, job, job_type
 from fencewatch.workitems.jobs import Work, happened
+from fencewatch.workitems.jobs import work as work_module
 from fencewatch.workitems.jobs.targets.sent_once import http
+
+work_module.WHOLE_LEASE = 0  # as on a fast machine, where every job starts right after its claim
 
 URL = os.environ.get("PROVIDER_URL", "http://127.0.0.1:9")
 SCHEMA = {1: {"type": "object"}}

@@ -84,9 +84,15 @@ def test_a_good_handler_passes_and_only_its_result_stays(
         call_command("drill", record=file, reason="release 4.2")
 
 
+@pytest.mark.programs
+def test_a_plain_job_that_starts_at_once_still_makes_its_late_write(start):
+    code, said = ended(start("drill.text"))
+    assert (code, failed(said), said.count("\npassed ")) == (0, set(), 5), said
+
+
 @pytest.mark.long
 @pytest.mark.programs
-@pytest.mark.parametrize("name", ["drill.text", "drill.refund", "drill.pay_later", "drill.pay_with_library"])
+@pytest.mark.parametrize("name", ["drill.refund", "drill.pay_later", "drill.pay_with_library"])
 def test_good_handlers_of_other_targets_pass(start: Callable[..., Any], name: str) -> None:
     code, said = ended(start(name))
     assert (code, failed(said)) == (0, set()), said

@@ -4,6 +4,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import wraps
 from typing import Any
 
 from fencewatch.workitems import protocol
@@ -105,7 +106,7 @@ def _work(
 
 
 def _handler(job: JobType, reached: Callable[[Point], None], *, until: Point | None) -> Any:
-    """Wrap a handler of target type A or E so that it calls `reached` wherever a drill may pause or kill the worker."""
+    """Wrap a handler so that `reached` is called wherever a drill may pause or kill the worker."""
     handler: Any = job.handler
 
     def in_transaction(work: Any) -> Any:
@@ -124,11 +125,17 @@ def _handler(job: JobType, reached: Callable[[Point], None], *, until: Point | N
         reached(Point.ACTING)
         return await handler(work)
 
+    # A decorated handler writes its own `begin`. If its start did that, a worker that is paused there would see at
+    # `begin` that its lease is over, and make no late write.
+    @wraps(handler)
+    def decorated(work: Any) -> Any:
+        return handler(work)
+
     if job.target == Target.A:
         return in_transaction
     if job.target == Target.E:
         return harmless_async if job.is_async else harmless
-    return handler
+    return handler if job.is_async or job.target != Target.D else decorated
 
 
 @dataclass(frozen=True)
