@@ -91,9 +91,9 @@ class Shop:
 @contextmanager
 def running_server() -> Iterator[servers.Postgres]:
     folder = FOLDER / f"adoption-{secrets.token_hex(4)}"
-    started = servers.start_postgres(
-        folder=folder, settings={"fsync": "off", "shared_preload_libraries": "pg_stat_statements"}
-    )
+    # Autovacuum would change the statistics in pg_class, which `Shop.everything` compares.
+    settings = {"fsync": "off", "autovacuum": "off", "shared_preload_libraries": "pg_stat_statements"}
+    started = servers.start_postgres(folder=folder, settings=settings)
     try:
         yield started
     finally:
