@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from django.db import connections
 
+from fencewatch import Limit
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import InputRefused, OwnershipLost, Terminal
 from fencewatch.workitems.jobs import Answer, AsyncWork, JobType, Target, Work, happened
@@ -18,6 +19,7 @@ from fencewatch.workitems.jobs.runtime.own_statements import OwnStatements
 from fencewatch.workitems.jobs.stores import store
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.worker.batch_writer import BatchWriter
+from fencewatch.workitems.worker.claim_cursor import ClaimCursor
 from fencewatch.workitems.worker.engine import Engine
 from fencewatch.workitems.worker.needs import need_of
 from fencewatch.workitems.worker.presence import Presence
@@ -339,6 +341,40 @@ def test_a_worker_that_listens_does_not_poll_again_when_a_job_ends(tenants, slee
         enqueue(tenants[0], f"op-{number}", job=job)
         wait_until(lambda: row(tenants[0], f"op-{number}")["state"] == "succeeded", what="it ran")  # noqa: B023
     assert 0 < len(polls) <= MANY + 1  # the one after it began to listen may be among them
+
+
+@pytest.fixture
+def polls_as_idle(monkeypatch):
+    """`is_idle` of each poll. An idle worker may search the whole queue each time, which an old snapshot makes costly."""
+    found, poll = [], ClaimCursor.poll
+
+    def recorded(cursor, names, *, is_idle, **options):
+        found.append(is_idle)
+        return poll(cursor, names, is_idle=is_idle, **options)
+
+    monkeypatch.setattr(ClaimCursor, "poll", recorded)
+    return found
+
+
+def test_a_worker_that_waits_briefly_between_jobs_is_not_idle(tenants, sleeping, polls_as_idle, monkeypatch):
+    monkeypatch.setattr("fencewatch.workitems.worker.engine.IDLE_SECONDS", 60)
+    sleeping(job := define_and_sync(Target.C))
+    for number in range(MANY):
+        enqueue(tenants[0], f"op-{number}", job=job)
+        wait_until(lambda: row(tenants[0], f"op-{number}")["state"] == "succeeded", what="it ran")  # noqa: B023
+    assert set(polls_as_idle) == {False}
+
+
+def test_a_worker_whose_items_wait_for_a_limit_is_not_idle(tenants, sleeping, polls_as_idle):
+    job = define_and_sync(Target.E, limits=[Limit(running=1)], lease=3_600)
+    fill(tenants[0], job, 2)
+    (elsewhere,) = protocol.claim(job_type=job.name, worker="host/2/b")
+    sleeping(job)
+    wait_until(lambda: len(polls_as_idle) >= 5, what="it has polled for a while")
+    assert set(polls_as_idle) == {False}
+    protocol.complete(elsewhere, outcome_code="done")
+    wait_until(lambda: polls_as_idle[-1], what="it is idle")
+    assert row(tenants[0], "op-1")["attempts"] == 1
 
 
 def test_an_enqueue_wakes_the_living_worker_among_many_that_died_asleep(tenants, superuser):

@@ -81,7 +81,7 @@ class Engine:
         )
         self._claims = self._dispatcher.claims
         self._watched_at = self._polled_at = self._poll_due_at = 0.0
-        self._pause, self._idle = POLL_SECONDS[0], 0.0  # seconds: the next pause, and the sum of the last ones
+        self._pause, self._idle = POLL_SECONDS[0], 0.0  # seconds: the next pause, and the time waited since a claim
 
     def run(self, *, seconds: float, stop: Callable[[], bool], until_idle: bool) -> Counter[ClaimOutcome]:
         """Work until `seconds` have passed, `stop` returns true or, with `until_idle`, nothing is due.
@@ -116,8 +116,9 @@ class Engine:
                     elif not self._listens and self._should_listen():
                         self._report()
                     else:
-                        self._wait(min(self._pause, ends_at - time.monotonic()))
-                        self._idle += self._pause
+                        began = time.monotonic()
+                        self._wait(min(self._pause, ends_at - began))
+                        self._idle += time.monotonic() - began
                         if self._idle >= IDLE_SECONDS:
                             self._pause = min(2 * self._pause, POLL_SECONDS[1])
                 except (DatabaseError, InterfaceError, psycopg.Error) as error:
@@ -179,9 +180,14 @@ class Engine:
         self._polled_at, self._poll_due_at = now, now + BUSY_POLL_SECONDS
         while self._claims.returned:
             self._source.rewind(self._claims.returned.popleft())
-        is_idle = (until_idle and not self._claims.held) or (self._idle >= IDLE_SECONDS and not self._waiting())
-        self._source.poll(is_idle=is_idle)
+        self._source.poll(is_idle=(until_idle and not self._claims.held) or self._is_idle())
         return bool(self._waiting())
+
+    def _is_idle(self) -> bool:
+        """Return whether nothing was claimed for a while, and no known item waits, not even for a limit."""
+        if self._idle < IDLE_SECONDS or self._waiting():
+            return False
+        return all(backlog.seconds_to_wait() is None for backlog in self._source.limited.values())
 
     @property
     def _listens(self) -> bool:
