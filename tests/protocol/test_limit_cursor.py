@@ -95,6 +95,46 @@ def test_finished_rows_are_not_read_under_an_old_snapshot(tenants, superuser, ru
         assert 0 < entries_read(superuser) - before < FINISHED / 5
 
 
+def test_rows_that_have_just_finished_are_not_read(tenants, superuser):
+    job = limited(Limit(running=2, by="account"), lease=3_600)
+    add(job, tenants[0], "long", account="a")
+    assert len(claim()) == 1
+    fix_cursor(superuser)
+    with guard_off(superuser):
+        for state in ("queued", "claimed"):
+            superuser.execute(COPIES, {"state": state, "number": FINISHED})
+    with psycopg.connect(superuser.info.dsn, password=superuser.info.password) as report:
+        report.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        report.execute("SELECT 1")
+        with guard_off(superuser):
+            superuser.execute("UPDATE work_item SET claimed_at = now(), available_at = now()")
+            superuser.execute("UPDATE work_item SET state = 'succeeded', lease_owner = NULL, lease_expires_at = NULL")
+        add(job, tenants[0], "new", 3, account="a")
+        partitions = protocol.due({NAME: None})[NAME].partitions
+        limits.keys_of(NAME, "worker").assign(partitions, None)
+        assert len(claim(1, alone=False, shares=dict.fromkeys(partitions, 1), limited=True)) == 1
+        superuser.execute("SELECT pg_stat_force_next_flush()")
+        before = entries_read(superuser)
+        room = limits.room(NAME, partitions, wanted=5, using="worker")
+        claims = claim(5, shares=dict.fromkeys(partitions, 5), limited=True)
+        assert (min(room.places, *room.items), [one.operation_id for one in claims]) == (1, ["new/1"])
+        assert 0 < entries_read(superuser) - before < FINISHED / 5
+
+
+def test_each_claim_moves_the_cursor_to_the_oldest_running_item(tenants, superuser):
+    add(limited(Limit(running=2), lease=3_600), tenants[0], "a", 20)
+    fix_cursor(superuser)
+    (running,) = claim(1)
+    for _ in range(19):
+        (latest,) = claim()
+        assert claim() == []
+        assert superuser.execute("SELECT least(claimed_from, older_claims[1]) FROM limit_cursor").fetchall() == [
+            (running.claimed_at,)
+        ]
+        protocol.complete(running, outcome_code="done")
+        running = latest
+
+
 @pytest.mark.parametrize("old", [1, 200, 201, 300])
 def test_old_claims_count_and_are_taken_over(tenants, superuser, old):
     job = limited(Limit(running=old + 2), lease=3_600)

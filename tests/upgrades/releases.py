@@ -22,6 +22,7 @@ SCHEMAS = {
     12: "96f07bc2",
     13: "bdec5c34",
     14: "d8068a29",
+    15: "2915dc75",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

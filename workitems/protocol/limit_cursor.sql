@@ -2,9 +2,9 @@
 -- that was claimed or queued since then. The cursor says where the live entries are, so that searches skip the others.
 --
 -- It moves only under the lock of `admit`. Each earlier claim has then committed, and each later one gets a later
--- claimed_at, so the cursor misses no claim that obeyed the limits. It can miss a claim that committed slowly without
--- that lock, as when a limit is being added, and a queued item whose producer committed late. So it expires, and the
--- next one comes from a search of everything.
+-- claimed_at, so the cursor misses no claim that obeyed the limits. It can miss a claim that was made without that
+-- lock, as when a limit is being added, and a queued item whose producer committed late. So it expires, and the next
+-- one comes from a search of everything.
 
 -- Return the cursor of the job types `names`, which share these limits. Without a valid one, return one that skips
 -- nothing, and whose valid_until is null.
@@ -45,8 +45,8 @@ BEGIN
                          OFFSET 0) w;   -- or the planner may read the whole index, and compare the times afterwards
 END $$;
 
--- Replace the cursor, ten times a second, or at once if the `heads` that a worker has found in the queue lie before it.
--- The caller has the lock of `admit`, and has not claimed yet.
+-- Move the cursor to the first live entries, or back to the `heads` that a worker has found in the queue. The caller
+-- has the lock of `admit`, and has not claimed yet. Each claim moves it, so a search costs the same at any job rate.
 --
 -- Old claims are listed one by one, so that a long job does not hold the cursor back. A cursor that comes from a search
 -- of everything lasts 5,000 times as long as that search took, from a second to a minute. Its successors end with it.
@@ -54,25 +54,22 @@ CREATE OR REPLACE FUNCTION fencewatch.move_cursor(limits jsonb, names text[], he
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     most_listed CONSTANT int := 200;
-    step CONSTANT interval := '0.1 seconds';   -- also the time in which a claim without the lock usually commits
-    late_commit CONSTANT interval := '2 seconds';   -- most producers commit within this time
+    old_after CONSTANT interval := '0.1 seconds';
     clock CONSTANT timestamptz := clock_timestamp();
     former CONSTANT fencewatch.limit_cursor := fencewatch.cursor_of(limits, names);
     due_from CONSTANT timestamptz := least(former.due_from, (SELECT min(h.at) FROM unnest(heads) AS h (at)));
     c fencewatch.limit_cursor := former;
 BEGIN
-    IF former.valid_until IS NOT NULL AND former.made_at > clock - step AND due_from = former.due_from THEN
-        RETURN;
-    END IF;
-    c.older_claims := ARRAY(SELECT DISTINCT w.claimed_at FROM fencewatch.claimed_items(former, names) w
-                             WHERE w.claimed_at < clock - step
-                             ORDER BY 1
-                             LIMIT most_listed + 1);
-    c.claimed_from := coalesce(c.older_claims[most_listed + 1], clock - step);
-    c.older_claims := c.older_claims[:most_listed];
+    SELECT coalesce(array_agg(w.at ORDER BY w.at) FILTER (WHERE w.is_listed), '{}'),
+           least(min(w.at) FILTER (WHERE NOT w.is_listed), clock)
+      INTO c.older_claims, c.claimed_from
+      FROM (SELECT i.claimed_at,
+                   i.claimed_at < clock - old_after AND row_number() OVER (ORDER BY i.claimed_at) <= most_listed
+              FROM fencewatch.claimed_items(former, names) i
+             GROUP BY i.claimed_at) w (at, is_listed);
     c.due_from := '-infinity';
     IF limits ? 'argument' THEN   -- other claims begin at the heads of their partitions, which the worker knows
-        SELECT least(min(first.available_at), clock - late_commit) INTO c.due_from
+        SELECT least(min(first.available_at), clock) INTO c.due_from
           FROM unnest(names) AS n (name)
          CROSS JOIN LATERAL (SELECT q.available_at FROM fencewatch.work_item q
                               WHERE q.state = 'queued' AND q.job_type = n.name AND q.available_at >= due_from

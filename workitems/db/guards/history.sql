@@ -94,29 +94,30 @@ BEGIN
     IF NOT FOUND THEN
         RETURN NULL;   -- heartbeats
     END IF;
-    IF EXISTS (SELECT FROM changed n WHERE n.state IN ('succeeded', 'failed_terminal')) THEN
-        -- If the job type publishes its outcomes (messages/outbox.sql), the message is written in this transaction.
-        -- This cheap condition comes first, because most job types publish nothing.
-        IF EXISTS (SELECT FROM fencewatch.job_type t
-                    WHERE t.publish_outcomes AND t.name = ANY (ARRAY(SELECT n.job_type FROM changed n))) THEN
-            INSERT INTO fencewatch.outbox (tenant_id, operation_id, op_digest, tenant_digest, job_type, state,
-                                           outcome_code, fence)
-            SELECT n.tenant_id, n.operation_id, n.op_digest, n.tenant_digest, n.job_type, n.state, n.outcome_code,
-                   n.fence
-              FROM changed n
-              JOIN former o ON o.item_id = n.item_id
-              JOIN fencewatch.job_type t ON t.name = n.job_type AND t.publish_outcomes
-             WHERE n.state IN ('succeeded', 'failed_terminal')
-               AND (n.state <> o.state OR n.outcome_code IS DISTINCT FROM o.outcome_code);
-        END IF;
-        -- Only a later claim or a replacement can add a second effect.
-        PERFORM fencewatch.note_double_effects(n.op_digest)
-           FROM changed n
-          WHERE n.state = 'succeeded'
-            AND (n.attempts > 1 AND (n.effect_fence IS NOT NULL OR n.foreign_claimed)
-                 OR n.cleared_for_attempt IS NOT NULL   -- the first claim may be lost
-                 OR n.payload_ref LIKE 'replacement/%');
+    IF NOT EXISTS (SELECT FROM changed n WHERE n.state <> 'claimed') THEN
+        RETURN NULL;   -- claims and stamps
     END IF;
+    -- If the job type publishes its outcomes (messages/outbox.sql), the message is written in this transaction.
+    -- This cheap condition comes first, because most job types publish nothing.
+    IF EXISTS (SELECT FROM fencewatch.job_type t
+                WHERE t.publish_outcomes AND t.name = ANY (ARRAY(SELECT n.job_type FROM changed n))) THEN
+        INSERT INTO fencewatch.outbox (tenant_id, operation_id, op_digest, tenant_digest, job_type, state,
+                                       outcome_code, fence)
+        SELECT n.tenant_id, n.operation_id, n.op_digest, n.tenant_digest, n.job_type, n.state, n.outcome_code,
+               n.fence
+          FROM changed n
+          JOIN former o ON o.item_id = n.item_id
+          JOIN fencewatch.job_type t ON t.name = n.job_type AND t.publish_outcomes
+         WHERE n.state IN ('succeeded', 'failed_terminal')
+           AND (n.state <> o.state OR n.outcome_code IS DISTINCT FROM o.outcome_code);
+    END IF;
+    -- Only a later claim or a replacement can add a second effect.
+    PERFORM fencewatch.note_double_effects(n.op_digest)
+       FROM changed n
+      WHERE n.state = 'succeeded'
+        AND (n.attempts > 1 AND (n.effect_fence IS NOT NULL OR n.foreign_claimed)
+             OR n.cleared_for_attempt IS NOT NULL   -- the first claim may be lost
+             OR n.payload_ref LIKE 'replacement/%');
     -- The guard demands this setting for each change by a person, so no such change is without its entry.
     IF action IS NOT NULL THEN
         PERFORM fencewatch.enter(action ->> 'verb', 'applied', NULL, n.tenant_digest, n.op_digest, o.state, n.state,
@@ -133,8 +134,8 @@ BEGIN
        FROM changed n
        JOIN former o ON o.item_id = n.item_id
       WHERE n.state <> o.state AND n.state <> 'claimed'
-        -- The many successes of job types without a provider are left out.
-        AND (coalesce(n.effect_fence, n.proceed_fence) IS NOT NULL OR n.state <> 'succeeded' OR o.state = 'unknown')
+        -- The many successes that workers record for job types without a provider are left out, before the join.
+        AND (coalesce(n.effect_fence, n.proceed_fence) IS NOT NULL OR n.state <> 'succeeded' OR action IS NOT NULL)
      HAVING count(*) > 0;
     RETURN NULL;
 END $$;
