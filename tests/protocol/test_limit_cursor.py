@@ -135,6 +135,16 @@ def test_each_claim_moves_the_cursor_to_the_oldest_running_item(tenants, superus
         running = latest
 
 
+def test_a_long_list_of_old_claims_is_not_copied_for_each_claim(tenants, superuser):
+    add(limited(Limit(running=2), lease=3_600), tenants[0], "a", 3)
+    fix_cursor(superuser)
+    before = superuser.execute(  # a list for which it rests half a minute, so that no pause of the test matters
+        "UPDATE limit_cursor SET older_claims = ARRAY(SELECT to_timestamp(generate_series(1, 60000))) RETURNING number"
+    ).fetchall()
+    assert (len(claim(alone=False, limited=True)), claim(alone=False, limited=True)) == (2, [])
+    assert superuser.execute("SELECT number FROM limit_cursor").fetchall() == before
+
+
 @pytest.mark.parametrize("old", [1, 200, 201, 300])
 def test_old_claims_count_and_are_taken_over(tenants, superuser, old):
     job = limited(Limit(running=old + 2), lease=3_600)

@@ -46,20 +46,26 @@ BEGIN
 END $$;
 
 -- Move the cursor to the first live entries, or back to the `heads` that a worker has found in the queue. The caller
--- has the lock of `admit`, and has not claimed yet. Each claim moves it, so a search costs the same at any job rate.
+-- has the lock of `admit`, and has not claimed yet. It moves with each claim, so quick jobs do not outrun it.
 --
--- Old claims are listed one by one, so that a long job does not hold the cursor back. A cursor that comes from a search
--- of everything lasts 5,000 times as long as that search took, from a second to a minute. Its successors end with it.
+-- Old claims are listed one by one, so that a long job does not hold the cursor back. The longer that list, the longer
+-- the cursor rests, since an old snapshot keeps each copy of it. A cursor that comes from a search of everything lasts
+-- 5,000 times as long as that search took, from a second to a minute. Its successors end with it.
 CREATE OR REPLACE FUNCTION fencewatch.move_cursor(limits jsonb, names text[], heads timestamptz[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     most_listed CONSTANT int := 200;
     old_after CONSTANT interval := '0.1 seconds';
+    rest_per_listed CONSTANT interval := '0.5 milliseconds';
     clock CONSTANT timestamptz := clock_timestamp();
     former CONSTANT fencewatch.limit_cursor := fencewatch.cursor_of(limits, names);
     due_from CONSTANT timestamptz := least(former.due_from, (SELECT min(h.at) FROM unnest(heads) AS h (at)));
     c fencewatch.limit_cursor := former;
 BEGIN
+    IF clock < former.made_at + cardinality(former.older_claims) * rest_per_listed
+       AND former.valid_until IS NOT NULL AND due_from = former.due_from THEN
+        RETURN;
+    END IF;
     SELECT coalesce(array_agg(w.at ORDER BY w.at) FILTER (WHERE w.is_listed), '{}'),
            least(min(w.at) FILTER (WHERE NOT w.is_listed), clock)
       INTO c.older_claims, c.claimed_from
