@@ -4,7 +4,6 @@ A periodic task normally sends the notifications. If no periodic task arrives, t
 """
 
 import logging
-import os
 import subprocess
 import sys
 import threading
@@ -21,6 +20,7 @@ from django.db import DatabaseError, InterfaceError, connections
 
 from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.worker.fork_lock import ForkLock
 from fencewatch.workitems.worker.presence import REPORT_SECONDS, fingerprints_as_json, report_end, report_release
 from fencewatch.workitems.worker.runner import worker_name
 
@@ -29,7 +29,6 @@ log = logging.getLogger(__name__)
 RATED_REPORTS = 7  # throughput is averaged over this many reports: half a minute
 # The longest normal gap between two of beat's wake-ups. By default, beat sends one every two seconds.
 SILENT_SECONDS = max(20.0, 3.0 * min(settings.RELAY_EVERY_SECONDS, settings.SWEEP_EVERY_SECONDS))
-FORK_WAITS_SECONDS = 20.0
 # Only beat sends these tasks.
 OF_BEAT = frozenset(f"fencewatch.{name}" for name in ("sweep", "seal", "publish", "notify", "relay"))
 
@@ -60,14 +59,13 @@ class CeleryWorkerReporter(threading.Thread):
         self._woken = time.monotonic()
         self._sender: subprocess.Popen[bytes] | None = None
         self._sent_at = 0.0
-        self._busy = threading.Lock()
+        self._busy = ForkLock()
 
     def start(self) -> None:
         """Start the reporting thread."""
         signals.task_received.connect(self._on_task_received)
         signals.worker_shutdown.connect(self.leave)
-        # A fork waits for any report in progress, so that the child does not inherit a held lock.
-        os.register_at_fork(before=self._pause, after_in_parent=self._resume, after_in_child=self._reset_in_child)
+        self._busy.delay_forks()
         super().start()
 
     def _on_task_received(self, request: Any, **ignored: Any) -> None:
@@ -132,14 +130,3 @@ class CeleryWorkerReporter(threading.Thread):
             return
         self._sent_at = time.monotonic()
         self._sender = subprocess.Popen([sys.executable, "-m", "django", "notices", "send"], cwd=settings.ROOT)
-
-    def _pause(self) -> None:
-        # With a timeout, because a report may hang. A hanging report holds no lock that a child needs.
-        self._is_paused = self._busy.acquire(timeout=FORK_WAITS_SECONDS)
-
-    def _resume(self) -> None:
-        if self._is_paused:
-            self._busy.release()
-
-    def _reset_in_child(self) -> None:
-        self._busy = threading.Lock()  # the child does not have the thread that may hold the old lock

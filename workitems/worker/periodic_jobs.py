@@ -2,13 +2,12 @@
 
 import json
 import logging
-import os
 import random
 import time
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta
 from itertools import batched
-from threading import Event, Lock, Thread
+from threading import Event, Thread
 
 from django.db import connections
 
@@ -21,13 +20,13 @@ from fencewatch.workitems.jobs.producer import Call, ask, submit
 from fencewatch.workitems.jobs.schedule import key_of
 from fencewatch.workitems.jobs.schedule_history import ScheduleHistory, Skip, SkipReason
 from fencewatch.workitems.states import Target
+from fencewatch.workitems.worker.fork_lock import ForkLock
 
 log = logging.getLogger(__name__)
 
 POLL_SECONDS = 10.0  # at most, so that the end of a hold and a tenant's arrival are noticed
 RETRY_SECONDS = 1.0
 LOG_SECONDS = 60.0
-FORK_WAITS_SECONDS = 20.0
 TENANTS_AT_ONCE = 50
 _NEVER = datetime.min.replace(tzinfo=UTC)  # before every scheduled time
 _POLL = """
@@ -178,8 +177,7 @@ class Timer(Thread):
         self._using = using
         self._logged_at: dict[PeriodicJob, float] = {}
         self._stopped = Event()
-        self._busy = Lock()
-        self._is_paused = False
+        self._busy = ForkLock()
 
     @property
     def is_needed(self) -> bool:
@@ -191,7 +189,7 @@ class Timer(Thread):
         if not self.is_needed:
             return
         if in_forking_process:
-            os.register_at_fork(before=self._pause, after_in_parent=self._resume)
+            self._busy.delay_forks()
         super().start()
 
     def stop(self) -> None:
@@ -217,10 +215,3 @@ class Timer(Thread):
                 log.error("%s could not be enqueued; this worker tries again", periodic.job.name, exc_info=error)
             connections.close_all()
             return RETRY_SECONDS
-
-    def _pause(self) -> None:
-        self._is_paused = self._busy.acquire(timeout=FORK_WAITS_SECONDS)
-
-    def _resume(self) -> None:
-        if self._is_paused:
-            self._busy.release()

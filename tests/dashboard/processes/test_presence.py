@@ -10,8 +10,9 @@ import django
 django.setup()
 from celery import Celery
 from fencewatch.dashboard.processes import presence
+from fencewatch.workitems.worker import fork_lock
 
-presence.FORK_WAITS_SECONDS = 0.1
+fork_lock.FORK_WAITS_SECONDS = 0.1
 hangs = threading.Event()
 
 class Hanging(presence.CeleryWorkerReporter):
@@ -24,7 +25,7 @@ thread.start()
 assert hangs.wait(30)
 child = os.fork()
 if not child:
-    os._exit(thread._busy.locked())
+    os._exit(not thread._busy.acquire(timeout=0))
 os._exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 """
 
