@@ -64,6 +64,7 @@ class FaultDriver:
         self._database_url = database_url
         self._demo_pid = demo_pid
         self._pids = pids
+        self._client = httpx.Client(timeout=2, trust_env=False)
         self._stopping = threading.Event()
         self._lock = threading.Lock()
         self._paused: set[int] = set()
@@ -82,7 +83,7 @@ class FaultDriver:
             self.slow_posting: Interval(first=12, every=50),
             self.kill_old_worker: Interval(first=34, every=110),
         }
-        # These faults are skipped while an operator's batch runs, so that payments work again after an outage.
+        # These faults are skipped during `make outage` and while an operator's batch runs, so that neither is held up.
         self._of_payments = (
             self.freeze_payouts,
             self.kill_after_payment,
@@ -112,8 +113,11 @@ class FaultDriver:
                 contextlib.suppress(psycopg.Error, httpx.HTTPError, OSError),
                 psycopg.connect(self._database_url, autocommit=True) as connection,
             ):
-                if fault not in self._of_payments or connection.execute(BATCH_RUNS).fetchone() is None:
+                if fault not in self._of_payments or not self._are_payments_spared(connection):
                     fault(connection)
+
+    def _are_payments_spared(self, connection: psycopg.Connection[Any]) -> bool:
+        return "down" in self._control("payments")["planned"] or connection.execute(BATCH_RUNS).fetchone() is not None
 
     # -- pauses -------------------------------------------------------------------------------------------------------
     def pause_posting(self, connection: psycopg.Connection[Any]) -> None:
@@ -176,7 +180,7 @@ class FaultDriver:
         self._plan(server=server, kind="stall", seconds=3)
         until = time.monotonic() + SEARCH_SECONDS
         while time.monotonic() < until and not self._stopping.wait(0.05):
-            held = httpx.get(f"{url_of(server)}/control", timeout=2).json()["held"]
+            held = self._control(server)["held"]
             for request in held:
                 if request["kind"] != "stall":
                     continue
@@ -223,7 +227,10 @@ class FaultDriver:
 
     def _plan(self, *, server: str, kind: str, seconds: float) -> None:
         wanted = {"kind": kind, "times": 1, "seconds": seconds}
-        httpx.post(f"{url_of(server)}/control", json=wanted, timeout=2).raise_for_status()
+        self._client.post(f"{url_of(server)}/control", json=wanted).raise_for_status()
+
+    def _control(self, server: str) -> Any:
+        return self._client.get(f"{url_of(server)}/control").json()
 
     def _has_enough_unknown(self, connection: psycopg.Connection[Any]) -> bool:
         row = connection.execute("SELECT count(*) FROM fencewatch.work_item WHERE state = 'unknown'").fetchone()

@@ -2,8 +2,10 @@
 
 import time
 from datetime import timedelta
+from functools import cache
 from typing import Any
 
+import httpx
 from django.db import connections
 
 from fencewatch.demo import end_with_parent  # noqa: F401  # connects its signal
@@ -53,6 +55,7 @@ def refund(work: Work) -> str:
     return "refunded"
 
 
+@cache
 def ledger_client() -> Any:
     """Return a ledger client whose timeout exceeds the lease, so the demo can show a late write being refused."""
     return dynamodb(region=REGION, endpoint=url_of("ledger"), access_key=ANY_KEY, secret_key=ANY_KEY, read_timeout=25.0)
@@ -105,12 +108,18 @@ def post(work: Work) -> str:
     return "posted"
 
 
+@cache
+def gateway_client() -> httpx.Client:
+    """Return this process's client of the SMS gateway."""
+    return http(base_url=url_of("gateway"), timeout=20.0)
+
+
 def send_text(work: Work) -> str:
     """Sleep briefly to simulate work, then send one text message through the demo's fake SMS gateway."""
     time.sleep(work.payload["pace"] / 1000)
     text = {"tenant": work.tenant_id, "operation": work.operation_id, "to": work.payload["number"]}
-    with http(base_url=url_of("gateway"), timeout=20.0) as client:
-        single_attempt(work, lambda: client.post("/texts", json=text).raise_for_status())
+    client = gateway_client()
+    single_attempt(work, lambda: client.post("/texts", json=text).raise_for_status())
     return "accepted"
 
 

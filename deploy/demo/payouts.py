@@ -2,6 +2,7 @@
 
 import time
 from datetime import date, timedelta
+from functools import cache
 
 import httpx
 
@@ -18,14 +19,15 @@ from fencewatch.workitems.states import SideEffect, Target, Verdict
 API_SECONDS = 2.5  # the client's timeout, short enough that a call and a lookup fit into one lease
 
 
+@cache
 def payments_client() -> httpx.Client:
+    """Return this process's client. Each new one would load all trusted certificates, which takes longer than a call."""
     return http(base_url=url_of("payments"), timeout=API_SECONDS)
 
 
 def find_payment(work: Work) -> Answer:
     """Look up a payout at the payment API by its idempotency key."""
-    with payments_client() as client:
-        found = look_up(client=client, url=f"/payments/by-key/{work.identity_key}")
+    found = look_up(client=payments_client(), url=f"/payments/by-key/{work.identity_key}")
     if found is None:
         return did_not_happen(api="payments")
     work.refer_to(found.json().get("id"))
@@ -63,7 +65,6 @@ def send(work: Work) -> str:
     """Send a payout. All attempts use the same idempotency key, so the provider recognises a retry."""
     time.sleep(work.payload["pace"] / 1000)
     payment = {"tenant": work.tenant_id, "operation": work.operation_id, "amount": work.payload["amount"]}
-    with payments_client() as client:
-        paid = idempotent_call(work, client=client, url="/payments", json=payment)
+    paid = idempotent_call(work, client=payments_client(), url="/payments", json=payment)
     work.refer_to(paid.json().get("id"))
     return "paid"
