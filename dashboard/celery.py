@@ -148,6 +148,17 @@ def start_timer(**_: Any) -> None:
     Timer(registry.job_types().values()).start(in_forking_process=True)
 
 
+@signals.celeryd_after_setup.connect
+def start_rescuers(**_: Any) -> None:
+    """Let this process start the children that run takeovers, for its whole pool. They shut down as the pool does."""
+    from fencewatch.workitems.jobs import registry
+    from fencewatch.workitems.worker.rescuers import rescuers
+
+    rescuers.serve_pool(registry.job_types().values(), concurrency=settings.WORKER_CONCURRENCY)
+    signals.worker_shutting_down.connect(lambda how, **_: rescuers.stop(kills=how == "Cold"), weak=False)
+    signals.worker_shutdown.connect(lambda **_: rescuers.end(), weak=False)
+
+
 @signals.worker_process_init.connect
 def start_process(**_: Any) -> None:
     """Start the trace export and the watchdog, which interrupts overdue handlers, in a process of Celery's pool."""

@@ -1,6 +1,8 @@
 """First takeovers run side by side in one child of a worker, and all others alone in a bounded number of children."""
 
 import logging
+import os
+import subprocess
 from threading import Barrier, Event
 from types import SimpleNamespace
 
@@ -112,21 +114,63 @@ def test_a_long_takeover_delays_no_later_one(tenants, superuser):
 
 @pytest.fixture
 def children(monkeypatch):
-    """The children that were started. None of them claims anything, or ends before its `status` is set."""
+    """The children that were started. None claims anything, or is ready or ends before the test says so."""
     started = []
 
-    def start(command):
-        child = SimpleNamespace(options=command[command.index("--overdue") + 1 :], status=None)
+    def start(command, **_):
+        reads, writes = map(open, os.pipe(), ("rb", "wb"))
+        options = command[command.index("--overdue") + 1 :]
+        child = SimpleNamespace(options=options, status=None, stdin=writes, get_ready=reads.close)
         child.poll = lambda: child.status
         started.append(child)
         return child
 
-    monkeypatch.setattr(rescuers, "subprocess", SimpleNamespace(Popen=start))
+    monkeypatch.setattr(rescuers, "subprocess", SimpleNamespace(Popen=start, PIPE=subprocess.PIPE))
+    monkeypatch.setattr(rescuers, "CHECK_SECONDS", 0)
+    yield started
+    for child in started:
+        child.get_ready()
+        child.stdin.close()
+
+
+def test_a_slow_start_is_not_answered_with_more_children(tenants, superuser, children, monkeypatch):
+    job, pool = define_and_sync(Target.C), rescuers.Rescuers()
+    claim_as_dead(job, tenants[0], "op-1", alone=True)
+    crash(superuser)
+
+    def started():
+        for _ in range(3):
+            pool.start([job], concurrency=50)
+        return len(children)
+
+    assert started() == 1
+    children[0].get_ready()
+    assert started() == 2
+    children[1].status = 1
+    assert started() == 3
+    monkeypatch.setattr(rescuers, "START_SECONDS", 0)  # the last one hangs
+    assert started() == rescuers.MOST_ALONE + 1  # with the one that has ended
+
+
+def test_first_takeovers_wait_for_their_own_child_to_start_and_delay_no_others(tenants, superuser, children):
+    job, pool = define_and_sync(Target.C), rescuers.Rescuers()
+    claim_as_dead(job, tenants[0], "first")
+    crash(superuser)
+    for _ in range(3):
+        pool.start([job], concurrency=50)
+    assert [child.options for child in children] == [SHARED]
+
+    other = define_and_sync(Target.C, name="other.job")
+    claim_as_dead(other, tenants[0], "alone", alone=True)
+    crash(superuser)
+    children[0].status = 0  # as if a limit had refused its claim
+    pool.start([job, other], concurrency=50)
+
+    assert [child.options for child in children] == [SHARED, SHARED, []]
+
+
+def test_children_are_bounded_and_the_log_names_what_waits(tenants, superuser, children, caplog, monkeypatch):
     monkeypatch.setattr(rescuers, "START_SECONDS", 0)
-    return started
-
-
-def test_children_are_bounded_and_the_log_names_what_waits(tenants, superuser, children, caplog):
     job, pool = define_and_sync(Target.C), rescuers.Rescuers()
     claim_as_dead(job, tenants[0], "op-1")
     crash(superuser)

@@ -41,6 +41,7 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
     engine = Engine(jobs, concurrency=concurrency, worker=name, overdue=overdue, presence=presence)
 
     def end(number: int, _: object) -> None:
+        rescuers.stop(kills=bool(stopped))
         if stopped:
             os._exit(1)  # second signal: the leases expire, and other workers take over
         stopped.append(number)

@@ -32,6 +32,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
 from fencewatch.workitems.task_backend.catalogue import in_queues
 from fencewatch.workitems.telemetry import export as trace_export
+from fencewatch.workitems.worker.rescuers import report_ready
 from fencewatch.workitems.worker.runner import rescue, rescue_together
 
 
@@ -97,6 +98,7 @@ class Command(PlainCommand):
         cycle.prepare_process()
         if overdue:
             stopped = catch_stop_signals()
+            report_ready()
             if side_by_side:
                 rescue_together(jobs, concurrency=concurrency, stop=lambda: bool(stopped))
             else:
