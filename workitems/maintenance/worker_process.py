@@ -30,7 +30,6 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
     for connection in connections.all(initialized_only=True):
         if connection.alias != "worker":  # the engine claims on this one
             connection.close()  # one that a query at import has opened would stay open outside the budget
-    stopped: list[int] = []
     # Reconciles need the job types' code, so only workers with the same job types share an election.
     known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))
     name, election = worker_name(), LeaderElection(f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}")
@@ -39,16 +38,7 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
     presence = Presence(name, jobs, slots=concurrency)
     overdue = partial(rescuers.start, jobs, concurrency=concurrency)
     engine = Engine(jobs, concurrency=concurrency, worker=name, overdue=overdue, presence=presence)
-
-    def end(number: int, _: object) -> None:
-        rescuers.stop(kills=bool(stopped))
-        if stopped:
-            os._exit(1)  # second signal: the leases expire, and other workers take over
-        stopped.append(number)
-        engine.wake()
-
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, end)
+    stopped = stop_on_signals(engine.wake)
     election.start()
     scheduler.start()
     timer.start()
@@ -72,6 +62,23 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
     engine.run(seconds=float("inf"), stop=stop, until_idle=False)
     scheduler.stop()
     rescuers.end()
+
+
+def stop_on_signals(wake: Callable[[], None]) -> list[int]:
+    """Return a list to which SIGTERM or SIGINT is appended. A second one kills the rescuers and exits at once."""
+    received: list[int] = []
+
+    def on_signal(number: int, _: object) -> None:
+        received.append(number)  # first of all, since the next signal's handler may interrupt this one
+        if len(received) > 1:
+            rescuers.stop(kills=True)
+            os._exit(1)  # the leases expire, and other workers take over
+        rescuers.stop()
+        wake()
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, on_signal)
+    return received
 
 
 def connections_of_worker(places: int) -> int:
