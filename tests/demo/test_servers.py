@@ -128,9 +128,10 @@ def test_servers_end_when_the_process_that_started_them_is_killed(folder: Path) 
         [sys.executable, "-c", STARTER, str(folder)], cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as starter:
         assert starter.stdout is not None
-        ports = [int(word) for word in starter.stdout.readline().split()[2:]]
+        numbers = [int(word) for word in starter.stdout.readline().split()]
         starter.send_signal(signal.SIGKILL)
-    for port in ports:
+    for pid, port in zip(numbers[:2], numbers[2:], strict=True):
+        wait_until(lambda pid=pid: has_ended(pid), what="the server ended")
         wait_until(lambda port=port: not servers.port_is_taken(port), what="the server let go of its port")
 
 
