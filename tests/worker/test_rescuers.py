@@ -2,7 +2,7 @@
 
 import logging
 import os
-import subprocess
+import signal
 from threading import Barrier, Event
 from types import SimpleNamespace
 
@@ -13,7 +13,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import Target
 from fencewatch.workitems.protocol import lease, limits
 from fencewatch.workitems.worker import rescuers
-from fencewatch.workitems.worker.runner import ClaimOutcome, rescue_together
+from fencewatch.workitems.worker.runner import ClaimOutcome, rescue, rescue_together
 from tests.factories import limits as limited_jobs
 from tests.factories.items import guard_off, row
 from tests.factories.jobs import define_and_sync, enqueue
@@ -112,25 +112,39 @@ def test_a_long_takeover_delays_no_later_one(tenants, superuser):
     assert rescue_together([job], concurrency=5) == {ClaimOutcome.COMPLETED: 2}
 
 
+def test_a_child_that_is_asked_to_stop_starts_no_item_of_another_job_type(tenants, superuser):
+    ran = []
+
+    def handler(work):
+        ran.append(work.operation_id)
+        return "done"
+
+    jobs = [define_and_sync(Target.E, handler, name=name) for name in ("one.job", "other.job")]
+    for job in jobs:
+        claim_as_dead(job, tenants[0], job.name, alone=True)
+    crash(superuser)
+
+    assert rescue(jobs, stop=lambda: bool(ran)) == {ClaimOutcome.COMPLETED: 1}
+
+
 @pytest.fixture
 def children(monkeypatch):
     """The children that were started. None claims anything, or is ready or ends before the test says so."""
     started = []
 
-    def start(command, **_):
-        reads, writes = map(open, os.pipe(), ("rb", "wb"))
+    def start(command, *, stdin):
         options = command[command.index("--overdue") + 1 :]
-        child = SimpleNamespace(options=options, status=None, stdin=writes, get_ready=reads.close)
-        child.poll = lambda: child.status
+        child = SimpleNamespace(options=options, status=None, stdin=os.dup(stdin), signals=[])
+        child.get_ready = lambda: os.write(child.stdin, b".")
+        child.poll, child.send_signal = lambda: child.status, child.signals.append
         started.append(child)
         return child
 
-    monkeypatch.setattr(rescuers, "subprocess", SimpleNamespace(Popen=start, PIPE=subprocess.PIPE))
+    monkeypatch.setattr(rescuers, "subprocess", SimpleNamespace(Popen=start))
     monkeypatch.setattr(rescuers, "CHECK_SECONDS", 0)
     yield started
     for child in started:
-        child.get_ready()
-        child.stdin.close()
+        os.close(child.stdin)
 
 
 def test_a_slow_start_is_not_answered_with_more_children(tenants, superuser, children, monkeypatch):
@@ -197,3 +211,23 @@ def test_a_child_is_started_only_for_the_kind_of_takeover_that_waits(tenants, su
     pool.start([job], concurrency=50)
 
     assert [child.options for child in children] == [SHARED, []]
+
+
+@pytest.mark.parametrize(("kills", "sent"), [(False, signal.SIGTERM), (True, signal.SIGKILL)])
+def test_a_stop_reaches_a_child_that_is_being_started_and_no_other_follows(
+    tenants, superuser, children, monkeypatch, kills, sent
+):
+    job, pool = define_and_sync(Target.C), rescuers.Rescuers()
+    claim_as_dead(job, tenants[0], "first")
+    claim_as_dead(job, tenants[0], "alone", alone=True)
+    crash(superuser)
+    start = rescuers.subprocess.Popen
+
+    def interrupted_start(*arguments, **options):
+        pool.stop(kills=kills)
+        return start(*arguments, **options)
+
+    monkeypatch.setattr(rescuers.subprocess, "Popen", interrupted_start)
+    pool.start([job], concurrency=50)
+
+    assert [(child.options, child.signals) for child in children] == [(SHARED, [sent])]

@@ -4,6 +4,7 @@ One child runs all first takeovers side by side. If it crashes, no fresh item an
 none is charged an attempt. Its items are then taken over again, each alone in one of a few more children.
 """
 
+import fcntl
 import logging
 import os
 import select
@@ -13,6 +14,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterable
+from contextlib import suppress
 from ctypes import c_bool
 from multiprocessing.sharedctypes import RawValue
 from threading import Thread
@@ -34,32 +36,39 @@ FLAG_SECONDS = 0.2  # between two looks at the flag of a pool
 
 
 class _Child:
-    """A process `fencewatch worker --overdue`. It closes the pipe on its standard input when it is ready to claim."""
+    """A process `fencewatch worker --overdue`. Its standard input is the writing end of a pipe, for `report_ready`."""
 
     def __init__(self, *options: str) -> None:
         command = [sys.executable, "-P", "-m", "fencewatch", "worker", "--overdue", *options]
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE)
+        self._pipe, childs_end = os.pipe()
+        try:
+            self.process = subprocess.Popen(command, stdin=childs_end)
+        except OSError:
+            os.close(self._pipe)
+            raise
+        finally:
+            os.close(childs_end)
         self._started_at = time.monotonic()
 
     def is_starting(self) -> bool:
-        assert self.process.stdin is not None
-        pipe = select.poll()
-        pipe.register(self.process.stdin, select.POLLIN)  # the only event at this end is that the other one is closed
-        return not pipe.poll(0) and time.monotonic() < self._started_at + START_SECONDS
+        report = select.poll()
+        report.register(self._pipe, select.POLLIN)
+        return not report.poll(0) and time.monotonic() < self._started_at + START_SECONDS
 
-    def has_ended(self) -> bool:
-        assert self.process.stdin is not None
-        if self.process.poll() is None:
-            return False
-        self.process.stdin.close()
-        return True
+    def close(self) -> None:
+        os.close(self._pipe)
 
 
 def report_ready() -> None:
     """In a child, tell the worker that this process has loaded the project, and is about to claim."""
-    if sys.__stdin__ is not None and stat.S_ISFIFO(os.fstat(0).st_mode):
-        with open(os.devnull) as nothing:
-            os.dup2(nothing.fileno(), 0)
+    if sys.__stdin__ is None or not stat.S_ISFIFO(os.fstat(0).st_mode):
+        return
+    if fcntl.fcntl(0, fcntl.F_GETFL) & os.O_ACCMODE != os.O_WRONLY:  # no worker has started this process
+        return
+    with suppress(BrokenPipeError):  # the worker has died
+        os.write(0, b".")
+    with open(os.devnull) as nothing:
+        os.dup2(nothing.fileno(), 0)
 
 
 class Rescuers:
@@ -75,7 +84,7 @@ class Rescuers:
         self._check_at = self._warn_at = 0.0
         self._lock = ForkLock()
         self._is_wanted: c_bool | None = None  # a flag that the processes of a pool share with their parent
-        self._is_stopped = False
+        self._stop_signal: signal.Signals | None = None
 
     def start(self, job_types: Iterable[JobType], *, concurrency: int, using: str = "worker") -> None:
         """Start the children that the waiting takeovers need, or warn if all are busy. Raises: django.db.Error."""
@@ -96,13 +105,13 @@ class Rescuers:
         Thread(target=self._serve, args=arguments, name="rescuers", daemon=True).start()
 
     def stop(self, *, kills: bool = False) -> None:
-        """Stop serving a pool, and ask the children to exit after their running items, or kill them.
+        """Start no more children, and ask the present ones to exit after their running items, or kill them.
 
         This is safe in a signal handler.
         """
-        self._is_stopped = True
+        self._stop_signal = signal.SIGKILL if kills else signal.SIGTERM
         for child in (*self._together, *self._alone):
-            child.process.send_signal(signal.SIGKILL if kills else signal.SIGTERM)
+            child.process.send_signal(self._stop_signal)
 
     def end(self) -> None:
         """Ask the children to exit after their running items, and wait for them."""
@@ -110,8 +119,11 @@ class Rescuers:
         for child in (*self._together, *self._alone):
             child.process.wait()
 
+    def _is_stopped(self) -> bool:
+        return self._stop_signal is not None
+
     def _serve(self, is_wanted: c_bool, names: list[str], concurrency: int) -> None:
-        while not self._is_stopped:
+        while not self._is_stopped():
             if not is_wanted.value or time.monotonic() < self._check_at:
                 time.sleep(FLAG_SECONDS)
                 continue
@@ -129,17 +141,19 @@ class Rescuers:
             return
         self._check_at = time.monotonic() + CHECK_SECONDS
         for children in (self._together, self._alone):
-            children[:] = [child for child in children if not child.has_ended()]
+            for ended in [child for child in children if child.process.poll() is not None]:
+                children.remove(ended)
+                ended.close()
         waiting = lease.overdue(names, first=True, seconds_ago=OVERDUE_SECONDS, using=using)
         if waiting and not self._together:
-            self._together += _started("--side-by-side", f"--concurrency={concurrency}")
+            self._add(self._together, "--side-by-side", f"--concurrency={concurrency}")
         if any(child.is_starting() for child in self._together):
             waiting.clear()
         waiting |= lease.overdue(names, first=False, seconds_ago=OVERDUE_SECONDS, using=using)
         if not waiting or any(child.is_starting() for child in self._alone):
             return
         if len(self._alone) < MOST_ALONE:
-            self._alone += _started()
+            self._add(self._alone)
         elif time.monotonic() >= self._warn_at:
             self._warn_at = time.monotonic() + WARN_SECONDS
             log.warning(
@@ -148,14 +162,17 @@ class Rescuers:
                 len(self._together) + len(self._alone),
             )
 
-
-def _started(*options: str) -> list[_Child]:
-    """Start a child, and return a list with it, or an empty one if it cannot start."""
-    try:
-        return [_Child(*options)]
-    except OSError as error:
-        log.error("no process could be started for overdue items", exc_info=error)
-        return []
+    def _add(self, children: list[_Child], *options: str) -> None:
+        """Start a child, unless the worker is stopping."""
+        if self._is_stopped():
+            return
+        try:
+            children.append(_Child(*options))
+        except OSError as error:
+            log.error("no process could be started for overdue items", exc_info=error)
+            return
+        if self._stop_signal is not None:  # `stop` ran meanwhile, and may have missed this child
+            children[-1].process.send_signal(self._stop_signal)
 
 
 rescuers = Rescuers()

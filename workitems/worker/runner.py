@@ -131,7 +131,7 @@ def rescue(
     jobs = job_type_table.matching({job.name: job for job in job_types}, using=using)
     while not stop():
         late = [jobs[name] for name, due in protocol.due(dict.fromkeys(jobs), using=using).items() if due.overdue]
-        alone = (job for job in late if not fresh_thread.is_any_abandoned())  # the next process takes the rest
+        alone = (job for job in late if not (stop() or fresh_thread.is_any_abandoned()))  # others take the rest
         runs = [ran.ended for job in alone if (ran := _run_one(job, carry_out_in_worker, using=using)) is not None]
         if not runs:  # none is left, or the rest are locked
             break
