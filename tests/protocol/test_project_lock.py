@@ -167,7 +167,7 @@ def test_the_commit_does_not_follow_a_completion_that_finds_no_claim(tenants: tu
 def test_an_interrupted_round_trip_closes_the_session(tenants: tuple[str, str], superuser: Any, timing: str) -> None:
     claim = claimed(tenants[0])
     superuser.execute(
-        "CREATE FUNCTION public.waits() RETURNS trigger LANGUAGE plpgsql"
+        "CREATE FUNCTION public.waits() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER"
         " AS 'BEGIN PERFORM pg_advisory_xact_lock(78); RETURN NULL; END';"
         "CREATE CONSTRAINT TRIGGER waits AFTER UPDATE ON work_item"
         f" DEFERRABLE INITIALLY {timing} FOR EACH ROW EXECUTE FUNCTION public.waits();"
