@@ -8,11 +8,12 @@ from typing import Any
 from django import forms
 from django.forms import renderers
 from django.http import HttpRequest, HttpResponse
-from django.template import Engine, Template
+from django.template import Template
 from django.template.backends.django import get_package_libraries
 from django.template.context import make_context
 from django.utils.safestring import SafeString
 
+from fencewatch.dashboard.templating.partials import Engine
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.mirror import is_mirror, is_watching
 
