@@ -86,7 +86,7 @@ MIDDLEWARE = [
     "django.contrib.messages.middleware.MessageMiddleware",
     "django.middleware.clickjacking.XFrameOptionsMiddleware",
     "django_htmx.middleware.HtmxMiddleware",
-    "django_structlog.middlewares.RequestMiddleware",
+    "fencewatch.dashboard.middleware.request_log.RequestLog",
     "fencewatch.dashboard.middleware.access.RouteAccess",
     "fencewatch.dashboard.middleware.second_factor.SecondFactorRequired",
     "fencewatch.dashboard.middleware.replicas.ReplicaPositions",

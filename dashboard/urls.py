@@ -1,60 +1,19 @@
-"""The root URLconf. The patterns form one flat list, without `include`, because shard routing regroups them by name.
+"""The root URLconf of `fencewatch web`: the routes of shared_urls.py, and those of Fencewatch's own sign-in."""
 
-Every route declares with `allow` who may use it, or is refused.
-"""
-
-from django.urls import path
-
-from fencewatch.compat import routes
-from fencewatch.dashboard.api import urls as api
+from fencewatch.dashboard import shared_urls
 from fencewatch.dashboard.pages.account import urls as account
-from fencewatch.dashboard.pages.approvals import urls as approvals
-from fencewatch.dashboard.pages.audit import urls as audit
-from fencewatch.dashboard.pages.batches import urls as batches
-from fencewatch.dashboard.pages.common.rendering import forbidden, missing
-from fencewatch.dashboard.pages.inbox import urls as inbox
-from fencewatch.dashboard.pages.job_types import urls as job_types
-from fencewatch.dashboard.pages.links import urls as links
-from fencewatch.dashboard.pages.overview import urls as overview
 from fencewatch.dashboard.pages.people import urls as people
-from fencewatch.dashboard.pages.reports import urls as reports
-from fencewatch.dashboard.pages.retention import urls as retention
-from fencewatch.dashboard.pages.reviews import urls as reviews
 from fencewatch.dashboard.pages.second_factor import urls as second_factor
 from fencewatch.dashboard.pages.sign_in import urls as sign_in
-from fencewatch.dashboard.pages.status import urls as status
-from fencewatch.dashboard.pages.status.errors import server_error
-from fencewatch.dashboard.pages.trends import urls as trends
-from fencewatch.dashboard.pages.work import urls as work
-from fencewatch.dashboard.pages.work.views import work as work_list
-from fencewatch.dashboard.routing.access import Access, allow
 
-# A mounted dashboard has none of these.
-own_sign_in = [*account.own_sign_in, *people.own_sign_in, *sign_in.urlpatterns, *second_factor.urlpatterns]
 urlpatterns = [
-    *allow(
-        Access.STAFF, *routes.patterns()
-    ),  # deprecated routes come first, because `reverse` takes the last route of a name
-    *allow(Access.STAFF, path("work/", routes.with_old_filters(work_list), name="work")),
-    *overview.urlpatterns,
-    *trends.urlpatterns,
-    *status.urlpatterns,
-    *work.urlpatterns,
-    *inbox.urlpatterns,
-    *approvals.urlpatterns,
-    *reports.urlpatterns,
-    *batches.urlpatterns,
-    *job_types.urlpatterns,
-    *retention.urlpatterns,
-    *audit.urlpatterns,
-    *reviews.urlpatterns,
-    *people.urlpatterns,
-    *links.urlpatterns,
-    *account.urlpatterns,
-    *own_sign_in,
-    *api.urlpatterns,
+    *shared_urls.urlpatterns,
+    *account.own_sign_in,
+    *people.own_sign_in,
+    *sign_in.urlpatterns,
+    *second_factor.urlpatterns,
 ]
 
-handler403 = forbidden
-handler404 = missing
-handler500 = server_error
+handler403 = shared_urls.handler403
+handler404 = shared_urls.handler404
+handler500 = shared_urls.handler500

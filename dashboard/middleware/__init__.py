@@ -5,14 +5,11 @@ innermost.
 """
 
 from collections.abc import Callable
-from typing import Any
 
 from django.contrib.auth import logout
-from django.dispatch import receiver
 from django.http import HttpRequest, HttpResponse, HttpResponseBase, HttpResponseNotAllowed
 from django.utils import timezone
 from django.utils.cache import patch_vary_headers
-from django_structlog.signals import bind_extra_request_metadata
 
 from fencewatch.dashboard.people.access import TooSlow
 from fencewatch.dashboard.people.sessions import ACTED_AT, SEEN_AT, SIGNED_IN_AT
@@ -21,15 +18,8 @@ from fencewatch.dashboard.people.user_sessions import note_client, why_ended
 from fencewatch.dashboard.services.database_errors import FAULT_HEADER, TOO_SLOW
 from fencewatch.dashboard.templating import render_to_string
 from fencewatch.version import __version__
-from fencewatch.workitems.conf import options
 
 TOUCH_SECONDS = 30  # limits session writes, so the idle timeout can come this much too early
-
-
-@receiver(bind_extra_request_metadata)
-def _mark_poll(request: HttpRequest, log_kwargs: dict[str, Any], **ignored: Any) -> None:
-    if options.is_own_project():  # a host project's log stays as it is
-        log_kwargs["is_poll"] = is_poll(request) or request.path_info == "/alive/"  # for logs.without_idle_polls
 
 
 class Middleware:

@@ -28,17 +28,17 @@ def _own_converters() -> Iterator[None]:
 
 
 with _own_converters():
-    from fencewatch.dashboard import urls
+    from fencewatch.dashboard import shared_urls
     from fencewatch.dashboard.mounted import sign_in
     from fencewatch.dashboard.routing.access import Access, allow
     from fencewatch.dashboard.routing.actions import post_only
 
 urlpatterns = [
-    *(route for route in urls.urlpatterns if route not in urls.own_sign_in),
+    *shared_urls.urlpatterns,
     *allow(Access.SIGNED_IN, path("sign-in/confirm/", sign_in.confirm, name="confirm-sign-in")),
     *allow(Access.ANYBODY, path("sign-out/", post_only(sign_in.sign_out), name="sign-out")),
 ]
 
-handler403 = urls.handler403
-handler404 = urls.handler404
-handler500 = urls.handler500
+handler403 = shared_urls.handler403
+handler404 = shared_urls.handler404
+handler500 = shared_urls.handler500
