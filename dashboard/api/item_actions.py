@@ -128,6 +128,8 @@ def reveal(request: ApiRequest, digest: PathDigest, body: Reveal, key: str | Non
     token = action_token(request.caller, key)
     found = actions.reveal(request.caller, digest, field=asked.field, reason=asked.reason, token=token)
     applied(found.answer)
+    if found.misconfigured:
+        raise Problem(503, "store_unreachable", found.misconfigured)
     if found.is_unreachable:
         raise Problem(503, "store_unreachable", "The store of payloads does not answer. Try again later.")
     return {"field": asked.field, "value": None if found.value is None else found.value.decode(errors="replace")}

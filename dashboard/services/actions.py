@@ -5,6 +5,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from uuid import UUID
 
+from django.core.exceptions import ImproperlyConfigured
+
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.services.caller import Caller
 from fencewatch.dashboard.services.ownership import of_item, of_request
@@ -42,6 +44,7 @@ class Revealed:
     value: bytes | None = None
     is_absent: bool = False  # the payload is not stored
     is_unreachable: bool = False  # the store of payloads does not answer
+    misconfigured: str = ""  # why this process cannot use the store of payloads
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -154,10 +157,12 @@ def _wake_for(verb: str) -> None:
 def _with_payload(answer: ActionResult, found: RevealedPayload | None) -> Revealed:
     if found is None:
         return Revealed(answer=answer)
-    body, store = found.body, payload_store(DASHBOARD)
-    if body is None and not isinstance(store, PostgresPayloads):
-        try:
+    body = found.body
+    try:
+        if body is None and not isinstance(store := payload_store(DASHBOARD), PostgresPayloads):
             body = store.get(tenant_id=found.tenant_id, payload_ref=found.payload_ref)
-        except StoreUnreachable:
-            return Revealed(answer=answer, is_unreachable=True)
+    except StoreUnreachable:
+        return Revealed(answer=answer, is_unreachable=True)
+    except ImproperlyConfigured as error:
+        return Revealed(answer=answer, misconfigured=str(error))
     return Revealed(answer=answer, value=body, is_absent=body is None)

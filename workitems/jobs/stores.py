@@ -3,6 +3,8 @@
 from typing import cast
 from urllib.parse import urlsplit
 
+from django.core.exceptions import ImproperlyConfigured
+
 from fencewatch.compat.names import restore
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import stand_in
@@ -18,13 +20,18 @@ __all__ = ["PayloadStore", "PostgresPayloads", "StoreUnreachable", "checked", "d
 
 
 def payload_store(using: str = "worker") -> PayloadStore:
-    """Return the payload store that the setting FENCEWATCH_PAYLOADS selects. `using` is the caller's database alias."""
+    """Return the payload store that the setting FENCEWATCH_PAYLOADS selects. `using` is the caller's database alias.
+
+    Raises: ImproperlyConfigured if that is a bucket, and boto3 is not installed.
+    """
     if queue := stand_in.current():
         return cast("PayloadStore", queue.payloads)
     if options.PAYLOADS == "postgresql":
         return PostgresPayloads(using)
-    # Imported lazily, because boto3 is optional and takes half a second to load.
-    from fencewatch.workitems.jobs.s3_payloads import S3Payloads
+    try:  # imported lazily, because boto3 is optional and takes half a second to load
+        from fencewatch.workitems.jobs.s3_payloads import S3Payloads
+    except ModuleNotFoundError as error:
+        raise ImproperlyConfigured("FENCEWATCH_PAYLOADS names a bucket, which needs the package boto3.") from error
 
     place = urlsplit(options.PAYLOADS)
     return S3Payloads(

@@ -70,7 +70,8 @@ def _reveal(request: Any, digest: bytes, seen: ExpectedState, *, field: str) -> 
 def _shown(found: Revealed) -> dict[str, Any]:
     """Return the template context for a revealed value, which is cut after PAYLOAD_SHOWN bytes."""
     if found.value is None:
-        return {"revealed": None, "unreachable": found.is_unreachable, "absent": found.is_absent}
+        why = {"unreachable": found.is_unreachable, "absent": found.is_absent, "misconfigured": found.misconfigured}
+        return {"revealed": None, **why}
     size = len(found.value)
     return {"revealed": found.value[:PAYLOAD_SHOWN].decode(errors="replace"), "size": size, "cut": size > PAYLOAD_SHOWN}
 
