@@ -19,6 +19,9 @@ from fencewatch.workitems.conf import mount
 
 OTHER_RELEASES = ("SENTRY_RELEASE", "DD_VERSION", "HEROKU_BUILD_COMMIT", "RENDER_GIT_COMMIT", "RAILWAY_GIT_COMMIT_SHA")
 
+EXPORTED = frozenset(name for name, value in os.environ.items() if value.strip())
+"""The variables that the process was started with. A command adds those of fencewatch.env after this import."""
+
 DOCUMENTED: dict[str, tuple[str, str]] = {}
 """The default and the description of each variable, in the order of the settings."""
 

@@ -16,7 +16,7 @@ from django.db import DatabaseError, connections
 
 from fencewatch.compat.variables import without_old
 from fencewatch.dashboard.embedded.processes import why_not_bound
-from fencewatch.workitems.conf import databases, options
+from fencewatch.workitems.conf import databases, environment, options
 from fencewatch.workitems.maintenance.supervisor import Program, run
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.mirror.attachment import why_not_matched
@@ -25,6 +25,7 @@ from fencewatch.workitems.onboarding.project.environment_file import keeper_proc
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
 GUNICORN = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.gunicorn_pages")
 BEAT = (sys.executable, "-P", "-m", "celery", "--app", "fencewatch.dashboard", "beat")
+BIND, URL = "FENCEWATCH_BIND", "FENCEWATCH_URL"
 
 
 class Command(PlainCommand):
@@ -41,15 +42,15 @@ class Command(PlainCommand):
                 "FENCEWATCH_WEB_DATABASE_URL is missing. `fencewatch setup` writes it to fencewatch.env, and so does"
                 " `fencewatch adopt` for a work table that exists already."
             )
-        self._require_free(settings.BIND or "127.0.0.1:8000")
+        moved = self._moved_to_port()
+        bind, url = moved.get(BIND, settings.BIND), moved.get(URL, settings.URL)
+        self._require_free(bind or "127.0.0.1:8000", variable="PORT" if moved else BIND)
         self._require_same_attachment()
         with tempfile.TemporaryDirectory(prefix="fencewatch-") as folder:
             self._collect(Path(folder))
-            self.stdout.write(
-                f"The dashboard is at {settings.URL or settings.BIND or 'http://127.0.0.1:8000'}. Ctrl-C stops it."
-            )
+            self.stdout.write(f"The dashboard is at {url or bind or 'http://127.0.0.1:8000'}. Ctrl-C stops it.")
             # Each process gets only its own secrets. Variables with old names were copied, or belong to a host project.
-            variables = without_old(os.environ)
+            variables = without_old(os.environ) | moved
             programs = {"the dashboard": Program(GUNICORN, needed_by("pages", variables))}
             if not alone:
                 programs["the keeper"] = Program((*FENCEWATCH, "keeper"), needed_by(keeper_process(), variables))
@@ -60,11 +61,29 @@ class Command(PlainCommand):
             except subprocess.CalledProcessError as error:
                 raise CommandError(f"{error.cmd} could not start; the lines above say why.") from None
 
-    def _require_free(self, bind: str) -> None:
+    def _moved_to_port(self) -> dict[str, str]:
+        """Return the variables that move the dashboard to PORT. An exported FENCEWATCH_BIND wins, and a stored one not."""
+        if BIND in environment.EXPORTED or not environment.text("PORT"):
+            return {}
+        port = environment.number("PORT", most=65535)
+        if not settings.INSECURE_HTTP:
+            self.stdout.write(
+                f"PORT is set, so the dashboard listens on 0.0.0.0:{port}. It takes only HTTPS requests, from a proxy in"
+                " FENCEWATCH_PROXY_ADDRESSES."
+            )
+            return {BIND: f"0.0.0.0:{port}"}
+        bind = f"127.0.0.1:{port}"
+        self.stdout.write(
+            f"PORT is set, so the dashboard listens on {bind}. For all interfaces, turn off FENCEWATCH_INSECURE_HTTP."
+        )
+        # Set-up's default URL names the address that PORT replaces.
+        return {BIND: bind} | ({URL: f"http://{bind}"} if f"http://{settings.BIND}" == settings.URL else {})
+
+    def _require_free(self, bind: str, *, variable: str) -> None:
         """Raise CommandError if the port of `bind` is in use. Gunicorn would keep retrying instead of failing."""
         if why_not := why_not_bound(bind):
             raise CommandError(
-                f"{bind} cannot be used ({why_not}). If another program has it, set FENCEWATCH_BIND and"
+                f"{bind} cannot be used ({why_not}). If another program has it, set {variable} and"
                 " FENCEWATCH_URL to another port."
             )
 
