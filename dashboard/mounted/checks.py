@@ -1,4 +1,4 @@
-"""System checks for a project that includes `fencewatch.urls`. They import nothing of the extra `web`.
+"""System checks for a project that includes `fencewatch.urls`. They import nothing of the extra `mount`.
 
 A gap in the environment is only a warning, so that tests and builds without Fencewatch's secrets keep running.
 """
@@ -50,12 +50,12 @@ def require_usable(request: HttpRequest) -> None:
 @functools.cache
 def _of_packages() -> list[checks.CheckMessage]:
     instead = "Or remove `fencewatch.urls`, and run `fencewatch web`."
-    if django.VERSION < extras.OLDEST_DJANGO_OF_PAGES:
-        message = f"the dashboard needs Django 6.1, and this project has {django.get_version()}."
+    if django.VERSION < extras.OLDEST_DJANGO:
+        message = f"the dashboard needs Django 5.2, and this project has {django.get_version()}."
         return [checks.Warning(message, hint=f"Upgrade Django. {instead}", id="fencewatch.W040")]
-    if not extras.has("web"):
-        hint = f"Install it from your source of Fencewatch: pip install '/path/to/fencewatch[web]'. {instead}"
-        return [checks.Warning("the dashboard needs the extra `web`.", hint=hint, id="fencewatch.W041")]
+    if not extras.has("mount"):
+        hint = f"Install it from your source of Fencewatch: pip install '/path/to/fencewatch[mount]'. {instead}"
+        return [checks.Warning("the dashboard needs the extra `mount`.", hint=hint, id="fencewatch.W041")]
     return []
 
 

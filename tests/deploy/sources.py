@@ -4,12 +4,16 @@ import os
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 from tests.fixtures.processes import ROOT
 
 UV = ROOT / ".uv/bin/uv"
 PACKAGE = Path("deploy/package/fencewatch")
+PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+MOST_PACKAGES = 35  # that the extra `mount` adds to Django and psycopg, with Fencewatch itself
+OF_THE_HOST = {"celery", "gunicorn", "kombu", "whitenoise"}  # and these are not among them
 PLACEHOLDER = "$Format:%ct %H$\n"  # of commit.txt; in a source zip git has filled it in
 # Nothing of the tests' own database and settings, and nothing of a git that has started the tests.
 VARIABLES = {

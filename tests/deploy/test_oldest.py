@@ -10,22 +10,21 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
 import psycopg
 import pytest
+from hatchling.builders.wheel import WheelBuilder
 
 from fencewatch.dashboard.embedded.processes import as_user, await_answer
 from fencewatch.demo import servers
-from tests.deploy.sources import UV, new_environment, run
+from tests.deploy.sources import MOST_PACKAGES, OF_THE_HOST, PROJECT, UV, commit, copy_checkout, new_environment, run
 from tests.fixtures.conda import from_conda_forge
 from tests.fixtures.processes import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 
-PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 TOOLS = (
     "hypothesis",
     "openpyxl",
@@ -71,6 +70,11 @@ ON_POSTGRESQL_16 = {
 }
 # The statements of these two tests themselves need a newer server: the right MAINTAIN, and min(bytea).
 NOT_ON_16 = ("-k", "not postgresql_16_does_not_have and not conflicts_stay_until_somebody_has_seen")
+# The difficult host is left out, because it uses Celery and Django 6.
+MOUNTED = (
+    *("tests/in_project/test_mounted.py", "tests/matrix/test_matrix.py", "tests/dashboard/mounted"),
+    *("-k", "mounted and not other_methods and not difficult_host"),
+)
 ON_CONDA_FORGE = ("tests/dashboard/processes/test_gunicorn_worker.py",)
 
 
@@ -79,6 +83,16 @@ def run_tests(python: str | Path, selection: tuple[str, ...], **variables: str) 
     output = run(python, "-m", "pytest", "-n", "0", "-q", "--tb=short", *selection, cwd=ROOT, **variables)
     print(output)
     assert re.search(r"\d+ passed", output)
+
+
+def lowest_of(*of_extras: str) -> list[str]:
+    """Pin the core's requirements and these to their lower bounds. An extra's bound wins."""
+    bounds = [re.fullmatch(r"([\w-]+)(\[.*\])?>=([\d.]+).*", line) for line in (*PROJECT["dependencies"], *of_extras)]
+    return [*{bound[1]: f"{bound[1]}{bound[2] or ''}=={bound[3]}" for bound in bounds if bound}.values()]
+
+
+def locked(*names: str) -> list[str]:
+    return re.findall(rf"^(?:{'|'.join(names)})==\S+", (ROOT / "requirements/dev.txt").read_text(), re.MULTILINE)
 
 
 @pytest.fixture
@@ -91,17 +105,37 @@ def public_folder() -> Iterator[Path]:
 
 def test_the_extras_work_with_their_lowest_versions(tmp_path: Path) -> None:
     extras = PROJECT["optional-dependencies"]
-    declared = [*PROJECT["dependencies"], *extras["demo"], *extras["traces"]]
-    bounds = [re.fullmatch(r"([\w-]+)(\[.*\])?>=([\d.]+).*", line) for line in declared]
-    lowest = {bound[1]: f"{bound[1]}{bound[2] or ''}=={bound[3]}" for bound in bounds if bound}  # an extra's bound wins
+    lowest = lowest_of(*extras["demo"], *extras["traces"])
     assert len(lowest) > len(extras["demo"])
-    tools = re.findall(rf"^(?:{'|'.join(TOOLS)})==\S+", (ROOT / "requirements/dev.txt").read_text(), re.MULTILINE)
     python = new_environment(tmp_path / "venv")
     install = (UV, "pip", "install", "--python", python)
-    run(*install, "--only-binary", ":all:", *lowest.values(), *tools)
+    run(*install, "--only-binary", ":all:", *lowest, *locked(*TOOLS))
     (site,) = tmp_path.glob("venv/lib/*/site-packages")
     (site / "fencewatch.pth").write_text(f"{ROOT}/deploy/package\n")
     run_tests(python, WITH_LOWEST_PACKAGES)
+
+
+def test_the_extra_mount_adds_little_to_a_project_and_works_with_its_lowest_versions(tmp_path: Path) -> None:
+    source, python = copy_checkout(tmp_path / "source"), new_environment(tmp_path / "venv")
+    commit(source)
+    (wheel,) = WheelBuilder(str(source)).build(directory=str(tmp_path), versions=["standard"])
+    install = (UV, "pip", "install", "--python", python, "--only-binary", ":all:")
+
+    def installed() -> set[str]:
+        return set(run(UV, "pip", "list", "--quiet", "--format", "freeze", "--python", python).split())
+
+    lowest = lowest_of(*PROJECT["optional-dependencies"]["mount"])
+    run(*install, *(pin for pin in lowest if pin.startswith(("django==", "psycopg["))))
+    of_project = installed()
+    assert "django==5.2" in of_project
+    run(*install, f"{wheel}[mount]")
+    assert of_project < installed(), "the project keeps its versions"
+    added = {pin.partition("==")[0] for pin in installed() - of_project}
+    assert len(added) <= MOST_PACKAGES, sorted(added)
+    assert not added & OF_THE_HOST
+
+    run(*install, *lowest, *locked("gunicorn", "uvicorn"))  # the project's own servers
+    run_tests(sys.executable, MOUNTED, FENCEWATCH_TEST_HOST_PYTHON=str(python))
 
 
 def test_the_pages_answer_on_the_oldest_python_of_conda_forge(public_folder: Path) -> None:

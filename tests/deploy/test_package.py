@@ -45,6 +45,11 @@ def test_attach_has_all_of_web_and_the_demo_all_of_attach_without_naming_this_pa
     assert PROJECT["name"] not in {requirement.name.lower() for requirement in DECLARED}
 
 
+def test_web_has_all_of_mount() -> None:
+    assert set(EXTRAS["mount"]) - set(EXTRAS["web"]) == {"psycopg-pool>=3.2"}
+    assert "psycopg[binary,pool]>=3.3" in EXTRAS["web"]
+
+
 def test_each_dependency_has_a_lower_bound_and_allows_its_locked_version() -> None:
     locked = dict(re.findall(r"^([\w-]+)==(\S+)", (ROOT / "requirements/dev.txt").read_text(), re.MULTILINE))
     for requirement in DECLARED:

@@ -1,7 +1,7 @@
 """The dashboard and the HTTP API for a host project's URLconf: `path("ops/", include("fencewatch.urls"))`.
 
 The first pattern takes every request, and the dashboard's own URLconf resolves the rest of the path. The others exist
-for `reverse`, as in `fencewatch:overview`. Nothing of the extra `web` is imported before the first request.
+for `reverse`, as in `fencewatch:overview`. Nothing of the extra `mount` is imported before the first request.
 """
 
 from django.urls import path, re_path
