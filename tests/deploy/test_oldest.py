@@ -73,6 +73,7 @@ NOT_ON_16 = ("-k", "not postgresql_16_does_not_have and not conflicts_stay_until
 # The difficult host is left out, because it uses Celery and Django 6.
 MOUNTED = (
     *("tests/in_project/test_mounted.py", "tests/matrix/test_matrix.py", "tests/dashboard/mounted"),
+    "tests/deploy/test_mounted.py",
     *("-k", "mounted and not other_methods and not difficult_host"),
 )
 ON_CONDA_FORGE = ("tests/dashboard/processes/test_gunicorn_worker.py",)

@@ -1,4 +1,4 @@
-"""The extra `mount` is small, and a mounted dashboard needs nothing else. tests/deploy/test_oldest.py installs it."""
+"""The extra `mount` is small, and a mounted dashboard needs nothing else. test_oldest.py installs it."""
 
 from collections.abc import Callable
 from importlib.metadata import packages_distributions, requires
