@@ -8,8 +8,10 @@ from django.db import DEFAULT_DB_ALIAS
 from django.db.backends.postgresql import base
 from django.db.utils import ConnectionHandler
 
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.guards import safe_roles, versions
+from fencewatch.workitems.onboarding.project import pairing
 
 
 class Connection(base.DatabaseWrapper):
@@ -39,9 +41,17 @@ class Connection(base.DatabaseWrapper):
 class OwnConnections(ConnectionHandler):
     """A handler for the dashboard's aliases alone. It needs no alias `default`."""
 
+    _is_paired = False
+
     def configure_settings(self, databases: Any) -> Any:
         complete = super().configure_settings({DEFAULT_DB_ALIAS: {}} | databases)
         return {alias: complete[alias] for alias in databases}
+
+    def require_project(self) -> None:
+        """Raise WrongDatabase or Undecided until the host's database has once been found to suit these connections."""
+        if not self._is_paired:
+            pairing.compare(options.DATABASE, pairing.shards_of(self.settings, DASHBOARD))
+            self._is_paired = True
 
     def create_connection(self, alias: str) -> Connection:
         return Connection(self.settings[alias], alias)

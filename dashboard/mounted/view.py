@@ -3,7 +3,7 @@
 import contextvars
 import logging
 import threading
-from typing import Any
+from typing import Any, cast
 
 from django.conf import settings
 from django.contrib.auth import SESSION_KEY
@@ -18,12 +18,18 @@ from django.views.decorators.csrf import csrf_exempt
 from django.views.decorators.debug import sensitive_post_parameters, sensitive_variables
 
 from fencewatch.dashboard.mounted import checks, configuration
+from fencewatch.workitems.onboarding.project import pairing
 
 log = logging.getLogger(__name__)
 _loading = threading.Lock()
 
 SIGNED_IN_AT = "fencewatch_host_signed_in_at"  # in the host's session
 NOT_SET_UP = "Fencewatch's dashboard is not set up in this project. `manage.py check` names what is missing.\n"
+# Anybody may read these, so only the log names the databases.
+REASONS: dict[type[Exception], str] = {
+    pairing.WrongDatabase: f"Fencewatch's dashboard is off: {pairing.NOT_OF_INSTALLATION}. The log names both.\n",
+    pairing.Undecided: "Fencewatch's dashboard waits for a database that is unreachable or a standby. Try again.\n",
+}
 
 
 @csrf_exempt  # the dashboard's own middleware checks the token, also in a host that has none
@@ -35,9 +41,11 @@ def serve(request: HttpRequest, *ignored: Any, fencewatch_path: str, **more: Any
     try:
         checks.require_usable(request)
         mount = configuration.load()
-    except ImproperlyConfigured as error:
+        cast(Any, mount.connections).require_project()
+    except (ImproperlyConfigured, pairing.WrongDatabase, pairing.Undecided) as error:
         log.error("The dashboard cannot be served: %s", error)
-        return HttpResponse(NOT_SET_UP, "text/plain; charset=utf-8", status=503, headers={"Cache-Control": "no-store"})
+        reason = REASONS.get(type(error), NOT_SET_UP)
+        return HttpResponse(reason, "text/plain; charset=utf-8", status=503, headers={"Cache-Control": "no-store"})
     with _loading:  # the routes first, because they keep the pages' path converters out of the host's registry
         from fencewatch.dashboard.mounted import routes  # noqa: F401, I001
         from fencewatch.dashboard.mounted import application

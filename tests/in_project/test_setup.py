@@ -11,17 +11,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 import psycopg
 import pytest
 
-from fencewatch.dashboard.embedded.processes import await_answer
 from fencewatch.demo import servers
-from tests.fixtures.host import RECORDS, Host
+from tests.fixtures.host import RECORDS, Host, pgbouncer
 from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
-from tests.fixtures.skips import require
 from tests.fixtures.warm import run_python
 
 pytestmark = pytest.mark.programs
@@ -111,28 +108,6 @@ def repeated(shared_host: Host) -> Host:
     shared_host.sql(f"{USERS}; REVOKE ALL ON billing_invoice FROM fencewatch_worker")
     edit(shared_host, r"FENCEWATCH_(KEEPER_DATABASE_URL|CONTEXT_KEY)=.*\n", "")
     return shared_host
-
-
-@contextmanager
-def pgbouncer(host: Host, *, mode: str = "transaction", more: str = "") -> Iterator[int]:
-    """Yield the port of a PgBouncer that knows the roles postgres and shop, and offers the database also as `pool`."""
-    program, port, user = require("pgbouncer"), servers.free_port(), "nobody" if os.geteuid() == 0 else None
-    password = psycopg.conninfo.conninfo_to_dict(host.url())["password"]
-    with TemporaryDirectory() as name:
-        folder, place = Path(name), f"host=127.0.0.1 port={host.server.port} dbname=shop"
-        (folder / "users").write_text(f'"postgres" "{password}"\n"shop" "secret"\n')
-        (folder / "ini").write_text(
-            f"[databases]\nshop = {place}\npool = {place}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n"
-            f"unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = {folder}/users\npool_mode = {mode}\n{more}\n"
-        )
-        if user:
-            shutil.chown(folder, user)
-        process = servers.spawn([program, folder / "ini"], log=folder / "log", os_user=user)
-        try:
-            await_answer(process, lambda: servers.port_is_taken(port), name="PgBouncer", log=folder / "log")
-            yield port
-        finally:
-            servers.end(process)
 
 
 @dataclass

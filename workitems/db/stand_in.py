@@ -1,6 +1,7 @@
 """The switch that sends a project's enqueues to a stand-in queue while its tests run. See workitems/testing."""
 
 import sys
+from collections.abc import Callable
 from typing import Any
 
 from django.db import connections
@@ -17,10 +18,15 @@ _HAS_SCHEMA = (
 )
 _with_schema: set[str] = set()  # the names of the test databases in which the real schema was seen
 _configured: dict[str, str] = {}  # the name of each database in the settings, before a test runner replaced it
+_installers: list[Callable[[], None]] = []
 
 
-def allow() -> None:
-    """Let this project's tests use the stand-in queue. The app `fencewatch` calls this when Django starts."""
+def allow(*, install: Callable[[], None] = lambda: None) -> None:
+    """Let this project's tests use the stand-in queue. The app `fencewatch` calls this when Django starts.
+
+    `install` is called before each use of the queue in tests that have not asked for the stand-in.
+    """
+    _installers[:] = [install]
     for alias, database in connections.settings.items():
         _configured.setdefault(alias, str(database["NAME"]))
 
@@ -67,7 +73,20 @@ def has_schema() -> bool:
 
 
 def current() -> Any:
-    """Return the stand-in queue (testing/queue.py) if it takes the enqueues of this process, and otherwise None."""
+    """Return the stand-in queue (testing/queue.py) if it takes the enqueues of this process, and otherwise None.
+
+    In tests that have not asked for the stand-in, the first call installs the real schema if it can.
+    """
+    if not in_test_database():
+        return None
+    if not is_wanted():
+        for install in _installers:
+            install()
+    return in_use()
+
+
+def in_use() -> Any:
+    """Return what `current` does, for the test database as it is now. This installs nothing."""
     if not in_test_database() or options.TEST_SCHEMA or (not is_wanted() and has_schema()):
         return None
     return import_string("fencewatch.workitems.testing.queue.queue")  # only tests pay for this import

@@ -2,6 +2,7 @@
 
 import os
 import sys
+from argparse import ArgumentParser
 from collections.abc import Sequence
 
 import django
@@ -22,6 +23,8 @@ from fencewatch.workitems.onboarding.project import environment_file, host
 
 # Commands that import the host project in the current directory.
 OF_PROJECT = ("worker", "sync_job_types", "readiness", "drill")
+# Commands that run with Fencewatch's own settings, and read the host project in a subprocess.
+ABOUT_PROJECT = ("setup", "doctor")
 # Commands that start a database and a dashboard of their own. `shadow` does so only without an installation.
 EMBEDDED = ("attach", "watch", "shadow")
 # Commands that write to a work table of Fencewatch's own, and what does their work if the table is attached.
@@ -129,8 +132,11 @@ def _run(words: list[str]) -> None:
             f" `fencewatch attach` named. {NOT_ON_MIRROR[command]}"
         )
     variables.rename_settings()
-    is_for_project = command in OF_PROJECT
-    project = host.settings_module() or environment_file.read().get("FENCEWATCH_PROJECT") if is_for_project else None
+    if command in OF_PROJECT and (named := _settings_option(words)):
+        os.environ["DJANGO_SETTINGS_MODULE"] = named
+    if command in (*OF_PROJECT, *ABOUT_PROJECT):
+        host.keep_exported()
+    project = host.settings_module() if command in OF_PROJECT else None
     started_with = set(os.environ)
     sets_up = command == "adopt" and "--undo" not in words and any(word.startswith("--admin-url") for word in words)
     process = environment_file.keeper_process(words) if command == "keeper" else command
@@ -153,6 +159,14 @@ def _run(words: list[str]) -> None:
         _change_account(words)
     else:
         execute_from_command_line(words)
+
+
+def _settings_option(words: list[str]) -> str | None:
+    """Return the value of Django's option --settings, which a command would read only after the project is loaded."""
+    parser = ArgumentParser(prog=words[0], add_help=False, allow_abbrev=False)
+    parser.add_argument("--settings")
+    named: str | None = parser.parse_known_args(words[2:])[0].settings
+    return named
 
 
 def _change_account(words: list[str]) -> None:

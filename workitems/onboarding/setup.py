@@ -145,7 +145,14 @@ class Setup(SetupSteps):
 
     def _project_module(self, known: Mapping[str, str]) -> str | None:
         """Return the settings module of the project to set up. A mirror has none, whatever folder it is in."""
-        return None if ATTACHED in known else host.settings_module() or known.get(PROJECT)
+        if ATTACHED in known:
+            return None
+        stored = known.get(PROJECT)
+        is_here = stored and host.has_module(stored)  # the file may have been copied from another project
+        module = host.exported() or (stored if is_here else host.default_of_manage_py() or stored)
+        if module:
+            self.say(f"The project's settings are {module}.")
+        return module
 
     def _check_flags(self) -> None:
         if os.environ.get("FENCEWATCH_IN"):
@@ -202,7 +209,9 @@ class Setup(SetupSteps):
         plan.variables = with_defaults(known, is_repeated=OWNER in known and not plan.is_format_1) | addresses
         plan.state = role_plan.read(plan.at, project, plan.variables[OWNER])
         if project:
-            if plan.variables.setdefault(PROJECT, project.settings) != project.settings:
+            if host.exported():
+                plan.variables[PROJECT] = project.settings
+            elif plan.variables.setdefault(PROJECT, project.settings) != project.settings:
                 self.say(f"  note: {PROJECT} stays {known[PROJECT]}, although this folder has {project.settings}.")
             if PROJECT not in known and not (plan.is_format_1 or project.same_database_role) and _is_new(plan, project):
                 plan.variables.setdefault(JOBS_ROLE, "project")

@@ -2,7 +2,7 @@
 
 from django.apps import AppConfig
 from django.db.backends.signals import connection_created
-from django.db.models.signals import post_migrate
+from django.db.models.signals import post_migrate, pre_migrate
 
 
 class FencewatchConfig(AppConfig):
@@ -16,7 +16,9 @@ class FencewatchConfig(AppConfig):
         from fencewatch.workitems.onboarding.project import between_tests, checks, upgrade
 
         checks.register_all()
-        stand_in.allow()
+        stand_in.allow(install=between_tests.install_once)
+        pre_migrate.connect(upgrade.before_migrate, sender=self)
+        pre_migrate.connect(between_tests.before_migrate, sender=self)
         post_migrate.connect(upgrade.after_migrate, sender=self)
         post_migrate.connect(between_tests.after_migrate, sender=self)
         connection_created.connect(between_tests.after_connect)

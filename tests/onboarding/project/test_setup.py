@@ -139,7 +139,7 @@ def test_the_app_checks_the_jobs_and_keeps_the_tables_up_to_date(
 ) -> None:
     settings = shop.folder / "shop/settings.py"
     settings.write_text(settings.read_text() + 'INSTALLED_APPS += ["fencewatch"]\n')
-    assert "Run `fencewatch setup`" in refused("python", "manage.py", "migrate")
+    assert "Run `fencewatch setup`" in shop.run("python", "manage.py", "migrate")
 
     shop.run("fencewatch", "setup", "--admin-url", server.url)
     assert "up to date" in shop.run("python", "manage.py", "migrate")

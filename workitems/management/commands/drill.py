@@ -14,6 +14,7 @@ from fencewatch.workitems.errors import BadJobType, JobTypesDiffer
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.management.cross_shard import decided
 from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.onboarding.project import pairing
 from fencewatch.workitems.readiness.controls import FAULTS
 from fencewatch.workitems.readiness.doctor.restores import refuse_if_suspended
 from fencewatch.workitems.readiness.drill import evidence as evidence_files
@@ -58,6 +59,7 @@ class Command(PlainCommand):
             names = ", ".join(f"FENCEWATCH_{alias.upper()}_DATABASE_URL" for alias in missing)
             raise CommandError(f"{names} is missing. `fencewatch setup` writes it to fencewatch.env.")
         if record is not None:
+            pairing.require("owner")
             self._record(record, reason=given["reason"])
             return
         place = given["place"].strip()
@@ -71,6 +73,7 @@ class Command(PlainCommand):
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the drill's clean-up runs
         if given["test_database"]:
             use_test_database(given["test_database"])
+        pairing.require("worker")
         refuse_if_suspended()
         sample = find_sample(str(job_type))
         self._confirm(sample.definition, place=place, is_agreed=given["yes"])

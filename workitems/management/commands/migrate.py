@@ -1,10 +1,11 @@
 from argparse import SUPPRESS
+from contextlib import nullcontext
 from functools import cache, partial
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 from django.core.management.commands import migrate
-from django.db import connections
+from django.db import connections, transaction
 
 from fencewatch.workitems.cluster.sharding import joining, metadata_sync
 from fencewatch.workitems.db import shards
@@ -46,9 +47,13 @@ class Command(PlainCommand, migrate.Command):
             if versions.is_newer(using=using):
                 self.stdout.write(f"Nothing to do: {versions.NEWER}")
                 return
+            # A test may be waiting for its first schema with a snapshot open, for which a concurrent index build would
+            # wait in turn. Within a transaction, indexes are built plainly.
+            with connections[using].cursor() as cursor:
+                is_for_test = options["as_template"] and versions.read(cursor) is None
             install.make_schema(using=using)
             # A short lock timeout, for Django's own migrations too: workers would queue up behind a waiting lock.
-            with locks.timeout("3s", using=using):
+            with locks.timeout("3s", using=using), transaction.atomic(using=using) if is_for_test else nullcontext():
                 locks.retrying(partial(super().handle, *args, **options), using=using)
             with connections[using].cursor() as cursor:
                 if options["as_template"]:  # parallel tests copy this database, which must not count as a restore

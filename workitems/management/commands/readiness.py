@@ -13,6 +13,7 @@ from fencewatch.workitems.errors import BadJobType, JobTypesDiffer
 from fencewatch.workitems.jobs import job_type_table, registry
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.onboarding.project import pairing
 from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
 from fencewatch.workitems.readiness.board import MEANS, MEANS_NOT, Readiness, board
 from fencewatch.workitems.readiness.checks import check
@@ -36,6 +37,7 @@ class Command(PlainCommand):
             raise CommandError(f"{versions.NEWER} Run this command with the newer version.")
         if not install.is_current(using="worker"):
             raise CommandError("this database belongs to another version. Run `fencewatch migrate` first.")
+        pairing.require("worker")
         refuse_if_suspended()
         jobs = _jobs(job_type)
         check(jobs.values())

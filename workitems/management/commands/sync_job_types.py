@@ -9,6 +9,7 @@ from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.jobs.job_type_table import STILL_A_TASK, Difference, difference, sync
 from fencewatch.workitems.jobs.registry import load
 from fencewatch.workitems.management.cross_shard import MainShardCommand
+from fencewatch.workitems.onboarding.project import pairing
 from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
 
 
@@ -22,6 +23,7 @@ class Command(MainShardCommand):
         parser.add_argument("--database", default="owner", help="the database alias (default: owner)")
 
     def handle(self, *args: Any, check: bool, database: str, reason: str, **options: Any) -> None:
+        pairing.require(database)
         job_types = load(job_modules())
         found = difference(job_types, using=database) if check else sync(job_types, reason=reason, using=database)
         self._report(found, done=not check)

@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from typing import Any
 
+from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError
 from django.db import DatabaseError, connections
@@ -29,6 +30,7 @@ from fencewatch.workitems.maintenance.supervisor import catch_stop_signals
 from fencewatch.workitems.maintenance.worker_process import run_worker
 from fencewatch.workitems.management.cross_shard import give_up_owner
 from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.onboarding.project import pairing
 from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
 from fencewatch.workitems.task_backend.catalogue import in_queues
 from fencewatch.workitems.telemetry import export as trace_export
@@ -71,6 +73,8 @@ class Command(PlainCommand):
         overdue |= side_by_side
         if concurrency < 1:
             raise CommandError("--concurrency takes a number of handlers, from 1.")
+        if not (options.is_own_project() or overdue):
+            self.stdout.write(f"The project's settings are {settings.SETTINGS_MODULE}.")
         try:
             databases.require_worker_urls()
         except ImproperlyConfigured as error:
@@ -89,8 +93,11 @@ class Command(PlainCommand):
             os.environ["FENCEWATCH_WORKER_QUEUES"] = ",".join(more["queue"])
         jobs = in_queues(job_types.values(), more["queue"] or options.WORKER_QUEUES)
         if is_sharded:
+            with suppress(pairing.Undecided):  # each child waits for its own shard
+                pairing.require("worker")
             run_in_each("worker", f"--concurrency={concurrency}", tell=self.stderr.write)
             return
+        pairing.require("worker", waits=not overdue)
         if "owner" in connections.settings:
             self._sync({} if overdue else job_types)
         trace_export.start("worker")  # after the project has set up its own traces, if it has any

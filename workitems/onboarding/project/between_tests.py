@@ -1,11 +1,16 @@
-"""Gives a project's test database the real schema or the stand-in queue, and empties either between tests."""
+"""Gives a project's test database the real schema or the stand-in queue, and empties either between tests.
+
+The real schema takes seconds to install, so where possible that waits for the first test that uses it.
+"""
 
 import multiprocessing
 import os
+import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache, wraps
 from itertools import count
+from threading import RLock
 from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
@@ -32,10 +37,24 @@ _WRITTEN = """
      WHERE n.nspname = 'fencewatch' AND obj_description(marked.oid, 'pg_class') = %s
        AND c.relkind = 'r' AND whole.relname = ANY (%s) AND pg_relation_size(c.oid) > 0
 """  # each table that has had rows, with its triggers on TRUNCATE
+# Whether the schema is in use without a statement that names it, or would be invisible to a test that has begun.
+_CANNOT_WAIT = r"""
+    SELECT current_setting('transaction_isolation') <> 'read committed' OR to_regnamespace('fencewatch') IS NOT NULL
+           OR EXISTS (SELECT FROM pg_proc WHERE oid >= 16384 AND prosrc ~* '\mfencewatch\M')
+"""  # lower ids belong to PostgreSQL's own functions
+_NAMES_SCHEMA = re.compile(r'\bfencewatch"?\.', re.IGNORECASE)
 _migrations = count()
+_installing = RLock()
+_settled: set[str] = set()  # the test databases in which `install_once` has nothing to do
 
 
-def after_migrate(*, using: str, verbosity: int = 1, **more: Any) -> None:
+def before_migrate(*, using: str, **ignored: Any) -> None:
+    """Handle pre_migrate: keep a data migration that enqueues from installing the real schema in its midst."""
+    if using == options.DATABASE and stand_in.in_test_database():
+        _settled.add(_name())
+
+
+def after_migrate(*, using: str, **more: Any) -> None:
     """Handle post_migrate in a test database, where a flush sends it too."""
     if using != options.DATABASE or not stand_in.in_test_database():
         return
@@ -44,24 +63,77 @@ def after_migrate(*, using: str, verbosity: int = 1, **more: Any) -> None:
         return
     if stand_in.is_wanted():
         os.environ["FENCEWATCH_TEST_SCHEMA"] = "0"  # a spawned process of --parallel imports only some of the tests
+    elif _can_wait():
+        _settled.discard(_name())
     else:
-        _install(verbosity)
+        _install()
     # A kept database or a data migration may have left jobs. A test that migrates keeps its own.
     if next(_migrations) == 0 and multiprocessing.parent_process() is None:
         _empty()
 
 
 def after_connect(*, connection: Any, **ignored: Any) -> None:
-    """Handle connection_created: in a test database, make Django's flush remove the jobs too."""
+    """Handle connection_created: in a test database, watch for SQL on the schema, and make a flush remove jobs."""
     if connection.alias == options.DATABASE and stand_in.in_test_database():
         operations: Any = type(connection.ops)
         _empty_with_flush(operations)
+        if _install_first not in connection.execute_wrappers:
+            connection.execute_wrappers.insert(0, _install_first)  # `execute_wrapper` blocks remove the last one
 
 
-def _install(verbosity: int) -> None:
+def install_once() -> None:
+    """Install the real schema in the test database, unless this process has tried that before."""
+    with _installing:
+        if _name() not in _settled:
+            _settled.add(_name())
+            _install()
+
+
+def _install_first(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:
+    """Install the real schema before the first statement that names it. This is an execute wrapper."""
+    if _NAMES_SCHEMA.search(str(sql)) and stand_in.in_test_database() and not stand_in.is_wanted():
+        install_once()
+    return execute(sql, *rest)
+
+
+def _name() -> str:
+    return str(connections[options.DATABASE].settings_dict["NAME"])
+
+
+def _can_wait() -> bool:
+    """Return whether this process would notice the first use of the real schema, and could install it then."""
+    connection = connections[options.DATABASE]
+    if (
+        options.TEST_SCHEMA
+        or connection.vendor != "postgresql"
+        or "isolation_level" in connection.settings_dict["OPTIONS"]
+    ):
+        return False
+    with uncounted_cursor(options.DATABASE) as cursor:
+        cursor.execute(_CANNOT_WAIT)
+        return not cursor.fetchone()[0] and not _has_tests_that_commit()
+
+
+def _has_tests_that_commit() -> bool:
+    """Return whether a TransactionTestCase is loaded. It may start a worker, or use a connection of its own."""
+    from django.test import TestCase, TransactionTestCase  # only tests pay for this import
+
+    return any(
+        not issubclass(case, TestCase) and any(name.startswith("test") for name in dir(case))
+        for case in _subclasses(TransactionTestCase)
+    )
+
+
+def _subclasses(base: type[object]) -> Iterator[type[object]]:
+    for found in base.__subclasses__():
+        yield found
+        yield from _subclasses(found)
+
+
+def _install() -> None:
     try:
         if can_install():
-            install(verbosity=verbosity)
+            install()
     except (CommandError, DatabaseError, ImproperlyConfigured) as error:
         if options.TEST_SCHEMA or stand_in.has_schema():
             raise
@@ -84,7 +156,7 @@ def _empty_with_flush(operations: Any) -> None:
 
 
 def _empty() -> None:
-    if queue := stand_in.current():
+    if queue := stand_in.in_use():
         queue.clear()
     elif stand_in.is_renamed() and not connections[options.DATABASE].in_atomic_block:  # which would hold locks
         _empty_schema()

@@ -15,6 +15,7 @@ from django.db import connections
 
 from fencewatch.workitems.conf import environment, options
 from fencewatch.workitems.db import stand_in
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import BadJobType, LivesElsewhere, NotSetUp, TenantNeeded, UnknownTenant
 from fencewatch.workitems.jobs import producer, registry
 from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
@@ -71,9 +72,21 @@ def check_options(**ignored: Any) -> list[CheckMessage]:
     ]
 
 
+def _is_asked(databases: Sequence[str] | None) -> bool:
+    """Return whether to check the database. A test database is left alone, unless it has the real schema already."""
+    if options.DATABASE not in (databases or ()):
+        return False
+    return not stand_in.in_test_database() or (not stand_in.is_wanted() and stand_in.has_schema())
+
+
+def has_installation() -> bool:
+    """Return whether the project's PostgreSQL database has Fencewatch's schema, of whichever release."""
+    return bool(fetch_value("SELECT to_regnamespace('fencewatch') IS NOT NULL", using=options.DATABASE))
+
+
 def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
     """Django system check: verify that the project can enqueue jobs in its database. `manage.py migrate` runs it."""
-    if options.DATABASE not in (databases or ()) or stand_in.current():
+    if not _is_asked(databases):
         return []
     if connections[options.DATABASE].vendor != "postgresql":
         message = f"the database {options.DATABASE} is not PostgreSQL, so `enqueue` works only in tests."
@@ -84,6 +97,9 @@ def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) ->
         return []
     except NotSetUp:
         name = connections[options.DATABASE].settings_dict["NAME"]
+        if not has_installation():  # no error, since set-up may need the tables that `migrate` is about to create
+            message = f"the database {name} has no Fencewatch yet, so `enqueue` works only in tests."
+            return [checks.Warning(message, hint="Run `fencewatch setup` in this folder.", id="fencewatch.W011")]
         return [
             Error(
                 f"the database {name} is not ready for Fencewatch, or its role may not enqueue.",
@@ -96,7 +112,7 @@ def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) ->
 
 def check_names(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
     """Django system check: report a job that has taken a name which a renamed job had."""
-    if options.DATABASE not in (databases or ()) or stand_in.current():
+    if not _is_asked(databases):
         return []
     try:
         jobs = list(_jobs().values())
@@ -108,7 +124,7 @@ def check_names(*, databases: Sequence[str] | None = None, **ignored: Any) -> li
 
 def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
     """Django system check: warn of job types whose lookup is not yet known to find real effects. Calls no provider."""
-    if options.DATABASE not in (databases or ()) or stand_in.current():
+    if not _is_asked(databases):
         return []
     try:
         return [*unproven_look_ups(_jobs().values(), using=options.DATABASE)]
@@ -134,7 +150,7 @@ def check_cron_seconds(**ignored: Any) -> list[CheckMessage]:
 
 def check_schedules(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
     """Django system check: warn of periodic jobs that name no tenants, unless there is exactly one tenant."""
-    if options.DATABASE not in (databases or ()) or stand_in.current():
+    if not _is_asked(databases):
         return []
     try:
         jobs = [job for job in _jobs().values() if job.schedule and not job.schedule.tenants and not job.is_former_name]
@@ -151,7 +167,7 @@ def check_schedules(*, databases: Sequence[str] | None = None, **ignored: Any) -
 
 def check_orphans(*, databases: Sequence[str] | None = None, **ignored: Any) -> list[CheckMessage]:
     """Django system check: warn of job types that have items or remembered keys, but no code."""
-    if options.DATABASE not in (databases or ()) or stand_in.current():
+    if not _is_asked(databases):
         return []
     if connections[options.DATABASE].vendor != "postgresql":
         return []

@@ -16,7 +16,7 @@ def drill_in_tests(job_type: str) -> None:
     """Run the fault-injection drill for a job type, and raise AssertionError with the findings if it fails.
 
     Call this from a `TransactionTestCase`, since the drill's workers see only committed data. They need Fencewatch's
-    real tables and roles, so the test is skipped on SQLite, and without fencewatch.env.
+    real tables and roles, so the test is skipped on SQLite, and without their URLs.
     """
     stand_in.require_test_database()
     if not can_install():

@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 
 import psycopg
 from django.db import DatabaseError, connections
@@ -22,11 +23,11 @@ from fencewatch.workitems.db.guards import drift, install, placeholder, precondi
 from fencewatch.workitems.db.guards.safe_roles import READERS, VARIABLES, role_problem
 from fencewatch.workitems.identifiers import pads
 from fencewatch.workitems.models import JobType
-from fencewatch.workitems.onboarding.project import database_setup, description, environment_file, host
+from fencewatch.workitems.onboarding.project import database_setup, description, environment_file, host, pairing
 from fencewatch.workitems.onboarding.project.table_grants import quoted
 from fencewatch.workitems.readiness.doctor.backups import backups
 from fencewatch.workitems.readiness.doctor.connections import connection_budget
-from fencewatch.workitems.readiness.doctor.findings import PLACE, Finding, Findings, ask, some
+from fencewatch.workitems.readiness.doctor.findings import Finding, Findings, ask, some
 from fencewatch.workitems.readiness.doctor.mirror import attached_table
 from fencewatch.workitems.readiness.doctor.restores import restore
 from fencewatch.workitems.readiness.doctor.workers import attestations, double_effects, job_types, key_records, workers
@@ -216,14 +217,13 @@ def _project() -> Findings:
         yield Finding("ok", "there is none in this folder")
         return
     project = description.read(settings)
-    with psycopg.connect(make_conninfo(**project.connection), connect_timeout=5) as connection:
-        if connection.execute(PLACE).fetchone() != ask(PLACE):
-            yield Finding(
-                "WRONG",
-                f"{settings} has another database than fencewatch.env, so no worker finds its jobs.",
-                "fencewatch setup",
-            )
-            return
+    connect = partial(psycopg.connect, make_conninfo(**project.connection), connect_timeout=5)
+    theirs, ours = pairing.locate(connect, pairing.shards_of(connections.settings, "owner").values())
+    if not theirs.is_same(ours):
+        says = f"{settings}: {pairing.WrongDatabase(str(theirs), str(ours))}"
+        yield Finding("WRONG", says, "" if theirs.has_installation else "fencewatch setup")
+        return
+    with connect() as connection:
         may_enqueue, closed = connection.execute(_MAY, [project.tables]).fetchone() or (False, [])
     if not may_enqueue:
         yield Finding("WRONG", f"its role {project.role} may not enqueue. This grants it:", "fencewatch setup")
@@ -234,6 +234,8 @@ def _project() -> Findings:
             f"workers may not use {some(closed)}. Jobs with same_database=True need that:",
             "fencewatch setup --tables yes",
         )
+    elif may_enqueue:
+        yield Finding("ok", f"{settings} may enqueue, and its jobs may use its tables")
 
 
 def _users() -> Findings:
