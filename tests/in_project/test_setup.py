@@ -453,11 +453,11 @@ def test_no_change_of_accounts_locks_everybody_out_or_overrules_a_choice(new: Ho
     "options",
     [
         {"more": "auth_user = postgres\nignore_startup_parameters = options"},
-        pytest.param({"more": "auth_user = postgres", "mode": "session"}, marks=long),
+        pytest.param({"mode": "session"}, marks=long),
         pytest.param({"more": "ignore_startup_parameters = options"}, marks=long),
         pytest.param({}, marks=long),
     ],
-    ids=["drops options", "session mode", "unknown role", "plain"],
+    ids=["drops options", "session mode, unknown role", "unknown role", "plain"],
 )
 def test_commands_that_are_pointed_at_a_pooler_name_it(host: Host, options: dict[str, str]) -> None:
     with pgbouncer(host, **options) as port:

@@ -6,11 +6,12 @@ from typing import Any
 
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
+from django.db.backends.signals import connection_created
 from psycopg import IsolationLevel, ProgrammingError
 from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.version import __version__
-from fencewatch.workitems.conf import environment
+from fencewatch.workitems.conf import environment, sessions
 from fencewatch.workitems.conf.mount import is_own_project
 
 # The alias of the dashboard's connection, with the role `fencewatch_web`. In a host project `default` is the host's.
@@ -20,8 +21,9 @@ NAME_KEY = "fencewatch_database"  # the key under which an alias's settings hold
 REPLICA = "replica of "  # followed by a shard's name, the alias of its replica
 NAME_PATTERN = "[a-z][a-z0-9-]{0,29}"
 
-# Workers need direct connections, without a pooler. `fencewatch.worker` declares to the database's guard that this
-# worker records `begin` before each effect.
+connection_created.connect(sessions.apply_settings)  # here, because each process with such an entry imports this module
+
+# `fencewatch.worker` declares to the database's guard that this worker records `begin` before each effect.
 _WORKER_SESSION = {
     "plan_cache_mode": "force_generic_plan",
     "fencewatch.worker": "stamps",
@@ -189,19 +191,18 @@ def database(
     if not re.fullmatch(r"[0-9,]*", str(parts.get("port", ""))):
         raise ImproperlyConfigured(f"{variable} has an invalid port.")
     named = {part: parts.pop(part, "") for part in ("dbname", "user", "password", "host", "port", "options")}
-    words = str(named["options"] or "")
-    if session is not None:
-        # The driver's isolation level applies only to explicit transactions. Single statements use the session's
-        # default.
-        pinned = {
-            "default_transaction_isolation": r"read\ committed",
-            "fencewatch.software_version": __version__,  # for the audit log
-            **session,
-        }
-        words = " ".join([words, *(f"-c {name}={setting}" for name, setting in pinned.items())]).strip()
+    # The driver's isolation level applies only to explicit transactions. Single statements use the session's default.
+    pinned = {
+        "default_transaction_isolation": "read committed",
+        "fencewatch.software_version": __version__,  # for the audit log
+    }
+    if application == "keeper":
+        pinned["TimeZone"] = "UTC"  # seals and notifications must not depend on a host project's TIME_ZONE or USE_TZ
     return {
         "ENGINE": "django.db.backends.postgresql",
         NAME_KEY: MAIN,
+        sessions.SESSION_KEY: {} if session is None else pinned | session,
+        sessions.MAY_SHARE_KEY: application == "intake",
         "NAME": named["dbname"],
         "USER": named["user"],
         "PASSWORD": named["password"],
@@ -221,7 +222,7 @@ def database(
             "keepalives_interval": 10,
             "keepalives_count": 3,
             "tcp_user_timeout": 60_000,
-            **({"options": words} if words else {}),
+            **({"options": named["options"]} if named["options"] else {}),
             # Keeps parameters out of pg_stat_activity, where other sessions of the role could read them.
             "server_side_binding": True,
             "isolation_level": IsolationLevel.READ_COMMITTED,

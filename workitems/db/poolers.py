@@ -1,48 +1,52 @@
-"""Detection of a connection pooler, such as PgBouncer, in front of a connection that needs a session of its own.
+"""Detection of a connection pooler, such as PgBouncer, that cannot give a connection a session of its own.
 
-The test is what workers depend on: that the options of a connection reach PostgreSQL. A pooler refuses them or drops
-them, in transaction and in session mode. A plain TCP proxy passes them on, and does not count as a pooler.
+A pooler in session mode can, if it knows the role. conf/sessions.py has the test.
 """
 
 import re
-from typing import Any
 
 import psycopg
+from psycopg.conninfo import conninfo_to_dict
 
-_OPTION = "fencewatch.software_version"  # conf/databases.py sends it on each connection that keeps session state
-_HAS_ARRIVED = f"SELECT current_setting('{_OPTION}', true) <> ''"
+from fencewatch.workitems.conf import sessions
+
 # PgBouncer's own refusals. PostgreSQL words each of them differently.
 _REFUSALS = re.compile(
     r"unsupported (options )?startup parameter|(SASL|password|\"trust\") authentication failed$|no such (user|database)"
-    r"|bouncer config error|server login has been failing",
+    rf"|bouncer config error|server login has been failing|{re.escape(sessions.NO_SESSION)}",
     re.MULTILINE,
 )
 
 
 def advice(what: str) -> str:
-    """Return the error message for the database URL named `what`, which leads to a pooler."""
+    """Return the error message for the database URL named `what`, which leads to a pooler that gives it no session."""
     return (
-        f"{what} leads to a connection pooler, such as PgBouncer. Workers, keepers and administration need sessions of"
-        " their own: put PostgreSQL's own host and port into this URL. Your project and the dashboard may keep the"
-        " pooler."
+        f"{what} leads to a connection pooler, such as PgBouncer, that shares sessions or refuses the login. Workers,"
+        " keepers and administration need sessions of their own: put PostgreSQL's own host and port into this URL, or"
+        " those of a pooler in session mode that knows the role. Your project and the dashboard may use any mode."
     )
 
 
 def has_refused(error: Exception) -> bool:
-    """Return whether `error`, from a failed attempt to connect, is a pooler's answer."""
+    """Return whether `error`, from a failed attempt to connect, is a pooler's answer, or says that it shares sessions."""
     return bool(_REFUSALS.search(str(error)))
 
 
-def has_dropped_options(cursor: Any) -> bool:
-    """Return whether the options of a connection from conf/databases.py were lost on their way to PostgreSQL."""
-    cursor.execute(_HAS_ARRIVED)
-    return not cursor.fetchone()[0]
-
-
 def is_pooler(dsn: str) -> bool:
-    """Return whether `dsn` leads to a pooler. An address that does not answer counts as none."""
+    """Return whether `dsn` leads to a pooler that shares sessions or refuses the login, so that no worker can use it.
+
+    An address that does not answer counts as none.
+    """
     try:
-        with psycopg.connect(dsn, connect_timeout=5, autocommit=True, options=f"-c {_OPTION}=probe") as connection:
-            return has_dropped_options(connection.cursor())
+        return not sessions.keeps_sessions(conninfo_to_dict(dsn, connect_timeout=5))
+    except psycopg.OperationalError as error:
+        return has_refused(error)
+
+
+def is_any_pooler(dsn: str) -> bool:
+    """Return whether `dsn` leads to a pooler in any mode. Even one in session mode may not know a new role."""
+    try:
+        with psycopg.connect(dsn, connect_timeout=5, autocommit=True) as connection:
+            return not sessions.is_direct(connection)
     except psycopg.OperationalError as error:
         return has_refused(error)

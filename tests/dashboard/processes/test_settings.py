@@ -127,7 +127,8 @@ def test_a_worker_needs_no_secret_of_the_pages_and_has_only_its_own_aliases() ->
     assert found["CONTEXT_KEY"] is None
     for alias in ("worker", "keeper"):
         options = found["DATABASES"][alias]["OPTIONS"]
-        assert "-c plan_cache_mode=force_generic_plan -c fencewatch.worker=stamps" in options["options"]
+        session = found["DATABASES"][alias]["fencewatch_session"]
+        assert (session["plan_cache_mode"], session["fencewatch.worker"]) == ("force_generic_plan", "stamps")
         assert options["prepare_threshold"] == 1
 
 

@@ -16,6 +16,7 @@ from psycopg.errors import LockNotAvailable
 from psycopg.types.json import Jsonb
 
 from fencewatch.workitems.cluster.moving.tables import BY_ID, DIGEST
+from fencewatch.workitems.conf.sessions import SESSION_KEY
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.audit_context import system_user
 from fencewatch.workitems.errors import FencewatchError
@@ -160,8 +161,11 @@ def session(name: str, *, tenant_id: str = "", reason: str = "") -> Iterator[Ses
     """Open an autocommit session on a shard, and close it on exit. Raises NotMoved or psycopg.Error."""
     with shards.on_shard(name):
         given = connections["owner"].get_connection_params()
+        of_owner = connections["owner"].settings_dict.get(SESSION_KEY, {})
     given |= {"context": None, "cursor_factory": None, "prepare_threshold": None, "autocommit": True}
-    settings = _SETTINGS | {
+    settings = {
+        **of_owner,
+        **_SETTINGS,
         "lock_timeout": LOCK_WAIT,
         "fencewatch.moves": tenant_id,
         "fencewatch.reason": reason,

@@ -8,6 +8,7 @@ import psycopg
 from django.core.management.base import CommandError
 from django.db import DatabaseError, OperationalError, connections
 
+from fencewatch.workitems.db import poolers
 from fencewatch.workitems.db.guards import formats, sql, versions
 from fencewatch.workitems.db.guards.install import ADOPTING, UNADOPTED, awaits_adoption
 
@@ -38,6 +39,8 @@ def require(*, using: str) -> None:
     try:
         connections[using].ensure_connection()
     except OperationalError as error:
+        if poolers.has_refused(error):
+            raise CommandError(poolers.advice("FENCEWATCH_OWNER_DATABASE_URL")) from error
         raise CommandError(
             "FENCEWATCH_OWNER_DATABASE_URL does not reach a database that accepts its role. Check that the server runs and"
             f" the role exists: {ASK_DBA}"

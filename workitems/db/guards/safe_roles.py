@@ -76,8 +76,6 @@ def role_problem(alias: str, *, checks_schema: bool = False) -> str | None:
 
 
 def _role_problem(alias: str, cursor: Any) -> str | None:
-    if alias in _NEED_SESSIONS and poolers.has_dropped_options(cursor):
-        return poolers.advice(VARIABLES[alias])
     cursor.execute(ROLE, [alias in READERS, alias == "worker"])
     role, why = cursor.fetchone()
     if why is None:

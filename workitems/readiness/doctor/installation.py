@@ -85,10 +85,6 @@ def _database() -> Findings:
     except DatabaseError as error:
         yield _refusal("owner", error)
         return
-    with connections["owner"].cursor() as cursor:
-        if poolers.has_dropped_options(cursor):
-            yield Finding("WRONG", poolers.advice("FENCEWATCH_OWNER_DATABASE_URL"))
-            return
     preconditions.require(using="owner")
 
 
@@ -276,7 +272,7 @@ class Check:
 def _data() -> Findings:
     (overdue,) = ask("SELECT fencewatch.retention_overdue()")
     if overdue > LATE.total_seconds():
-        yield Finding("WRONG", "finished work is not removed in time. `fencewatch keeper` does this; read its log.")
+        yield Finding("WRONG", "finished work is not removed in time. A worker or keeper does this; read its log.")
     if any(not rule.owner and rule.kind in OTHER_KINDS for rule in rules()):
         yield Finding("note", "some retention rules have no owner; see `fencewatch retention list`. Then:", SET_OWNER)
 

@@ -4,6 +4,7 @@ from django.core.management.base import CommandError
 from django.db import connections
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf.sessions import SESSION_KEY
 from fencewatch.workitems.jobs import job_type_table, registry
 from fencewatch.workitems.onboarding.project.description import describe
 from fencewatch.workitems.onboarding.project.host import job_modules
@@ -13,11 +14,10 @@ from fencewatch.workitems.readiness.drill.samples import Sample, sample_of
 def use_test_database(test_database: str) -> None:
     """Point the project at its test database, and give workers the search path that `setup` would have set there."""
     project = connections.settings[options.DATABASE]
-    path = f"-c search_path={','.join(describe('').schemas)},fencewatch"
+    path = f"{','.join(describe('').schemas)},fencewatch"
     connections[options.DATABASE].close()
     project["NAME"] = test_database
-    given = connections.settings["worker"]["OPTIONS"]
-    given["options"] = f"{given.get('options', '')} {path}"
+    connections.settings["worker"][SESSION_KEY]["search_path"] = path
 
 
 def find_sample(name: str) -> Sample:
