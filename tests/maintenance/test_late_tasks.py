@@ -115,7 +115,7 @@ def test_a_process_that_has_just_started_gets_time_for_its_first_runs(late: Any,
 
 
 def test_a_task_that_no_process_has_ever_run_is_late(late: Any, superuser: Any) -> None:
-    all_tasks_ran(but=("seal", "publish", "notify", "relay", "carry"))  # a worker inside a host project
+    all_tasks_ran(but=("seal", "publish", "notify", "relay", "carry"))  # an earlier release in a host project
     superuser.execute("UPDATE task_run SET resumed_at = resumed_at - interval '2 minutes'")
     assert late() == {"no keeper runs": {"seal"}}
 

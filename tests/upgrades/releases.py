@@ -23,6 +23,7 @@ SCHEMAS = {
     13: "bdec5c34",
     14: "d8068a29",
     15: "2915dc75",
+    16: "4baeb3f3",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 from django.conf import settings
 
 from fencewatch import version
-from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf import environment, options
 from fencewatch.workitems.db import shards
 
 INDEX = "README"
@@ -54,7 +54,7 @@ def for_refusal(because: str | None) -> str:
 
 def site() -> str:
     """Return the dashboard's base URL with a trailing slash, or "" if FENCEWATCH_URL is not set."""
-    url = getattr(options, "URL", "")  # the setting is absent in processes that only run jobs
+    url = getattr(options, "URL", environment.text("FENCEWATCH_URL"))  # a worker in a project has only the variable
     if not url:
         return ""
     base, prefix = url.rstrip("/"), (options.is_own_project() and settings.FORCE_SCRIPT_NAME) or ""

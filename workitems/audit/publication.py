@@ -16,10 +16,6 @@ from pathlib import Path
 from typing import Any, Protocol
 from urllib.parse import urlsplit
 
-import boto3
-from botocore.config import Config
-from botocore.exceptions import BotoCoreError, ClientError
-
 from fencewatch.workitems.audit import lost_seals
 from fencewatch.workitems.audit.checkpoints import Published, Seal, numbered, read_published, rotation
 from fencewatch.workitems.audit.signing_keys import SigningKey
@@ -102,6 +98,9 @@ class Bucket:
     """An S3 prefix that stores signed audit checkpoints. It uses boto3's credentials and does not retry requests."""
 
     def __init__(self, *, bucket: str, prefix: str, client: Any = None) -> None:
+        import boto3  # only a bucket needs it
+        from botocore.config import Config
+
         self._bucket = bucket
         self._prefix = f"{prefix.strip('/')}/" if prefix.strip("/") else ""
         self._client: Any = client or boto3.session.Session().client(
@@ -113,6 +112,8 @@ class Bucket:
 
     def add(self, name: str, text: str) -> None:
         """Store a signed checkpoint with a conditional PUT, so that an existing object is never overwritten."""
+        from botocore.exceptions import ClientError
+
         with _translate_s3_errors():
             try:
                 self._client.put_object(
@@ -277,6 +278,8 @@ def _readable(name: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _translate_s3_errors() -> Iterator[None]:
+    from botocore.exceptions import BotoCoreError, ClientError
+
     try:
         yield
     except ClientError as error:

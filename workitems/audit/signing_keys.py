@@ -11,12 +11,13 @@ import re
 import secrets
 from dataclasses import dataclass, field
 from pathlib import Path
-
-from cryptography.exceptions import InvalidSignature
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
+from typing import TYPE_CHECKING
 
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.text.files import BadText, read_path
+
+if TYPE_CHECKING:  # cryptography is imported on use, because a worker seals the log without it
+    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 ED25519 = b"\x01"
 NAME = re.compile(r"[^\s+]{1,100}")
@@ -47,6 +48,9 @@ class PublicKey:
 
     def fits(self, message: bytes, signature: bytes) -> bool:
         """Return True if `signature` is this key's valid signature of `message`."""
+        from cryptography.exceptions import InvalidSignature
+        from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
+
         try:
             Ed25519PublicKey.from_public_bytes(self.raw).verify(signature, message)
         except InvalidSignature:
@@ -77,7 +81,9 @@ class SigningKey:
         return self._private.sign(message)
 
     @property
-    def _private(self) -> Ed25519PrivateKey:
+    def _private(self) -> "Ed25519PrivateKey":
+        from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
         return Ed25519PrivateKey.from_private_bytes(self.seed)
 
 

@@ -1,12 +1,13 @@
 """The periodic tasks that seal the audit log and publish the newest seal. Skipped or concurrent runs are harmless."""
 
 import logging
+from contextlib import suppress
+from importlib import import_module
 from pathlib import Path
 
-from django.conf import settings
-from django.db import connections
-
-from fencewatch.workitems.audit import seals
+from fencewatch.workitems.audit import publication, seals
+from fencewatch.workitems.audit.signing_keys import BadKey, read_key
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import FencewatchError
 
@@ -21,29 +22,34 @@ def seal() -> None:
 
     Publish at once if the download of a bundle may be waiting for one of the entries.
     """
-    connections["keeper"].close_if_unusable_or_obsolete()
     try:
         for _ in range(SEAL_ROUNDS):
             if seals.seal(limit=SEAL_ENTRIES) < SEAL_ENTRIES:
                 break
-        if settings.AUDIT_PUBLISH and fetch_value("SELECT fencewatch.is_publication_awaited()", using="keeper"):
-            publish()
+        if options.AUDIT_PUBLISH and fetch_value("SELECT fencewatch.is_publication_awaited()", using="keeper"):
+            with suppress(ModuleNotFoundError, BadKey):  # this process leaves publishing to a keeper
+                check_publishing()
+                publish()
     except Exception as error:
         log.error("sealing ended early", exc_info=error)
 
 
+def check_publishing() -> None:
+    """Raise BadKey or ModuleNotFoundError if this process lacks the key or a package with which seals are published."""
+    if options.AUDIT_PUBLISH.startswith("s3://"):
+        import_module("boto3")
+    if not options.AUDIT_KEY_FILE:
+        raise BadKey("FENCEWATCH_AUDIT_KEY_FILE is missing.")
+    read_key(Path(options.AUDIT_KEY_FILE))
+
+
 def publish() -> None:
     """Sign the newest seal and publish it outside the database. A failure is logged, and the next run retries."""
-    if not settings.AUDIT_PUBLISH:
+    if not options.AUDIT_PUBLISH:
         return
-    # Imported lazily, because only publishing needs boto3 and cryptography.
-    from fencewatch.workitems.audit import publication
-    from fencewatch.workitems.audit.signing_keys import read_key
-
-    connections["keeper"].close_if_unusable_or_obsolete()
     try:
-        target = publication.target_at(settings.AUDIT_PUBLISH)
-        publication.publish(target, read_key(Path(settings.AUDIT_KEY_FILE)))
+        target = publication.target_at(options.AUDIT_PUBLISH)
+        publication.publish(target, read_key(Path(options.AUDIT_KEY_FILE)))
     except FencewatchError as error:
         log.error("checkpoint not published: %s", error)
     except Exception as error:

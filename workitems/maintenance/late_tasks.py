@@ -42,9 +42,9 @@ class Run:
         return at - self.seen_at <= _patience(self.every_seconds)
 
 
-def recorded_runs() -> Mapping[str, Run]:
+def recorded_runs(*, using: str = DASHBOARD) -> Mapping[str, Run]:
     """Return the last report about each periodic task, by name."""
-    return {name: Run(*rest) for name, *rest in fetch_all(_RUNS, using=DASHBOARD)}
+    return {name: Run(*rest) for name, *rest in fetch_all(_RUNS, using=using)}
 
 
 def late_tasks(runs: Mapping[str, Run], *, at: datetime.datetime) -> tuple[LateTasks, ...]:

@@ -6,6 +6,7 @@ The election only avoids redundant work: two concurrent runs of a task are safe.
 import logging
 import time
 from threading import Event, Thread
+from typing import Any
 
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -59,19 +60,28 @@ class LeaderElection(Thread):
             except Exception as error:  # noqa: BLE001 - without this thread, the process would never work again
                 self._release(connection)
                 self._log_change(f"cannot take part in the leader election ({type(error).__name__})", logging.WARNING)
+            self._after_poll()
             self._stopped.wait(POLL_SECONDS)
             if self._steps_down:
                 self._release(connection)
                 self._stopped.wait(2 * POLL_SECONDS)
         self._release(connection)
+        self._after_poll()
 
     def _poll(self, connection: BaseDatabaseWrapper) -> None:
         with connection.cursor() as cursor:
             polled_at = time.monotonic()
-            cursor.execute("SELECT fencewatch.take_turn(%s)", [self.name])
-            (is_leader,) = cursor.fetchone()
+            is_leader = self._take_turn(cursor)
         self._leader_until = polled_at + TRUSTED_SECONDS if is_leader else 0.0
         self._log_change(IS_LEADER if is_leader else IS_FOLLOWER)
+
+    def _take_turn(self, cursor: Any) -> bool:
+        """Become or remain the leader if that is possible, and return whether this process leads."""
+        cursor.execute("SELECT fencewatch.take_turn(%s)", [self.name])
+        return bool(cursor.fetchone()[0])
+
+    def _after_poll(self) -> None:
+        """Act on `is_leader`, without blocking. This is called after each poll, even a failed one, and at the end."""
 
     def _release(self, connection: BaseDatabaseWrapper) -> None:
         self._leader_until, self._steps_down = 0.0, False

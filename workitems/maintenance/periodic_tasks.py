@@ -1,14 +1,15 @@
 """The list of periodic maintenance tasks. Both the built-in scheduler and Celery beat take their schedule from it.
 
 A task is a function without arguments. Skipping a run is safe, because the next run catches up. Two concurrent runs of
-a task are also safe.
+a task are also safe. When a task gets a new kind of work, extend its condition in idle_tasks.sql, if it has one.
 """
 
 import logging
-from collections.abc import Callable
+import time
+from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass
 from functools import cache, wraps
-from typing import Literal
+from typing import Any, Literal
 
 from django.db import connections
 from django.utils.module_loading import import_string
@@ -16,15 +17,14 @@ from django.utils.module_loading import import_string
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.jobs.runtime.job_connections import close_if_ended
 from fencewatch.workitems.maintenance.task_runs import RecordedTask
 
 log = logging.getLogger(__name__)
 
-type Process = Literal["keeper", "worker", "embedded worker"]
-"""An embedded worker runs inside a host project, which may lack the `web` extra."""
+type Process = Literal["keeper", "worker"]
 
-_NEEDS_JOB_CODE: tuple[Process, ...] = ("worker", "embedded worker")
-_NEEDS_WEB_EXTRA: tuple[Process, ...] = ("keeper", "worker")
+_NEEDS_JOB_CODE: tuple[Process, ...] = ("worker",)
 _recorded = cache(RecordedTask)
 
 
@@ -37,7 +37,7 @@ class PeriodicTask:
     interval: Callable[[], float]  # seconds between two starts
     _: KW_ONLY
     role: Literal["keeper", "reconciler", "worker"] = "keeper"  # the connection that checks the high-water mark
-    processes: tuple[Process, ...] = ("keeper", "worker", "embedded worker")
+    processes: tuple[Process, ...] = ("keeper", "worker")
     setting: Literal["AUDIT_PUBLISH", "NOTICES", "MESSAGES", "ATTACHED_URL"] | None = None  # if empty, it is skipped
     on_mirror: bool = True  # False if it changes or removes items, or needs to see every one
     while_suspended: bool = False  # a task that sends data out of a suspended database must restrict that itself
@@ -56,15 +56,15 @@ class PeriodicTask:
 
     def is_configured(self) -> bool:
         """Return whether this process has the setting that this periodic task requires. True if it requires none."""
-        if options.ATTACHED_URL and not self.on_mirror:
+        if (options.ATTACHED_URL and not self.on_mirror) or (self.cross_shard and not shards.is_sharded()):
             return False
         return self.setting is None or bool(getattr(options, self.setting))
 
     def _may_run(self) -> bool:
-        if not self.is_configured() or (self.cross_shard and not shards.is_sharded()):
+        if not self.is_configured():
             return False
         try:
-            connections[self.role].close_if_unusable_or_obsolete()
+            _close_if_stale(connections[self.role])
             if marks.check_in(using=self.role) is None or self.while_suspended:
                 return True
             self._report_skipped(None)  # so that it does not count as late once the suspension ends
@@ -79,6 +79,13 @@ class PeriodicTask:
         _recorded(self.name, using=self.role).report_end(error, every=self.interval())
 
 
+def _close_if_stale(connection: Any) -> None:
+    """Close a connection that has ended or has reached its CONN_MAX_AGE. Django's own check would cost a statement."""
+    close_if_ended(connection)
+    if connection.errors_occurred or time.monotonic() >= (connection.close_at or float("inf")):
+        connection.close()
+
+
 TASKS = (
     PeriodicTask("sweep", "worker.tasks.sweep", lambda: options.SWEEP_EVERY_SECONDS, on_mirror=False),
     PeriodicTask(
@@ -91,14 +98,11 @@ TASKS = (
     PeriodicTask(
         "check", "worker.tasks.check", lambda: options.CHECK_EVERY_SECONDS, role="reconciler", processes=_NEEDS_JOB_CODE
     ),
-    PeriodicTask(
-        "seal", "audit.tasks.seal", lambda: options.SEAL_EVERY_SECONDS, processes=_NEEDS_WEB_EXTRA, while_suspended=True
-    ),
+    PeriodicTask("seal", "audit.tasks.seal", lambda: options.SEAL_EVERY_SECONDS, while_suspended=True),
     PeriodicTask(
         "publish",
         "audit.tasks.publish",
         lambda: options.PUBLISH_EVERY_SECONDS,
-        processes=_NEEDS_WEB_EXTRA,
         setting="AUDIT_PUBLISH",
         while_suspended=True,
     ),
@@ -106,17 +110,10 @@ TASKS = (
         "notify",
         "alerting.notifications.tasks.notify",
         lambda: options.NOTIFY_EVERY_SECONDS,
-        processes=_NEEDS_WEB_EXTRA,
         setting="NOTICES",
         while_suspended=True,
     ),
-    PeriodicTask(
-        "relay",
-        "messages.tasks.relay",
-        lambda: options.RELAY_EVERY_SECONDS,
-        processes=_NEEDS_WEB_EXTRA,
-        setting="MESSAGES",
-    ),
+    PeriodicTask("relay", "messages.tasks.relay", lambda: options.RELAY_EVERY_SECONDS, setting="MESSAGES"),
     PeriodicTask("forget", "retention.tasks.forget", lambda: options.FORGET_EVERY_SECONDS),
     PeriodicTask("retain", "retention.tasks.retain", lambda: options.RETAIN_EVERY_SECONDS, on_mirror=False),
     PeriodicTask("archive", "retention.tasks.archive", lambda: options.ARCHIVE_EVERY_SECONDS, on_mirror=False),
@@ -155,9 +152,9 @@ def tasks_of(process: Process) -> list[PeriodicTask]:
     return [task for task in TASKS if process in task.processes]
 
 
-def capabilities() -> str:
-    """Return which of the settings that enable optional periodic tasks this process has, for example `/NOTICES`.
+def capabilities(tasks: Iterable[PeriodicTask] = TASKS) -> str:
+    """Return which of the settings that enable these periodic tasks this process has, for example `/NOTICES`.
 
     Processes with the same string elect one leader among themselves to run their periodic tasks.
     """
-    return "".join(f"/{task.setting}" for task in TASKS if task.setting and task.is_configured())
+    return "".join(f"/{task.setting}" for task in tasks if task.setting and task.is_configured())

@@ -2,6 +2,7 @@
 
 import gc
 import hashlib
+import logging
 import os
 import signal
 from collections.abc import Callable, Collection
@@ -12,7 +13,7 @@ from django.db import connections
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.runtime import own_statements
-from fencewatch.workitems.maintenance.leader_election import LeaderElection
+from fencewatch.workitems.maintenance.config_files import obstacle
 from fencewatch.workitems.maintenance.periodic_tasks import PeriodicTask, tasks_of
 from fencewatch.workitems.maintenance.scheduler import Scheduler
 from fencewatch.workitems.worker.engine import Engine
@@ -20,6 +21,8 @@ from fencewatch.workitems.worker.periodic_jobs import Timer
 from fencewatch.workitems.worker.presence import Presence
 from fencewatch.workitems.worker.rescuers import rescuers
 from fencewatch.workitems.worker.runner import worker_name
+
+log = logging.getLogger(__name__)
 
 OBJECTS_PER_SLOT = 40  # that the garbage collector tracks, for a running job and the items claimed ahead
 ALWAYS = 4  # connections: one for claims, two of the batch writer, one for the leader election
@@ -32,26 +35,25 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
             connection.close()  # one that a query at import has opened would stay open outside the budget
     # Reconciles need the job types' code, so only workers with the same job types share an election.
     known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))
-    name, election = worker_name(), LeaderElection(f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}")
-    scheduler = Scheduler(_tasks(), is_leader=election.is_leader)
+    name, group = worker_name(), f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}"
+    scheduler = Scheduler(group, _tasks(), job_types=[job.name for job in jobs])
     timer = Timer(jobs)
     presence = Presence(name, jobs, slots=concurrency)
     overdue = partial(rescuers.start, jobs, concurrency=concurrency)
     engine = Engine(jobs, concurrency=concurrency, worker=name, overdue=overdue, presence=presence)
     stopped = stop_on_signals(engine.wake)
-    election.start()
     scheduler.start()
     timer.start()
     places = min(concurrency, options.WORKER_CONNECTIONS)
     say(
         f"This worker is {name}. It runs {len(jobs)} job types, {concurrency} items at once. {places} of them may use"
         f" the database. It opens up to {connections_of_worker(places) + timer.is_needed} connections, and"
-        f" {connections_of_leader()} more as the leader."
+        f" up to {connections_of_leader()} more as the leader."
     )
 
     def stop() -> bool:
         if stopped:
-            election.stop()  # at once, because the last handlers may run for a long time
+            scheduler.stop()  # at once, because the last handlers may run for a long time
             timer.stop()
         return bool(stopped)
 
@@ -87,9 +89,20 @@ def connections_of_worker(places: int) -> int:
 
 
 def connections_of_leader() -> int:
-    """Return the most connections that the periodic tasks open, in the one worker that runs them."""
-    return sum(task.is_configured() for task in _tasks())
+    """Return the most connections that the periodic tasks open in the worker that runs them, if all are slow."""
+    return sum(task.is_configured() for task in tasks_of("worker"))
 
 
 def _tasks() -> list[PeriodicTask]:
-    return tasks_of("worker" if options.is_own_project() else "embedded worker")
+    """Return the periodic tasks that this worker can run. Warn of the others, which a keeper elsewhere may run."""
+    tasks = []
+    for task in tasks_of("worker"):
+        if why := obstacle(task.setting):
+            log.warning(
+                "this worker does not run the task %s, although FENCEWATCH_%s is set: %s Mend that and restart the"
+                " worker, unless `fencewatch keeper` runs the task.",
+                *(task.name, task.setting, why),
+            )
+        else:
+            tasks.append(task)
+    return tasks

@@ -3,9 +3,7 @@
 import logging
 from pathlib import Path
 
-from django.conf import settings
-from django.db import connections
-
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.messages import configuration
 from fencewatch.workitems.worker import tasks
 
@@ -16,16 +14,15 @@ RELAY_SECONDS = 10
 
 def relay() -> None:
     """Publish the outcomes in the outbox, if a broker queue is configured for them. A later run retries failures."""
-    if not settings.MESSAGES:
+    if not options.MESSAGES:
         return
     try:
-        destination = configuration.read(Path(settings.MESSAGES)).outcomes
+        destination = configuration.read(Path(options.MESSAGES)).outcomes
         if destination is None:
             return
         # Imported lazily, because it loads the brokers' client libraries.
         from fencewatch.workitems.messages.relay import relay as send_outcomes
 
-        connections["keeper"].close_if_unusable_or_obsolete()
         sent = send_outcomes(destination, seconds=RELAY_SECONDS, stop=lambda: tasks.shutting_down())
     except configuration.BadConfiguration as error:
         log.error("no outcome is sent: %s", error)

@@ -5,8 +5,6 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from django.db import connections
-
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_row
@@ -19,7 +17,6 @@ log = logging.getLogger(__name__)
 
 def batches() -> None:
     """Run the batches that are due. Concurrent keepers never work on the same batch at the same time."""
-    connections["keeper"].close_if_unusable_or_obsolete()
     try:
         processed = carry_out(seconds=options.WAKE_BUDGET_SECONDS, stop=lambda: tasks.shutting_down())
         if processed:

@@ -2,8 +2,6 @@
 
 import logging
 
-from django.db import connections
-
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.guards import install
 from fencewatch.workitems.db.statements import fetch_all
@@ -14,7 +12,6 @@ log = logging.getLogger(__name__)
 
 def prove() -> None:
     """Rerun the readiness checks of each job type that is due: every five minutes, or at once on a user's request."""
-    connections["worker"].close_if_unusable_or_obsolete()
     try:
         known = job_type_table.matching(registry.job_types(), using="worker")
         taken = fetch_all("SELECT fencewatch.take_checks(%s::text[])", [list(known)], using="worker")

@@ -6,8 +6,6 @@ Skipped or concurrent runs are harmless.
 import logging
 import time
 
-from django.db import connections
-
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import execute, fetch_row, fetch_value
 from fencewatch.workitems.retention import payloads
@@ -38,7 +36,6 @@ def forget() -> None:
     Each kind gets at most FORGET_ROUNDS batches per run. The task also records which PostgreSQL sessions hold a
     snapshot, because an old snapshot keeps vacuum from removing the deleted rows from disk.
     """
-    connections["keeper"].close_if_unusable_or_obsolete()
     try:
         execute("SELECT fencewatch.note_snapshots()", using="keeper")
         for forgets in FORGETS:
@@ -51,7 +48,6 @@ def forget() -> None:
 
 def retain() -> None:
     """Remove expired items, their payloads and old history, within a time budget. The next run continues."""
-    connections["keeper"].close_if_unusable_or_obsolete()
     try:
         removed = retire(seconds=options.RETAIN_EVERY_SECONDS * options.RETAIN_PERCENT / 100)
         if removed:
@@ -64,7 +60,6 @@ def retain() -> None:
 
 def archive() -> None:
     """Move finished items from the work table to the archive, for up to ARCHIVE_SECONDS. The next run continues."""
-    connections["keeper"].close_if_unusable_or_obsolete()
     until = time.monotonic() + ARCHIVE_SECONDS
     try:
         while not fetch_value("SELECT is_over FROM fencewatch.archive(%s)", [ARCHIVE_ROWS], using="keeper"):
@@ -76,7 +71,6 @@ def archive() -> None:
 
 def erase() -> None:
     """Execute the requested erasures, for up to ERASE_SECONDS. The next run continues."""
-    connections["keeper"].close_if_unusable_or_obsolete()
     until = time.monotonic() + ERASE_SECONDS
     try:
         more = True

@@ -125,7 +125,6 @@ def sweep() -> None:
     """Requeue, fail or mark unknown the items with an expired lease and no attempts left. Safe to run concurrently."""
     if _sweeps.seconds > SLOW_SWEEP_SECONDS and _sweeps.is_throttled():
         return
-    connections["keeper"].close_if_unusable_or_obsolete()
     try:
         connections["keeper"].ensure_connection()
         for _ in range(SWEEP_ROUNDS):

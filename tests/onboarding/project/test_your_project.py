@@ -44,7 +44,7 @@ from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.maintenance.periodic_tasks import tasks_of
 
 registry.load(host.job_modules())
-for task in tasks_of("embedded worker"):
+for task in tasks_of("worker"):
     task.load()()
 """
 

@@ -2,8 +2,6 @@
 
 import logging
 
-from django.db import connections
-
 from fencewatch.workitems.db.statements import execute
 
 log = logging.getLogger(__name__)
@@ -11,7 +9,6 @@ log = logging.getLogger(__name__)
 
 def count() -> None:
     """Add new item history events to the Prometheus counters, and compact the stored counts of waiting items."""
-    connections["keeper"].close_if_unusable_or_obsolete()
     try:
         execute("SELECT fencewatch.count_events()", using="keeper")
         execute("SELECT fencewatch.fold_waiting()", using="keeper")

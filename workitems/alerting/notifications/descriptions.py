@@ -43,7 +43,7 @@ EVERYWHERE = {
     "no_seal": Description(
         title="The audit log is not sealed",
         meanwhile="Work goes on, and every decision is logged. Tampering with unsealed entries would go undetected.",
-        next_step="Start `fencewatch keeper`, or read in its log why sealing fails.",
+        next_step="Start `fencewatch worker` or `fencewatch keeper`, or read in its log why sealing fails.",
         runbook="audit-log-late",
     ),
     "half_moved": Description(

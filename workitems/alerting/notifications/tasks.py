@@ -3,23 +3,21 @@
 import logging
 from pathlib import Path
 
-from django.conf import settings
-from django.db import connections
+from fencewatch.workitems.conf import options
 
 log = logging.getLogger(__name__)
 
 
 def notify() -> None:
     """Send the due notifications to all channels. A failure is recorded or logged, and a later run retries."""
-    if not settings.NOTICES:
+    if not options.NOTICES:
         return
     # Imported lazily, because importing apprise takes a second.
     from fencewatch.workitems.alerting.notifications import channels, notifier
 
-    connections["keeper"].close_if_unusable_or_obsolete()
     try:
         try:
-            configured = channels.read(Path(settings.NOTICES))
+            configured = channels.read(Path(options.NOTICES))
         except channels.BadNotices as error:
             log.error("no notification is sent: %s", error)
             notifier.unreadable()

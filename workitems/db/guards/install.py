@@ -52,6 +52,7 @@ FILES = (
     "protocol/admission.sql",
     "maintenance/leader_election.sql",
     "maintenance/task_runs.sql",
+    "maintenance/idle_tasks.sql",
     "cluster/sharding/lookup.sql",
     "operations/free_text.sql",
     "audit/entries.sql",

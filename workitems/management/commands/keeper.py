@@ -14,9 +14,8 @@ from django.db import connections
 from fencewatch.workitems.conf import environment, options
 from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.maintenance.config_files import bad_files
-from fencewatch.workitems.maintenance.leader_election import LeaderElection
 from fencewatch.workitems.maintenance.per_shard import run_in_each, served
-from fencewatch.workitems.maintenance.periodic_tasks import capabilities, tasks_of
+from fencewatch.workitems.maintenance.periodic_tasks import tasks_of
 from fencewatch.workitems.maintenance.scheduler import Scheduler
 from fencewatch.workitems.maintenance.supervisor import catch_stop_signals
 from fencewatch.workitems.management.cross_shard import decided, give_up_owner
@@ -77,14 +76,12 @@ class Command(PlainCommand):
         if declared is not None:
             self._prepare(file, declared)
         stopped = catch_stop_signals()
-        election = LeaderElection(f"keeper{capabilities()}")
-        scheduler = Scheduler(tasks_of("keeper"), is_leader=election.is_leader)
-        election.start()
+        scheduler = Scheduler("keeper", tasks_of("keeper"))
         scheduler.start()
         lookups, ends = runner.Runner(declared or ()), Event()
         if options.ATTACHED_URL:
             sync = Sync(Source(parse_url(options.ATTACHED_URL), ends=ends), say=self.stderr.write)
-            Thread(target=sync.run, kwargs={"is_due": election.is_leader}, name="sync", daemon=True).start()
+            Thread(target=sync.run, kwargs={"is_due": scheduler.is_leader}, name="sync", daemon=True).start()
         if declared is not None:  # even as a follower, because the leader may have no file
             lookups.start()
             Thread(target=runner.keep_assigning, args=[ends], name="assign", daemon=True).start()

@@ -5,7 +5,7 @@ After a skipped run, the next one searches further back. Concurrent runs are har
 
 import logging
 
-from django.db import connections, transaction
+from django.db import transaction
 
 from fencewatch.workitems.db.statements import execute, fetch_value
 
@@ -16,7 +16,6 @@ SECONDS = 60  # statement timeout of one search
 
 def find_twins() -> None:
     """Search the items of the last few minutes for suspected duplicates. Once an hour, search the last two hours."""
-    connections["keeper"].close_if_unusable_or_obsolete()
     try:
         since = fetch_value("SELECT fencewatch.begin_twin_search()", using="keeper")
         with transaction.atomic(using="keeper"):

@@ -28,6 +28,7 @@ from fencewatch.workitems.onboarding.project.table_grants import quoted
 from fencewatch.workitems.readiness.doctor.backups import backups
 from fencewatch.workitems.readiness.doctor.connections import connection_budget
 from fencewatch.workitems.readiness.doctor.findings import Finding, Findings, ask, some
+from fencewatch.workitems.readiness.doctor.maintenance import optional_tasks
 from fencewatch.workitems.readiness.doctor.mirror import attached_table
 from fencewatch.workitems.readiness.doctor.restores import restore
 from fencewatch.workitems.readiness.doctor.workers import attestations, double_effects, job_types, key_records, workers
@@ -291,6 +292,7 @@ CHECKS = (
     Check("project", _project, "may enqueue, and its jobs may use its tables", on_mirror=False),
     Check("backup", backups, "pg_dump needs a superuser, or a role from `fencewatch backup allow`"),
     Check("workers", workers, "run, and have the code of each job type", on_mirror=False),
+    Check("optional tasks", optional_tasks, "each one that is configured runs"),
     Check("attached table", attached_table, "is read in time, and takes actions", on_mirror=True),
     Check("job types", job_types, "each one that has items is in the code, or retired", on_mirror=False),
     Check("connections", connection_budget, "workers leave some for other programs", on_mirror=False),
