@@ -1,6 +1,6 @@
 .DEFAULT_GOAL := help
 .PHONY: help venv wheel demo outage test test-system test-long test-endurance hosts soak bench bench-pages bench-attach mutate lint types style imports bytecode templates migrations
-.PHONY: bench-reports bench-tests format manifest lock check sizing system-packages
+.PHONY: bench-guest bench-reports bench-tests format manifest lock check sizing system-packages
 
 PYTHON := .venv/bin/python
 PYTEST := $(PYTHON) -m pytest $(if $(filter true,$(CI)),--durations=20)
@@ -65,6 +65,9 @@ bench-pages: venv ## measure only the dashboard: 20 minutes, 30 GB of disk; ARGS
 
 bench-attach: venv ## measure `fencewatch attach` on ten million rows: 8 minutes, 4 GB of disk; ARGS="--rows 200000 --rounds 2" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.attach $(ARGS)
+
+bench-guest: venv ## measure what an idle installation costs its project, beside procrastinate: eight minutes; ARGS="--seconds 60 --rounds 1" is quicker
+	@exec $(PYTHON) -m tests.benchmarks.guest $(ARGS)
 
 bench-reports: venv ## measure the reading of providers' reports in each format: three minutes; ARGS="--lines 50000" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.reports $(ARGS)
