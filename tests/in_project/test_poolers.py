@@ -8,8 +8,7 @@ import pytest
 from fencewatch.workitems.conf import sessions
 from fencewatch.workitems.db import poolers
 from fencewatch.workitems.maintenance.leader_election import IS_FOLLOWER, IS_LEADER
-from tests.fixtures.host import Host
-from tests.in_project.test_setup import pgbouncer
+from tests.fixtures.host import Host, pgbouncer
 
 pytestmark = pytest.mark.programs
 

@@ -1,6 +1,5 @@
 """A periodic task counts as idle only while a run of it would change nothing."""
 
-from collections.abc import Callable
 from typing import Any
 
 import psycopg
@@ -15,7 +14,6 @@ from tests.factories.audit_log import add_entries
 from tests.factories.items import JOB_TYPE, add_job_type, enqueue, guard_off, make_item
 from tests.factories.people import add_person
 from tests.fixtures.cluster import LOGINS, Database, signed_in_as
-from tests.retention import erasing
 
 ASKED = {"batches", "reconcile", "check", "prove", "seal", "retain", "archive", "erase"}
 HELD = "test.held"
@@ -97,16 +95,10 @@ def test_a_batch_that_starts_is_run(tenants: tuple[str, str]) -> None:
     assert "batches" not in idle()
 
 
-def test_an_erasure_that_two_users_agree_on_is_run(tenants: tuple[str, str], superuser: Any) -> None:
-    olga, otto = (add_person(name, None, role="auditor") for name in ("olga", "otto"))
-    (digest,) = superuser.execute("SELECT tenant_digest FROM tenant WHERE tenant_id = %s", [tenants[0]]).fetchone()
-    erasure = erasing.preview(olga, bytes(digest), None)
-    assert [erasing.start(olga, erasure), erasing.agree(otto, erasure)] == ["Done.", "Done."]
-    assert "erase" not in idle()
-
-
 def test_an_idle_task_is_recorded_as_run_but_not_each_time(superuser: Any) -> None:
-    read: Callable[[], dict[str, Any]] = lambda: dict(superuser.execute("SELECT task, seen_at FROM task_run"))  # noqa: E731
+    def read() -> dict[str, Any]:
+        return dict(superuser.execute("SELECT task, seen_at FROM task_run"))
+
     before = read()
     idle()
     assert (read(), before.keys()) == (before, ASKED)

@@ -8,6 +8,7 @@ import pytest
 from django.db import connections, transaction
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.jobs.s3_payloads import S3Payloads
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.protocol import Answer
@@ -42,6 +43,15 @@ def erase_tenant(olga: Any, otto: Any, superuser: Any, tenant: str) -> Any:
 
 def names(superuser: Any, table: str = "work_item", column: str = "operation_id") -> set[str]:
     return {name for (name,) in superuser.execute(f"SELECT {column} FROM {table}")}
+
+
+def test_the_task_is_idle_until_an_erasure_is_due(
+    olga: Any, otto: Any, superuser: Any, tenants: tuple[str, str]
+) -> None:
+    idle = "SELECT fencewatch.idle_tasks('{erase}', '{5}', '{}')"
+    assert fetch_value(idle, using="keeper") == ["erase"]
+    erase_tenant(olga, otto, superuser, tenants[0])
+    assert fetch_value(idle, using="keeper") == []
 
 
 def test_two_tenants_are_erased_at_once_and_each_waits_for_its_own_workers(

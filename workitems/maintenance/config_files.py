@@ -25,7 +25,7 @@ def obstacle(setting: str | None) -> str:
             case "MESSAGES":
                 return _bad_messages(loads_clients=True)
     except ModuleNotFoundError as error:
-        return f"the package {str(error.name).partition('.')[0]} is missing. The extra `fencewatch[web]` has it."
+        return f"the package {str(error.name).partition('.')[0]} is missing. The extra `web` has it."
     except FencewatchError as error:
         return str(error)
     return ""
