@@ -29,7 +29,7 @@ HOST_PACKAGES = ("django", "psycopg[binary]")
 SETTLE_SECONDS = 30  # for a new worker's first rounds
 PASSWORD = "benchmark"
 SETTINGS = """
-INSTALLED_APPS += ["billing", "{app}"]
+INSTALLED_APPS += ["billing"]
 DATABASES["default"] = {{
     "ENGINE": "django.db.backends.postgresql", "NAME": "{name}", "USER": "{name}", "PASSWORD": "{password}",
     "HOST": "127.0.0.1", "PORT": {port},
@@ -146,13 +146,15 @@ def set_up(guest: Guest, server: servers.Postgres) -> int:
     guest.run("manage.py", "startapp", "billing")
     guest.append("billing/tests.py", EMPTY_TEST)
     guest.append(f"billing/{guest.module}.py", guest.code)
-    guest.append("shop/settings.py", SETTINGS.format(**vars(guest), password=PASSWORD, port=server.port))
+    guest.append("shop/settings.py", SETTINGS.format(name=guest.name, password=PASSWORD, port=server.port))
     guest.run("manage.py", "migrate")
     if guest.app == "fencewatch":
         guest.run("manage.py", "createsuperuser", "--noinput", "--username=ada", "--email=ada@shop.example")
         admin = server.url(database=guest.name)
         guest.run("-m", "fencewatch", "setup", "--admin-url", admin, "--people", "project", "--person", "ada")
         guest.append("shop/urls.py", MOUNT)
+    guest.append("shop/settings.py", f'INSTALLED_APPS += ["{guest.app}"]\n')
+    guest.run("manage.py", "migrate")
     return added
 
 
