@@ -86,3 +86,20 @@ def test_an_empty_database_with_the_variables_of_another_fails_the_release(shop:
 def test_a_role_that_may_not_enqueue_is_still_an_error(shop: Host) -> None:
     shop.sql("CREATE ROLE stranger LOGIN PASSWORD 'secret'")
     assert "fencewatch.E004" in shop.manage("migrate", status=1, SHOP_USER="stranger")
+
+
+@pytest.mark.long
+def test_with_its_own_variables_a_database_that_was_made_anew_is_set_up_after_migrate(host: Host) -> None:
+    host.sql("DROP DATABASE shop", database="postgres")
+    host.sql("CREATE DATABASE shop OWNER shop", database="postgres")
+    assert SET_UP_NEXT in host.manage("migrate", status=1)
+    assert host.sql(HAS_USERS) == [(True,)]
+    host.fencewatch("setup", "--admin-url", host.url())
+    assert SET_UP_NEXT not in host.manage("migrate")
+
+
+@pytest.mark.long
+def test_a_test_database_that_is_made_outside_a_test_run_gets_the_schema(host: Host) -> None:
+    host.write_jobs("@job(owner='billing')\ndef note(work): ...")
+    said = host.as_view("connection.creation.create_test_db(verbosity=0); print(note.enqueue(key='1').outcome)")
+    assert (said, host.states()) == ("enqueued", {})

@@ -23,7 +23,7 @@ from fencewatch.workitems.jobs.cron_spellings import seconds_warning
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.names import reused_names
 from fencewatch.workitems.jobs.orphans import orphans
-from fencewatch.workitems.onboarding.project.host import job_modules
+from fencewatch.workitems.onboarding.project.host import SHARDS, URLS, job_modules
 
 
 def register_all() -> None:
@@ -60,7 +60,7 @@ def _is_ours(module: str) -> bool:
 def check_options(**ignored: Any) -> list[CheckMessage]:
     """Check that the FENCEWATCH setting contains only known options."""
     _ = options.PAYLOADS  # loads all options, which registers their names
-    known = {name.removeprefix("FENCEWATCH_") for name in environment.DOCUMENTED}
+    known = {name.removeprefix("FENCEWATCH_") for name in (*environment.DOCUMENTED, *URLS, SHARDS)}
     return [
         Error(
             f"FENCEWATCH in the settings has an unknown option: {name}.",

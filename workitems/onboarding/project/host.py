@@ -17,6 +17,12 @@ from fencewatch.workitems.onboarding.project import environment_file, logs
 from fencewatch.workitems.task_backend import options as task_options
 
 PROJECT = "FENCEWATCH_PROJECT"
+# The variables that say where the installation is. The owner's comes first.
+URLS = tuple(
+    f"FENCEWATCH_{role}_DATABASE_URL"
+    for role in ("OWNER", "WORKER", "RECONCILER", "KEEPER", "WEB", "ACCOUNTS", "INTAKE")
+)
+SHARDS = "FENCEWATCH_OTHER_DATABASES"
 NO_JOBS = (
     "There are no jobs. Write them in the module jobs.py of an app, or name modules in FENCEWATCH_JOB_MODULES. An"
     " adopted table that only your own workers use needs none."

@@ -31,12 +31,8 @@ OWNER = "FENCEWATCH_OWNER_DATABASE_URL"
 TEST_TENANT = "test"
 MADE_FOR_TESTS = "Created by a test run, which empties it between tests."
 SET_UP_NEXT = "Fencewatch is not set up in this database yet, so nothing can be enqueued. Next, run `fencewatch setup`."
-_URLS = tuple(
-    f"FENCEWATCH_{role}_DATABASE_URL"
-    for role in ("OWNER", "WORKER", "RECONCILER", "KEEPER", "WEB", "ACCOUNTS", "INTAKE")
-)
 # A drill in a test must not reach the installation's other shards, or its file of high-water marks.
-_IN_TESTS = {"FENCEWATCH_OTHER_DATABASES": "", "FENCEWATCH_IN": "", "FENCEWATCH_MARK_FILE": "none"}
+_IN_TESTS = {host.SHARDS: "", "FENCEWATCH_IN": "", "FENCEWATCH_MARK_FILE": "none"}
 _DJANGO_APPS = ("auth", "contenttypes", "sessions")  # whose tables are in Fencewatch's schema too
 
 
@@ -73,13 +69,15 @@ def after_migrate(*, using: str, verbosity: int = 1, **more: Any) -> None:
 def _upgrade(verbosity: int) -> None:
     is_new = not checks.has_installation()
     # Without an installation the variables are compared only now, so that the project's own tables exist in any case.
-    if (not is_new or _is_of_installation()) and can_install():
-        if is_new or not _is_current():
-            _migrate(verbosity)
-        if verbosity:
-            sys.stdout.write("  The tables of Fencewatch are up to date.\n")
-    if is_new and verbosity:
-        sys.stdout.write(f"{SET_UP_NEXT}\n")
+    try:
+        if (not is_new or _is_of_installation()) and can_install():
+            if is_new or not _is_current():
+                _migrate(verbosity)
+            if verbosity:
+                sys.stdout.write("  The tables of Fencewatch are up to date.\n")
+    finally:
+        if is_new and verbosity:
+            sys.stdout.write(f"{SET_UP_NEXT}\n")
 
 
 def _migrate(verbosity: int) -> None:
@@ -110,7 +108,7 @@ def _variables() -> dict[str, str]:
     """Return fencewatch.env, with the databases as the environment, that file or the FENCEWATCH dict names them."""
     stored = environment_file.read()
     with _reading(stored):
-        named = {name: environment.text(name) for name in (*_URLS, "FENCEWATCH_OTHER_DATABASES")}
+        named = {name: environment.text(name) for name in (*host.URLS, host.SHARDS)}
     known = {name: value for name, value in stored.items() if name not in os.environ}
     return known | {name: value for name, value in named.items() if value}
 
@@ -127,7 +125,7 @@ def _reading(stored: Mapping[str, str]) -> Iterator[None]:
 def _shards() -> dict[str, pairing.Database]:
     """Return the installation's databases by shard, for the owner or else another role. Empty if no URL is set."""
     with _reading(environment_file.read()):
-        if not (name := next(filter(environment.text, _URLS), None)):
+        if not (name := next(filter(environment.text, host.URLS), None)):
             return {}
         of_main = databases.of_owner() or databases.database(name, "", application="migrate", session=None)
         found = databases.with_others({"own": of_main})
@@ -239,7 +237,7 @@ def _run(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.Com
 
 def _in_test_database(known: Mapping[str, str]) -> dict[str, str]:
     """Return the URLs among `known`, changed to lead to the project's test database with the same roles."""
-    urls = {name: known[name] for name in _URLS if name in known}
+    urls = {name: known[name] for name in host.URLS if name in known}
     project = connections[options.DATABASE]
     if _names_project_database() and pairing.is_same(project.settings_dict, _shards()[databases.MAIN]):
         return urls  # set-up has run in the test database, and may have bypassed a pooler
