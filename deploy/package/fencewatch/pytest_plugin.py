@@ -4,6 +4,7 @@ pytest loads this module for every project in the environment, so Fencewatch is 
 fixture.
 """
 
+import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -25,6 +26,19 @@ class _WithDjango:
     @pytest.fixture
     def _fencewatch_database(self, transactional_db: None) -> None:
         """Commit the test's rows for the drill's workers. pytest-django must see this dependency at collection."""
+
+    def pytest_collection_finish(self, session: pytest.Session) -> None:
+        """Tell the app `fencewatch`, if Django has loaded it, which tests commit. They get the real schema up front."""
+        if app := sys.modules.get("fencewatch.workitems.onboarding.project.between_tests"):
+            app.tests_that_commit.extend(filter(_commits, session.items))
+
+
+def _commits(item: pytest.Item) -> bool:
+    fixtures = {"transactional_db", "live_server", "django_db_reset_sequences"}
+    return bool(fixtures & set(getattr(item, "fixturenames", ()))) or any(
+        any(mark.args[:2]) or mark.kwargs.get("transaction") or mark.kwargs.get("reset_sequences")
+        for mark in item.iter_markers("django_db")
+    )
 
 
 @pytest.fixture

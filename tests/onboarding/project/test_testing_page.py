@@ -12,6 +12,23 @@ pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("project")]
 
 PYTEST = ("python", "-m", "pytest", "-q", "--ds", "shop.settings", "-W", "error")
 DRILL = "def test_drill(drill):\n    drill('billing.pay_back')\n"
+REAL_SCHEMA = """
+import pytest
+from django.db import connection
+from billing.jobs import refund_invoice
+
+def has_schema():
+    return connection.cursor().execute("SELECT to_regnamespace('fencewatch') IS NOT NULL").fetchone()[0]
+
+def test_rolled_back(db):
+    assert not has_schema()
+    refund_invoice.enqueue(key="1", invoice_id=1)
+    assert has_schema()
+
+@pytest.mark.django_db(transaction=True)
+def test_committed():
+    assert has_schema()
+"""
 
 
 def follow_the_page(folder: Path, server: Server, programs: Path) -> Shop:
@@ -50,3 +67,12 @@ def test_all_cases_with_the_oldest_django(tmp_path: Path, server: Server, oldest
     with (shop.folder / "shop/settings.py").open("a") as settings:
         settings.write('DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}\n')
     assert "on SQLite, tests cannot check" in shop.run(*PYTEST, "billing/cases.py")
+
+
+@pytest.mark.long
+def test_under_pytest_the_real_schema_waits_unless_a_test_commits(tmp_path: Path, server: Server, oldest: Path) -> None:
+    shop = follow_the_page(tmp_path, server, oldest)
+    shop.set_up("fencewatch setup --admin-url postgresql://…")
+    (shop.folder / "billing/real.py").write_text(REAL_SCHEMA)
+    for name in ("rolled_back", "committed"):
+        assert "1 passed" in shop.run(*PYTEST, "billing/real.py", "-k", name)

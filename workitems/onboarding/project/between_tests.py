@@ -46,6 +46,7 @@ _NAMES_SCHEMA = re.compile(r'\bfencewatch"?\.', re.IGNORECASE)
 _migrations = count()
 _installing = RLock()
 _settled: set[str] = set()  # the test databases in which `install_once` has nothing to do
+tests_that_commit: list[object] = []  # of a runner whose tests are not classes; see pytest_plugin.py
 
 
 def before_migrate(*, using: str, **ignored: Any) -> None:
@@ -115,10 +116,10 @@ def _can_wait() -> bool:
 
 
 def _has_tests_that_commit() -> bool:
-    """Return whether a TransactionTestCase is loaded. It may start a worker, or use a connection of its own."""
+    """Return whether the run has a test that commits. It may start a worker, or use a connection of its own."""
     from django.test import TestCase, TransactionTestCase  # only tests pay for this import
 
-    return any(
+    return bool(tests_that_commit) or any(
         not issubclass(case, TestCase) and any(name.startswith("test") for name in dir(case))
         for case in _subclasses(TransactionTestCase)
     )
