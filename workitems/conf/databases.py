@@ -11,7 +11,7 @@ from psycopg import IsolationLevel, ProgrammingError
 from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.version import __version__
-from fencewatch.workitems.conf import environment, sessions
+from fencewatch.workitems.conf import environment, role_names, sessions
 from fencewatch.workitems.conf.mount import is_own_project
 
 # The alias of the dashboard's connection, with the role `fencewatch_web`. In a host project `default` is the host's.
@@ -60,7 +60,7 @@ def of_owner() -> dict[str, Any]:
         "administration: URL of the role `fencewatch_migrator`",
         application="owner",
         session={},
-        assume_role="fencewatch_owner",
+        assume_role=role_names.of("owner"),
     )
 
 
@@ -139,8 +139,13 @@ def with_others(of_main: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any]]
 
 def addresses(variable: str, about: str) -> dict[str, dict[str, Any]]:
     """Parse an environment variable like `east=host:5432/db west=…` into DSN parts by shard. No name means `main`."""
+    return parsed_addresses(variable, environment.text(variable, about))
+
+
+def parsed_addresses(variable: str, value: str) -> dict[str, dict[str, Any]]:
+    """Parse `value` as `addresses` does. Raise ImproperlyConfigured, naming `variable`, if it is malformed."""
     found: dict[str, dict[str, Any]] = {}
-    for word in environment.text(variable, about).strip('"').split():  # Docker keeps the quotes of an env file
+    for word in value.strip('"').split():  # Docker keeps the quotes of an env file
         match = re.fullmatch(rf"(?:({NAME_PATTERN})=)?([^=/@]+/[^/?]+(\?.*)?)", word)
         try:
             parts = conninfo_to_dict(f"postgresql://{match[2]}") if match else {}

@@ -11,7 +11,7 @@ from django.db import connections
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from fencewatch.workitems.cluster.sharding import joining, metadata_sync
-from fencewatch.workitems.conf import databases
+from fencewatch.workitems.conf import databases, role_names
 from fencewatch.workitems.db import poolers, shards
 from fencewatch.workitems.db.shards import MAIN
 from fencewatch.workitems.db.statements import fetch_all
@@ -101,7 +101,7 @@ def _create_roles(
             servers = {sign_in.address(at), sign_in.address(address)}
             refused = sign_in.forecast(there, servers=servers, warn=say).need_passwords
             state = role_plan.read(at, None, owner_url)
-            if not new_passwords and any(f"fencewatch_{role}" in state.roles for role in refused):
+            if not new_passwords and any(role_names.of(role) in state.roles for role in refused):
                 raise FencewatchError(
                     "this server has the roles of Fencewatch, with other passwords. Another installation may use them."
                     " If none does, repeat this with --new-passwords."

@@ -17,7 +17,7 @@ from fencewatch.workitems.onboarding import adoption
 from fencewatch.workitems.onboarding.adoption import hand_over, inspection
 from fencewatch.workitems.onboarding.adoption.plan import plan
 from fencewatch.workitems.onboarding.adoption.switchover import catch_up
-from fencewatch.workitems.onboarding.project import database_setup, environment_file, first_user, sign_in
+from fencewatch.workitems.onboarding.project import database_setup, environment_file, first_user, installations, sign_in
 from fencewatch.workitems.onboarding.setup_steps import TWO_PEOPLE, SetupSteps, place_of, with_defaults
 from fencewatch.workitems.onboarding.upgrades import survey
 
@@ -40,9 +40,13 @@ class Adopt(SetupSteps):
         _check_arguments(workers, people)
         at = place_of(self.admin_url, takes_postgres=True)
         known = environment_file.read()
-        variables = _variables(at, known)
         knows_passwords = bool(known) or self.new_passwords
         with database_setup.administrator(at) as connection:
+            choice = installations.choose(installations.survey(connection), known, may_replace=self.new_passwords)
+            if choice.former:
+                raise FencewatchError(f"another database has the same roles. Run `{installations.SEPARATE}` first.")
+            variables = _variables(at, known, choice)
+            os.environ.update({name: variables[name] for name in database_setup.VARIABLES.values()})
             hand_over.require_other_administrator(connection, workers=workers)
             database_setup.check(connection, knows_passwords=knows_passwords)
             _check_folder()
@@ -58,7 +62,8 @@ class Adopt(SetupSteps):
                 return
             if is_untouched or not database_setup.is_prepared(variables, None):
                 scripts = database_setup.statements(None, database_setup.passwords(variables), database=at["dbname"])
-                self._prepare(at, scripts, knows_passwords=knows_passwords, variables=variables)
+                with self._keeping_former_file(choice):
+                    self._prepare(at, scripts, knows_passwords=knows_passwords, variables=variables)
             else:
                 environment_file.write(variables)
             self._keep_out_of_git()
@@ -143,15 +148,16 @@ def _check_folder() -> None:
         raise FencewatchError(f"{environment_file.NAME} cannot be written in {folder}. Run this in another folder.")
 
 
-def _variables(at: dict[str, str], known: dict[str, str]) -> dict[str, str]:
+def _variables(at: dict[str, str], known: dict[str, str], choice: installations.Choice) -> dict[str, str]:
     """Return the variables to write to fencewatch.env for the database with the connection parameters `at`.
 
-    `known` is the file's present content. If it was copied from another database, its passwords and keys are kept, but
-    its shards, replicas, project and user table are dropped.
+    `known` is the file's present content. If it was copied from another database, its shards, replicas, project and
+    user table are dropped.
     """
-    addresses = database_setup.addresses(at, database_setup.passwords(known), known=known)
+    addresses = database_setup.addresses(at, database_setup.passwords(known), known=known, prefix=choice.prefix)
     owner = database_setup.VARIABLES["migrator"]
     if addresses[owner] != known.get(owner):
         of_another = (survey.OTHERS, "FENCEWATCH_PROJECT", "FENCEWATCH_REPLICAS")
         known = {name: value for name, value in known.items() if name not in of_another and "_PEOPLE_" not in name}
-    return with_defaults(known) | addresses
+    variables = with_defaults(known) | addresses
+    return installations.renewed(variables, choice.prefix) if choice.renews else variables

@@ -4,18 +4,23 @@ A run first makes a `Plan`, which changes nothing and raises every refusal. It t
 """
 
 import os
+import shlex
 import sys
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
+from functools import partial
 from importlib.util import find_spec
 from io import StringIO
+from typing import Any
 
+import psycopg
 from django.conf import settings
 from django.core.management import call_command
 
 from fencewatch.workitems.accounts import host_users
 from fencewatch.workitems.accounts.host_users import user_id_of
 from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
@@ -28,16 +33,21 @@ from fencewatch.workitems.onboarding.project import (
     environment_file,
     first_user,
     host,
+    installations,
     role_plan,
+    separation,
     setup_checks,
     sign_in,
     table_grants,
     urls,
 )
 from fencewatch.workitems.onboarding.project.description import Project
+from fencewatch.workitems.onboarding.project.environment_lines import spelled
 from fencewatch.workitems.onboarding.project.urls import OWNER
+from fencewatch.workitems.onboarding.setup_plan import Plan
 from fencewatch.workitems.onboarding.setup_steps import (
     ATTACHED,
+    NOT_FOR_GIT,
     ON_THIS_MACHINE,
     SetupSteps,
     first_roles,
@@ -49,6 +59,7 @@ from fencewatch.workitems.onboarding.upgrades import variables as former
 from fencewatch.workitems.retention.rules import name_owner
 
 PROJECT, CONTEXT_KEY, JOBS_ROLE = "FENCEWATCH_PROJECT", "FENCEWATCH_CONTEXT_KEY", "FENCEWATCH_SAME_DATABASE_ROLE"
+SECRET_KEY = "FENCEWATCH_SECRET_KEY"  # noqa: S105 - a name
 DEFAULT_TENANT = "main"
 NO_DATABASE = (
     "there is no manage.py in this folder. Go to the folder of your project; or name a database without one by"
@@ -61,42 +72,9 @@ no longer raised), passes a tuple to `IN %s`, or calls copy_from() or copy_exper
 """
 
 
-@dataclass(kw_only=True)
-class Plan:
-    """Everything that one run of `fencewatch setup` will do."""
-
-    at: dict[str, str]  # the administrator's libpq parameters
-    project: Project | None
-    is_format_1: bool | None  # None if the database could not be reached
-    known: dict[str, str]  # the variables from before this run that still apply
-    variables: dict[str, str] = field(default_factory=dict)
-    in_environment: set[str] = field(default_factory=set)  # those of `variables` that stay out of the file
-    state: role_plan.State = field(default_factory=role_plan.State)
-    scripts: list[str] = field(default_factory=list)  # for the administrator
-    passwords: dict[str, str] = field(default_factory=dict)  # by role
-    project_script: str = ""  # for the project's role
-    grants: list[str] = field(default_factory=list)  # of both kinds of script, in words
-
-    @property
-    def database(self) -> str:
-        """The database's name on its server."""
-        return self.project.database if self.project else self.at["dbname"]
-
-    @property
-    def with_former_accounts(self) -> dict[str, str]:
-        """The variables, except that users still sign in with the accounts that they had before this run."""
-        others = {name: value for name, value in self.variables.items() if "_PEOPLE_" not in name}
-        return others | {name: value for name, value in self.known.items() if "_PEOPLE_" in name}
-
-    def stored(self, variables: dict[str, str]) -> dict[str, str]:
-        """Return those of `variables` that belong in fencewatch.env."""
-        kept = {name: value for name, value in variables.items() if name not in self.in_environment}
-        return format_1.storable(kept) if self.is_format_1 else kept
-
-
 @dataclass(frozen=True, kw_only=True)
 class Setup(SetupSteps):
-    """One run of `fencewatch setup`. `write_script` prints the SQL for --print; the other fields are the flags."""
+    """One run of `fencewatch setup`. `write_script` prints the SQL or the variables; the other fields are the flags."""
 
     write_script: Callable[[str], None]
     admin_url: str | None
@@ -106,13 +84,15 @@ class Setup(SetupSteps):
     people: str | None
     tables: str
     new_passwords: bool
+    print_env: bool = False
+    unprinted: list[dict[str, str]] | None = None  # if no file is written: the variables that it would have had
 
     def run(self) -> dict[str, str] | None:
         """Check the database, then create or upgrade Fencewatch's roles, tables and keys. Raises FencewatchError.
 
-        Return the variables of fencewatch.env, or None if the run only printed a script or only migrated.
+        Return the variables of fencewatch.env, or None if the run printed a script or wrote no such file.
         """
-        if self.print_only and self.say != self.warn:  # standard output is for the script alone
+        if (self.print_only or self.print_env) and self.say != self.warn:  # standard output is for the script alone
             return replace(self, say=self.warn).run()
         self._check_flags()
         known = environment_file.read()
@@ -123,11 +103,41 @@ class Setup(SetupSteps):
         owners = [source[OWNER] for source in (known, environment) if OWNER in source]
         at = self._administrator(project, owners)
         plan = Plan(at=at, project=project, known=known, is_format_1=survey.is_format_1(at, owners=owners))
-        has_no_file = not (plan.is_format_1 or known or self.print_only or self.new_passwords)
-        if has_no_file and _names(os.environ.get(OWNER), plan.database):
-            call_command("migrate", verbosity=0)
-            self.say("The tables are up to date. Your URLs and keys stay in the environment.")
-            return None
+        if self.print_env and not plan.is_for(known):  # such as the file of a laptop's own database
+            plan.known = {}
+        has_no_file = not (plan.is_format_1 or plan.known or self.print_only)
+        if (
+            has_no_file
+            and urls.names(os.environ.get(OWNER), plan.database)
+            and (self.print_env or not self.new_passwords)
+        ):
+            plan.exported = {name: value for name, value in os.environ.items() if name.startswith("FENCEWATCH_")}
+            if self._only_migrates(plan.exported):
+                call_command("migrate", verbosity=0)
+                self.say("The tables are up to date. Your URLs and keys stay in the environment.")
+                return None
+            plan.known = dict(plan.exported)
+        if not self.print_env and plan.exported is None:
+            return self._run(plan, environment)
+        without_file = replace(self, unprinted=[])
+        try:
+            without_file._run(plan, environment)
+        finally:  # also after an error, since the roles may have their passwords by then
+            without_file._print_variables(plan)
+        self.say("Ready.")
+        return None
+
+    def _only_migrates(self, exported: Mapping[str, str]) -> bool:
+        """Return whether a run with variables and no file has nothing to do but to migrate. Raises FencewatchError."""
+        missing = [name for name in (*database_setup.VARIABLES.values(), *former.KEYS) if not exported.get(name)]
+        if not (self.print_env or self.person or self.people or self.tables == "yes"):
+            return bool(missing) or not self.admin_url
+        if missing and not self.new_passwords:
+            raise FencewatchError(f"the environment lacks {', '.join(missing)}. Nothing was changed.")
+        return False
+
+    def _run(self, plan: Plan, environment: dict[str, str]) -> dict[str, str] | None:
+        project, known = plan.project, plan.known
         self._plan_variables(plan, environment)
         self._plan_roles(plan)
         self._plan_users(plan)
@@ -173,7 +183,7 @@ class Setup(SetupSteps):
                 raise FencewatchError(NO_DATABASE)
             return urls.parts(owners[0])
         if project is None:
-            return place_of(self.admin_url, takes_postgres=any(_names(owner, "postgres") for owner in owners))
+            return place_of(self.admin_url, takes_postgres=any(urls.names(owner, "postgres") for owner in owners))
         at = place_of(self.admin_url, database=project.database)
         if sign_in.address(at) == sign_in.address(project.connection):  # a pooler may rename the database
             at["dbname"] = project.connection["dbname"]
@@ -184,7 +194,7 @@ class Setup(SetupSteps):
         """Choose the variables. Those that are in fencewatch.env keep their values."""
         known, project = plan.known, plan.project
         if urls.is_of_another_database(known, plan.database):
-            # Passwords and keys stay valid in a copied file. Its shards do not, nor does another project's user table.
+            # The shards of a copied file do not apply, nor does another project's user table.
             is_same_project = (project and project.settings) == known.get(PROJECT)
             stale = [survey.OTHERS] + [name for name in known if not is_same_project and _is_of_project(name)]
             if dropped := [name for name in stale if name in known]:
@@ -204,9 +214,14 @@ class Setup(SetupSteps):
                 secret = {*database_setup.VARIABLES.values(), *former.KEYS}
                 plan.in_environment = (secret & environment.keys()) - known.keys()
                 known = known | {name: environment[name] for name in plan.in_environment}
-            addresses = urls.complete(known, plan.at, project, say=self.say)
+            server = installations.read(plan.dsns(known))
+            plan.roles = installations.choose(server, known, may_replace=self.new_passwords)
+            addresses = urls.complete(known, plan.at, project, prefix=plan.roles.prefix, say=self.say)
         plan.known = known
         plan.variables = with_defaults(known, is_repeated=OWNER in known and not plan.is_format_1) | addresses
+        if plan.roles.renews:
+            self._renew(plan)
+        os.environ[OWNER] = plan.variables[OWNER]  # it tells the names of the roles
         plan.state = role_plan.read(plan.at, project, plan.variables[OWNER])
         if project:
             if host.exported():
@@ -217,6 +232,19 @@ class Setup(SetupSteps):
                 plan.variables.setdefault(JOBS_ROLE, "project")
         setup_checks.require_usable(plan.variables)
         survey.require_others_known(plan.variables)
+
+    def _renew(self, plan: Plan) -> None:
+        """Replace the passwords and keys, which are another installation's."""
+        before = plan.variables
+        plan.variables = installations.renewed(before, plan.roles.prefix)
+        if plan.roles.former and separation.has_second_factors(before[OWNER]):
+            self.say(f"  note: {SECRET_KEY} stays, since the users' second factors are encrypted with it.")
+            plan.variables[SECRET_KEY] = before[SECRET_KEY]
+        plan.known = {name: value for name, value in plan.known.items() if plan.variables[name] == before[name]}
+        if outdated := sorted(plan.in_environment - plan.known.keys()):
+            self.warn(f"  note: remove these from the environment, which beats the file: {', '.join(outdated)}")
+        plan.in_environment &= plan.known.keys()
+        self.say("Another database uses these roles. This one gets roles, passwords and keys of its own.")
 
     def _plan_roles(self, plan: Plan) -> None:
         """Choose the administrator's scripts and passwords, and check that the roles will be able to sign in."""
@@ -243,8 +271,16 @@ class Setup(SetupSteps):
         plan.passwords = role_plan.passwords_to_set(
             state, forecast.need_passwords, plan.variables, known=plan.known, may_replace=self.new_passwords
         )
-        if state.needs_roles_script or self.print_only:
-            plan.scripts = database_setup.statements(None, plan.passwords, database=plan.database)
+        if plan.roles.shared_with:
+            self.warn(f"  note: {installations.about_sharing(plan.roles.shared_with)} {installations.SEPARATE}")
+        if plan.roles.former and self.print_only:
+            raise FencewatchError("no script can move the tables to other roles. Use --admin-url in place of --print.")
+        if state.needs_roles_script or self.print_only or plan.roles.former:
+            plan.scripts = [
+                *([installations.unless_taken()] if not state.roles else []),
+                *([separation.script(plan.roles.former)] if plan.roles.former else []),
+                *database_setup.statements(None, plan.passwords, database=plan.database),
+            ]
             plan.grants += role_plan.of_roles_script(plan.database)
         if project:
             self._plan_producer(plan, project)
@@ -261,6 +297,8 @@ class Setup(SetupSteps):
     def _check_administrator(self, plan: Plan) -> None:
         with database_setup.administrator(plan.at) as connection:
             database_setup.check(connection, knows_passwords=OWNER in plan.known or self.new_passwords)
+            if plan.roles.former:
+                separation.require_current(connection)
 
     def _plan_producer(self, plan: Plan, project: Project) -> None:
         state = plan.state
@@ -284,21 +322,29 @@ class Setup(SetupSteps):
                 first_user.require_own_account(self.person, variables[OWNER])
             plan.variables = variables = {name: value for name, value in variables.items() if "_PEOPLE_" not in name}
         if self.people == "project":
-            if not (project and project.people and self.person):
-                raise FencewatchError(
-                    "--people project needs a project whose user table exists, and --person with a name from there."
-                )
+            if not (project and project.people):
+                raise FencewatchError("--people project needs a project whose user table is in this database.")
             if kept := [name for name, value in project.people.items() if variables.setdefault(name, value) != value]:
                 self.say(
                     f"  note: these differ from {project.settings}, and stay as they are: {', '.join(kept)}. Remove a"
                     " line to take the project's value."
                 )
-        if not (self.person and first_user.TABLE in variables):
+        plan.person = self.person
+        if not ((self.person or self.people) and first_user.TABLE in variables):
             return
-        if grants := first_user.grants_for(self.person, project, variables, by_dba=self.print_only):
+        # An installation that has accounts of its own must not lose them before somebody else can sign in.
+        may_wait = not plan.state.has_schema or first_user.TABLE in plan.known
+        if not (may_wait or self.person):
+            raise FencewatchError("--people project needs --person with a name from the project's user table.")
+        has_users = first_user.has_users(project, variables) if project and may_wait else True
+        if not has_users:
+            plan.person = None
+        if has_users is None:
+            return
+        if grants := first_user.grants_for(plan.person, project, variables, by_dba=self.print_only):
             plan.project_script += grants
             columns, table = variables[first_user.COLUMNS], variables[first_user.TABLE]
-            plan.grants.append(f"to fencewatch_accounts: SELECT on the columns {columns} of {table}")
+            plan.grants.append(f"to {role_names.of('accounts')}: SELECT on the columns {columns} of {table}")
 
     def _plan_tables(self, plan: Plan) -> None:
         """Let workers use the project's tables, but only if a flag or a person says so."""
@@ -330,7 +376,7 @@ class Setup(SetupSteps):
         if plan.grants:
             self.say(f"{'The script' if self.print_only else 'Set-up'} grants:")
             self.say("".join(f"  - {grant}.\n" for grant in plan.grants))
-        if replaced := [name for role in plan.passwords if (name := f"fencewatch_{role}") in plan.state.roles]:
+        if replaced := [name for role in plan.passwords if (name := role_names.of(role)) in plan.state.roles]:
             self.say(f"These roles get a new password: {', '.join(replaced)}.")
         is_asking = plan.scripts and self.tables == "ask" and not self.print_only and sys.stdin.isatty()
         if is_asking and not self._ask("Go on?", default=True):
@@ -346,35 +392,64 @@ class Setup(SetupSteps):
 
     def _print(self, plan: Plan) -> None:
         """Print the SQL for a DBA, and keep its passwords in fencewatch.env. Users go on signing in as before."""
-        environment_file.write(plan.stored(plan.with_former_accounts))
+        with self._keeping_former_file(plan.roles):
+            environment_file.write(plan.stored(plan.with_former_accounts))
         self._keep_out_of_git()
         script = "\n".join([*plan.scripts, plan.project_script])
-        self.write_script(survey.unless_format_1(script) if plan.is_format_1 is None else script)
+        if plan.is_format_1 is None:
+            script = survey.unless_format_1(script)
+        elif not plan.state.roles:  # psql goes on after an error, so the check of the names needs a transaction
+            script = f"BEGIN;\n{script}\nCOMMIT;"
+        self.write_script(script)
         self.warn(
             f"Let a DBA run this in the database {plan.database}. Then repeat this command here, without --print."
             + (format_1.about_script(plan.passwords) if plan.is_format_1 else "")
         )
 
+    def _store(self, variables: dict[str, str]) -> Callable[[], None]:
+        if self.unprinted is None:
+            return super()._store(variables)
+        self.unprinted.append(variables)
+        return self.unprinted.clear
+
+    def _keep_out_of_git(self, names: Mapping[str, str] = NOT_FOR_GIT) -> None:
+        if self.unprinted is None:
+            super()._keep_out_of_git(names)
+
+    def _print_variables(self, plan: Plan) -> None:
+        """Print all variables for --print-env, or else those that the environment lacks."""
+        if not self.unprinted:
+            return
+        # A deployment has other addresses than a laptop, and names its settings in DJANGO_SETTINGS_MODULE.
+        local = {*ON_THIS_MACHINE.items(), (PROJECT, plan.variables.get(PROJECT))}
+        left_out = local if self.print_env else local | set((plan.exported or {}).items())
+        if lines := [
+            f"{name}={spelled(value)}" for name, value in self.unprinted[-1].items() if (name, value) not in left_out
+        ]:
+            self.warn("No file was written. Give these variables to every process, and keep them private:")
+            self.write_script("\n".join(lines))
+
     def _carry_out(self, plan: Plan) -> None:
         project, variables = plan.project, plan.variables
         first = plan.with_former_accounts  # the accounts change last, so that an interrupted run locks nobody out
-        if first != variables:
+        if first != variables and self.unprinted is None:
             environment_file.require_writable()
         if plan.is_format_1:
             format_1.upgrade(
                 plan.at, plan.scripts, first, project=project, may_replace=self.new_passwords, say=self.say
             )
         elif plan.scripts or plan.passwords:
-            self._prepare(
-                plan.at,
-                plan.scripts,
-                knows_passwords=True,
-                variables=plan.stored(first),
-                passwords=plan.passwords,
-                verify=setup_checks.require_migratable,
-            )
+            with self._keeping_former_file(plan.roles):
+                self._prepare(
+                    plan.at,
+                    plan.scripts,
+                    knows_passwords=True,
+                    variables=plan.stored(first),
+                    passwords=plan.passwords,
+                    verify=partial(self._finish_roles, plan),
+                )
         else:
-            environment_file.write(plan.stored(first))
+            self._store(plan.stored(first))
         self._keep_out_of_git()
         format_1.forget_search_paths(variables)
         self._connect(variables)
@@ -387,11 +462,21 @@ class Setup(SetupSteps):
                 connection.execute(plan.project_script.encode())
         self._first_user(plan)
         if first != variables:
-            environment_file.write(plan.stored(variables))
-            self.say("Users sign in with other accounts now. If the dashboard is running, restart it.")
+            self._store(plan.stored(variables))
+            if plan.state.has_schema:
+                self.say("Users sign in with other accounts now. If the dashboard is running, restart it.")
         if faults := metadata_sync.sync():
             self.warn(metadata_sync.not_yet(faults))
         marks.check_in(using="owner", force=True)  # creates the high-water mark file
+
+    def _finish_roles(self, plan: Plan, administrator: psycopg.Connection[Any]) -> None:
+        """Move the tables if other roles have them, and check the result, before the new roles are committed."""
+        if plan.roles.former:
+            self.say(f"Moving the tables from the roles {plan.roles.former}_* to {plan.roles.prefix}_* ...")
+            role = plan.project.role if plan.project else None
+            for note in separation.take_over(administrator, former=plan.roles.former, project_role=role):
+                self.say(f"  note: {note}")
+        setup_checks.require_migratable(administrator)
 
     def _install_key(self, key: bytes, *, is_new: bool) -> None:
         """Install the dashboard's context key, unless somebody has given the database another one."""
@@ -407,8 +492,14 @@ class Setup(SetupSteps):
     def _first_user(self, plan: Plan) -> None:
         if first_user.TABLE not in plan.variables:
             self._add_person(self.person)
-        elif self.person:
-            self._add_host_user(self.person)
+        elif plan.person:
+            self._add_host_user(plan.person)
+        elif self.person or (self.people and not plan.state.has_schema):
+            self.say(
+                f"\nUsers sign in with their accounts in {settings.PEOPLE_TABLE}, and nobody has a role yet. Once"
+                f" `manage.py migrate` has run and the account exists:\n"
+                f"  fencewatch setup --person {shlex.quote(self.person or 'NAME')}"
+            )
 
     def _first_tenant(self) -> None:
         # A mirror gets its tenants from the rows of the team's table.
@@ -445,8 +536,3 @@ def _is_new(plan: Plan, project: Project) -> bool:
 
 def _is_of_project(variable: str) -> bool:
     return variable == PROJECT or "_PEOPLE_" in variable
-
-
-def _names(url: str | None, database: str) -> bool:
-    """Return whether `url` is set, and names this database."""
-    return urls.parts(url or "").get("dbname") == database

@@ -14,7 +14,8 @@ from fencewatch.workitems.mirror.table import Table
 from fencewatch.workitems.onboarding.project import database_setup, environment_file, first_user
 from fencewatch.workitems.onboarding.project.database_setup import CannotSetUp
 from fencewatch.workitems.onboarding.project.urls import OWNER
-from fencewatch.workitems.onboarding.setup import DEFAULT_TENANT, Plan, Setup
+from fencewatch.workitems.onboarding.setup import DEFAULT_TENANT, Setup
+from fencewatch.workitems.onboarding.setup_plan import Plan
 from fencewatch.workitems.onboarding.setup_steps import (
     ATTACHED,
     NOT_FOR_GIT,
@@ -33,11 +34,6 @@ SELECT format('%I.%I', n.nspname, c.relname), c.oid::bigint FROM pg_class c JOIN
    AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')
  ORDER BY 1
 """
-_ROLES_EXIST = (
-    "the server of --admin-url has the roles of Fencewatch already. If another installation uses them, copy its"
-    " fencewatch.env to this folder, and run `fencewatch setup` with this --admin-url. If none does, run that with"
-    " --new-passwords. Then repeat this command."
-)
 
 
 def user_names(given: Sequence[str]) -> list[str]:
@@ -58,15 +54,12 @@ def require_empty(admin_url: str, table: Table, *, owner_url: str | None) -> Non
     """
     with database_setup.administrator(place_of(admin_url)) as connection:
         tables = connection.execute(_TABLES).fetchall()
-        has_roles = connection.execute("SELECT FROM pg_roles WHERE rolname = 'fencewatch_migrator'").rowcount
     if (table.name, table.relation.oid) in tables:
         raise FencewatchError(
             f"--admin-url names the database of {table.name}, in which nothing is installed. Name an empty database."
         )
     if tables:
         raise FencewatchError(f"--admin-url must name an empty database, but this one has {tables[0][0]}.")
-    if has_roles and not owner_url:
-        raise FencewatchError(_ROLES_EXIST)
     if owner_url:
         try:
             with database_setup.connect(owner_url) as connection, database_setup.as_owner(connection):

@@ -3,9 +3,10 @@
 import getpass
 import os
 import secrets
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from itertools import count
 from pathlib import Path
 from typing import Any
 
@@ -15,11 +16,11 @@ from django.contrib.auth import get_user_model
 from django.db import DatabaseError, IntegrityError, connections
 from psycopg.conninfo import conninfo_to_dict
 
-from fencewatch.workitems.conf import databases, options
+from fencewatch.workitems.conf import databases, options, role_names
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.db.tenancy import ADMINISTRATOR, add_membership
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.onboarding.project import database_setup, environment_file
+from fencewatch.workitems.onboarding.project import database_setup, environment_file, ignore_files, installations
 from fencewatch.workitems.retention.rules import name_owner
 
 ATTACHED = "FENCEWATCH_ATTACHED_DATABASE_URL"
@@ -98,7 +99,7 @@ class SetupSteps:
 
             def before_commit() -> None:
                 verify(connection)
-                undo.callback(environment_file.write(variables))  # now, so that no password is lost
+                undo.callback(self._store(variables))  # now, so that no password is lost
 
             try:
                 remarks = database_setup.commit(
@@ -120,6 +121,31 @@ class SetupSteps:
         for remark in remarks:
             self.say(f"  note: {remark}")
 
+    def _store(self, variables: dict[str, str]) -> Callable[[], None]:
+        """Write `variables` to fencewatch.env, and return a function that undoes this."""
+        return environment_file.write(variables)
+
+    @contextmanager
+    def _keeping_former_file(self, choice: installations.Choice) -> Iterator[None]:
+        """Keep a copy of fencewatch.env if the block replaces its passwords, which another installation needs."""
+        file = environment_file.path()
+        if not (choice.renews and file.exists()):
+            yield
+            return
+        environment_file.require_writable()
+        names = (file.with_name(f"{file.name}.former{number or ''}") for number in count())
+        copy = next(name for name in names if not name.exists())
+        copy.touch(mode=0o600)
+        copy.write_bytes(file.read_bytes())
+        try:
+            yield
+        finally:
+            if copy.read_bytes() == file.read_bytes():
+                copy.unlink()
+            else:
+                self.say(f"The other installation's passwords are now in {copy}. Delete it if they are kept elsewhere.")
+                self._keep_out_of_git({copy.name: NOT_FOR_GIT[environment_file.NAME]})
+
     def _connect(self, variables: dict[str, str]) -> None:
         """Make this process use the DSNs in `variables`, and check that the owner role can connect."""
         os.environ.update(variables)
@@ -132,8 +158,8 @@ class SetupSteps:
             connections["owner"].ensure_connection()
         except DatabaseError as error:
             raise FencewatchError(
-                "the new roles cannot sign in. Let pg_hba.conf accept passwords of the roles fencewatch_*"
-                f" (scram-sha-256): {' '.join(str(error).split())}"
+                "the new roles cannot sign in. Let pg_hba.conf accept passwords of the roles"
+                f" {role_names.prefix()}_* (scram-sha-256): {' '.join(str(error).split())}"
             ) from None
 
     def _add_person(self, name: str | None, *, roles: Sequence[str] = ()) -> bool:
@@ -160,17 +186,17 @@ class SetupSteps:
         name_owner(person.get_username(), reason="added by set-up")
 
     def _keep_out_of_git(self, names: Mapping[str, str] = NOT_FOR_GIT) -> None:
-        """Add `names`, each with its reason, to .gitignore, if there is one."""
-        ignored = Path(".gitignore")
-        for name, why in names.items():
-            try:
-                if not ignored.is_file() or name.encode() in (text := ignored.read_bytes()):
-                    continue
-                with ignored.open("ab") as file:
-                    file.write(b"\n" * (text[-1:] not in b"\n") + f"{name}\n".encode())
-                self.say(f"Added {name} to {ignored}, because {why}.")
-            except OSError as error:
-                self.warn(f"Add {name} to {ignored}, because {why}. Set-up cannot: {error.strerror}.")
+        """Add `names`, each with its reason, to .gitignore, if there is one, and to the ignore files of images."""
+        if (own := environment_file.path().name) != environment_file.NAME and environment_file.NAME in names:
+            names = {own: names[environment_file.NAME], **names}
+        git = [(Path(".gitignore"), "")] if Path(".gitignore").is_file() else []
+        for file, anywhere in [*git, *((file, "**/") for file in ignore_files.of_images())]:
+            for name, why in names.items():
+                try:
+                    if ignore_files.add(file, anywhere + name):
+                        self.say(f"Added {name} to {file}, because {why}.")
+                except OSError as error:
+                    self.warn(f"Add {anywhere}{name} to {file}, because {why}. Set-up cannot: {error.strerror}.")
 
 
 def first_roles() -> tuple[str, ...]:

@@ -13,6 +13,7 @@ from django.core.management.base import CommandError
 from django.db import connections
 from psycopg import sql
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import drift, preconditions
 from fencewatch.workitems.db.guards.preconditions import ASK_DBA
 from fencewatch.workitems.db.guards.role_script import script
@@ -59,7 +60,7 @@ def test_without_the_rights_that_the_script_gives_nothing_is_changed(empty: Any)
 
 
 def test_a_missing_role_is_reported_before_the_first_change(empty: Any, monkeypatch: Any) -> None:
-    monkeypatch.setattr(preconditions, "ROLES", (*preconditions.ROLES, "fencewatch_of_tomorrow"))
+    monkeypatch.setattr(role_names, "ROLES", (*role_names.ROLES, "of_tomorrow"))
     assert "the role fencewatch_of_tomorrow" in refusal()
     assert made(empty) == ["public"]
 

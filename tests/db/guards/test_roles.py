@@ -8,7 +8,7 @@ from django.conf import settings
 from django.core.management import call_command
 from django.db import connections
 
-from fencewatch.workitems.db.guards.preconditions import ROLES as OURS
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards.role_script import script, verifier
 from tests.fixtures.cluster import PASSWORDS, Cluster
 
@@ -158,7 +158,7 @@ def test_a_foreign_role_with_our_prefix_keeps_its_rights(dba: Any) -> None:
     assert allowed_statements("fencewatch_reports", dba) == list(ALLOWED_BY_DEFAULT)
     assert allowed_statements("worker_eu", dba) == []
     members = "SELECT m.member::regrole::text FROM pg_auth_members m WHERE m.roleid = 'beside_fencewatch'::regrole"
-    ours = {name for (name,) in dba.execute(members).fetchall()} & set(OURS)
+    ours = {name for (name,) in dba.execute(members).fetchall()} & {*map(role_names.of, role_names.ROLES)}
     assert ours == set()
 
 

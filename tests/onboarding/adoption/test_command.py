@@ -78,7 +78,6 @@ REFUSALS = {
         "GRANT USAGE, CREATE ON SCHEMA public",
     ),
     "no CREATEROLE": ("ALTER ROLE dba NOCREATEROLE", "dba", [], "may not create roles"),
-    "roles of another database": ("CREATE ROLE fencewatch_migrator", "postgres", [], "--new-passwords"),
     "roles of another administrator": (
         "CREATE ROLE fencewatch_web",
         "dba",

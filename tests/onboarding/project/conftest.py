@@ -12,6 +12,7 @@ import pytest
 from fencewatch.demo import servers
 from tests.factories.payment_provider import Provider, provider
 from tests.fixtures.processes import ROOT, WAIT_SECONDS
+from tests.onboarding.project.hosting import Service, service
 from tests.onboarding.project.shop import UV, Server, Shop, install
 
 
@@ -33,6 +34,12 @@ def server(tmp_path: Path) -> Iterator[Server]:
     finally:
         running.stop()
         servers.erase_postgres(folder=folder)
+
+
+@pytest.fixture
+def hosted() -> Iterator[Service]:
+    with service() as server:
+        yield server
 
 
 @pytest.fixture(scope="session")

@@ -134,17 +134,17 @@ def service(
             servers.end(server)
 
 
-def project_on(server: Service, folder: Path, *, database: str = "shop") -> Shop:
+def project_on(server: Service, folder: Path, *, database: str = "shop", role: str = "shop") -> Shop:
     """The project of tests/host_project with one job, and the programs of this checkout and of the server."""
     shutil.copytree(ROOT / "tests/host_project", folder)
     (folder / "billing/jobs.py").write_text(JOBS)
-    server.ask("CREATE TABLE counted (key text)", role="shop", database=database)
+    server.ask("CREATE TABLE counted (key text)", role=role, database=database)
     with (folder / "billing/models.py").open("a") as models:  # so that set-up gives the table to workers
         models.write(COUNTED)
     ours = ("FENCEWATCH_", "DJANGO_", "CELERY_", "PYTEST_", "PG")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(ours)}
     environment["PATH"] = f"{Path(sys.executable).parent}:{server.programs}:/usr/bin:/bin"
-    environment |= {"SHOP_USER": "shop", "SHOP_PASSWORD": "secret", "SHOP_HOST": "127.0.0.1"}
+    environment |= {"SHOP_USER": role, "SHOP_PASSWORD": "secret", "SHOP_HOST": "127.0.0.1"}
     return moved(Shop(folder=folder, server=server, environment=environment), server, database=database)
 
 

@@ -115,22 +115,18 @@ def test_if_something_is_missing_nothing_changes_and_commands_say_what_to_do(
 
 
 @pytest.mark.long
-def test_another_database_of_the_server_keeps_its_passwords(
-    shop: Shop, server: Server, refused: Callable[..., str]
-) -> None:
+def test_one_folder_can_set_up_two_databases_of_a_server(shop: Shop, server: Server) -> None:
     shop.run("fencewatch", "setup", "--admin-url", server.url)
     with server.connect() as connection:
         connection.execute("CREATE DATABASE staging OWNER shop")
     other = {"SHOP_DATABASE": "staging", "FENCEWATCH_ENV_FILE": "staging.env"}
-    assert "another database uses them" in refused("fencewatch", "setup", "--admin-url", server.url, **other)
-
-    (shop.folder / "staging.env").write_text((shop.folder / "fencewatch.env").read_text())
-    (shop.folder / "staging.env").chmod(0o600)
     assert "Ready." in shop.run("fencewatch", "setup", "--admin-url", server.url, **other)
-    passwords = [
-        re.findall(r":(\S+?)@", (shop.folder / name).read_text()) for name in ("fencewatch.env", "staging.env")
-    ]
-    assert passwords[0] == passwords[1]
+    first, second = (
+        set(re.findall(r"//\w+:(\S+?)@", (shop.folder / name).read_text()))
+        for name in ("fencewatch.env", "staging.env")
+    )
+    assert (len(first), len(second), first & second) == (7, 7, set())
+    assert "**/staging.env" in (shop.folder / ".dockerignore").read_text().splitlines()
     assert enqueue(shop) == enqueue(shop, **other) == "enqueued"
 
 

@@ -7,6 +7,7 @@ from django.db import Error, connections
 from fencewatch.workitems.cluster.moving.session import NotMoved, Session
 from fencewatch.workitems.cluster.moving.tables import BY_DIGEST, BY_ID, DIGEST, ID, MOVED, Table
 from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.guards.install import fingerprint
 
@@ -181,9 +182,10 @@ def _table(side: Session, named: str) -> Table:
         raise NotMoved(f"{side.name} has no {named}. Write SCHEMA.TABLE:COLUMN, and make the table in both databases.")
     name, hides_rows, may_use, schema, column, kind = found
     if not may_use:
+        owner = role_names.of("owner")
         raise NotMoved(
             f"Fencewatch may not move rows of {name}. Let its owner run in {side.name}: GRANT USAGE ON SCHEMA"
-            f" {schema} TO fencewatch_owner; GRANT SELECT, INSERT, UPDATE, DELETE ON {name} TO fencewatch_owner;"
+            f" {schema} TO {owner}; GRANT SELECT, INSERT, UPDATE, DELETE ON {name} TO {owner};"
         )
     if hides_rows:
         raise NotMoved(

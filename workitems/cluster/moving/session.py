@@ -16,6 +16,7 @@ from psycopg.errors import LockNotAvailable
 from psycopg.types.json import Jsonb
 
 from fencewatch.workitems.cluster.moving.tables import BY_ID, DIGEST
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.conf.sessions import SESSION_KEY
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.audit_context import system_user
@@ -24,7 +25,6 @@ from fencewatch.workitems.errors import FencewatchError
 LOCK = "hashtextextended('fencewatch.move', 0)"
 LOCK_WAIT = "10s"
 _SETTINGS = {
-    "role": "fencewatch_owner",
     "search_path": "fencewatch",
     "application_name": "fencewatch move",
     "statement_timeout": "0",
@@ -166,6 +166,7 @@ def session(name: str, *, tenant_id: str = "", reason: str = "") -> Iterator[Ses
     settings = {
         **of_owner,
         **_SETTINGS,
+        "role": role_names.of("owner"),
         "lock_timeout": LOCK_WAIT,
         "fencewatch.moves": tenant_id,
         "fencewatch.reason": reason,

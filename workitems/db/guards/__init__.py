@@ -7,6 +7,8 @@ migration, and drift.py checks that the database still matches them.
 from pathlib import Path
 from typing import Any
 
+from fencewatch.workitems.conf import role_names
+
 PACKAGE = Path(__file__).parents[2]  # workitems/
 
 
@@ -16,5 +18,8 @@ def sql(name: str) -> str:
 
 
 def execute_script(cursor: Any, text: str) -> Any:
-    """Execute one or more statements without parameters, so that % is literal. Return psycopg's cursor."""
-    return cursor.connection.execute(text.encode())
+    """Execute one or more statements without parameters, so that % is literal. Return psycopg's cursor.
+
+    Role names in `text` become this installation's.
+    """
+    return cursor.connection.execute(role_names.apply(text).encode())

@@ -5,6 +5,8 @@ The role reads through row-level security policies, because not every administra
 
 from typing import Any
 
+from fencewatch.workitems.conf import role_names
+
 ROLE = "fencewatch_backup"
 POLICY = "backup_read"
 
@@ -30,16 +32,17 @@ SELECT concat_ws('; ',
 
 def missing_grants(cursor: Any) -> list[str]:
     """Return the SQL that the tables' owner must still run so that the role fencewatch_backup can read every row."""
-    cursor.execute(_MISSING_GRANTS)
+    cursor.execute(role_names.apply(_MISSING_GRANTS))
     return [statements for (statements,) in cursor.fetchall() if statements]
 
 
 def is_expected(name: str, detail: str) -> bool:
     """Return whether a role, grant or policy is exactly as `fencewatch backup allow` creates it."""
-    if name.startswith(f"rights of {ROLE} on "):
+    role = role_names.of("backup")
+    if name.startswith(f"rights of {role} on "):
         return detail == ("USAGE" if " on schema " in name else "SELECT")
     if name.startswith(f"policy {POLICY} on "):
-        return detail == f"SELECT to {ROLE} using true"
-    if name.startswith("membership of ") and name.endswith(f" in {ROLE}"):
-        return detail == "member, inherits" and not name.startswith("membership of fencewatch_")
-    return (name, detail) == (f"role {ROLE}", "may not sign in")
+        return detail == f"SELECT to {role} using true"
+    if name.startswith("membership of ") and name.endswith(f" in {role}"):
+        return detail == "member, inherits" and not name.startswith(f"membership of {role_names.prefix()}_")
+    return (name, detail) == (f"role {role}", "may not sign in")

@@ -46,8 +46,9 @@ description (object, detail) AS (
       JOIN role USING (oid)
     UNION ALL
     -- Ignore memberships that have only ADMIN. A non-superuser who created the roles holds those, and cannot act as the
-    -- roles through them.
-    SELECT 'membership of ' || pg_get_userbyid(m.member) || ' in ' || pg_get_userbyid(m.roleid),
+    -- roles through them. A second administrator who runs the script grants each membership again.
+    SELECT DISTINCT
+           'membership of ' || pg_get_userbyid(m.member) || ' in ' || pg_get_userbyid(m.roleid),
            concat_ws(', ', 'member', CASE WHEN m.inherit_option THEN 'inherits' END,
                      CASE WHEN m.set_option THEN 'may SET ROLE' END, CASE WHEN m.admin_option THEN 'may hand it on' END)
       FROM pg_auth_members m
@@ -85,6 +86,7 @@ description (object, detail) AS (
            string_agg(a.privilege_type, ', ' ORDER BY a.privilege_type)
       FROM pg_database d, aclexplode(coalesce(d.datacl, acldefault('d', d.datdba))) a
      WHERE d.datname = current_database() AND (a.grantee = 0 OR a.grantee IN (SELECT oid FROM role))
+       AND a.privilege_type <> 'CONNECT'   -- who may connect is the DBA's choice
      GROUP BY a.grantee
     UNION ALL
     SELECT 'rights of ' || CASE a.grantee WHEN 0 THEN 'PUBLIC' ELSE pg_get_userbyid(a.grantee) END || ' on schema '
@@ -222,8 +224,9 @@ description (object, detail) AS (
                      'returns ' || pg_get_function_result(p.oid),
                      'body '
                      || CASE f.name WHEN 'epoch_base()' THEN 'of the epoch'   -- suspension() checks it
-                        ELSE left(encode(sha256(convert_to(coalesce(pg_get_function_sqlbody(p.oid), p.prosrc), 'UTF8')),
-                                         'hex'),
+                        -- hashed with the role names of a server's first installation
+                        ELSE left(encode(sha256(convert_to(replace(coalesce(pg_get_function_sqlbody(p.oid), p.prosrc),
+                                                                   %(prefix)s, 'fencewatch'), 'UTF8')), 'hex'),
                                   16) END)
       FROM (SELECT q.oid,
                    CASE n.nspname WHEN 'fencewatch' THEN '' ELSE n.nspname || '.' END || q.proname || '('

@@ -6,7 +6,8 @@ from typing import Any
 
 from django.db import connections, transaction
 
-from fencewatch.workitems.db.guards import PACKAGE, backup, sql
+from fencewatch.workitems.conf import role_names
+from fencewatch.workitems.db.guards import PACKAGE, backup, execute_script, sql
 
 MANIFEST = PACKAGE / "db/guards/manifest.txt"
 SEPARATOR = " :: "
@@ -27,7 +28,7 @@ _IN_MIRROR = (
     *(f"trigger {name} on work_item" for name in ("guard_verb", "guard_write", "record_changed", "require_sent")),
     "constraint require_sent on work_item",
 )
-_OF_LOG = re.compile(r"setting (log_\w+) of fencewatch_\w+")
+_OF_LOG = re.compile(r"setting (log_\w+) of fencewatch\w+")
 _HAS_PLAIN_ADMINISTRATOR = """
 SELECT EXISTS (SELECT FROM pg_auth_members m JOIN pg_roles r ON r.oid = m.member
                 WHERE m.roleid = 'fencewatch_owner'::regrole AND m.admin_option AND NOT r.rolsuper)
@@ -73,7 +74,7 @@ class Manifest:
 
 def manifest() -> Manifest:
     """Load the database objects that this version of Fencewatch expects, from manifest.txt."""
-    head, *lines = MANIFEST.read_text(encoding="utf-8").splitlines()
+    head, *lines = role_names.apply(MANIFEST.read_text(encoding="utf-8")).splitlines()
     parts = (line.partition(SEPARATOR) for line in lines if not line.startswith("#"))
     return Manifest(server=int(head.rpartition(" ")[2]), objects={name: detail for name, _, detail in parts})
 
@@ -83,7 +84,7 @@ def live(*, using: str = "owner") -> Manifest:
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         # These settings affect how PostgreSQL prints expressions, so override the role's own values.
         cursor.execute("SET LOCAL search_path = fencewatch; SET LOCAL timezone = 'UTC'")
-        cursor.execute(sql("db/guards/catalog.sql"), {})
+        cursor.execute(role_names.apply(sql("db/guards/catalog.sql")), {"prefix": role_names.prefix()})
         found = dict(cursor.fetchall())
         cursor.execute("SHOW server_version_num")
         return Manifest(server=int(cursor.fetchone()[0]) // 10_000, objects=found)
@@ -103,8 +104,8 @@ def compare(*, using: str = "owner") -> tuple[tuple[Difference, ...], list[str]]
     wanted = manifest().objects
     with transaction.atomic(using=using), connections[using].cursor() as cursor:
         found = live(using=using).objects
-        cursor.execute(sql("db/guards/adopted_objects.sql"))  # with the same search path
-        for name in {name for (name,) in cursor.fetchall()} - wanted.keys():
+        adopted = execute_script(cursor, sql("db/guards/adopted_objects.sql"))  # with the same search path
+        for name in {name for (name,) in adopted} - wanted.keys():
             found.pop(name, None)
         found = {name: detail for name, detail in found.items() if not backup.is_expected(name, detail)}
         _excuse_mirror(cursor, found, wanted)
@@ -134,14 +135,15 @@ def _excuse_superuser_objects(cursor: Any, found: dict[str, str], wanted: dict[s
     `wanted` holds the expected database objects and `found` the actual ones. Each such protection is added to `found`,
     so that its absence is not also reported as a difference from the expected schema.
     """
-    if any("()" in found.get(name, "") for name in _OF_SERVER):
+    of_superuser = [role_names.apply(name) for name in _OF_SERVER]
+    if any("()" in found.get(name, "") for name in of_superuser):
         return []
     of_log = {name: match[1] for name in wanted if (match := _OF_LOG.fullmatch(name))}
     unset = {name: setting for name, setting in of_log.items() if name not in found}
-    cursor.execute(_HAS_PLAIN_ADMINISTRATOR)
+    cursor.execute(role_names.apply(_HAS_PLAIN_ADMINISTRATOR))
     if not (unset or cursor.fetchone()[0]):  # a superuser created the roles, so anything missing is real drift
         return []
-    found |= {name: wanted[name] for name in (*_OF_SERVER, *unset)}
+    found |= {name: wanted[name] for name in (*of_superuser, *unset)}
     cursor.execute("SELECT name, boot_val, setting, source FROM pg_settings WHERE name = ANY (%s)", [[*unset.values()]])
     of_server = {name: default if "user" in source else value for name, default, value, source in cursor.fetchall()}
     to_set = sorted(

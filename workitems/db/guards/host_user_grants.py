@@ -4,6 +4,8 @@ from collections.abc import Sequence
 
 from psycopg import sql
 
+from fencewatch.workitems.conf import role_names
+
 
 def grant_statements(table: str, columns: Sequence[str]) -> str:
     """Return SQL that lets fencewatch_accounts read only these columns of `table`, given as `schema.table`.
@@ -13,11 +15,12 @@ def grant_statements(table: str, columns: Sequence[str]) -> str:
     schema, name = table.split(".")
     return (
         sql.SQL(
-            "GRANT USAGE ON SCHEMA {schema} TO fencewatch_accounts;\n"
-            "REVOKE ALL ON {table} FROM fencewatch_accounts;\n"
-            "GRANT SELECT ({columns}) ON {table} TO fencewatch_accounts;\n"
+            "GRANT USAGE ON SCHEMA {schema} TO {role};\n"
+            "REVOKE ALL ON {table} FROM {role};\n"
+            "GRANT SELECT ({columns}) ON {table} TO {role};\n"
         )
         .format(
+            role=sql.SQL(role_names.of("accounts")),
             schema=sql.Identifier(schema),
             table=sql.Identifier(schema, name),
             columns=sql.SQL(", ").join(map(sql.Identifier, columns)),

@@ -192,15 +192,20 @@ def install(*, using: str = "owner", again: bool = False) -> bool:
             if not again and _installed_version(cursor) == fingerprint():
                 versions.write(cursor)
                 return False
-            raised = "" if again else _raised_fence_base(cursor)
-            install_files(cursor, keeps_functions=keeps_functions)
-            execute_script(cursor, raised)
+            (install_files if again else reinstall)(cursor, keeps_functions=keeps_functions)
         return True
 
     try:
         return locks.retrying(lambda: attempt(keeps_functions=True), using=using)
     except ProgrammingError:  # a function cannot be replaced, for example because somebody gave an argument a default
         return locks.retrying(lambda: attempt(keeps_functions=False), using=using)
+
+
+def reinstall(cursor: Any, *, keeps_functions: bool = False) -> None:
+    """Run `install_files`, and keep the offset of fences that a DBA may have set."""
+    raised = _raised_fence_base(cursor)
+    install_files(cursor, keeps_functions=keeps_functions)
+    execute_script(cursor, raised)
 
 
 def _raised_fence_base(cursor: Any) -> str:

@@ -8,12 +8,12 @@ import psycopg
 from django.core.management.base import CommandError
 from django.db import DatabaseError, OperationalError, connections
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db import poolers
 from fencewatch.workitems.db.guards import formats, sql, versions
 from fencewatch.workitems.db.guards.install import ADOPTING, UNADOPTED, awaits_adoption
 
 OLDEST_SERVER = 16
-ROLES = tuple(re.findall(r"^ +\('(fencewatch_\w+)', (?:true|false)\)", sql("db/guards/roles.sql"), re.MULTILINE))
 (_FUNCTIONS,) = re.findall(r"DO \$functions\$.*?\$functions\$", sql("db/guards/roles.sql"), re.DOTALL)
 ASK_DBA = "`fencewatch roles` prints a script: have a DBA run it in this database, then migrate again."
 
@@ -47,7 +47,7 @@ def require(*, using: str) -> None:
         ) from error
     except DatabaseError as error:  # authentication succeeded, but SET ROLE failed
         raise CommandError(
-            f"The role of FENCEWATCH_OWNER_DATABASE_URL cannot become fencewatch_owner. {ASK_DBA}"
+            f"The role of FENCEWATCH_OWNER_DATABASE_URL cannot become {role_names.of('owner')}. {ASK_DBA}"
         ) from error
     with connections[using].cursor() as cursor:
         why = why_not_migrate(cursor)
@@ -76,7 +76,7 @@ def why_not_migrate(cursor: Any) -> str | None:
         )
     if wrong_format := formats.why_not_migrate(cursor):  # checked first, because the roles script would not help here
         return wrong_format
-    cursor.execute(_MISSING, {"roles": list(ROLES)})
+    cursor.execute(role_names.apply(_MISSING), {"roles": [*map(role_names.of, role_names.ROLES)]})
     if missing := [what for (what,) in cursor.fetchall()]:
         return f"Missing: {', '.join(missing)}. {ASK_DBA}"
     if refused := refused_function(cursor.connection):

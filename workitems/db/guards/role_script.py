@@ -7,6 +7,7 @@ import re
 import secrets
 from collections.abc import Mapping
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.guards import sql
 
@@ -44,10 +45,11 @@ def script(*, passwords: Mapping[str, str | None], iterations: int = ITERATIONS)
     def fill(found: re.Match[str]) -> str:
         password = passwords.get(found[2])
         if not password:
-            return f"-- fencewatch_{found[2]} keeps its password: none was given"
+            return f"-- {role_names.of(found[2])} keeps its password: none was given"
         return f"{found[1]}'{verifier(password, iterations=iterations)}';"
 
-    return re.sub(r"(ALTER ROLE \w+ PASSWORD )'\{\{(\w+)_password\}\}';", fill, sql("db/guards/roles.sql"))
+    text = role_names.apply(sql("db/guards/roles.sql"))
+    return re.sub(r"(ALTER ROLE \w+ PASSWORD )'\{\{(\w+)_password\}\}';", fill, text)
 
 
 def without_passwords(text: str) -> str:

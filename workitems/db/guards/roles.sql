@@ -2,6 +2,7 @@
 -- that owns the database. `fencewatch roles` prints it with passwords filled in for the {{names}}; the demo and the
 -- tests run the same text. Running it again sets the passwords that it contains, and restores the roles' attributes and
 -- settings. `fencewatch setup` turns fencewatch.keep_roles on for roles that exist, so that a DBA's changes stay.
+-- Each installation on a server has roles of its own: those of the second one have a 2 in their names, and so on.
 
 -- Fencing tokens and restore detection need these functions, which some managed services refuse.
 DO $functions$
@@ -225,16 +226,17 @@ BEGIN
         COMMENT ON ROLE beside_fencewatch IS
             'Other programs than Fencewatch: may do what everybody may in a database without it';
     END IF;
-    -- Other programs are all roles but superusers, the server's own roles, ours, and workers that see some tenants.
-    -- In a database of format 1 such workers had these rights, and may be whole applications.
+    -- Other programs are all roles but superusers, the server's own roles, those of any installation, and workers that
+    -- see some tenants. In a database of format 1 such workers had these rights, and may be whole applications.
     neighbours := ARRAY(
         SELECT r.rolname
           FROM pg_roles r
          WHERE NOT r.rolsuper
            AND r.rolname !~ '^pg_'
            AND NOT pg_has_role(r.oid, 'beside_fencewatch', 'USAGE')
-           AND r.rolname !~ '^fencewatch_(owner|actions|keeping|reconciling|producer|migrator|web|accounts|worker'
-                            '|reconciler|keeper|intake|backup)$'
+           AND r.rolname !~ '^fencewatch[0-9]*_(owner|actions|keeping|reconciling|producer|migrator|web|accounts'
+                            '|worker|reconciler|keeper|intake|backup)$'
+           AND r.rolname !~ '^beside_(fencewatch)[0-9]*$'
            AND (NOT pg_has_role(r.oid, 'fencewatch_worker', 'USAGE')
                 OR EXISTS (SELECT FROM pg_tables
                             WHERE (schemaname, tablename, tableowner)
@@ -296,11 +298,10 @@ $everybody$;
 DO $database$
 BEGIN
     EXECUTE format('GRANT CREATE ON DATABASE %I TO fencewatch_owner', current_database());
-    IF NOT has_database_privilege('public', current_database(), 'CONNECT') THEN
-        EXECUTE format('GRANT CONNECT ON DATABASE %I TO fencewatch_migrator, fencewatch_web, fencewatch_accounts,'
-                       ' fencewatch_worker, fencewatch_reconciler, fencewatch_keeper, fencewatch_intake',
-                       current_database());
-    END IF;
+    -- Also where PUBLIC may connect, since a DBA may revoke that later.
+    EXECUTE format('GRANT CONNECT ON DATABASE %I TO fencewatch_migrator, fencewatch_web, fencewatch_accounts,'
+                   ' fencewatch_worker, fencewatch_reconciler, fencewatch_keeper, fencewatch_intake',
+                   current_database());
 END
 $database$;
 -- All our tables are in the schema fencewatch; public is for the host project's tables. `fencewatch adopt` leaves a

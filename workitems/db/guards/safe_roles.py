@@ -13,6 +13,7 @@ from django.db import OperationalError
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import poolers
 from fencewatch.workitems.db.guards import versions
@@ -53,7 +54,7 @@ SELECT me.rolname,
   LEFT JOIN LATERAL (SELECT string_agg(r.rolname, ', ' ORDER BY r.rolname) AS name FROM pg_roles r
                       WHERE r.oid <> me.oid AND pg_has_role(me.oid, r.oid, 'MEMBER')
                         AND NOT (%s AND r.rolname = 'fencewatch_worker')  -- a worker for some tenants
-                        AND (r.rolname ~ '^(fencewatch|pg)_' OR r.rolsuper OR r.rolbypassrls)
+                        AND (r.rolname ~ '^(fencewatch_|pg_)' OR r.rolsuper OR r.rolbypassrls)
                     ) near ON true
 """
 
@@ -76,7 +77,7 @@ def role_problem(alias: str, *, checks_schema: bool = False) -> str | None:
 
 
 def _role_problem(alias: str, cursor: Any) -> str | None:
-    cursor.execute(ROLE, [alias in READERS, alias == "worker"])
+    cursor.execute(role_names.apply(ROLE), [alias in READERS, alias == "worker"])
     role, why = cursor.fetchone()
     if why is None:
         return None

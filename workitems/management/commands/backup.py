@@ -11,10 +11,11 @@ import psycopg
 from django.core.management.base import CommandError
 from django.db import connections
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import install
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.project import backup, database_setup, restoring
+from fencewatch.workitems.onboarding.project import backup, database_setup, installations, restoring
 from fencewatch.workitems.onboarding.setup_steps import place_of
 from fencewatch.workitems.readiness.doctor import backups
 from fencewatch.workitems.readiness.doctor.findings import PLACE, ask
@@ -25,6 +26,13 @@ Restored. Point the URLs in fencewatch.env and in your programs to this database
   fencewatch setup --admin-url URL   only in a Django project: lets it enqueue again
   fencewatch restored                no job runs until then
   fencewatch doctor
+"""
+AFTER_RESTORE_OF_ANOTHER = f"""
+Restored. The tables belong to the roles of the installation that the dump was made of. To let this one take them over,
+point its URLs to this database. Then:
+
+  {installations.SEPARATE}
+  fencewatch restored
 """
 
 
@@ -57,12 +65,13 @@ class Command(PlainCommand):
             ours = connections.settings.get("owner", {}).get("NAME")
             at = place_of(options["admin_url"], takes_postgres=ours == "postgres")
             restoring.restore(options["file"], at, variables=os.environ, say=self.stdout.write)
-            self.stdout.write(AFTER_RESTORE)
+            is_own = "owner" not in connections.settings or restoring.prefix_in(options["file"]) == role_names.prefix()
+            self.stdout.write(AFTER_RESTORE if is_own else AFTER_RESTORE_OF_ANOTHER)
         except psycopg.Error as error:
             raise CommandError(f"PostgreSQL refused: {error}") from None
 
     def _allow(self, role: str, options: dict[str, Any]) -> None:
-        if not re.fullmatch(r"(?!pg_|fencewatch_|beside_fencewatch$)[\w .@-]+", role) or len(role.encode()) > 63:
+        if not re.fullmatch(r"(?!pg_|fencewatch\d*_|beside_fencewatch\d*$)[\w .@-]+", role) or len(role.encode()) > 63:
             raise CommandError(
                 "name a role of up to 63 letters, digits, spaces and _.@- that is not one of PostgreSQL or Fencewatch."
             )

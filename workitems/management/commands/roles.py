@@ -8,6 +8,7 @@ import psycopg
 from django.conf import settings
 from django.core.management.base import CommandError, CommandParser
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards.host_user_grants import grant_statements
 from fencewatch.workitems.db.guards.role_script import ALIASES, script
 from fencewatch.workitems.management.terminal import PlainCommand
@@ -16,7 +17,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 def _password(role: str, database: Mapping[str, Any]) -> str | None:
     """Return the password of a DATABASES entry, or None unless the entry logs in as fencewatch_<role>."""
     # Workers that are limited to some tenants log in as other roles.
-    return database.get("PASSWORD") if database.get("USER") == f"fencewatch_{role}" else None
+    return database.get("PASSWORD") if database.get("USER") == role_names.of(role) else None
 
 
 class Command(PlainCommand):

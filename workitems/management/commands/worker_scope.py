@@ -6,6 +6,7 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import IntegrityError
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.db.tenancy import allow_worker, withdraw_worker
 from fencewatch.workitems.identifiers import show
@@ -41,7 +42,8 @@ class Command(MainShardCommand):
             raise CommandError("there is no such tenant. `fencewatch tenant list` shows all.") from None
         if changed is None:
             raise CommandError(
-                "there is no such role. A DBA must make it, and run GRANT fencewatch_worker TO … WITH INHERIT TRUE, SET"
+                f"there is no such role. A DBA must make it, and run GRANT {role_names.of('worker')} TO …"
+                " WITH INHERIT TRUE, SET"
                 " FALSE."
             )
         self.stdout.write("done" if changed else "nothing to change")

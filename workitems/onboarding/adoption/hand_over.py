@@ -6,6 +6,7 @@ from typing import Any
 
 import psycopg
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import placeholder
 from fencewatch.workitems.onboarding.adoption import locks, original
 from fencewatch.workitems.onboarding.adoption.inspection import CannotAdopt, checks, literal, quoted
@@ -26,7 +27,7 @@ def script(*, workers: Iterable[str]) -> str:
     """
     named = tuple(workers)
     roles = roles_of(named)
-    return f"""\
+    return role_names.apply(f"""\
 SET lock_timeout = '1s';
 DO $adopt$
 BEGIN
@@ -45,14 +46,14 @@ BEGIN
 END
 $adopt$;
 RESET lock_timeout;
-"""
+""")
 
 
 def roles_of(workers: Sequence[str]) -> str:
     """Return the role names in `workers` quoted for a GRANT. Raises CannotAdopt if there are none or one is invalid."""
     if not workers:
         raise CannotAdopt(NAME_WORKERS)
-    if any(not role or "\x00" in role or "$" in role or role.startswith("fencewatch_") for role in workers):
+    if any(not role or "\x00" in role or "$" in role or role.startswith(f"{role_names.prefix()}_") for role in workers):
         raise CannotAdopt(
             "Name a worker by the role that it signs in as. The role must be older than Fencewatch, without $ in it."
         )
@@ -127,7 +128,8 @@ def require_schema(cursor: Any) -> None:
     cursor.execute(
         "SELECT has_schema_privilege('public', 'CREATE WITH GRANT OPTION')"
         " OR has_schema_privilege('public', 'public', 'CREATE')"
-        " OR has_schema_privilege(to_regrole('fencewatch_owner'), 'public', 'CREATE'), quote_ident(current_user)"
+        " OR has_schema_privilege(to_regrole(%s), 'public', 'CREATE'), quote_ident(current_user)",
+        [role_names.of("owner")],
     )
     may, me = cursor.fetchone()
     if not may:
@@ -148,7 +150,7 @@ def with_owner_privileges(
     """
     me = quoted(connection.info.user)
     with connection.transaction(force_rollback=not keep):
-        lacking = connection.execute(_LACKING, {"also": ["fencewatch_owner", *also]}).fetchall()
+        lacking = connection.execute(_LACKING, {"also": [role_names.of("owner"), *also]}).fetchall()
         if refused := [quoted(role) for role, may_grant in lacking if not may_grant]:
             raise CannotAdopt(
                 f"the role {connection.info.user} is not a superuser, and needs the privileges of {', '.join(refused)}."
@@ -171,6 +173,6 @@ def hand_over(connection: psycopg.Connection[Any], *, workers: Sequence[str], sa
     def attempt(milliseconds: int) -> None:
         with with_owner_privileges(connection, keep=True):
             connection.execute(f"SET LOCAL lock_timeout = {milliseconds}".encode())
-            connection.execute(f"DO $adopt$ BEGIN {body} END $adopt$".encode())
+            connection.execute(role_names.apply(f"DO $adopt$ BEGIN {body} END $adopt$").encode())
 
     locks.retry_locking(attempt, connection, say=say)

@@ -8,7 +8,8 @@ from typing import Any
 import psycopg
 from psycopg.sql import Literal
 
-from fencewatch.workitems.db.guards import drift, install, placeholder, sql
+from fencewatch.workitems.conf import role_names
+from fencewatch.workitems.db.guards import drift, execute_script, install, placeholder, sql
 from fencewatch.workitems.errors import FencewatchError
 
 # The columns that a table needs, and their types.
@@ -148,7 +149,7 @@ def inspect(cursor: Any, *, workers: Iterable[str], only_roles: bool = False) ->
     """Check that the work table can be adopted, and raise CannotAdopt with every obstacle, one per line."""
     try:
         with cursor.connection.transaction():
-            cursor.connection.execute(checks(workers, only_roles=only_roles).encode())
+            execute_script(cursor, checks(workers, only_roles=only_roles))
     except psycopg.errors.RaiseException as error:
         raise CannotAdopt(str(error.diag.message_primary)) from None
 
@@ -156,10 +157,12 @@ def inspect(cursor: Any, *, workers: Iterable[str], only_roles: bool = False) ->
 def require_handed_over(cursor: Any, *, workers: Iterable[str]) -> None:
     """Raise CannotAdopt unless fencewatch_owner owns the work table and all `workers` belong to fencewatch_worker."""
     cursor.execute(
-        "SELECT format('public.work_item belongs to %%s', pg_get_userbyid(relowner)) FROM pg_class"
-        " WHERE oid = to_regclass('public.work_item') AND relowner <> 'fencewatch_owner'::regrole"
-        " UNION ALL SELECT format('%%s is not a member of fencewatch_worker', rolname) FROM pg_roles"
-        " WHERE rolname = ANY (%s) AND NOT pg_has_role(oid, 'fencewatch_worker', 'USAGE')",
+        role_names.apply(
+            "SELECT format('public.work_item belongs to %%s', pg_get_userbyid(relowner)) FROM pg_class"
+            " WHERE oid = to_regclass('public.work_item') AND relowner <> 'fencewatch_owner'::regrole"
+            " UNION ALL SELECT format('%%s is not a member of fencewatch_worker', rolname) FROM pg_roles"
+            " WHERE rolname = ANY (%s) AND NOT pg_has_role(oid, 'fencewatch_worker', 'USAGE')"
+        ),
         [list(workers)],
     )
     step = "add --admin-url, or have the DBA run what `fencewatch adopt --script` prints."
@@ -178,7 +181,9 @@ def readers(cursor: Any, *, workers: Iterable[str]) -> tuple[str, ...]:
         " ORDER BY 1"
     )
     named = set(workers)
-    return tuple(role for (role,) in cursor.fetchall() if role not in named and not role.startswith("fencewatch_"))
+    return tuple(
+        role for (role,) in cursor.fetchall() if role not in named and not role.startswith(f"{role_names.prefix()}_")
+    )
 
 
 def columns(cursor: Any) -> list[str]:

@@ -4,10 +4,10 @@ import json
 import textwrap
 from typing import Any, TypedDict
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import drift, sql
 
 RECORD = "fencewatch_original.record"
-OUR_OWNER = "fencewatch_owner"
 OUR_SETTINGS = ("fillfactor", "autovacuum_vacuum_scale_factor", "autovacuum_analyze_scale_factor")
 
 
@@ -80,7 +80,7 @@ def ours(kind: str) -> set[str]:
 
 def definition(cursor: Any, relation: str) -> Definition:
     """Return a table's or view's current definition. Expressions are schema-qualified if the search path is empty."""
-    query = sql("onboarding/adoption/original_definition.sql")
+    query = role_names.apply(sql("onboarding/adoption/original_definition.sql"))
     cursor.execute(f"SELECT d.definition::text FROM (SELECT %s::regclass AS work) w, LATERAL ({query}) d", [relation])
     found: Definition = json.loads(cursor.fetchone()[0])
     return found
@@ -99,9 +99,9 @@ def read(cursor: Any, *, table: str) -> Original:
     if is_recorded(cursor):
         cursor.execute(f"SELECT definition::text FROM {RECORD}")
         found = {"workers": workers, "assumed": [], **json.loads(cursor.fetchone()[0])}  # type: ignore[typeddict-item]
-        if live["owner"] != OUR_OWNER:  # already returned to its owner, who may have changed the grants
+        if live["owner"] != role_names.of("owner"):  # already returned to its owner, who may have changed the grants
             found["owner"], found["grants"] = live["owner"], live["grants"]
-    elif live["owner"] != OUR_OWNER:  # the adoption has not changed the table yet
+    elif live["owner"] != role_names.of("owner"):  # the adoption has not changed the table yet
         found = {**live, "workers": [], "assumed": []}
     else:
         found = _guess(live, named, workers=workers, owner=_likely_owner(cursor, workers))
@@ -148,9 +148,9 @@ def _given_later(cursor: Any, original: Original, *, live: Definition, view: Def
         (worker, None, privilege) for worker in original["workers"] for privilege in ("SELECT", "INSERT", "UPDATE")
     }
     cursor.execute(
-        "SELECT rolname FROM pg_roles r WHERE NOT rolname ^@ 'fencewatch_' AND NOT EXISTS ("
+        "SELECT rolname FROM pg_roles r WHERE NOT rolname ^@ %s AND NOT EXISTS ("
         "    SELECT FROM pg_roles o WHERE o.rolname = ANY (%s) AND pg_has_role(r.oid, o.oid, 'USAGE'))",
-        [[role for role in had if role]],
+        [f"{role_names.prefix()}_", [role for role in had if role]],
     )
     later = {name for (name,) in cursor.fetchall()} | {None} - had
     owner = original["owner"]
@@ -161,7 +161,7 @@ def _given_later(cursor: Any, original: Original, *, live: Definition, view: Def
         if role in later
     ] + [
         grant
-        for grant in _with_owner(_of_sequences(live), OUR_OWNER, owner)
+        for grant in _with_owner(_of_sequences(live), role_names.of("owner"), owner)
         if grant["role"] in later or grant["relation"] not in known
     ]
 
@@ -204,11 +204,11 @@ def _guess(live: Definition, named: Definition, *, workers: list[str], owner: st
     or the table itself if the adoption has not moved it yet.
     """
     on_table = [grant for grant in named["grants"] if grant["relation"] == "work_item"]
-    grants = _with_owner(on_table + _of_sequences(live), OUR_OWNER, owner)
+    grants = _with_owner(on_table + _of_sequences(live), role_names.of("owner"), owner)
     found: Original = {
         **live,
         "owner": owner,
-        "grants": [grant for grant in grants if not (grant["role"] or "").startswith("fencewatch_")],
+        "grants": [grant for grant in grants if not (grant["role"] or "").startswith(f"{role_names.prefix()}_")],
         "members": [],
         "workers": workers,
         "assumed": [

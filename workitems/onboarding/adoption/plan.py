@@ -10,8 +10,8 @@ from typing import Any
 import psycopg
 from django.conf import settings
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import sql
-from fencewatch.workitems.db.guards.preconditions import ROLES
 from fencewatch.workitems.onboarding.adoption import inspection, undo_grants, undo_schema, undo_table
 from fencewatch.workitems.onboarding.adoption.original import Original
 from fencewatch.workitems.onboarding.adoption.rows import NORMALISED
@@ -30,13 +30,13 @@ def plan(cursor: Any, *, workers: Sequence[str]) -> str:
         "failing": FAILING,
     }
     found: dict[str, list[str]] = defaultdict(list)
-    cursor.execute(sql("onboarding/adoption/plan.sql"), asked)
+    cursor.execute(role_names.apply(sql("onboarding/adoption/plan.sql")), asked)
     for part, sentence in cursor.fetchall():
         found[part].append(sentence)
     found["others"] += _recorded_statements(cursor)
     rows, corrections = count_corrections(cursor)
     parts = {
-        "The database": [*_database(workers), *found["database"]],
+        "The database": [*map(role_names.apply, _database(workers)), *found["database"]],
         "The table public.work_item": [*found["table"], *_table(cursor, rows=rows)],
         f"Its {rows:,} rows": [
             "Each is written once, in small batches, while your workers go on.",
@@ -82,7 +82,7 @@ def _recorded_statements(cursor: Any) -> list[str]:
 
 def _database(workers: Sequence[str]) -> list[str]:
     return [
-        f"The server gets the roles beside_fencewatch and {len(ROLES)} named fencewatch_*, unless it has them.",
+        f"The server gets the roles beside_fencewatch and {len(role_names.ROLES)} named fencewatch_*, unless it has them.",
         "The database gets the schema fencewatch with Fencewatch's tables, and fencewatch_original for an undo.",
         (
             f"The workers ({', '.join(workers)}) become members of fencewatch_worker: they may read, insert and"

@@ -65,7 +65,7 @@ def move(*, using: str, say: Say) -> None:
         for statement in for_view:
             execute_script(cursor, statement)
         # Later worker roles also resolve work_item to the view. The privileges on the table still restrict them.
-        cursor.execute("GRANT SELECT, INSERT, UPDATE ON public.work_item TO fencewatch_worker")
+        execute_script(cursor, "GRANT SELECT, INSERT, UPDATE ON public.work_item TO fencewatch_worker")
         hide(cursor, names)
 
     install.make_schema(using=using)
@@ -107,7 +107,7 @@ def add_columns(*, using: str, say: Say) -> None:
         if parts:
             cursor.execute(f"ALTER TABLE fencewatch.work_item {', '.join(parts)}")
         cursor.execute("SET LOCAL check_function_bodies = off")  # some call functions that are installed later
-        cursor.connection.execute(sql("db/guards/identity.sql").encode())
+        execute_script(cursor, sql("db/guards/identity.sql"))
         cursor.connection.execute(sql("onboarding/adoption/adopting.sql").encode())
 
     if fetch_value("SELECT to_regprocedure('fencewatch.adopting()') IS NOT NULL", using=using):

@@ -16,6 +16,7 @@ from typing import Any
 import psycopg
 from django.db import IntegrityError, connections, transaction
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.guards import execute_script, formats, install, placeholder, versions
 from fencewatch.workitems.db.guards import locks as waiting
@@ -33,7 +34,7 @@ from fencewatch.workitems.onboarding.adoption import (
 from fencewatch.workitems.onboarding.adoption import original as records
 from fencewatch.workitems.onboarding.adoption.inspection import CannotAdopt, quoted
 from fencewatch.workitems.onboarding.adoption.locks import Say, adoption_lock, with_table_lock
-from fencewatch.workitems.onboarding.adoption.original import OUR_OWNER, Original
+from fencewatch.workitems.onboarding.adoption.original import Original
 from fencewatch.workitems.onboarding.adoption.plan import undo_plan
 
 LONG_QUEUE = 20_000  # open rows; above this, the check under the table lock needs an index to be fast enough
@@ -49,10 +50,10 @@ _ONLY_BACK = (
 
 _PLACE = "SELECT current_database()::text, pg_postmaster_start_time()"
 _STAGE = f"""
-SELECT c.relkind = 'v', pg_get_userbyid(c.relowner) = '{OUR_OWNER}', clock_timestamp(),
+SELECT c.relkind = 'v', pg_get_userbyid(c.relowner) = 'fencewatch_owner', clock_timestamp(),
        to_regclass('fencewatch.work_item') IS NULL OR {placeholder.EXISTS},
        EXISTS (SELECT FROM pg_namespace n, aclexplode(n.nspacl) a
-                WHERE n.oid = c.relnamespace AND a.grantee = '{OUR_OWNER}'::regrole)
+                WHERE n.oid = c.relnamespace AND a.grantee = 'fencewatch_owner'::regrole)
   FROM pg_class c
  WHERE c.oid = to_regclass('public.work_item')
 """
@@ -128,7 +129,7 @@ def _inspect(cursor: Any, *, folder: Path, using: str) -> AdoptionState | None:
     """Return how far the adoption got, or None if it is undone. Raises CannotAdopt if this release cannot undo it."""
     if wrong_format := formats.why_not_migrate(cursor):
         raise CannotAdopt(wrong_format)
-    if (stage := cursor.execute(_STAGE).fetchone()) is None:
+    if (stage := cursor.execute(role_names.apply(_STAGE)).fetchone()) is None:
         raise CannotAdopt(NOT_ADOPTED)
     is_moved, is_ours, at, is_away, has_roles = stage
     is_left = placeholder.exists(cursor)  # by an undo that was stopped, or by that of an earlier release
@@ -303,7 +304,8 @@ def _hand_back(
         left = locks.retry_locking(attempt, connection, say=lambda _: None)
     except psycopg.Error as error:
         raise CannotAdopt(
-            f"The table is back, and its programs go on, but it still belongs to {OUR_OWNER}. PostgreSQL refused:"
+            f"The table is back, and its programs go on, but it still belongs to {role_names.of('owner')}."
+            " PostgreSQL refused:"
             f" {error.diag.message_primary or error}. Run this command again with a superuser in --admin-url."
         ) from None
     say(_UNDONE.format(found.original["owner"]))

@@ -4,9 +4,10 @@ import re
 from itertools import groupby
 from typing import Any
 
-from fencewatch.workitems.db.guards import backup
+from fencewatch.workitems.conf import role_names
+from fencewatch.workitems.db.guards import execute_script
 from fencewatch.workitems.onboarding.adoption.inspection import CannotAdopt, quoted
-from fencewatch.workitems.onboarding.adoption.original import OUR_OWNER, Grant, Original, definition
+from fencewatch.workitems.onboarding.adoption.original import Grant, Original, definition
 
 # The privileges that db/guards/roles.sql revoked from PUBLIC, found by their grants to beside_fencewatch.
 _TAKEN = """
@@ -21,23 +22,19 @@ SELECT format('%s ON %s', a.privilege_type, o.what), o.what ~ '^(FUNCTION|LANGUA
    AND (o.what ~ '^(FUNCTION|LANGUAGE)' OR a.privilege_type IN ('TEMPORARY', 'CREATE'))
  ORDER BY 1
 """
-# The other databases in which a role has a privilege or owns an object.
-_ELSEWHERE = """
+_DATABASES = """
 SELECT DISTINCT d.datname
   FROM pg_shdepend s
   JOIN pg_database d ON d.oid = CASE WHEN s.classid = 'pg_database'::regclass THEN s.objid ELSE s.dbid END
  WHERE s.refclassid = 'pg_authid'::regclass AND s.refobjid = (SELECT oid FROM pg_roles WHERE rolname = %s)
-   AND d.datname <> current_database()
 """
-_SIGNING_IN = ", ".join(
-    f"fencewatch_{role}" for role in ("migrator", "web", "accounts", "worker", "reconciler", "keeper", "intake")
-)
 
 
 def interim(cursor: Any, original: Original) -> list[str]:
     """Return SQL that restores the work table's pre-adoption grants while fencewatch_owner still owns the table."""
     live = definition(cursor, "public.work_item")["grants"]
-    return _revoked([grant for grant in live if grant["role"] not in (OUR_OWNER, backup.ROLE)]) + [
+    staying = role_names.of("owner"), role_names.of("backup")
+    return _revoked([grant for grant in live if grant["role"] not in staying]) + [
         statement for _, statement in _granted(original["grants"])
     ]
 
@@ -91,42 +88,52 @@ def _granted(grants: list[Grant]) -> list[tuple[str, str]]:
 
 def of_database(cursor: Any, original: Original) -> tuple[list[str], list[str]]:
     """Return SQL that restores the database's pre-adoption privileges, and notes on role memberships that remain."""
-    cursor.execute(
-        "SELECT quote_ident(current_database()), ARRAY(SELECT rolname FROM pg_roles)::text[],"
-        " has_database_privilege('public', current_database(), 'CONNECT')"
-    )
-    database, roles, is_open = cursor.fetchone()
-    statements, stays = [], []
-    for privilege, is_of_server in cursor.connection.execute(_TAKEN).fetchall():
-        ours = f", {OUR_OWNER}, fencewatch_actions" if is_of_server else ""
-        statements.append(f"GRANT {privilege} TO PUBLIC; REVOKE {privilege} FROM beside_fencewatch{ours}")
-    of_fencewatch = _elsewhere(cursor, OUR_OWNER)
+    cursor.execute("SELECT quote_ident(current_database()), ARRAY(SELECT rolname FROM pg_roles)::text[]")
+    database, roles = cursor.fetchone()
+    owner, workers, beside = role_names.of("owner"), role_names.of("worker"), f"beside_{role_names.prefix()}"
+    statements, stays = to_public(cursor), []
+    of_fencewatch = elsewhere(cursor, owner)
     for worker in (name for name in original["workers"] if name in roles):
         if worker not in original["temporary_users"]:
             statements.append(f"REVOKE TEMPORARY ON DATABASE {database} FROM {quoted(worker)}")
         if worker not in original["schema_users"]:
             statements.append(f"REVOKE USAGE ON SCHEMA public FROM {quoted(worker)}")
-        if worker in original["members"] or _elsewhere(cursor, worker) & of_fencewatch:
-            stays.append(f"{worker} stays a member of fencewatch_worker: another database may need that.")
+        if worker in original["members"] or elsewhere(cursor, worker) & of_fencewatch:
+            stays.append(f"{worker} stays a member of {workers}: another database may need that.")
             continue
         cursor.execute(
-            "SELECT pg_get_userbyid(grantor) FROM pg_auth_members WHERE roleid = 'fencewatch_worker'::regrole"
+            "SELECT pg_get_userbyid(grantor) FROM pg_auth_members WHERE roleid = %s::regrole"
             " AND inherit_option AND member = (SELECT oid FROM pg_roles WHERE rolname = %s)",
-            [worker],
+            [workers, worker],
         )
-        revoke = f"REVOKE fencewatch_worker FROM {quoted(worker)} GRANTED BY"
+        revoke = f"REVOKE {workers} FROM {quoted(worker)} GRANTED BY"
         statements += [f"{revoke} {quoted(grantor)}" for (grantor,) in cursor.fetchall()]
-    if _elsewhere(cursor, "beside_fencewatch"):
-        stays.append("The role beside_fencewatch keeps its members: another database needs it.")
-    elif "beside_fencewatch" in roles:
-        statements.append("DROP ROLE beside_fencewatch")
+    if elsewhere(cursor, beside):
+        stays.append(f"The role {beside} keeps its members: another database needs it.")
+    elif beside in roles:
+        statements.append(f"DROP ROLE {beside}")
     statements += [
-        f"REVOKE ALL ON SCHEMA public FROM {OUR_OWNER}, fencewatch_worker, fencewatch_reconciler, fencewatch_accounts",
-        f"REVOKE ALL ON DATABASE {database} FROM {OUR_OWNER}{'' if is_open else f', {_SIGNING_IN}'}",
+        f"REVOKE ALL ON SCHEMA public FROM {owner}, {workers}, {role_names.of('reconciler')}, {role_names.of('accounts')}",
+        f"REVOKE ALL ON DATABASE {database} FROM {owner}, {', '.join(map(role_names.of, role_names.VARIABLES))}",
     ]
     return statements, stays
 
 
-def _elsewhere(cursor: Any, role: str) -> set[str]:
-    cursor.execute(_ELSEWHERE, [role])
+def to_public(cursor: Any) -> list[str]:
+    """Return SQL that gives back to PUBLIC what the roles script has taken from it in this database."""
+    statements = []
+    for privilege, is_of_server in execute_script(cursor, _TAKEN).fetchall():
+        ours = role_names.apply("beside_fencewatch" + ", fencewatch_owner, fencewatch_actions" * is_of_server)
+        statements.append(f"GRANT {privilege} TO PUBLIC; REVOKE {privilege} FROM {ours}")
+    return statements
+
+
+def databases_of(cursor: Any, role: str) -> set[str]:
+    """Return the databases in which a role has a privilege or owns an object."""
+    cursor.execute(_DATABASES, [role])
     return {name for (name,) in cursor.fetchall()}
+
+
+def elsewhere(cursor: Any, role: str) -> set[str]:
+    """Return `databases_of` a role, without the current one."""
+    return databases_of(cursor, role) - set(cursor.execute("SELECT current_database()").fetchone())

@@ -19,6 +19,7 @@ from typing import IO, Any
 from django.db import connections, transaction
 
 from fencewatch.workitems.audit import exports, proofs, seals
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import PACKAGE, execute_script, locks
 from fencewatch.workitems.onboarding.adoption.inspection import CannotAdopt, quoted
 from fencewatch.workitems.onboarding.adoption.locks import Say
@@ -77,7 +78,7 @@ def obstacles(cursor: Any, folder: Path, *, is_moved: bool) -> list[str]:
 
     `is_moved` says that fencewatch.work_item is still the adopted table.
     """
-    cursor.execute(_THEIRS, {"is_moved": is_moved})
+    cursor.execute(role_names.apply(_THEIRS), {"is_moved": is_moved})
     reasons = [
         f"The {what} would be dropped with the schema fencewatch: move it, or drop it yourself."
         for (what,) in cursor.fetchall()
@@ -101,7 +102,7 @@ def save_and_drop(*, folder: Path, at: datetime.datetime, using: str, say: Say) 
             tables = cursor.execute(_TABLES).fetchall()
             for name, _ in tables:  # this takes the locks too
                 execute_script(cursor, f"ALTER TABLE fencewatch.{quoted(name)} DISABLE ROW LEVEL SECURITY")
-            cursor.execute("GRANT SELECT ON ALL TABLES IN SCHEMA fencewatch TO fencewatch_owner")
+            execute_script(cursor, "GRANT SELECT ON ALL TABLES IN SCHEMA fencewatch TO fencewatch_owner")
             if reasons := obstacles(cursor, folder, is_moved=False):
                 raise CannotAdopt("\n".join(["The table is back, and its programs go on.", *reasons]))
             _save(file, cursor, [name for name, is_partition in tables if not is_partition], using=using)

@@ -5,11 +5,11 @@ from typing import Any
 
 from django.db import connections, transaction
 
-from fencewatch.workitems.db.guards import backup, execute_script, locks
+from fencewatch.workitems.conf import role_names
+from fencewatch.workitems.db.guards import execute_script, locks
 from fencewatch.workitems.onboarding.adoption.inspection import columns, literal, quoted
 from fencewatch.workitems.onboarding.adoption.locks import Say
 from fencewatch.workitems.onboarding.adoption.original import (
-    OUR_OWNER,
     OUR_SETTINGS,
     Definition,
     Original,
@@ -105,11 +105,13 @@ def give_back(cursor: Any, original: Original) -> None:
     for (numbers,) in cursor.fetchall():  # tombstones keep their item ids, so the next adoption continues from here
         cursor.execute("CREATE SEQUENCE IF NOT EXISTS fencewatch.adopting_item")
         cursor.execute("SELECT setval('fencewatch.adopting_item', nextval(%s))", [numbers])
-    our_roles = {role for grant in live["grants"] if (role := grant["role"] or "").startswith("fencewatch_")}
+    with_grants = {grant["role"] or "" for grant in live["grants"]}
+    our_roles = {role for role in with_grants if role.startswith(f"{role_names.prefix()}_")}
+    our_roles -= {role_names.of("owner"), role_names.of("backup")}
     statements = [
         "DROP VIEW public.work_item",
         # PostgreSQL 16 keeps the privileges on a dropped column, and they cannot be revoked later.
-        *(f"REVOKE ALL ON {TABLE} FROM {quoted(role)}" for role in sorted(our_roles - {OUR_OWNER, backup.ROLE})),
+        *(f"REVOKE ALL ON {TABLE} FROM {quoted(role)}" for role in sorted(our_roles)),
         *(statement for _, statement in execute_script(cursor, _DROP_RULES).fetchall()),
         f"ALTER TABLE {TABLE} DISABLE ROW LEVEL SECURITY, NO FORCE ROW LEVEL SECURITY",
         *(f"DROP INDEX fencewatch.{name}" for name in _added(live["indexes"], original["indexes"], "index")),

@@ -9,6 +9,7 @@ import psycopg
 from django.db import connections, transaction
 from psycopg.sql import Literal
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import backup, locks, sql
 from fencewatch.workitems.onboarding.adoption.hand_over import with_owner_privileges
 from fencewatch.workitems.onboarding.project import plain_passwords
@@ -62,7 +63,7 @@ SELECT r.rolname, it.is_named, r.rolsuper OR r.rolbypassrls,
 # The owners of the database and its tables, except Fencewatch's roles. Workers count as owners of an adopted table.
 OWNERS = """
 SELECT r.oid, r.rolname, r.rolsuper FROM pg_roles r
- WHERE r.rolname !~ '^(pg|fencewatch)_'
+ WHERE r.rolname !~ '^(pg_|fencewatch_)'
    AND (r.oid IN (SELECT datdba FROM pg_database WHERE datname = current_database()
                   UNION SELECT relowner FROM pg_class WHERE relkind IN ('r', 'p', 'S') AND relpersistence <> 't')
         OR to_regnamespace('fencewatch_original') IS NOT NULL AND pg_has_role(r.oid, 'fencewatch_worker', 'USAGE'))
@@ -88,14 +89,15 @@ class Reader:
 
 def readers(cursor: Any) -> list[Reader]:
     """Return the roles meant for pg_dump: those in fencewatch_backup, or with BYPASSRLS and pg_read_all_data."""
-    cursor.execute(_READERS)
+    cursor.execute(role_names.apply(_READERS))
     found = [Reader(*row) for row in cursor.fetchall()]
     return [reader for reader in found if reader.is_named or not reader.closed]
 
 
 def script(role: str) -> str:
     """Return the SQL with which an administrator allows `role` to dump the database."""
-    return sql("onboarding/project/backup_role.sql").replace("{{role}}", Literal(role).as_string())
+    text = role_names.apply(sql("onboarding/project/backup_role.sql"))
+    return text.replace("{{role}}", Literal(role).as_string())
 
 
 def make_role(administrator: psycopg.Connection[Any], role: str, *, password: str) -> bool:
@@ -105,7 +107,7 @@ def make_role(administrator: psycopg.Connection[Any], role: str, *, password: st
     """
     is_new = not administrator.execute("SELECT FROM pg_roles WHERE rolname = %s", [role]).rowcount
     within_reach = f"SELECT rolname FROM ({OWNERS}) o WHERE pg_has_role(oid, 'USAGE WITH ADMIN OPTION')"  # noqa: S608
-    owners = [name for (name,) in administrator.execute(within_reach.encode())]
+    owners = [name for (name,) in administrator.execute(role_names.apply(within_reach).encode())]
 
     def make(set_passwords: plain_passwords.Setter) -> None:
         with with_owner_privileges(administrator, keep=True, also=owners):
@@ -120,7 +122,7 @@ def is_member(cursor: Any, role: str) -> bool:
     """Return whether `role` is a member of fencewatch_backup."""
     cursor.execute(
         "SELECT FROM pg_auth_members WHERE roleid = to_regrole(%s) AND member = to_regrole(%s) AND inherit_option",
-        [backup.ROLE, quoted(role)],
+        [role_names.of("backup"), quoted(role)],
     )
     return bool(cursor.rowcount)
 
@@ -133,6 +135,6 @@ def open_tables(*, using: str = "owner") -> None:
             connections[using].connection.execute(f"SET LOCAL lock_timeout = '300ms'; {statements}".encode())
 
     with connections[using].cursor() as cursor:
-        cursor.execute(f"GRANT USAGE ON SCHEMA fencewatch TO {backup.ROLE}")
+        cursor.execute(f"GRANT USAGE ON SCHEMA fencewatch TO {role_names.of('backup')}")
         for statements in backup.missing_grants(cursor):
             locks.retrying(partial(grant, statements), using=using)

@@ -19,9 +19,7 @@ BEGIN
         END;
     END IF;
     EXECUTE format('GRANT fencewatch_backup TO %I WITH INHERIT TRUE, SET FALSE', reader);
-    IF NOT has_database_privilege(reader, current_database(), 'CONNECT') THEN
-        EXECUTE format('GRANT CONNECT ON DATABASE %I TO %I', current_database(), reader);
-    END IF;
+    EXECUTE format('GRANT CONNECT ON DATABASE %I TO %I', current_database(), reader);
     -- The tables of other programs, and those that their owners make later.
     FOR theirs IN SELECT format('GRANT USAGE ON SCHEMA %I', nspname) AS may, nspowner AS owner
                     FROM pg_namespace

@@ -12,8 +12,9 @@ from urllib.parse import quote, urlencode
 import psycopg
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import formats
-from fencewatch.workitems.db.guards.preconditions import OLDEST_SERVER, ROLES, refused_function
+from fencewatch.workitems.db.guards.preconditions import OLDEST_SERVER, refused_function
 from fencewatch.workitems.db.guards.role_script import script as role_script
 from fencewatch.workitems.db.guards.role_script import without_passwords
 from fencewatch.workitems.errors import FencewatchError
@@ -21,21 +22,11 @@ from fencewatch.workitems.onboarding.project import plain_passwords, table_grant
 from fencewatch.workitems.onboarding.project.description import Project
 
 APPLICATION = "fencewatch setup"  # in pg_stat_activity
-# The environment variable that holds each login role's DSN.
-VARIABLES = {
-    "migrator": "FENCEWATCH_OWNER_DATABASE_URL",
-    "web": "FENCEWATCH_WEB_DATABASE_URL",
-    "accounts": "FENCEWATCH_ACCOUNTS_DATABASE_URL",
-    "worker": "FENCEWATCH_WORKER_DATABASE_URL",
-    "reconciler": "FENCEWATCH_RECONCILER_DATABASE_URL",
-    "keeper": "FENCEWATCH_KEEPER_DATABASE_URL",
-    "intake": "FENCEWATCH_INTAKE_DATABASE_URL",
-}
+VARIABLES = role_names.VARIABLES
 
 ROLES_EXIST = (
-    "this server has the roles of Fencewatch already, so another database uses them, or fencewatch.env was lost. Copy"
-    " the fencewatch.env of that database to this folder: its passwords are kept, and its URLs are updated. If there is"
-    " none any more, repeat this with --new-passwords."
+    "this database has the roles of Fencewatch already, and their URLs are neither in fencewatch.env nor in the"
+    " environment. Bring them back. If they are lost, repeat this with --new-passwords."
 )
 
 _ADMINISTRATOR = """
@@ -62,10 +53,10 @@ SELECT has_database_privilege(current_database(), 'CREATE')
 # Once the roles script has run on a server, the attributes and settings of the roles are the DBA's.
 _KEEP_ROLES = f"""\
 SELECT set_config('fencewatch.keep_roles',
-                  (count(*) = {len(ROLES)} AND EXISTS (SELECT FROM pg_db_role_setting
+                  (count(*) = {len(role_names.ROLES)} AND EXISTS (SELECT FROM pg_db_role_setting
                                              WHERE setrole = to_regrole('fencewatch_migrator')))::text, false)
   FROM pg_roles
- WHERE rolname = ANY ('{{{",".join(ROLES)}}}');
+ WHERE rolname = ANY ('{{{",".join(f"fencewatch_{role}" for role in role_names.ROLES)}}}');
 """  # noqa: S608 - constants
 
 
@@ -83,13 +74,15 @@ def passwords(known: Mapping[str, str]) -> dict[str, str]:
 
 
 def addresses(
-    connection: Mapping[str, str], of_roles: Mapping[str, str], *, known: Mapping[str, str]
+    connection: Mapping[str, str], of_roles: Mapping[str, str], *, known: Mapping[str, str], prefix: str = ""
 ) -> dict[str, str]:
     """Return a DSN for each role in `of_roles` (role to password), keyed by the environment variable that holds it.
 
     The DSNs point to the database in `connection`. If `known` already has a DSN for that database, it is kept, because
-    a user may have edited it to bypass the project's connection pooler.
+    a user may have edited it to bypass the project's connection pooler. The roles' names have `prefix`, or else
+    that of the roles in `known`.
     """
+    prefix = prefix or role_names.prefix(known)
     rest = {name: value for name, value in connection.items() if name.startswith("ssl")}
     hosts, ports = connection.get("host", ""), connection.get("port", "").split(",")
     if hosts.startswith("/"):  # a socket
@@ -98,7 +91,7 @@ def addresses(
     query = f"?{urlencode(rest, quote_via=quote)}" if rest else ""  # libpq takes no + for a space
     place = f"{servers}/{quote(connection['dbname'], safe='')}{query}"
     new = {
-        VARIABLES[role]: f"postgresql://fencewatch_{role}:{quote(password, safe='')}@{place}"
+        VARIABLES[role]: f"postgresql://{prefix}_{role}:{quote(password, safe='')}@{place}"
         for role, password in of_roles.items()
     }
     return new | {
@@ -119,7 +112,7 @@ def statements(project: Project | None, of_roles: Mapping[str, str], *, database
     `of_roles` maps each role to its password. The SQL contains only hashes of the passwords.
     """
     producers = table_grants.of_producers(project, database=database) if project else []
-    roles = f"{_KEEP_ROLES}{role_script(passwords=of_roles)}RESET fencewatch.keep_roles;\n"
+    roles = f"{role_names.apply(_KEEP_ROLES)}{role_script(passwords=of_roles)}RESET fencewatch.keep_roles;\n"
     return [roles, table_grants.script(producers)]
 
 
@@ -144,11 +137,12 @@ def become_owner(connection: psycopg.Connection[Any]) -> str:
     An administrator who is not a superuser is made a member of fencewatch_owner until the returned SQL runs.
     """
     undo = "SET LOCAL ROLE NONE"
-    if connection.execute("SELECT pg_has_role('fencewatch_owner', 'SET')").fetchone() != (True,):
+    owner = role_names.of("owner")
+    if connection.execute("SELECT pg_has_role(%s, 'SET')", [owner]).fetchone() != (True,):
         me = table_grants.quoted(connection.info.user)
-        connection.execute(f"GRANT fencewatch_owner TO {me} WITH INHERIT FALSE, SET TRUE GRANTED BY {me}".encode())
-        undo += f"; REVOKE fencewatch_owner FROM {me} GRANTED BY {me}"
-    connection.execute("SET LOCAL ROLE fencewatch_owner")
+        connection.execute(f"GRANT {owner} TO {me} WITH INHERIT FALSE, SET TRUE GRANTED BY {me}".encode())
+        undo += f"; REVOKE {owner} FROM {me} GRANTED BY {me}"
+    connection.execute(f"SET LOCAL ROLE {owner}".encode())
     return undo
 
 
@@ -158,10 +152,10 @@ def is_prepared(variables: Mapping[str, str], project: Project | None) -> bool:
         for variable in VARIABLES.values():
             connect(variables[variable]).close()
         with connect(variables[VARIABLES["migrator"]]) as connection:
-            connection.execute("SET ROLE fencewatch_owner")
-            asked = {"roles": list(ROLES), "project": project.role if project else None}
+            connection.execute(f"SET ROLE {role_names.of('owner')}".encode())
+            asked = {"roles": [*map(role_names.of, role_names.ROLES)], "project": project.role if project else None}
             asked["schemas"] = project.schemas if project else []
-            return connection.execute(_IS_PREPARED, asked).fetchone() == (True,)
+            return connection.execute(role_names.apply(_IS_PREPARED).encode(), asked).fetchone() == (True,)
     except psycopg.Error:
         return False
 
@@ -181,7 +175,7 @@ def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrade
     is accepted only with `upgrades`. If the administrator is neither a superuser nor the database's owner, return the
     owner's role name, so that the caller can make the administrator a temporary member of that role. Else return None.
     """
-    row = connection.execute(_ADMINISTRATOR).fetchone()
+    row = connection.execute(role_names.apply(_ADMINISTRATOR).encode()).fetchone()
     assert row is not None
     server, is_superuser, may_make_roles, owns_database, may_own_it, owner, roles, owner_of_schema = row
     who = connection.info.user
@@ -199,13 +193,13 @@ def check(connection: psycopg.Connection[Any], *, knows_passwords: bool, upgrade
         )
     if refused := refused_function(connection):
         raise CannotSetUp(refused)
-    if owner_of_schema not in (None, "fencewatch_owner"):
+    if owner_of_schema and not re.fullmatch(r"fencewatch\d*_owner", owner_of_schema):
         raise CannotSetUp(
             f"there is a schema fencewatch already, and it belongs to {owner_of_schema}. Rename it first."
         )
     if not upgrades and (wrong_format := formats.why_not_migrate(connection.cursor())):
         raise CannotSetUp(wrong_format)
-    if "fencewatch_migrator" in roles and not knows_passwords:
+    if role_names.of("migrator") in roles and not knows_passwords:
         raise CannotSetUp(ROLES_EXIST)
     return None if is_superuser or owns_database else str(owner)
 
@@ -230,7 +224,7 @@ def commit(
             before_commit()
         return remarks
 
-    of_roles = {f"fencewatch_{role}": password for role, password in passwords.items()}
+    of_roles = {role_names.of(role): password for role, password in passwords.items()}
     return plain_passwords.with_passwords(connection, of_roles, change)
 
 

@@ -14,7 +14,7 @@ from typing import Any
 
 import psycopg
 from django.core.exceptions import ImproperlyConfigured
-from django.db import OperationalError, connections
+from django.db import OperationalError, connections, router
 from psycopg.conninfo import make_conninfo
 
 from fencewatch.workitems.db.statements import fetch_row
@@ -121,6 +121,11 @@ def _user_options(connection: Any) -> dict[str, str]:
         [connection.ops.quote_name(meta.db_table)],
         using=connection.alias,
     )
+    if found is None and router.db_for_write(meta.model) == connection.alias:  # `migrate` will create it
+        name = "SELECT array_to_string(CASE cardinality(n) WHEN 1 THEN current_schema()::text || n ELSE n END, '.')"
+        found = fetch_row(
+            f"{name} FROM parse_ident(%s) n", [connection.ops.quote_name(meta.db_table)], using=connection.alias
+        )
     if found is None or meta.pk is None:  # the user table may be in another database
         return {}
     columns = {field.name: str(field.column) for field in meta.concrete_fields}

@@ -4,12 +4,12 @@ from unittest import SkipTest
 
 from django.db import connections
 
-from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf import options, role_names
 from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.onboarding.project import table_grants
 from fencewatch.workitems.onboarding.project.description import describe
-from fencewatch.workitems.onboarding.project.upgrade import can_install, install, run_here
+from fencewatch.workitems.onboarding.project.upgrade import can_install, install, role_prefix, run_here
 
 
 def drill_in_tests(job_type: str) -> None:
@@ -25,8 +25,9 @@ def drill_in_tests(job_type: str) -> None:
     project = describe("")
     name = connections[options.DATABASE].settings_dict["NAME"]
     usage = [f"GRANT USAGE ON SCHEMA {table_grants.quoted(schema)} TO fencewatch_worker" for schema in project.schemas]
-    for statement in usage + table_grants.of_workers(project):  # as `fencewatch setup` does in the real database
-        execute(statement, using=options.DATABASE)
+    with role_names.overridden(role_prefix()):
+        for statement in usage + table_grants.of_workers(project):  # as `fencewatch setup` does in the real database
+            execute(role_names.apply(statement), using=options.DATABASE)
     done = run_here("drill", job_type, "--place", "tests", "--yes", "--test-database", name)
     if done.returncode:
         raise AssertionError(f"{job_type} did not pass its drill.\n{done.stdout}{done.stderr}")

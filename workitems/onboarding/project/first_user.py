@@ -9,6 +9,7 @@ import psycopg
 from psycopg import sql
 
 from fencewatch.workitems.accounts.host_users import NAME_LENGTH
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards.host_user_grants import grant_statements
 from fencewatch.workitems.onboarding.project import database_setup, description
 from fencewatch.workitems.onboarding.project.database_setup import VARIABLES, CannotSetUp
@@ -36,16 +37,29 @@ def check_name(name: str) -> None:
         raise CannotSetUp(f"--person takes 1 to {NAME_LENGTH} printable characters, with no space at either end.")
 
 
-def grants_for(name: str, project: Project | None, variables: Mapping[str, str], *, by_dba: bool) -> str:
+def has_users(project: Project, variables: Mapping[str, str]) -> bool | None:
+    """Return whether the project's user table has a row that its role sees, or None if `migrate` has yet to create it."""
+    try:
+        with description.session(project) as connection:
+            table = sql.Identifier(*variables[TABLE].split("."))
+            return bool(connection.execute(sql.SQL("SELECT FROM {} LIMIT 1").format(table)).rowcount)
+    except psycopg.errors.UndefinedTable:
+        return None
+    except psycopg.Error:  # `grants_for` explains it
+        return True
+
+
+def grants_for(name: str | None, project: Project | None, variables: Mapping[str, str], *, by_dba: bool) -> str:
     """Return the SQL that lets the dashboard read the project's account `name`, or "" if it can do so already.
 
+    Without a name, no account is checked.
     Raises CannotSetUp if that account could not sign in, or if the project's role may not run the SQL and no DBA will.
     """
     table, columns = variables[TABLE], variables.get(COLUMNS, "").split(",")
     if table.count(".") != 1 or len(columns) < 3:
         raise CannotSetUp(f"{TABLE} takes schema.table, and {COLUMNS} 3 or 4 columns. Nothing was changed.")
     with suppress(psycopg.Error), database_setup.connect(variables[VARIABLES["accounts"]]) as connection:
-        if found := _accounts(connection, name, table, columns):
+        if (found := _accounts(connection, name, table, columns)) or name is None:
             _require_usable(found, name, table, columns)
             return ""
     if project is None:
@@ -61,8 +75,8 @@ def grants_for(name: str, project: Project | None, variables: Mapping[str, str],
     if not (may_grant or by_dba):
         raise CannotSetUp(
             f"{project.role} may not let the dashboard read {table}, and nothing was changed. Run set-up without"
-            " --people project. Then let the table's owner run this, add a policy for fencewatch_accounts if the table"
-            f" has row-level security, and repeat this command:\n\n{grants}"
+            f" --people project. Then let the table's owner run this, add a policy for {role_names.of('accounts')} if"
+            f" the table has row-level security, and repeat this command:\n\n{grants}"
         )
     return grants
 
@@ -70,7 +84,7 @@ def grants_for(name: str, project: Project | None, variables: Mapping[str, str],
 def require_own_account(name: str | None, owner_url: str) -> None:
     """Raise CannotSetUp unless a user with a role has a password in Fencewatch itself, or `name` is still free."""
     with database_setup.connect(owner_url) as connection:
-        connection.execute("SET ROLE fencewatch_owner")
+        connection.execute(f"SET ROLE {role_names.of('owner')}".encode())
         if connection.execute(_OWN_ACCOUNT, {"name": name}).fetchone() != (True,):
             raise CannotSetUp(
                 "with --people own, nobody could sign in, since all users have their passwords in the project. Add"
@@ -78,7 +92,7 @@ def require_own_account(name: str | None, owner_url: str) -> None:
             )
 
 
-def _accounts(connection: psycopg.Connection[Any], name: str, table: str, columns: list[str]) -> list[Any]:
+def _accounts(connection: psycopg.Connection[Any], name: str | None, table: str, columns: list[str]) -> list[Any]:
     """Return the active flag of each account of this name."""
     _, login, _, *active = map(sql.Identifier, columns)
     query = sql.SQL("SELECT {} FROM {} WHERE {}::text = %s").format(
@@ -87,7 +101,9 @@ def _accounts(connection: psycopg.Connection[Any], name: str, table: str, column
     return connection.execute(query, [name]).fetchall()
 
 
-def _require_usable(found: list[Any], name: str, table: str, columns: list[str]) -> None:
+def _require_usable(found: list[Any], name: str | None, table: str, columns: list[str]) -> None:
+    if name is None:
+        return
     if len(found) != 1:
         why = f"{table} has {'several users' if found else 'no user'} whose {columns[1]} is {name}"
     elif not found[0][0]:

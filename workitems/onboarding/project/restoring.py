@@ -13,20 +13,23 @@ from typing import Any
 import psycopg
 from psycopg.conninfo import make_conninfo
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import backup
 from fencewatch.workitems.onboarding.project import database_setup
 from fencewatch.workitems.onboarding.project.database_setup import CannotSetUp
 from fencewatch.workitems.onboarding.project.table_grants import quoted
 
-_OUR_SCHEMA = " SCHEMA - fencewatch "  # in the table of contents
+_OUR_SCHEMA = " SCHEMA - fencewatch "  # in the table of contents, followed by its owner
 # The roles script grants the privileges on this function, whose signature differs between PostgreSQL versions.
 _ALWAYS_OMITTED = re.compile(f"{_OUR_SCHEMA}| ACL pg_catalog FUNCTION pg_logical_emit_message")
 # Only a superuser can grant privileges on built-in objects.
 _OMITTED = re.compile(f"{_OUR_SCHEMA}| ACL pg_catalog | ACL - LANGUAGE plpgsql ")
-_OWNERS_OF_FUNCTIONS = "fencewatch_actions, fencewatch_keeping, fencewatch_reconciling"
-_BACKUP_ROLE = f"""
+OWNERS_OF_FUNCTIONS = "fencewatch_actions, fencewatch_keeping, fencewatch_reconciling"
+BACKUP_ROLE = f"""
 DO $$ BEGIN IF to_regrole('{backup.ROLE}') IS NULL THEN CREATE ROLE {backup.ROLE} NOINHERIT; END IF; END $$
 """
+# As the first migration does. A dump of the schema alone lacks it.
+_NOT_FOR_PUBLIC = "ALTER DEFAULT PRIVILEGES FOR ROLE fencewatch_owner REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC"
 _ROLES = """
 SELECT rolname, pg_has_role(oid, 'USAGE') AND pg_has_role(oid, 'SET'), pg_has_role(oid, 'USAGE WITH ADMIN OPTION')
   FROM pg_roles WHERE rolname <> 'pg_database_owner' ORDER BY 1
@@ -45,15 +48,13 @@ def restore(dump: Path, at: Mapping[str, str], *, variables: Mapping[str, str], 
     psycopg.Error, in which case none of the dump's tables is restored.
     """
     contents = _pg_restore("--list", dump.resolve()).splitlines()
-    if not any(_OUR_SCHEMA in line for line in contents):
-        raise CannotSetUp(f"{dump} has no schema fencewatch. It is a dump of another database, or of a part of it.")
-    with database_setup.administrator(at) as connection:
+    with role_names.overridden(prefix_in(dump)), database_setup.administrator(at) as connection:
         if connection.execute("SELECT FROM pg_namespace WHERE nspname = 'fencewatch'").rowcount:
             raise CannotSetUp(f"the database {at['dbname']} has a schema fencewatch. Restore into a new, empty one.")
-        owner = database_setup.check(connection, knows_passwords=True)
         passwords = _passwords(connection, variables)
+        owner = database_setup.check(connection, knows_passwords=True)
         say(f"Making the roles, as {connection.info.user} ...")
-        scripts = [*database_setup.statements(None, {}, database=at["dbname"]), _BACKUP_ROLE]
+        scripts = [*database_setup.statements(None, {}, database=at["dbname"]), role_names.apply(BACKUP_ROLE)]
         for remark in database_setup.commit(connection, scripts, as_member_of=owner, passwords=passwords):
             say(f"  note: {remark}")
         say("Restoring, in one transaction ...")
@@ -65,15 +66,27 @@ def restore(dump: Path, at: Mapping[str, str], *, variables: Mapping[str, str], 
             address = make_conninfo(**{name: value for name, value in at.items() if name != "password"})
             options = ("--single-transaction", f"--use-list={chosen.name}", f"--dbname={address}")
             _pg_restore(*options, dump.resolve(), password=at.get("password"))
-            for (worker,) in connection.execute(_WORKERS).fetchall():
-                connection.execute(f"GRANT fencewatch_worker TO {quoted(worker)} WITH INHERIT TRUE, SET FALSE".encode())
+            for (worker,) in connection.execute(role_names.apply(_WORKERS).encode()).fetchall():
+                grant = f"GRANT {role_names.of('worker')} TO {quoted(worker)} WITH INHERIT TRUE, SET FALSE"
+                connection.execute(grant.encode())
+            connection.execute(role_names.apply(_NOT_FOR_PUBLIC).encode())
             connection.execute("ANALYZE")
 
 
+def prefix_in(dump: Path) -> str:
+    """Return the prefix of the roles that own Fencewatch's tables in a dump. Raises CannotSetUp."""
+    found = re.search(rf"{_OUR_SCHEMA}(?:(fencewatch\d*)_owner)?", _pg_restore("--list", dump.resolve()))
+    if not found:
+        raise CannotSetUp(f"{dump} has no schema fencewatch. It is a dump of another database, or of a part of it.")
+    return found[1] or role_names.prefix()
+
+
 def _passwords(connection: psycopg.Connection[Any], variables: Mapping[str, str]) -> dict[str, str]:
-    """Return the passwords for creating Fencewatch's roles, or {} if the roles already exist."""
-    if connection.execute("SELECT FROM pg_roles WHERE rolname = 'fencewatch_migrator'").rowcount:
+    """Return the passwords for creating Fencewatch's roles, or {} if the roles exist or are not those of `variables`."""
+    if connection.execute("SELECT FROM pg_roles WHERE rolname = %s", [role_names.of("migrator")]).rowcount:
         return {}  # keep their passwords, since another database may use the roles
+    if role_names.VARIABLES["migrator"] in variables and role_names.prefix(variables) != role_names.prefix():
+        return {}
     if missing := [name for name in database_setup.VARIABLES.values() if not variables.get(name)]:
         raise CannotSetUp(
             f"the new roles need their passwords. Run this in the folder with fencewatch.env, or set"
@@ -110,28 +123,37 @@ def _our_schema(connection: psycopg.Connection[Any]) -> Iterator[None]:
 
     They need that privilege if the administrator who restores the dump is not a superuser.
     """
+    owner, of_functions = role_names.of("owner"), role_names.apply(OWNERS_OF_FUNCTIONS)
     connection.execute(
-        "CREATE SCHEMA fencewatch AUTHORIZATION fencewatch_owner;"
-        f" GRANT CREATE ON SCHEMA fencewatch TO {_OWNERS_OF_FUNCTIONS}".encode()
+        f"CREATE SCHEMA fencewatch AUTHORIZATION {owner}; GRANT CREATE ON SCHEMA fencewatch TO {of_functions}".encode()
     )
     try:
         yield
     finally:
-        connection.execute(f"REVOKE CREATE ON SCHEMA fencewatch FROM {_OWNERS_OF_FUNCTIONS}".encode())
+        connection.execute(f"REVOKE CREATE ON SCHEMA fencewatch FROM {of_functions}".encode())
         if not connection.execute("SELECT FROM pg_tables WHERE schemaname = 'fencewatch'").rowcount:
             connection.execute("DROP SCHEMA fencewatch")
 
 
-def _pg_restore(*arguments: str | Path, password: str | None = None) -> str:
-    program = shutil.which("pg_restore")
-    if program is None:
-        raise CannotSetUp(
-            "pg_restore is not on PATH. Install PostgreSQL's client programs, as new as those of the dump."
-        )
-    environment = {**os.environ, **({"PGPASSWORD": password} if password else {})}
-    done = subprocess.run(
-        [program, *arguments], env=environment, capture_output=True, text=True, errors="replace", check=False
+def program(name: str) -> str:
+    """Return the path of one of PostgreSQL's client programs. Raises CannotSetUp."""
+    if found := shutil.which(name):
+        return found
+    raise CannotSetUp(
+        f"{name} is not on PATH. Install PostgreSQL's client programs, as new as the server and its dumps."
     )
+
+
+def run(name: str, *arguments: str | Path, password: str | None) -> subprocess.CompletedProcess[str]:
+    """Run one of PostgreSQL's client programs, with the password in its environment. Raises CannotSetUp."""
+    environment = {**os.environ, **({"PGPASSWORD": password} if password else {})}
+    return subprocess.run(
+        [program(name), *arguments], env=environment, capture_output=True, text=True, errors="replace", check=False
+    )
+
+
+def _pg_restore(*arguments: str | Path, password: str | None = None) -> str:
+    done = run("pg_restore", *arguments, password=password)
     if done.returncode:
         said = done.stderr[max(0, done.stderr.find("pg_restore: error")) :].strip()
         hint = "\nMake that role, and run this again." if 'role "' in said and "does not exist" in said else ""

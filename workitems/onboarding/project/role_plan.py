@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 import psycopg
 from psycopg.conninfo import make_conninfo
 
-from fencewatch.workitems.db.guards.preconditions import ROLES
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards.role_script import verifier
 from fencewatch.workitems.onboarding.project import database_setup
 from fencewatch.workitems.onboarding.project.database_setup import VARIABLES, CannotSetUp
@@ -42,15 +42,15 @@ class State:
     @property
     def needs_roles_script(self) -> bool:
         """True if a role is missing, or if the roles cannot create Fencewatch's tables in this database."""
-        return len(self.roles) < len(ROLES) or not self.may_migrate
+        return len(self.roles) < len(role_names.ROLES) or not self.may_migrate
 
 
 def read(at: Mapping[str, str], project: Project | None, owner_url: str) -> State:
     """Read the state of the database, as the first of project, administrator (`at`) and migrator that can connect."""
     for dsn in (make_conninfo(**(project.connection if project else at)), owner_url):
         with suppress(psycopg.OperationalError), database_setup.connect(dsn) as connection:
-            asked = {"roles": list(ROLES), "project": project.role if project else None}
-            return State(*connection.execute(_STATE, asked).fetchall()[0])
+            asked = {"roles": [*map(role_names.of, role_names.ROLES)], "project": project.role if project else None}
+            return State(*connection.execute(role_names.apply(_STATE).encode(), asked).fetchall()[0])
     return State()
 
 
@@ -64,15 +64,15 @@ def passwords_to_set(
     """
     to_set = {}
     for role, password in database_setup.passwords(variables).items():
-        variable, exists = VARIABLES[role], f"fencewatch_{role}" in state.roles
+        variable, exists = VARIABLES[role], role_names.of(role) in state.roles
         if exists and role not in refused and not (may_replace and variable not in known):
             continue
         if exists and not may_replace and VARIABLES["migrator"] not in known:
             raise CannotSetUp(database_setup.ROLES_EXIST)
         if exists and not may_replace and variable in known:
             raise CannotSetUp(
-                f"the password in {variable} is not that of fencewatch_{role}. If somebody has changed it on the server,"
-                " correct the URL. To give the role the URL's password, add --new-passwords. Nothing was changed."
+                f"the password in {variable} is not that of {role_names.of(role)}. If somebody has changed it on the"
+                " server, correct the URL. To give the role the URL's password, add --new-passwords. Nothing was changed."
             )
         try:
             verifier(password, iterations=1)
@@ -85,21 +85,21 @@ def passwords_to_set(
 def of_roles_script(database: str) -> list[str]:
     """Return what the roles script grants and revokes in `database`, in words."""
     ours = (
-        f"to {len(ROLES)} roles named fencewatch_*, created if missing: their own schema fencewatch. fencewatch_owner"
-        f" also gets CREATE on the database {database} and on the schema public; the worker, reconciler and accounts"
-        " roles get USAGE on public; the login roles get CONNECT"
+        f"to {len(role_names.ROLES)} roles named fencewatch_*, created if missing: their own schema fencewatch."
+        f" fencewatch_owner also gets CREATE on the database {database} and on the schema public; the worker, reconciler"
+        " and accounts roles get USAGE on public; the login roles get CONNECT"
     )
     of_public = (
         f"to the role beside_fencewatch, what it revokes from PUBLIC in {database}: advisory locks, pg_notify(), DO,"
         " temporary tables, creating large objects, cancelling sessions and the like. Your existing roles become its"
         " members, and keep all that"
     )
-    return [ours, of_public]
+    return [role_names.apply(ours), role_names.apply(of_public)]
 
 
 def of_producer(project: Project) -> str:
     """Return what the project's role gets from an administrator, in words."""
     return (
-        f"to {project.role}: membership in fencewatch_producer, to enqueue jobs. The worker and reconciler roles get"
-        f" USAGE on the schemas of its search path ({', '.join(project.schemas)})"
+        f"to {project.role}: membership in {role_names.of('producer')}, to enqueue jobs. The worker and reconciler"
+        f" roles get USAGE on the schemas of its search path ({', '.join(project.schemas)})"
     )

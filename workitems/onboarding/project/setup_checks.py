@@ -8,7 +8,7 @@ from typing import Any
 import psycopg
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
-from fencewatch.workitems.conf import databases
+from fencewatch.workitems.conf import databases, role_names
 from fencewatch.workitems.db.guards import placeholder, preconditions
 from fencewatch.workitems.onboarding.project import database_setup, environment_file
 from fencewatch.workitems.onboarding.project.database_setup import VARIABLES, CannotSetUp
@@ -39,7 +39,7 @@ def require_usable(variables: Mapping[str, str]) -> None:
 
 def require_migratable(connection: psycopg.Connection[Any]) -> None:
     """Raise CannotSetUp if the migrations would refuse this database. The connection's role may become the owner."""
-    for (role,) in connection.execute(_SHUT_OUT):
+    for (role,) in connection.execute(role_names.apply(_SHUT_OUT).encode()):
         raise CannotSetUp(f"set-up needs the role {role}, which may not sign in. Nothing was changed.")
     with database_setup.as_owner(connection) as cursor:
         why = placeholder.UNDONE if placeholder.exists(cursor) else preconditions.why_not_migrate(cursor)

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 import psycopg
 from psycopg.conninfo import conninfo_to_dict
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db import poolers
 from fencewatch.workitems.onboarding.project import database_setup
 from fencewatch.workitems.onboarding.project.database_setup import VARIABLES, CannotSetUp
@@ -55,7 +56,7 @@ def forecast(
             given = conninfo_to_dict(url)
             if _NEEDS_CONNECT in str(error):
                 continue
-            if _is_about_password(error, f"fencewatch_{role}"):
+            if _is_about_password(error, role_names.of(role)):
                 if address(given) in servers or owner_signs_in:
                     need_passwords.append(role)
                     continue
@@ -81,7 +82,7 @@ def _explain(variable: str, error: Exception, servers: Collection[tuple[str, str
     if poolers.has_refused(error):
         fix = "A pooler such as PgBouncer refuses the role. Add it to auth_file, or use PostgreSQL's own host and port."
     elif "pg_hba.conf" in answer or ("authentication" in answer and not answer.startswith("password")):
-        fix = "Let pg_hba.conf accept passwords of the roles fencewatch_* (scram-sha-256)."
+        fix = f"Let pg_hba.conf accept passwords of the roles {role_names.prefix()}_* (scram-sha-256)."
     elif answers:
         fix = "Correct the URL or the role."
     else:

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from psycopg import sql
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.onboarding.project.description import Project, session
 
 _ACCESS = """
@@ -18,13 +19,13 @@ SELECT t, coalesce(bool_and(has_table_privilege(to_regrole('fencewatch_worker'),
 def access(project: Project) -> tuple[list[str], list[str]]:
     """Return two lists of the project's tables: those that workers may not use, and those that its role may grant."""
     with session(project) as connection:
-        rows = connection.execute(_ACCESS, [project.tables]).fetchall()
+        rows = connection.execute(role_names.apply(_ACCESS).encode(), [project.tables]).fetchall()
     return [table for table, is_open, _ in rows if not is_open], [table for table, _, may_grant in rows if may_grant]
 
 
 def summary(project: Project) -> str:
     """Return what `of_workers` grants, in words."""
-    return (
+    return role_names.apply(
         "to fencewatch_worker: SELECT, INSERT, UPDATE, DELETE and the use of sequences, and to fencewatch_reconciler:"
         f" SELECT, on every table that {project.role} creates later in {', '.join(project.schemas)} (default"
         f" privileges), and on these {len(project.tables)}, users and sessions included: {', '.join(project.tables)}"
@@ -49,7 +50,7 @@ def of_workers(project: Project) -> list[str]:
             f"{later} SELECT ON TABLES TO fencewatch_reconciler",
             f"{later} USAGE ON SEQUENCES TO fencewatch_worker",
         ]
-    return statements
+    return [role_names.apply(statement) for statement in statements]
 
 
 def of_producers(project: Project, *, database: str, keep_path: bool = False) -> list[str]:
@@ -58,10 +59,10 @@ def of_producers(project: Project, *, database: str, keep_path: bool = False) ->
     With `keep_path`, the search_path stays as it is.
     """
     path = ", ".join(quoted(schema) for schema in (*project.schemas, "fencewatch"))
-    workers = ("fencewatch_worker", "fencewatch_reconciler")
+    workers = (role_names.of("worker"), role_names.of("reconciler"))
     paths = [f"ALTER ROLE {role} IN DATABASE {quoted(database)} SET search_path = {path}" for role in workers]
     return [
-        f"GRANT fencewatch_producer TO {quoted(project.role)} WITH INHERIT TRUE, SET FALSE",
+        f"GRANT {role_names.of('producer')} TO {quoted(project.role)} WITH INHERIT TRUE, SET FALSE",
         *(f"GRANT USAGE ON SCHEMA {quoted(schema)} TO {', '.join(workers)}" for schema in project.schemas),
         *([] if keep_path else paths),
     ]

@@ -21,7 +21,7 @@ from django.db.utils import ConnectionHandler
 from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict
 
-from fencewatch.workitems.conf import databases, environment, mount, options
+from fencewatch.workitems.conf import databases, environment, mount, options, role_names
 from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.db.guards import versions
 from fencewatch.workitems.db.statements import fetch_all, unpooled_cursor
@@ -177,6 +177,11 @@ def _has_this_release(cursor: Any) -> bool:
 def can_install() -> bool:
     """Return whether the project's database is PostgreSQL, and the URL for migrating is set."""
     return connections[options.DATABASE].vendor == "postgresql" and OWNER in _variables()
+
+
+def role_prefix() -> str:
+    """Return what the names of the installation's roles begin with."""
+    return role_names.prefix(_variables())
 
 
 def install() -> None:

@@ -27,6 +27,11 @@ def parts(url: str) -> dict[str, str]:
     return {name: str(value) for name, value in conninfo_to_dict(url).items()}
 
 
+def names(url: str | None, database: str) -> bool:
+    """Return whether `url` is set, and names this database."""
+    return parts(url or "").get("dbname") == database
+
+
 def is_of_another_database(known: Mapping[str, str], database: str) -> bool:
     """Return whether the variables `known` were written for a database of another name, as in a copied file."""
     return OWNER in known and parts(known[OWNER]).get("dbname") != database
@@ -46,9 +51,9 @@ def direct_place(at: Mapping[str, str], project: Project | None, *, say: Callabl
 
 
 def complete(
-    known: Mapping[str, str], at: Mapping[str, str], project: Project | None, *, say: Callable[[str], None]
+    known: Mapping[str, str], at: Mapping[str, str], project: Project | None, *, prefix: str, say: Callable[[str], None]
 ) -> dict[str, str]:
-    """Return the URL of each role: the one in `known`, or else a new one. Raises CannotSetUp.
+    """Return the URL of each role: the one in `known`, or else a new one for the roles with `prefix`. Raises CannotSetUp.
 
     `at` holds the administrator's connection parameters. If `known` is for another database of the same server, only
     the database's name changes in its URLs.
@@ -62,7 +67,7 @@ def complete(
             raise CannotSetUp(f"{poolers.advice(OWNER)} Nothing was changed.")
         place = parts(urls[OWNER])
         is_copy = is_of_another_database(known, database)
-        _require_same_server(place, project.connection if project else at, at, must_be_sure=is_copy)
+        require_same_server(place, project.connection if project else at, at, must_be_sure=is_copy)
         if is_copy:
             say(f"{environment_file.path()} is for the database {place['dbname']}. Its URLs will name {database}.")
             urls = {variable: _renamed(url, database) for variable, url in urls.items()}
@@ -71,7 +76,8 @@ def complete(
                 f"  note: the URLs in {environment_file.path()} stay as they are. They differ from {project.settings}"
                 f" in {', '.join(differing)}."
             )
-    return database_setup.addresses(place | {"dbname": database}, database_setup.passwords(known), known={}) | urls
+    passwords = database_setup.passwords(known)
+    return database_setup.addresses(place | {"dbname": database}, passwords, known={}, prefix=prefix) | urls
 
 
 def require_one_server(at: Mapping[str, str], project: Project) -> None:
@@ -83,9 +89,10 @@ def require_one_server(at: Mapping[str, str], project: Project) -> None:
         )
 
 
-def _require_same_server(
+def require_same_server(
     owner: Mapping[str, str], wanted: Mapping[str, str], at: Mapping[str, str], *, must_be_sure: bool
 ) -> None:
+    """Raise CannotSetUp if the `owner`'s URL leads to another server than the parameters `wanted` and `at`."""
     if address(owner) in (address(wanted), address(at)):
         return
     servers = _server(owner), _server(wanted)

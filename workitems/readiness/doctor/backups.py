@@ -4,6 +4,7 @@ import shlex
 
 from django.db import connections
 
+from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.onboarding.project import backup
 from fencewatch.workitems.readiness.doctor.findings import Finding, Findings, ask, some
 
@@ -17,7 +18,8 @@ def backups() -> Findings:
         yield from list(faults_of(reader)) or [Finding("ok", f"pg_dump{flag} reads everything as {reader.name}")]
     if readers:
         return
-    (others,) = ask(f"SELECT ARRAY(SELECT rolname::text FROM ({backup.OWNERS}) o WHERE NOT rolsuper ORDER BY 1)")  # noqa: S608
+    owners = role_names.apply(backup.OWNERS)
+    (others,) = ask(f"SELECT ARRAY(SELECT rolname::text FROM ({owners}) o WHERE NOT rolsuper ORDER BY 1)")  # noqa: S608
     if others:
         yield Finding(
             "note",
@@ -42,5 +44,5 @@ def faults_of(reader: backup.Reader) -> Findings:
             "WRONG",
             f"row security may hide rows of {some(theirs)} from {reader.name}, and its dump would lack them without an"
             " error. Give that role BYPASSRLS, or for each table:",
-            f"CREATE POLICY backup_read ON {theirs[0]} FOR SELECT TO fencewatch_backup USING (true);",
+            f"CREATE POLICY backup_read ON {theirs[0]} FOR SELECT TO {role_names.of('backup')} USING (true);",
         )

@@ -16,14 +16,21 @@ from django.db.migrations.executor import MigrationExecutor
 from psycopg.conninfo import make_conninfo
 
 from fencewatch.workitems.alerting.notifications.descriptions import EVERYWHERE
-from fencewatch.workitems.conf import environment, options
+from fencewatch.workitems.conf import databases, environment, options, role_names
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db import poolers
 from fencewatch.workitems.db.guards import drift, install, placeholder, preconditions, sql, versions
 from fencewatch.workitems.db.guards.safe_roles import READERS, VARIABLES, role_problem
 from fencewatch.workitems.identifiers import pads
 from fencewatch.workitems.models import JobType
-from fencewatch.workitems.onboarding.project import database_setup, description, environment_file, host, pairing
+from fencewatch.workitems.onboarding.project import (
+    database_setup,
+    description,
+    environment_file,
+    host,
+    installations,
+    pairing,
+)
 from fencewatch.workitems.onboarding.project.table_grants import quoted
 from fencewatch.workitems.readiness.doctor.backups import backups
 from fencewatch.workitems.readiness.doctor.connections import connection_budget
@@ -127,6 +134,14 @@ def _roles() -> Findings:
         else:
             if why:
                 yield Finding("WRONG", why)
+    yield from _own_roles()
+
+
+def _own_roles() -> Findings:
+    server = installations.survey(connections["owner"].connection)
+    shards = [one["NAME"] for one in connections.settings.values() if databases.NAME_KEY in one]
+    if shared_with := server.others(role_names.prefix(), shards=shards):
+        yield Finding("note", installations.about_sharing(shared_with), installations.SEPARATE)
 
 
 def _replication() -> Findings:
@@ -167,14 +182,16 @@ def _other_programs() -> Findings:
     # Reuse the query by which roles.sql finds these roles.
     (neighbours,) = re.findall(r"neighbours := (ARRAY\(.*?\));", sql("db/guards/roles.sql"), re.DOTALL)
     names, has_rights = ask(
-        f"SELECT {neighbours}::text[], has_language_privilege('beside_fencewatch', 'plpgsql', 'USAGE')"
+        role_names.apply(
+            f"SELECT {neighbours}::text[], has_language_privilege('beside_fencewatch', 'plpgsql', 'USAGE')"
+        )
     )
     if names and has_rights:
         yield Finding(
             "note",
             f"{', '.join(names)}: created after Fencewatch, so they cannot use advisory locks, NOTIFY, DO or temporary"
             " tables. If they need one of these, let an administrator run:",
-            f"GRANT beside_fencewatch TO {', '.join(map(quoted, names))};",
+            f"GRANT beside_{role_names.prefix()} TO {', '.join(map(quoted, names))};",
         )
 
 
@@ -221,7 +238,8 @@ def _project() -> Findings:
         yield Finding("WRONG", says, "" if theirs.has_installation else "fencewatch setup")
         return
     with connect() as connection:
-        may_enqueue, closed = connection.execute(_MAY, [project.tables]).fetchone() or (False, [])
+        query = role_names.apply(_MAY).encode()
+        may_enqueue, closed = connection.execute(query, [project.tables]).fetchone() or (False, [])
     if not may_enqueue:
         yield Finding("WRONG", f"its role {project.role} may not enqueue. This grants it:", "fencewatch setup")
     if closed and project.same_database_role != "project":

@@ -1,0 +1,82 @@
+"""Set-up for a deployment that has variables and no lasting disk."""
+
+import re
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from fencewatch.workitems.onboarding.setup_steps import SetupSteps
+from tests.onboarding.project.deployments import ADA, PEOPLE, deployed, project, run_apart, secrets_of
+from tests.onboarding.project.hosting import Service, enqueue
+
+ROLES_OF_USERS = "SELECT count(*) FROM fencewatch.membership"
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize("first", ["setup", pytest.param("migrate", marks=pytest.mark.long)])
+def test_on_an_empty_database_either_order_works(hosted: Service, tmp_path: Path, first: str) -> None:
+    shop = project(hosted, tmp_path, "shop", migrates=False)
+    with (shop.folder / "shop/settings.py").open("a") as settings:
+        settings.write('INSTALLED_APPS += ["fencewatch"]\n')
+    files = sorted(shop.folder.iterdir())
+    if first == "migrate":
+        shop.run("python", "manage.py", "migrate")
+    printed, said = run_apart(shop, "fencewatch", "setup", "--print-env", "--admin-url", hosted.address("dba"), *PEOPLE)
+    assert "fencewatch setup --person ada@shop.example" in said
+    assert all(re.fullmatch(r"FENCEWATCH_\w+=[^\s'\"]+", line) for line in printed.splitlines())
+    assert not re.search("INSECURE_HTTP|_BIND|FENCEWATCH_URL|FENCEWATCH_PROJECT", printed)
+    shop = replace(shop, environment=shop.environment | dict(line.split("=", 1) for line in printed.splitlines()))
+    shop.run("python", "manage.py", "migrate")
+    hosted.ask(ADA, role="shop")
+    assert hosted.ask(ROLES_OF_USERS) == [(0,)]  # a name alone gives nobody a role
+
+    printed, said = run_apart(shop, "fencewatch", "setup", "--person", "ada@shop.example")
+    assert "FENCEWATCH_" not in printed + said
+    assert hosted.ask(ROLES_OF_USERS) == [(4,)]
+    enqueue(shop, "one")
+    assert [file for file in sorted(shop.folder.iterdir()) if file.suffix != ".mark"] == files
+
+
+@pytest.mark.programs
+@pytest.mark.long
+def test_variables_are_kept_and_the_file_of_a_laptop_is_left_alone(hosted: Service, tmp_path: Path) -> None:
+    shop, admin = project(hosted, tmp_path, "shop"), ("--admin-url", hosted.address("dba"))
+    file = shop.folder / "fencewatch.env"
+    laptop = "FENCEWATCH_OWNER_DATABASE_URL=postgresql://fencewatch_migrator:laptop@127.0.0.1:1/shop\n"
+    file.write_text(laptop)
+    file.chmod(0o600)
+    shop = deployed(shop, *admin)
+    assert file.read_text() == laptop
+    file.unlink()
+    assert "laptop" not in str(secrets_of(shop))
+    assert deployed(shop).environment == shop.environment
+
+    printed, _ = run_apart(shop, "fencewatch", "setup", *PEOPLE)
+    assert re.findall(r"^(FENCEWATCH_\w+)=", printed, re.MULTILINE) == [
+        f"FENCEWATCH_PEOPLE_{name}" for name in ("TABLE", "COLUMNS", "HASHERS")
+    ]
+    said = shop.run("fencewatch", "setup", "--person", "ben", status=1, FENCEWATCH_WEB_DATABASE_URL="")
+    assert "the environment lacks FENCEWATCH_WEB_DATABASE_URL" in said
+    assert not file.exists()
+
+
+def test_secrets_are_kept_out_of_every_image_that_could_hold_them(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    root = tmp_path / "repository"
+    for folder in (".git", "src/shop"):
+        (root / folder).mkdir(parents=True)
+    for file in (tmp_path / "Dockerfile", root / "Dockerfile"):
+        file.touch()
+    (root / ".containerignore").write_bytes(b"# fencewatch.env is elsewhere\r\n*.pyc")
+    monkeypatch.chdir(root / "src/shop")
+    monkeypatch.delenv("FENCEWATCH_ENV_FILE", raising=False)
+    for _ in range(2):
+        SetupSteps(say=print, warn=pytest.fail)._keep_out_of_git()
+    ours = b"**/fencewatch.env\n**/fencewatch.mark\n"
+    assert {str(file.relative_to(root)): file.read_bytes() for file in tmp_path.rglob(".*ignore")} == {
+        ".containerignore": b"# fencewatch.env is elsewhere\r\n*.pyc\n" + ours,
+        ".dockerignore": ours,
+        "src/shop/.dockerignore": ours,
+    }
