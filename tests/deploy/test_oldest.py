@@ -70,12 +70,12 @@ ON_POSTGRESQL_16 = {
 }
 # The statements of these two tests themselves need a newer server: the right MAINTAIN, and min(bytea).
 NOT_ON_16 = ("-k", "not postgresql_16_does_not_have and not conflicts_stay_until_somebody_has_seen")
-# The difficult host is left out, because it uses Celery and Django 6.
-MOUNTED = (
-    *("tests/in_project/test_mounted.py", "tests/matrix/test_matrix.py", "tests/dashboard/mounted"),
-    "tests/deploy/test_mounted.py",
-    *("-k", "mounted and not other_methods and not difficult_host"),
-)
+# In parts, because together they would take longer than a slice. The difficult host uses Celery and Django 6.
+MOUNTED = {
+    "access": ("tests/dashboard/mounted", "tests/deploy/test_mounted.py", "tests/matrix/test_matrix.py"),
+    "routes": ("--tier", "long", "tests/in_project/test_mounted.py", "tests/matrix/test_matrix.py"),
+}
+ONLY_MOUNTED = ("-k", "mounted and not other_methods and not difficult_host")
 ON_CONDA_FORGE = ("tests/dashboard/processes/test_gunicorn_worker.py",)
 
 
@@ -116,7 +116,8 @@ def test_the_extras_work_with_their_lowest_versions(tmp_path: Path) -> None:
     run_tests(python, WITH_LOWEST_PACKAGES)
 
 
-def test_the_extra_mount_adds_little_to_a_project_and_works_with_its_lowest_versions(tmp_path: Path) -> None:
+@pytest.mark.parametrize("part", MOUNTED)
+def test_the_extra_mount_adds_little_and_works_with_its_lowest_versions(tmp_path: Path, part: str) -> None:
     source, python = copy_checkout(tmp_path / "source"), new_environment(tmp_path / "venv")
     commit(source)
     (wheel,) = WheelBuilder(str(source)).build(directory=str(tmp_path), versions=["standard"])
@@ -136,7 +137,7 @@ def test_the_extra_mount_adds_little_to_a_project_and_works_with_its_lowest_vers
     assert not added & OF_THE_HOST
 
     run(*install, *lowest, *locked("gunicorn", "uvicorn"))  # the project's own servers
-    run_tests(sys.executable, MOUNTED, FENCEWATCH_TEST_HOST_PYTHON=str(python))
+    run_tests(sys.executable, MOUNTED[part] + ONLY_MOUNTED, FENCEWATCH_TEST_HOST_PYTHON=str(python))
 
 
 def test_the_pages_answer_on_the_oldest_python_of_conda_forge(public_folder: Path) -> None:
