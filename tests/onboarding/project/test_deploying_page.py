@@ -172,8 +172,10 @@ def test_five_commands_lead_to_a_whole_installation(platform: Platform, hosted: 
         }
         page = follow(client, client.post(sign_in.url, data=given))
         assert follow(client, submit(client, page, "/job-types/hold/", hours="1")).status_code == 200
-        sealed = "SELECT FROM fencewatch.audit_entry JOIN fencewatch.audit_leaf USING (entry_id) WHERE verb ~ 'hold'"
-        wait_until(lambda: hosted.ask(f"{sealed} AND outcome = 'applied'"), what="the action is sealed")
+        entries = hosted.ask("SELECT verb, outcome, entry_id FROM fencewatch.audit_entry ORDER BY entry_id")
+        assert entries[-1][:2] == ("hold", "applied"), entries
+        sealed = f"SELECT seal_id FROM fencewatch.audit_leaf WHERE entry_id = {entries[-1][2]}"
+        wait_until(lambda: hosted.ask(sealed), what="the action is sealed")
         assert client.get("/ops/health/").status_code == 200
     platform.run("fencewatch audit verify")
     assert "WRONG" not in platform.run(doctor)[0]
