@@ -298,3 +298,10 @@ def test_the_command_that_an_install_by_path_prints_gives_the_pages(
     shell(shell("fencewatch web", status=1).splitlines()[-1])
     assert NOT_SET_UP in shell("~/.venvs/fencewatch/bin/fencewatch web", status=1)
     assert shell("python -m django --version").startswith("5.2")
+
+
+def test_a_command_names_the_package_that_only_the_extra_web_has(tmp_path: Path) -> None:
+    code = "import runpy, sys; sys.modules['apprise'] = None; runpy.run_module('fencewatch', run_name='__main__')"
+    settings = {"DJANGO_SETTINGS_MODULE": "fencewatch.workitems.settings"}
+    said = run(sys.executable, "-c", code, "notifications", "list", cwd=tmp_path, status=1, **settings)
+    assert said.strip() == "`fencewatch notifications` needs the package apprise, which the extra `web` has."

@@ -96,7 +96,9 @@ def test_an_empty_folder_leads_to_a_redrive_and_a_restart_keeps_everything(shop:
     assert row(shop, "unknown") == ("queued", 7)
 
     kept = ["fencewatch-data", "fencewatch.env", "fencewatch.mark"]
-    assert (folder.names[1:], sorted((folder.path / ".gitignore").read_text().split())) == (kept, kept)
+    assert folder.names == [".dockerignore", ".gitignore", *kept]
+    assert sorted((folder.path / ".gitignore").read_text().split()) == kept
+    assert sorted((folder.path / ".dockerignore").read_text().split()) == [f"**/{name}" for name in kept]
     assert (folder.path / "fencewatch-data").stat().st_mode & 0o777 == 0o700
     assert folder.ask("SHOW fsync") == [("on",)]
     assert "sesame" not in first.said

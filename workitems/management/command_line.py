@@ -89,6 +89,10 @@ def main(arguments: Sequence[str] | None = None) -> None:
         if message is None or "--traceback" in words:
             raise
         sys.exit(message)
+    except ModuleNotFoundError as error:
+        if error.name not in extras.OF_WEB_ALONE or "--traceback" in words:
+            raise
+        sys.exit(f"`fencewatch {words[1]}` needs the package {error.name}, which the extra `web` has.")
 
 
 def _without_database(words: list[str]) -> list[str]:

@@ -24,6 +24,8 @@ from fencewatch.workitems.telemetry import export as trace_export
 EXTRAS = {"demo": "demo"} | dict.fromkeys(
     ("web", "keeper", "shadow", "batch", "erase", "failover", "report", "token", "work"), "web"
 )
+# Modules that some commands need only for a part of their work, and that the extra `mount` lacks.
+OF_WEB_ALONE = ("apprise", "boto3", "botocore", "celery", "kombu")
 PACKAGES = {
     "mount": (
         *("charset_normalizer", "cryptography", "defusedxml", "django_htmx", "django_tables2"),

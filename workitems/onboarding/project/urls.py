@@ -39,9 +39,9 @@ def is_of_another_database(known: Mapping[str, str], database: str) -> bool:
 
 def direct_place(at: Mapping[str, str], project: Project | None, *, say: Callable[[str], None]) -> dict[str, str]:
     """Return the libpq parameters for new URLs: the project's, or the administrator's (`at`) to bypass a pooler."""
-    if project and not poolers.is_pooler(make_conninfo(**project.connection)):
+    if project and not poolers.is_any_pooler(make_conninfo(**project.connection)):
         return {**at, **{name: value for name, value in project.connection.items() if name not in ("user", "password")}}
-    if (project and address(at) == address(project.connection)) or poolers.is_pooler(make_conninfo(**at)):
+    if (project and address(at) == address(project.connection)) or poolers.is_any_pooler(make_conninfo(**at)):
         is_project = project is not None and at == project.connection
         raise CannotSetUp(_NO_DIRECT_WAY.format("the project's database setting" if is_project else "--admin-url"))
     if not project:
