@@ -28,7 +28,7 @@ WAKE_BUDGET_SECONDS = environment.number(
     "FENCEWATCH_WAKE_BUDGET_SECONDS", "workers: seconds of work per Celery wake-up, before other tasks can run", 10
 )
 WAKE_EVERY_SECONDS = environment.number("FENCEWATCH_WAKE_EVERY_SECONDS", "beat: seconds between wake-ups", 2)
-SWEEP_EVERY_SECONDS = _interval("FENCEWATCH_SWEEP_EVERY_SECONDS", "sweeps", 5)
+SWEEP_EVERY_SECONDS = _interval("FENCEWATCH_SWEEP_EVERY_SECONDS", "sweeps", 10)
 CHECK_EVERY_SECONDS = _interval("FENCEWATCH_CHECK_EVERY_SECONDS", "rounds of payload checks", 5)
 RECONCILE_EVERY_SECONDS = _interval("FENCEWATCH_RECONCILE_EVERY_SECONDS", "rounds of reconciles", 5)
 PROVE_EVERY_SECONDS = _interval("FENCEWATCH_PROVE_EVERY_SECONDS", "readiness polls", 5, read_by="workers, beat")
@@ -45,7 +45,7 @@ RETAIN_PERCENT = environment.number(
 ARCHIVE_EVERY_SECONDS = 2
 ERASE_EVERY_SECONDS = 5
 BATCHES_EVERY_SECONDS = 1
-COUNT_EVERY_SECONDS = 5
+COUNT_EVERY_SECONDS = 10
 STOP_ON_FAILED_CHECK = environment.flag(
     "FENCEWATCH_STOP_ON_FAILED_CHECK", "workers: 1 stops claims of a job type while one of its readiness checks fails"
 )

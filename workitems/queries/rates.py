@@ -10,7 +10,7 @@ from fencewatch.workitems.queries.scope import Scope
 
 TAKEOVER_THRESHOLD = 0.05  # fraction of all claims
 QUARANTINE_THRESHOLD = 0.01  # fraction of all ended claims
-LATE = datetime.timedelta(minutes=1)  # the keeper counts every five seconds
+LATE = datetime.timedelta(minutes=1)  # the keeper counts every ten seconds
 
 _SQL = Path(__file__).with_name("overview.sql")
 

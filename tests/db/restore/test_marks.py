@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from django.db import connections, transaction
+from django.test.utils import CaptureQueriesContext
 
 from fencewatch.workitems.db.restore import epochs, mark_file, marks
 from fencewatch.workitems.db.restore.mark_file import MarkFile
@@ -251,3 +252,24 @@ def test_a_worker_with_an_older_mark_does_not_set_the_file_back(
         superuser.execute("UPDATE work_item SET fence = 0 WHERE operation_id = 'lost'")
     suspend(superuser, "other_database")
     assert "not at the same point" in epochs.why_unproved()
+
+
+def test_a_repeated_check_in_is_one_statement_and_notices_a_restore(
+    file: Path, superuser: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(marks, "CHECK_IN_SECONDS", 0.0)
+    with CaptureQueriesContext(connections["worker"]) as statements:
+        assert marks.check_in(using="worker") is None
+    assert len(statements) == 1
+    go_back(superuser)
+    assert marks.check_in(using="worker") == "went_back"
+
+
+def test_a_connection_that_now_shows_another_installation_gets_that_ones_marks(
+    file: Path, superuser: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(marks, "CHECK_IN_SECONDS", 0.0)
+    superuser.execute("UPDATE epoch SET installation = gen_random_uuid()")
+    assert marks.check_in(using="keeper") is None
+    go_back(superuser)
+    assert marks.check_in(using="worker") == "went_back"

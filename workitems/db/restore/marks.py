@@ -49,15 +49,19 @@ def check_in(*, using: str, advance: bool = True, force: bool = False, when_due:
     """
     wrapper = connections[using]
     wrapper.ensure_connection()
-    known, _ = _by_connection.get(wrapper.connection, (None, 0))
+    known, run = _by_connection.get(wrapper.connection, (None, 0))
     if known is not None and not (force or (when_due and known.is_due())):
         return known.suspension
     advance = advance and not wrapper.in_atomic_block
     with wrapper.cursor() as cursor:
-        cursor.execute("SELECT * FROM fencewatch.this_run()")
-        installation, run, suspension = cursor.fetchone()
-        known = _by_installation.get(installation) or _Known()
-        if force or (when_due and known.is_due()) or (known.run, known.suspension) != (run, suspension):
+        # A connection stays with its run of the server, and the new mark will confirm the installation.
+        assumed = known.mark.installation if known and known.mark and advance and not force else None
+        installation, suspension = assumed, None
+        if assumed is None:
+            cursor.execute("SELECT * FROM fencewatch.this_run()")
+            installation, run, suspension = cursor.fetchone()
+        known = _by_installation.get(installation or "") or _Known()
+        if force or assumed or (when_due and known.is_due()) or (known.run, known.suspension) != (run, suspension):
             file = MarkFile(installation or "", creates=advance)
             shown = json.dumps([mark._asdict() for mark in (known.mark, *file.marks) if mark])
             cursor.execute(
@@ -68,7 +72,10 @@ def check_in(*, using: str, advance: bool = True, force: bool = False, when_due:
             if not advance:
                 return suspension  # type: ignore[no-any-return]
             if given is not None:
-                _keep(known, Mark(**json.loads(given)), file)
+                mark = Mark(**json.loads(given))
+                if assumed not in (None, mark.installation):
+                    return check_in(using=using, force=True)
+                _keep(known, mark, file)
             if suspension not in (None, known.suspension):
                 log.error("nothing is claimed. %s", status.explain(suspension))
             known.run, known.suspension, known.checked_at = run, suspension, time.monotonic()
