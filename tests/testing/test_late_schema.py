@@ -97,3 +97,15 @@ def test_it_is_there_from_the_start_for_a_function_of_the_project_that_uses_it(h
     host.write_jobs(JOBS)
     host.write("billing/migrations/0002_home.py", FUNCTION)
     run_test(host, "connection.cursor().execute('SELECT home()')")
+
+
+def test_the_first_enqueue_installs_it_whatever_the_test_has_patched(shop: Host) -> None:
+    body = """
+        import contextlib, os
+        from unittest import mock
+        with contextlib.chdir("/"), mock.patch.dict(os.environ, clear=True):
+            with mock.patch("subprocess.run"), mock.patch("subprocess.Popen"):
+                note.enqueue(key="one", text="a")
+        assert has_schema()
+    """
+    run_test(shop, body)

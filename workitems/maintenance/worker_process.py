@@ -11,6 +11,7 @@ from functools import partial
 from django.db import connections
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.runtime import own_statements
 from fencewatch.workitems.maintenance.config_files import obstacle
@@ -36,7 +37,7 @@ def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[st
     # Reconciles need the job types' code, so only workers with the same job types share an election.
     known = " ".join(sorted(f"{job.name}/{job.fingerprint}" for job in jobs))
     name, group = worker_name(), f"worker/{hashlib.sha256(known.encode()).hexdigest()[:16]}"
-    scheduler = Scheduler(group, _tasks(), job_types=[job.name for job in jobs])
+    scheduler = Scheduler(group, _tasks(), job_types=registry.job_types())  # the tasks cover all queues
     timer = Timer(jobs)
     presence = Presence(name, jobs, slots=concurrency)
     overdue = partial(rescuers.start, jobs, concurrency=concurrency)

@@ -7,8 +7,9 @@ import os
 import shlex
 import sys
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cache, partial
 from importlib.util import find_spec
 from io import StringIO
 from typing import Any
@@ -42,7 +43,6 @@ from fencewatch.workitems.onboarding.project import (
     urls,
 )
 from fencewatch.workitems.onboarding.project.description import Project
-from fencewatch.workitems.onboarding.project.environment_lines import spelled
 from fencewatch.workitems.onboarding.project.urls import OWNER
 from fencewatch.workitems.onboarding.setup_plan import Plan
 from fencewatch.workitems.onboarding.setup_steps import (
@@ -85,7 +85,7 @@ class Setup(SetupSteps):
     tables: str
     new_passwords: bool
     print_env: bool = False
-    unprinted: list[dict[str, str]] | None = None  # if no file is written: the variables that it would have had
+    print_variables: Callable[[], None] | None = None  # in place of writing fencewatch.env
 
     def run(self) -> dict[str, str] | None:
         """Check the database, then create or upgrade Fencewatch's roles, tables and keys. Raises FencewatchError.
@@ -106,33 +106,34 @@ class Setup(SetupSteps):
         if self.print_env and not plan.is_for(known):  # such as the file of a laptop's own database
             plan.known = {}
         has_no_file = not (plan.is_format_1 or plan.known or self.print_only)
-        if (
-            has_no_file
-            and urls.names(os.environ.get(OWNER), plan.database)
-            and (self.print_env or not self.new_passwords)
-        ):
-            plan.exported = {name: value for name, value in os.environ.items() if name.startswith("FENCEWATCH_")}
-            if self._only_migrates(plan.exported):
+        exported = {name: value for name, value in os.environ.items() if name.startswith("FENCEWATCH_") and value}
+        if has_no_file and self._takes_environment(exported, plan):
+            if self._only_migrates(exported):
                 call_command("migrate", verbosity=0)
                 self.say("The tables are up to date. Your URLs and keys stay in the environment.")
                 return None
-            plan.known = dict(plan.exported)
+            plan.known, plan.exported = dict(exported), exported
         if not self.print_env and plan.exported is None:
             return self._run(plan, environment)
-        without_file = replace(self, unprinted=[])
-        try:
-            without_file._run(plan, environment)
-        finally:  # also after an error, since the roles may have their passwords by then
-            without_file._print_variables(plan)
+        replace(self, print_variables=cache(lambda: self._print_variables(plan)))._run(plan, environment)
         self.say("Ready.")
         return None
 
+    def _takes_environment(self, exported: Mapping[str, str], plan: Plan) -> bool:
+        """Return whether the environment holds the installation in this database, in place of a file."""
+        if OWNER not in exported:  # the URLs of an installation are lost, and its keys are not
+            return self.new_passwords and self.print_env and bool(installations.read(plan.dsns({})).here)
+        # Without --print-env, --new-passwords replaces a part of the variables by a whole new file.
+        is_whole = self.print_env or not self.new_passwords or not _missing(exported)
+        return is_whole and urls.names(exported[OWNER], plan.database)
+
     def _only_migrates(self, exported: Mapping[str, str]) -> bool:
         """Return whether a run with variables and no file has nothing to do but to migrate. Raises FencewatchError."""
-        missing = [name for name in (*database_setup.VARIABLES.values(), *former.KEYS) if not exported.get(name)]
+        if self.new_passwords:
+            return False
         if not (self.print_env or self.person or self.people or self.tables == "yes"):
-            return bool(missing) or not self.admin_url
-        if missing and not self.new_passwords:
+            return bool(_missing(exported)) or not self.admin_url
+        if missing := _missing(exported):
             raise FencewatchError(f"the environment lacks {', '.join(missing)}. Nothing was changed.")
         return False
 
@@ -190,6 +191,18 @@ class Setup(SetupSteps):
         urls.require_one_server(at, project)
         return at
 
+    def _require_named(self, project: Project | None) -> None:
+        """Before a step that takes a database from its roles, refuse an --admin-url that names another database.
+
+        Otherwise that name does not matter, since an administrator's URL often has the server's default database.
+        """
+        named = urls.parts(self.admin_url or "").get("dbname", "postgres")
+        if project and named not in ("postgres", project.database, project.connection["dbname"]):
+            raise FencewatchError(
+                f"--admin-url names the database {named}, but {project.settings} uses {project.database}. Make them"
+                " agree. Nothing was changed."
+            )
+
     def _plan_variables(self, plan: Plan, environment: dict[str, str]) -> None:
         """Choose the variables. Those that are in fencewatch.env keep their values."""
         known, project = plan.known, plan.project
@@ -215,7 +228,7 @@ class Setup(SetupSteps):
                 plan.in_environment = (secret & environment.keys()) - known.keys()
                 known = known | {name: environment[name] for name in plan.in_environment}
             server = installations.read(plan.dsns(known))
-            plan.roles = installations.choose(server, known, may_replace=self.new_passwords)
+            plan.roles = installations.choose(server, _shards_of(os.environ) | known, may_replace=self.new_passwords)
             addresses = urls.complete(known, plan.at, project, prefix=plan.roles.prefix, say=self.say)
         plan.known = known
         plan.variables = with_defaults(known, is_repeated=OWNER in known and not plan.is_format_1) | addresses
@@ -237,7 +250,7 @@ class Setup(SetupSteps):
         """Replace the passwords and keys, which are another installation's."""
         before = plan.variables
         plan.variables = installations.renewed(before, plan.roles.prefix)
-        if plan.roles.former and separation.has_second_factors(before[OWNER]):
+        if plan.roles.former and SECRET_KEY in plan.known and separation.has_second_factors(before[OWNER]):
             self.say(f"  note: {SECRET_KEY} stays, since the users' second factors are encrypted with it.")
             plan.variables[SECRET_KEY] = before[SECRET_KEY]
         plan.known = {name: value for name, value in plan.known.items() if plan.variables[name] == before[name]}
@@ -298,7 +311,8 @@ class Setup(SetupSteps):
         with database_setup.administrator(plan.at) as connection:
             database_setup.check(connection, knows_passwords=OWNER in plan.known or self.new_passwords)
             if plan.roles.former:
-                separation.require_current(connection)
+                self._require_named(plan.project)
+                separation.require_ready(connection, plan.roles.former)
 
     def _plan_producer(self, plan: Plan, project: Project) -> None:
         state = plan.state
@@ -330,7 +344,11 @@ class Setup(SetupSteps):
                     " line to take the project's value."
                 )
         plan.person = self.person
-        if not ((self.person or self.people) and first_user.TABLE in variables):
+        if first_user.TABLE not in variables:
+            return
+        if not (self.person or self.people):  # a restore, for one, has lost the grant on the user table
+            with suppress(database_setup.CannotSetUp):
+                self._plan_user_table(plan)
             return
         # An installation that has accounts of its own must not lose them before somebody else can sign in.
         may_wait = not plan.state.has_schema or first_user.TABLE in plan.known
@@ -339,9 +357,12 @@ class Setup(SetupSteps):
         has_users = first_user.has_users(project, variables) if project and may_wait else True
         if not has_users:
             plan.person = None
-        if has_users is None:
-            return
-        if grants := first_user.grants_for(plan.person, project, variables, by_dba=self.print_only):
+        if has_users is not None:
+            self._plan_user_table(plan)
+
+    def _plan_user_table(self, plan: Plan) -> None:
+        variables = plan.variables
+        if grants := first_user.grants_for(plan.person, plan.project, variables, by_dba=self.print_only):
             plan.project_script += grants
             columns, table = variables[first_user.COLUMNS], variables[first_user.TABLE]
             plan.grants.append(f"to {role_names.of('accounts')}: SELECT on the columns {columns} of {table}")
@@ -407,32 +428,31 @@ class Setup(SetupSteps):
         )
 
     def _store(self, variables: dict[str, str]) -> Callable[[], None]:
-        if self.unprinted is None:
+        if self.print_variables is None:
             return super()._store(variables)
-        self.unprinted.append(variables)
-        return self.unprinted.clear
+        self.print_variables()  # before the commit, as a file is written, so that no password is lost
+        return lambda: None
 
     def _keep_out_of_git(self, names: Mapping[str, str] = NOT_FOR_GIT) -> None:
-        if self.unprinted is None:
+        if self.print_variables is None:
             super()._keep_out_of_git(names)
 
     def _print_variables(self, plan: Plan) -> None:
-        """Print all variables for --print-env, or else those that the environment lacks."""
-        if not self.unprinted:
-            return
+        """Print all variables for --print-env, or else the new ones. Docker would keep quotes, so there are none."""
         # A deployment has other addresses than a laptop, and names its settings in DJANGO_SETTINGS_MODULE.
         local = {*ON_THIS_MACHINE.items(), (PROJECT, plan.variables.get(PROJECT))}
         left_out = local if self.print_env else local | set((plan.exported or {}).items())
-        if lines := [
-            f"{name}={spelled(value)}" for name, value in self.unprinted[-1].items() if (name, value) not in left_out
-        ]:
-            self.warn("No file was written. Give these variables to every process, and keep them private:")
+        if lines := [f"{name}={value}" for name, value in plan.variables.items() if (name, value) not in left_out]:
+            self.warn("No file is written. Give these variables to every process, and keep them private:")
             self.write_script("\n".join(lines))
+            sys.stdout.flush()
+        if dropped := sorted((plan.exported or {}).keys() - plan.variables.keys()):
+            self.warn(f"Remove these variables from every process: {', '.join(dropped)}")
 
     def _carry_out(self, plan: Plan) -> None:
         project, variables = plan.project, plan.variables
         first = plan.with_former_accounts  # the accounts change last, so that an interrupted run locks nobody out
-        if first != variables and self.unprinted is None:
+        if first != variables and self.print_variables is None:
             environment_file.require_writable()
         if plan.is_format_1:
             format_1.upgrade(
@@ -525,6 +545,14 @@ class Setup(SetupSteps):
             )
         name_owner(name, reason="added by set-up")
         self.say(f"{accounts} {name} has all roles.")
+
+
+def _shards_of(variables: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in variables.items() if name == survey.OTHERS}
+
+
+def _missing(variables: Mapping[str, str]) -> list[str]:
+    return [name for name in (*database_setup.VARIABLES.values(), *former.KEYS) if name not in variables]
 
 
 def _is_new(plan: Plan, project: Project) -> bool:

@@ -2,6 +2,8 @@
 
 import os
 import shlex
+import signal
+import sys
 from pathlib import Path
 
 from fencewatch.workitems.errors import FencewatchError
@@ -17,7 +19,7 @@ from fencewatch.workitems.onboarding.setup import Setup
 
 REMOVED = """\
 Removed. Take `fencewatch` out of INSTALLED_APPS and your URLs, and its variables out of your deployment.
-Keep the backup and those variables, and keep them private. With both, this brings the installation back:
+Keep the backup and those variables, and keep them private. With both, this brings the tables back:
 
   fencewatch backup restore {file} --admin-url URL"""
 
@@ -28,11 +30,13 @@ class SetupUndo(Setup):
     def undo(self, file: Path, *, dry_run: bool) -> None:
         """Remove the installation, after a backup in `file` and a yes on standard input. Raises FencewatchError."""
         self._check_flags()
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit("Stopped."))  # so that temporary files and grants are removed
         known = environment_file.read()
         module = self._project_module(known)
         project = description.read(module) if module else None
         variables = known | dict(os.environ)
         at = self._administrator(project, [variables[OWNER]] if OWNER in variables else [])
+        self._require_named(project)
         if urls.is_of_another_database(variables, database := project.database if project else at["dbname"]):
             raise FencewatchError(f"{OWNER} names another database than {database}. Nothing was removed.")
         if OWNER in variables:

@@ -40,7 +40,7 @@ def run_apart(shop: Shop, *command: str, answer: str = "", status: int = 0) -> t
 def deployed(shop: Shop, *flags: str) -> Shop:
     """Run `fencewatch setup --print-env`, and return the project with these variables."""
     printed, _ = run_apart(shop, "fencewatch", "setup", "--print-env", *flags)
-    return replace(shop, environment=shop.environment | variables_of(printed))
+    return replace(shop, environment=shop.environment | dict(line.split("=", 1) for line in printed.splitlines()))
 
 
 def secrets_of(shop: Shop) -> dict[str, str]:

@@ -1,5 +1,6 @@
 """Staging beside production: two installations on one server share no role, password or key."""
 
+import re
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -13,12 +14,13 @@ import pytest
 from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import sql
 from fencewatch.workitems.onboarding.project.database_setup import CannotSetUp
+from fencewatch.workitems.onboarding.project.environment_lines import variables_of
 from fencewatch.workitems.onboarding.project.installations import Choice, Server, choose, renewed
 from tests.factories import plain_table
-from tests.fixtures.processes import wait_until
+from tests.fixtures.processes import ROOT, wait_until
 from tests.onboarding.project.deployments import PEOPLE, deployed, project, reach, run_apart, secrets_of, share_roles
 from tests.onboarding.project.hosting import Service, dump_as_told, enqueue, moved
-from tests.onboarding.project.shop import Shop
+from tests.onboarding.project.shop import Shop, commands_of
 
 type Start = Callable[..., subprocess.Popen[bytes]]
 OF_FIRST = """
@@ -94,7 +96,31 @@ def test_installations_that_share_their_roles_work_and_can_separate(
     assert "note   roles: this installation shares its roles" in doctor(staging)
     rows, file = hosted.ask("TABLE fencewatch.work_item", database="staging"), secrets_of(production)
 
-    said = staging.run("fencewatch", "setup", "--admin-url", hosted.address(administrator), "--new-passwords")
+    separate = ("fencewatch", "setup", "--new-passwords", "--admin-url")
+    assert "names the database shop" in staging.run(*separate, hosted.address(administrator), status=1)
+    separate += (hosted.address(administrator, "staging"),)
+    with psycopg.connect(secrets_of(staging)["FENCEWATCH_WORKER_DATABASE_URL"]):
+        assert "connected as fencewatch_worker" in staging.run(*separate, status=1)
+    # On a server that has been used, the catalog may list the schema after its tables.
+    hosted.ask(
+        "ALTER SCHEMA fencewatch OWNER TO postgres; ALTER SCHEMA fencewatch OWNER TO fencewatch_owner",
+        database="staging",
+    )
+    hosted.ask("UPDATE pg_shdepend SET deptype = deptype WHERE classid = 'pg_namespace'::regclass")
+    if administrator == "dba":  # as in a container
+        former = replace(
+            staging, environment=staging.environment | variables_of((staging.folder / "fencewatch.env").read_text())
+        )
+        (staging.folder / "fencewatch.env").unlink()
+        printed, said = run_apart(former, *separate)
+        said += printed
+        staging = replace(
+            former, environment=former.environment | dict(re.findall(r"^(FENCEWATCH_\w+)=(.*)", printed, re.MULTILINE))
+        )
+        assert not (staging.folder / "fencewatch.env").exists()
+        assert "which shop uses" in former.run(*separate, status=1), "a repeat must not move the tables back"
+    else:
+        said = staging.run(*separate)
     assert "Moving the tables from the roles fencewatch_* to fencewatch2_*" in said
     assert hosted.ask("TABLE fencewatch.work_item", database="staging") == rows
     assert not {*secrets_of(staging).values()} & {*file.values()}
@@ -137,10 +163,22 @@ def test_staging_takes_over_a_dump_of_production(hosted: Service, tmp_path: Path
     production, staging = project(hosted, tmp_path, "shop"), project(hosted, tmp_path, "staging")
     for shop in (production, staging):
         shop.run("fencewatch", "setup", *admin)
+    places = {"PRODUCTION_URL": hosted.address("shop"), "STAGING_URL": hosted.address("staging", "staging")}
+    users = hosted.ask("TABLE accounts_user")
+    for command in commands_of(ROOT / "docs/operate/staging.md")[0]:
+        staging.run(*re.sub(r"\w+_URL", lambda found: places[found[0]], command).split())
+    assert hosted.ask("TABLE accounts_user", database="staging") == users
+    assert reach(production, "staging") == set()
+
     dump_as_told(production, production.run("fencewatch", "backup", "allow", "dumper", *admin))
     hosted.ask("DROP DATABASE staging")
     hosted.ask("CREATE DATABASE staging OWNER staging")
     dump = production.folder / "shop.dump"
+    said = staging.run(
+        "fencewatch", "backup", "restore", dump, "--admin-url", hosted.address("dba", "staging"), status=1
+    )
+    assert "nothing was restored" in said
+    assert "shares its roles" not in doctor(production)
     admin = ("--admin-url", hosted.address("postgres", "staging"))  # the project's tables have production's owner
     said = staging.run("fencewatch", "backup", "restore", dump, *admin)
     assert "--new-passwords" in said
@@ -243,6 +281,12 @@ def test_an_installation_with_shards_is_not_separated() -> None:
     server = Server(database="shop", here=FIRST, elsewhere={FIRST: ["east", "live"]})
     with pytest.raises(CannotSetUp, match="shares its roles with live, and has shards"):
         choose(server, urls(FIRST, "shop") | SHARD, may_replace=True)
+
+
+def test_tables_never_move_to_roles_that_another_database_uses() -> None:
+    server = Server(database="shop", here=SECOND, elsewhere={FIRST: ["live"], SECOND: []})
+    with pytest.raises(CannotSetUp, match="which live uses"):
+        choose(server, urls(FIRST, "shop"), may_replace=True)
 
 
 def test_new_credentials_keep_the_rest_of_a_url() -> None:

@@ -7,7 +7,7 @@ from typing import Any
 import psycopg
 import pytest
 
-from tests.onboarding.project.deployments import PEOPLE, deployed, project, run_apart, secrets_of, share_roles
+from tests.onboarding.project.deployments import PEOPLE, deployed, project, reach, run_apart, secrets_of, share_roles
 from tests.onboarding.project.hosting import Service, enqueue
 from tests.onboarding.project.shop import Shop
 
@@ -37,7 +37,14 @@ def privileges(server: Service) -> set[Any]:
 
 def undo(shop: Shop, *flags: str, answer: str = "yes\n", status: int = 0, administrator: str = "dba") -> str:
     assert isinstance(shop.server, Service)
-    command = ("fencewatch", "setup", "--admin-url", shop.server.address(administrator), "--undo", *flags)
+    command = (
+        "fencewatch",
+        "setup",
+        "--admin-url",
+        shop.server.address(administrator, shop.environment["SHOP_DATABASE"]),
+        "--undo",
+        *flags,
+    )
     return "".join(run_apart(shop, *command, answer=answer, status=status))
 
 
@@ -67,6 +74,9 @@ def test_the_undo_leaves_the_server_as_it_was_and_its_backup_restores(
     shop.run("fencewatch", "setup", *admin)
     assert "no differences" in shop.run("fencewatch", "drift")
     assert hosted.ask("SELECT pg_has_role('shop', 'fencewatch_producer', 'USAGE')") == [(True,)]
+    assert hosted.ask("SELECT has_column_privilege('fencewatch_accounts', 'accounts_user', 'email', 'SELECT')") == [
+        (True,)
+    ]
 
 
 @pytest.mark.long
@@ -91,6 +101,9 @@ def test_a_dry_run_a_no_and_each_refusal_change_nothing(hosted: Service, tmp_pat
     assert "manage.py exists" in undo(shop, "manage.py", status=1)
     assert "cannot be saved in" in undo(shop, "missing/backup.dump", status=1)
     assert "version mismatch" in undo(with_variables(PATH=f"{broken.parent}:{shop.environment['PATH']}"), status=1)
+    broken.write_text("#!/bin/sh\nkill -TERM $PPID; exec sleep 60\n")
+    assert "Stopped." in undo(with_variables(PATH=f"{broken.parent}:{shop.environment['PATH']}"), status=1)
+    assert "names the database template1" in undo(shop, "--admin-url", hosted.address("dba", "template1"), status=1)
     assert "several databases" in undo(with_variables(FENCEWATCH_OTHER_DATABASES="east=127.0.0.1:1/east"), status=1)
     assert "names another database" in undo(with_variables(SHOP_DATABASE="postgres"), status=1)
     with psycopg.connect(secrets_of(shop)["FENCEWATCH_WORKER_DATABASE_URL"]):
@@ -115,3 +128,18 @@ def test_the_undo_of_one_installation_leaves_the_other_alone(hosted: Service, tm
     assert "keeps these roles, which shop uses" in undo(staging, "second.dump")
     assert privileges(hosted) == before
     assert "no differences" in production.run("fencewatch", "drift")
+
+
+@pytest.mark.long
+def test_a_backup_whose_role_names_were_given_away_is_taken_back(hosted: Service, tmp_path: Path) -> None:
+    admin = ("--admin-url", hosted.address("dba"))
+    shop, later = project(hosted, tmp_path, "shop"), project(hosted, tmp_path, "staging")
+    shop.run("fencewatch", "setup", *admin)
+    undo(shop)
+    later.run("fencewatch", "setup", *admin)
+    assert "roles of another installation" in shop.run(
+        "fencewatch", "backup", "restore", "fencewatch-removed.dump", *admin
+    )
+    shop.run("fencewatch", "setup", *admin, "--new-passwords")
+    assert "work_item" in reach(shop, "shop")
+    assert reach(later, "shop") == reach(shop, "staging") == set()

@@ -31,6 +31,8 @@ def test_on_an_empty_database_either_order_works(hosted: Service, tmp_path: Path
     hosted.ask(ADA, role="shop")
     assert hosted.ask(ROLES_OF_USERS) == [(0,)]  # a name alone gives nobody a role
 
+    shop.run("fencewatch", "member", "add", "ada@shop.example", "viewer", "--all-tenants")
+    shop.run("fencewatch", "member", "remove", "ada@shop.example", "viewer", "--all-tenants")
     printed, said = run_apart(shop, "fencewatch", "setup", "--person", "ada@shop.example")
     assert "FENCEWATCH_" not in printed + said
     assert hosted.ask(ROLES_OF_USERS) == [(4,)]
@@ -41,12 +43,13 @@ def test_on_an_empty_database_either_order_works(hosted: Service, tmp_path: Path
 @pytest.mark.programs
 @pytest.mark.long
 def test_variables_are_kept_and_the_file_of_a_laptop_is_left_alone(hosted: Service, tmp_path: Path) -> None:
-    shop, admin = project(hosted, tmp_path, "shop"), ("--admin-url", hosted.address("dba"))
+    shop = project(hosted, tmp_path, "shop")
     file = shop.folder / "fencewatch.env"
     laptop = "FENCEWATCH_OWNER_DATABASE_URL=postgresql://fencewatch_migrator:laptop@127.0.0.1:1/shop\n"
     file.write_text(laptop)
     file.chmod(0o600)
-    shop = deployed(shop, *admin)
+    shop = deployed(shop, "--admin-url", f"{hosted.address('dba')}?sslmode=disable&sslsni=0")
+    assert secrets_of(shop)["FENCEWATCH_WEB_DATABASE_URL"].endswith("/shop?sslmode=disable&sslsni=0")
     assert file.read_text() == laptop
     file.unlink()
     assert "laptop" not in str(secrets_of(shop))

@@ -11,7 +11,6 @@ import psycopg
 from django.core.management.base import CommandError
 from django.db import connections
 
-from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import install
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.management.terminal import PlainCommand
@@ -28,8 +27,8 @@ Restored. Point the URLs in fencewatch.env and in your programs to this database
   fencewatch doctor
 """
 AFTER_RESTORE_OF_ANOTHER = f"""
-Restored. The tables belong to the roles of the installation that the dump was made of. To let this one take them over,
-point its URLs to this database. Then:
+Restored, but the tables belong to the roles of another installation on this server, which can read and change them.
+To let this one take them over, point its URLs to this database. Then:
 
   {installations.SEPARATE}
   fencewatch restored
@@ -64,8 +63,7 @@ class Command(PlainCommand):
                 return
             ours = connections.settings.get("owner", {}).get("NAME")
             at = place_of(options["admin_url"], takes_postgres=ours == "postgres")
-            restoring.restore(options["file"], at, variables=os.environ, say=self.stdout.write)
-            is_own = "owner" not in connections.settings or restoring.prefix_in(options["file"]) == role_names.prefix()
+            is_own = restoring.restore(options["file"], at, variables=os.environ, say=self.stdout.write)
             self.stdout.write(AFTER_RESTORE if is_own else AFTER_RESTORE_OF_ANOTHER)
         except psycopg.Error as error:
             raise CommandError(f"PostgreSQL refused: {error}") from None

@@ -8,8 +8,10 @@ import os
 import re
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import chdir
 from functools import cache, wraps
 from itertools import count
+from pathlib import Path
 from threading import RLock
 from typing import Any
 
@@ -46,6 +48,7 @@ _NAMES_SCHEMA = re.compile(r'\bfencewatch"?\.', re.IGNORECASE)
 _migrations = count()
 _installing = RLock()
 _settled: set[str] = set()  # the test databases in which `install_once` has nothing to do
+_before_tests = [(Path.cwd(), dict(os.environ))]  # the folder and the environment, which a test may change
 tests_that_commit: list[object] = []  # of a runner whose tests are not classes; see pytest_plugin.py
 
 
@@ -66,6 +69,7 @@ def after_migrate(*, using: str, **more: Any) -> None:
         os.environ["FENCEWATCH_TEST_SCHEMA"] = "0"  # a spawned process of --parallel imports only some of the tests
     elif _can_wait():
         _settled.discard(_name())
+        _before_tests[0] = Path.cwd(), dict(os.environ)
     else:
         _install()
     # A kept database or a data migration may have left jobs. A test that migrates keeps its own.
@@ -86,8 +90,12 @@ def install_once() -> None:
     """Install the real schema in the test database, unless this process has tried that before."""
     with _installing:
         if _name() not in _settled:
+            from unittest.mock import patch  # only tests pay for this import
+
             _settled.add(_name())
-            _install()
+            folder, variables = _before_tests[0]
+            with chdir(folder), patch.dict(os.environ, variables, clear=True):
+                _install()
 
 
 def _install_first(execute: Callable[..., Any], sql: object, *rest: Any) -> Any:

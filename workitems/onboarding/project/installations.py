@@ -57,7 +57,8 @@ class Server:
     def others(self, prefix: str, *, shards: Collection[str] = ()) -> list[str]:
         """Return the databases of other installations that use these roles. Shards and test databases are none."""
         found = self.elsewhere.get(prefix, [])
-        return [name for name in found if name not in shards and not name.startswith(f"test_{self.database}")]
+        of_tests = re.compile(rf"test_{re.escape(self.database)}(_(gw)?\d+)?")  # as Django and pytest-django name them
+        return [name for name in found if name not in shards and not of_tests.fullmatch(name)]
 
     def free(self) -> str:
         """Return the first prefix that no role has."""
@@ -110,6 +111,12 @@ def choose(server: Server, known: Mapping[str, str], *, may_replace: bool) -> Ch
     is_copy = bool(server.database) and named != server.database
     shards = [] if is_copy else shards_in(known)
     if server.here and given not in (None, server.here):
+        if users := server.others(str(given), shards=shards):
+            raise CannotSetUp(
+                f"the URLs have the roles {given}_*, which {', '.join(users)} uses. The tables in {server.database} belong"
+                f" to the roles {server.here}_*. Use the URLs of these. If they are lost, remove the URLs but keep the"
+                " keys, and add --new-passwords, with --print-env if you have no file. Nothing was changed."
+            )
         if is_copy or not may_replace:
             raise CannotSetUp(_belongs_to_others(server, str(given), may_take=not is_copy))
         return Choice(prefix=str(given), former=server.here)

@@ -23,10 +23,7 @@ SELECT (SELECT string_agg(format('%s %s', items, state), ', ' ORDER BY state)
                  WHERE state NOT IN ('succeeded', 'failed_terminal') AND NOT fencewatch.is_attached()
                  GROUP BY state) open),
        EXISTS (SELECT FROM fencewatch.adoption) OR {placeholder.EXISTS},
-       EXISTS (SELECT FROM fencewatch.this_database WHERE name <> 'main')
-       OR EXISTS (SELECT FROM fencewatch.tenant WHERE lives_in <> 'main'),
-       (SELECT string_agg(DISTINCT usename, ', ') FROM pg_stat_activity
-         WHERE datname = current_database() AND usename ^@ 'fencewatch_' AND application_name <> 'fencewatch setup')
+       ({role_traces.IS_SHARDED})
 """  # noqa: S608 - a constant
 # Readers go on, and pg_dump is one. Locking a table takes a privilege that the owner lacks on some.
 _STOP_WRITERS = """
@@ -84,7 +81,7 @@ class Removal:
         if (found := versions.read(connection.cursor())) and found.schema < versions.SCHEMA:
             raise FencewatchError("the tables are of an earlier version. Run `fencewatch migrate` first.")
         connection.execute(f"SET LOCAL ROLE {role_names.of('owner')}".encode())
-        open_work, is_adopted, is_sharded, signed_in = execute_script(connection.cursor(), _FACTS).fetchone()
+        open_work, is_adopted, is_sharded = execute_script(connection.cursor(), _FACTS).fetchone()
         connection.execute("SET LOCAL ROLE NONE")
         if is_adopted:
             raise FencewatchError("the work table was adopted. `fencewatch adopt --undo` gives it back, with its rows.")
@@ -95,8 +92,8 @@ class Removal:
             reasons.append(
                 "This installation has several databases, and --undo removes only one that has a single one."
             )
-        if signed_in:
-            reasons.append(f"Processes are connected as {signed_in}. Stop workers, keepers and the dashboard.")
+        if running := role_traces.why_in_use(connection, role_names.prefix()):
+            reasons.append(running)
         if self.file.exists():
             reasons.append(f"{self.file} exists. Name another file for the backup: --undo FILE.")
         try:

@@ -11,11 +11,12 @@ from tempfile import NamedTemporaryFile
 from typing import Any
 
 import psycopg
-from psycopg.conninfo import make_conninfo
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import backup
-from fencewatch.workitems.onboarding.project import database_setup
+from fencewatch.workitems.onboarding.adoption import undo_grants
+from fencewatch.workitems.onboarding.project import database_setup, installations, role_traces
 from fencewatch.workitems.onboarding.project.database_setup import CannotSetUp
 from fencewatch.workitems.onboarding.project.table_grants import quoted
 
@@ -41,39 +42,76 @@ SELECT rolname FROM pg_roles
 """
 
 
-def restore(dump: Path, at: Mapping[str, str], *, variables: Mapping[str, str], say: Callable[[str], Any]) -> None:
+def restore(dump: Path, at: Mapping[str, str], *, variables: Mapping[str, str], say: Callable[[str], Any]) -> bool:
     """Restore a pg_dump file as the administrator whose connection parameters are `at`.
 
-    `variables` supplies the passwords of any Fencewatch roles that must be created. Raises FencewatchError or
-    psycopg.Error, in which case none of the dump's tables is restored.
+    `variables` supplies the passwords of any Fencewatch roles that must be created. Return False if the tables now
+    belong to another installation's roles. Raises FencewatchError or psycopg.Error, in which case none of the dump's
+    tables is restored.
     """
     contents = _pg_restore("--list", dump.resolve()).splitlines()
-    with role_names.overridden(prefix_in(dump)), database_setup.administrator(at) as connection:
+    with role_names.overridden(_prefix_in(dump)), database_setup.administrator(at) as connection:
         if connection.execute("SELECT FROM pg_namespace WHERE nspname = 'fencewatch'").rowcount:
             raise CannotSetUp(f"the database {at['dbname']} has a schema fencewatch. Restore into a new, empty one.")
         passwords = _passwords(connection, variables)
+        was_prepared = role_names.prefix() in installations.survey(connection).prepared
         owner = database_setup.check(connection, knows_passwords=True)
         say(f"Making the roles, as {connection.info.user} ...")
         scripts = [*database_setup.statements(None, {}, database=at["dbname"]), role_names.apply(BACKUP_ROLE)]
         for remark in database_setup.commit(connection, scripts, as_member_of=owner, passwords=passwords):
             say(f"  note: {remark}")
+        is_own = _are_own(at, variables)
         say("Restoring, in one transaction ...")
-        is_superuser = connection.info.parameter_status("is_superuser") == "on"
-        contents = [line for line in contents if not (_ALWAYS_OMITTED if is_superuser else _OMITTED).search(line)]
-        with _as_owners(connection, contents), _our_schema(connection), NamedTemporaryFile("w") as chosen:
-            chosen.write("".join(f"{line}\n" for line in contents))
-            chosen.flush()
-            address = make_conninfo(**{name: value for name, value in at.items() if name != "password"})
-            options = ("--single-transaction", f"--use-list={chosen.name}", f"--dbname={address}")
-            _pg_restore(*options, dump.resolve(), password=at.get("password"))
-            for (worker,) in connection.execute(role_names.apply(_WORKERS).encode()).fetchall():
-                grant = f"GRANT {role_names.of('worker')} TO {quoted(worker)} WITH INHERIT TRUE, SET FALSE"
-                connection.execute(grant.encode())
-            connection.execute(role_names.apply(_NOT_FOR_PUBLIC).encode())
-            connection.execute("ANALYZE")
+        try:
+            _load(connection, dump, contents, at)
+        except BaseException:
+            if not (is_own or was_prepared or connection.broken):
+                _shut_out(connection)
+            raise
+        return is_own
 
 
-def prefix_in(dump: Path) -> str:
+def _load(connection: psycopg.Connection[Any], dump: Path, contents: list[str], at: Mapping[str, str]) -> None:
+    is_superuser = connection.info.parameter_status("is_superuser") == "on"
+    contents = [line for line in contents if not (_ALWAYS_OMITTED if is_superuser else _OMITTED).search(line)]
+    with _as_owners(connection, contents), _our_schema(connection), NamedTemporaryFile("w") as chosen:
+        chosen.write("".join(f"{line}\n" for line in contents))
+        chosen.flush()
+        address = make_conninfo(**{name: value for name, value in at.items() if name != "password"})
+        options = ("--single-transaction", f"--use-list={chosen.name}", f"--dbname={address}")
+        _pg_restore(*options, dump.resolve(), password=at.get("password"))
+        for (worker,) in connection.execute(role_names.apply(_WORKERS).encode()).fetchall():
+            grant = f"GRANT {role_names.of('worker')} TO {quoted(worker)} WITH INHERIT TRUE, SET FALSE"
+            connection.execute(grant.encode())
+        connection.execute(role_names.apply(_NOT_FOR_PUBLIC).encode())
+        connection.execute("ANALYZE")
+
+
+def _are_own(at: Mapping[str, str], variables: Mapping[str, str]) -> bool:
+    """Return False if the roles of a dump are, on this server, those of another installation than that of `variables`."""
+    if not (url := variables.get(role_names.VARIABLES["migrator"])):
+        return True
+    if role_names.prefix(variables) != role_names.prefix():
+        return False
+    role = {name: str(value) for name, value in conninfo_to_dict(url).items() if name in ("user", "password")}
+    try:
+        database_setup.connect(make_conninfo(**{**at, **role})).close()
+    except psycopg.OperationalError:
+        with database_setup.administrator(at) as connection:
+            return not installations.survey(connection).others(role_names.prefix())
+    return True
+
+
+def _shut_out(connection: psycopg.Connection[Any]) -> None:
+    """Take back what the roles script has given another installation's roles in this database."""
+    roles = role_traces.existing(connection, role_names.prefix())
+    with role_traces.with_control(connection, roles):
+        for statement in undo_grants.to_public(connection.cursor()):
+            connection.execute(statement.encode())
+        role_traces.move(connection, dict.fromkeys(roles))
+
+
+def _prefix_in(dump: Path) -> str:
     """Return the prefix of the roles that own Fencewatch's tables in a dump. Raises CannotSetUp."""
     found = re.search(rf"{_OUR_SCHEMA}(?:(fencewatch\d*)_owner)?", _pg_restore("--list", dump.resolve()))
     if not found:

@@ -13,7 +13,7 @@ import psycopg
 from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import sql
 from fencewatch.workitems.onboarding.adoption.hand_over import with_owner_privileges
-from fencewatch.workitems.onboarding.project.database_setup import CannotSetUp
+from fencewatch.workitems.onboarding.project.database_setup import APPLICATION, CannotSetUp
 from fencewatch.workitems.onboarding.project.table_grants import quoted
 
 _POLICIES = """
@@ -36,6 +36,14 @@ SELECT pg_get_userbyid(m.member)::text, pg_get_userbyid(m.grantor)::text
   FROM pg_auth_members m
  WHERE m.roleid = to_regrole(%s) AND m.inherit_option AND pg_get_userbyid(m.member) !~ '^(beside_)?fencewatch\d*(_|$)'
  ORDER BY 1
+"""
+_SIGNED_IN = """
+SELECT string_agg(DISTINCT usename, ', ') FROM pg_stat_activity
+ WHERE datname = current_database() AND usename ^@ (%s || '_') AND application_name <> %s
+"""
+IS_SHARDED = """
+SELECT EXISTS (SELECT FROM fencewatch.this_database WHERE name <> 'main')
+       OR EXISTS (SELECT FROM fencewatch.tenant WHERE lives_in <> 'main')
 """
 _ONLY_FOR_SUPERUSERS = """
 SELECT rolname FROM pg_roles r
@@ -60,6 +68,12 @@ def existing(connection: Connection, prefix: str) -> list[str]:
     """Return the names of the roles with this prefix that the server has."""
     rows = connection.execute("SELECT rolname FROM pg_roles WHERE rolname = ANY (%s)", [role_names.every(prefix)])
     return [name for (name,) in rows]
+
+
+def why_in_use(connection: Connection, prefix: str) -> str | None:
+    """Return a message if other processes are connected to this database as the roles with this prefix."""
+    ((roles,),) = connection.execute(_SIGNED_IN, [prefix, APPLICATION])
+    return f"Processes are connected as {roles}. Stop workers, keepers and the dashboard." if roles else None
 
 
 def grants(connection: Connection, roles: Sequence[str]) -> list[Grant]:

@@ -11,6 +11,7 @@ from fencewatch.workitems.onboarding.project.restoring import OWNERS_OF_FUNCTION
 from fencewatch.workitems.onboarding.project.role_traces import Connection
 from fencewatch.workitems.onboarding.project.table_grants import quoted
 
+_SCHEMAS = "SELECT nspname FROM pg_namespace WHERE nspowner = to_regrole(%s)"
 _MORE_ROLES = """
 DO $more$
 DECLARE
@@ -37,8 +38,10 @@ def script(former: str) -> str:
     return _MORE_ROLES.format(former=former, new=role_names.prefix())
 
 
-def require_current(connection: Connection) -> None:
-    """Raise CannotSetUp unless the database has this release's schema, whose functions `take_over` installs again."""
+def require_ready(connection: Connection, former: str) -> None:
+    """Raise CannotSetUp if processes use the `former` roles here, or if `take_over` would install another schema."""
+    if running := role_traces.why_in_use(connection, former):
+        raise CannotSetUp(f"{running} They would lose their privileges. Nothing was changed.")
     found = versions.read(connection.cursor())
     if found and found.schema != versions.SCHEMA:
         raise CannotSetUp(
@@ -69,7 +72,10 @@ def take_over(connection: Connection, *, former: str, project_role: str | None) 
     kept_by = set(installations.survey(connection).others(former))
     with role_traces.with_control(connection, [*old, *heirs.values()]):
         notes = _move_members(connection, former=former, project_role=project_role, kept_by=kept_by)
-        # Only a superuser can give a function to a role that may not create one there.
+        # Only a superuser can give an object to a role that may not create one in its schema. REASSIGN OWNED has no
+        # order, so the schemas go first.
+        for (schema,) in connection.execute(_SCHEMAS, [f"{former}_owner"]).fetchall():
+            connection.execute(f"ALTER SCHEMA {quoted(schema)} OWNER TO {new}_owner".encode())
         connection.execute(role_names.apply(f"GRANT CREATE ON SCHEMA fencewatch TO {OWNERS_OF_FUNCTIONS}").encode())
         for role, heir in heirs.items():
             connection.execute(f"REASSIGN OWNED BY {role} TO {heir}".encode())
@@ -78,6 +84,8 @@ def take_over(connection: Connection, *, former: str, project_role: str | None) 
         # The bodies of functions and the conditions of triggers name roles too.
         connection.execute(f"SET LOCAL ROLE {new}_owner; SET LOCAL search_path = fencewatch".encode())
         connection.execute("ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC")
+        if connection.execute(role_traces.IS_SHARDED).fetchone() == (True,):
+            raise CannotSetUp("this installation has shards, whose roles set-up cannot change. Nothing was changed.")
         install.reinstall(connection.cursor())
         connection.execute("SET LOCAL ROLE NONE")
         role_traces.require_none_left(connection, old)

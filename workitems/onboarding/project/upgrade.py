@@ -4,11 +4,11 @@ Every `migrate` of the project comes here, so the case with nothing to do starts
 """
 
 import os
-import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
+from subprocess import PIPE, CompletedProcess, Popen
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -24,7 +24,8 @@ from psycopg.conninfo import conninfo_to_dict
 from fencewatch.workitems.conf import databases, environment, mount, options, role_names
 from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.db.guards import versions
-from fencewatch.workitems.db.statements import fetch_all, unpooled_cursor
+from fencewatch.workitems.db.guards.host_user_grants import grant_statements
+from fencewatch.workitems.db.statements import execute, fetch_all, unpooled_cursor
 from fencewatch.workitems.onboarding.project import checks, environment_file, host, pairing
 
 OWNER = "FENCEWATCH_OWNER_DATABASE_URL"
@@ -33,6 +34,14 @@ MADE_FOR_TESTS = "Created by a test run, which empties it between tests."
 SET_UP_NEXT = "Fencewatch is not set up in this database yet, so nothing can be enqueued. Next, run `fencewatch setup`."
 # A drill in a test must not reach the installation's other shards, or its file of high-water marks.
 _IN_TESTS = {host.SHARDS: "", "FENCEWATCH_IN": "", "FENCEWATCH_MARK_FILE": "none"}
+# A row if the installation's role may not read the table, and the project's role may change that.
+_IS_CLOSED = """
+SELECT 1 FROM pg_roles r, pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+ WHERE r.rolname = %s AND n.nspname || '.' || c.relname = %s AND to_regnamespace('fencewatch') IS NOT NULL
+   AND has_schema_privilege(r.oid, to_regnamespace('fencewatch'), 'USAGE')
+   AND NOT has_any_column_privilege(r.oid, c.oid, 'SELECT')
+   AND pg_has_role(c.relowner, 'USAGE') AND (n.nspname = 'public' OR pg_has_role(n.nspowner, 'USAGE'))
+"""
 _DJANGO_APPS = ("auth", "contenttypes", "sessions")  # whose tables are in Fencewatch's schema too
 
 
@@ -62,6 +71,8 @@ def after_migrate(*, using: str, verbosity: int = 1, **more: Any) -> None:
     with _as_command_error():
         if _is_real_database(using):
             _upgrade(verbosity)
+            if more["plan"]:
+                _open_user_table()
         elif can_install():  # as for `manage.py testserver`
             install()
 
@@ -80,6 +91,16 @@ def _upgrade(verbosity: int) -> None:
             sys.stdout.write(f"{SET_UP_NEXT}\n")
 
 
+def _open_user_table() -> None:
+    """Let the dashboard read the project's users, if set-up has named their table before a migration created it."""
+    with _reading(environment_file.read()):
+        table, columns = environment.text("FENCEWATCH_PEOPLE_TABLE"), environment.words("FENCEWATCH_PEOPLE_COLUMNS")
+        role = role_names.of("accounts")
+        if table.count(".") == 1 and fetch_all(_IS_CLOSED, [role, table], using=options.DATABASE):
+            for statement in grant_statements(table, columns).splitlines():
+                execute(statement, using=options.DATABASE)
+
+
 def _migrate(verbosity: int) -> None:
     was_checked = fetch_all("SELECT FROM pg_proc WHERE proname = 'job_types_without_code'", using=options.DATABASE)
     if verbosity:
@@ -91,7 +112,7 @@ def _migrate(verbosity: int) -> None:
                 sys.stderr.write(f"{warning}\n")
 
 
-def _require_success(done: subprocess.CompletedProcess[str]) -> None:
+def _require_success(done: CompletedProcess[str]) -> None:
     if done.returncode:
         raise CommandError(f"The tables of Fencewatch are not up to date: {done.stderr.strip() or done.stdout.strip()}")
 
@@ -215,7 +236,7 @@ def as_owner() -> Iterator[Any]:
         yield owner
 
 
-def run_here(*command: str) -> subprocess.CompletedProcess[str]:
+def run_here(*command: str) -> CompletedProcess[str]:
     """Run a `fencewatch` command against the project's test database."""
     known = _variables()
     known |= _in_test_database(known) | _IN_TESTS
@@ -224,20 +245,18 @@ def run_here(*command: str) -> subprocess.CompletedProcess[str]:
     return _run(command, known)
 
 
-def _run(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
+def _run(command: Sequence[str], variables: Mapping[str, str]) -> CompletedProcess[str]:
     if command[0] != "drill":  # these settings need no secret but the owner's URL
         settings = {"DJANGO_SETTINGS_MODULE": "fencewatch.workitems.settings"}
     elif module := os.environ.get("DJANGO_SETTINGS_MODULE"):
         settings = {host.PROJECT: module}  # the settings of the tests, whatever is stored or exported
     else:
         settings = {}
-    return subprocess.run(
-        [sys.executable, "-P", "-m", "fencewatch", *command],
-        env={**os.environ, **variables, **settings},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+    words, given = [sys.executable, "-P", "-m", "fencewatch", *command], {**os.environ, **variables, **settings}
+    # Popen is imported by name, because the test that first enqueues may have patched the module subprocess.
+    with Popen(words, env=given, stdout=PIPE, stderr=PIPE, text=True) as process:
+        output, errors = process.communicate()
+    return CompletedProcess(words, process.returncode, output, errors)
 
 
 def _in_test_database(known: Mapping[str, str]) -> dict[str, str]:
