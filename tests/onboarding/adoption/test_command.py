@@ -34,7 +34,7 @@ def test_a_dry_run_changes_nothing_and_one_command_leads_to_sign_ins(shop: Shop,
     assert re.findall(r"Sign in as (\w+) with the password \S+\.", said) == ["ann", "bob"]
     assert "only one user" not in said
     assert re.findall(r"fencewatch (web|keeper|worker)", said) == ["web", "keeper"]
-    assert [file.name for file in shop.folder.iterdir()] == ["fencewatch.env"]
+    assert sorted(file.name for file in shop.folder.iterdir()) == [".dockerignore", "fencewatch.env"]
     assert shop.superuser.execute(memberships).fetchall() == members
     found = shop.superuser.execute(
         "SELECT (SELECT count(*) FROM fencewatch.membership), (SELECT count(*) FROM fencewatch.context_key),"
