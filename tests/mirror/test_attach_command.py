@@ -230,7 +230,7 @@ def test_two_dashboards_of_an_ordinary_installation_change_a_row_once(
     running = folder.attach("--url", shop.url, "--admin-url", admin_url, *USERS)
     page = folder.page("stalled")
     running.stop()
-    assert folder.names == ["fencewatch.env", "fencewatch.mark"]
+    assert folder.names == [".dockerignore", "fencewatch.env", "fencewatch.mark"]
     assert password not in running.said + folder.file.read_text()
     assert "Set FENCEWATCH_ATTACHED" in folder.refusal("web", "--alone", FENCEWATCH_ATTACHED_DATABASE_URL="")
     folder.attach().stop()

@@ -93,7 +93,7 @@ def test_installations_that_share_their_roles_work_and_can_separate(
     runs_a_job(staging, start, "before")
     enqueue(staging, "waiting")
     assert "accounts_user" in reach(staging, "shop")
-    assert "note   roles: this installation shares its roles" in doctor(staging)
+    assert "note   other installations: this installation shares its roles" in doctor(staging)
     rows, file = hosted.ask("TABLE fencewatch.work_item", database="staging"), secrets_of(production)
 
     separate = ("fencewatch", "setup", "--new-passwords", "--admin-url")

@@ -42,7 +42,8 @@ def in_use(tenants: tuple[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 def faults() -> dict[str, Finding]:
     """What is not well, by the thing that was looked at."""
-    return {about: finding for about, finding in run_checks() if finding.mark != "ok" and about != "other programs"}
+    of_server = ("other programs", "other installations")  # the databases of all tests share a server and its roles
+    return {about: finding for about, finding in run_checks() if finding.mark != "ok" and about not in of_server}
 
 
 def told() -> tuple[int, str]:

@@ -134,10 +134,9 @@ def _roles() -> Findings:
         else:
             if why:
                 yield Finding("WRONG", why)
-    yield from _own_roles()
 
 
-def _own_roles() -> Findings:
+def _other_installations() -> Findings:
     server = installations.survey(connections["owner"].connection)
     shards = [one["NAME"] for one in connections.settings.values() if databases.NAME_KEY in one]
     if shared_with := server.others(role_names.prefix(), shards=shards):
@@ -304,6 +303,7 @@ CHECKS = (
     Check("replication", _replication, "no change has to wait"),
     Check("clocks", _clocks, "this machine and the database agree"),
     Check("other programs", _other_programs, "have their privileges"),
+    Check("other installations", _other_installations, "share no role with this one"),
     Check("tables", _tables, "up to date", is_needed=True),
     Check("restore", restore, "none detected, and a high-water mark is kept"),
     Check("rules", _rules, "match this version"),
