@@ -16,7 +16,7 @@ import django
 import psycopg
 from django.core.exceptions import ImproperlyConfigured
 from django.core.management.base import CommandError
-from django.db import DEFAULT_DB_ALIAS, connections
+from django.db import DEFAULT_DB_ALIAS, ProgrammingError, connections
 from django.db.utils import ConnectionHandler
 from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict
@@ -95,10 +95,13 @@ def _open_user_table() -> None:
     """Let the dashboard read the project's users, if set-up has named their table before a migration created it."""
     with _reading(environment_file.read()):
         table, columns = environment.text("FENCEWATCH_PEOPLE_TABLE"), environment.words("FENCEWATCH_PEOPLE_COLUMNS")
+        if not columns:  # set-up always names them, so somebody else manages this grant
+            return
         role = role_names.of("accounts")
         if table.count(".") == 1 and fetch_all(_IS_CLOSED, [role, table], using=options.DATABASE):
-            for statement in grant_statements(table, columns).splitlines():
-                execute(statement, using=options.DATABASE)
+            with suppress(ProgrammingError):  # a wrong column fails no release: the dashboard's sign-in names it
+                for statement in grant_statements(table, columns).splitlines():
+                    execute(statement, using=options.DATABASE)
 
 
 def _migrate(verbosity: int) -> None:
