@@ -173,11 +173,11 @@ def at_rest(both: Sequence[Guest], server: servers.Postgres, *, seconds: int) ->
         for guest in both:
             superuser.execute(f"ALTER DATABASE {guest.name} SET log_statement = 'all'".encode())
         workers = [stack.enter_context(guest.started(*guest.worker)) for guest in both]
-        time.sleep(SETTLE_SECONDS)
+        time.sleep(SETTLE_SECONDS)  # start-up is not part of the idle load
         offset, began, samples = log.stat().st_size, time.monotonic(), []
         while time.monotonic() - began < seconds:
             samples.append([superuser.execute(sessions, [guest.name]).fetchall()[0][0] for guest in both])
-            time.sleep(1)
+            time.sleep(1)  # the interval between two samples
         logged, took = log.read_bytes()[offset:].decode(), time.monotonic() - began
         found = []
         for guest, worker, counts in zip(both, workers, zip(*samples, strict=True), strict=True):

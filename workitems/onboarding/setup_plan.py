@@ -1,4 +1,4 @@
-"""What one run of `fencewatch setup` will do. setup.py fills it in, and carries it out."""
+"""The plan of a `fencewatch setup` run: its roles, variables and SQL scripts. setup.py builds and applies it."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -54,7 +54,7 @@ def secrets_of(shop: Shop) -> dict[str, str]:
 
 
 def reach(shop: Shop, database: str) -> set[str]:
-    """What the credentials of a project can use in `database`, under any role that they may become."""
+    """Return the tables, functions and schemas in `database` on which a project's roles have privileges."""
     assert isinstance(shop.server, Service)
     urls = [url for name, url in secrets_of(shop).items() if name.endswith("_URL")]
     urls.append(shop.server.address(shop.environment["SHOP_USER"]))

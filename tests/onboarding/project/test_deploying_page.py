@@ -70,7 +70,7 @@ import itertools, os, time
 from billing.jobs import count
 for number in itertools.count():
     count.enqueue(key=f"load-{number}")
-    time.sleep(0.05)  # twenty a second
+    time.sleep(0.05)  # paces the load at twenty jobs a second
 """
 
 

@@ -60,7 +60,7 @@ class Undecided(FencewatchError):
 
 @dataclass(frozen=True)
 class Place:
-    """What a server says about one of its databases, and the address at which it was reached."""
+    """A database's identity (its name and its server's start time), its state, and its host and port."""
 
     name: str
     started_at: str

@@ -1,4 +1,4 @@
-"""What a set of database roles has in one database, and an administrator's means to move or remove all of it.
+"""Lists, transfers and revokes the privileges and policies of database roles, in one database.
 
 PostgreSQL's DROP OWNED cannot serve: it also revokes a role's privileges on other databases, which may still need them.
 """
