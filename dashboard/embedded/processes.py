@@ -12,6 +12,7 @@ import sys
 import time
 import urllib.error
 import urllib.request
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -50,13 +51,15 @@ def _first_outgoing_port() -> int:
 # Ports for servers. They lie below the kernel's ephemeral range, so that a reconnecting client cannot take a port while
 # its server restarts. Browsers refuse some ports up to 10080.
 PORTS = range(10_081, max(_first_outgoing_port(), 20_000))
+_given_ports = deque[int](maxlen=100)
 
 
 def free_port() -> int:
-    """Find a port on which no server listens."""
+    """Find a port on which no server listens, and which was not returned lately: its server may still be starting."""
     while True:
         port = random.choice(PORTS)  # noqa: S311  # a port is no secret
-        if not port_is_taken(port):
+        if port not in _given_ports and not port_is_taken(port):
+            _given_ports.append(port)
             return port
 
 

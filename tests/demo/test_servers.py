@@ -91,11 +91,11 @@ def test_a_taken_port_is_reported_in_one_sentence(folder: Path) -> None:
     assert not servers.port_is_taken(first.port)
 
 
-def test_a_chosen_port_is_never_one_that_browsers_refuse(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_port_is_not_chosen_twice_and_is_never_one_that_browsers_refuse(monkeypatch: pytest.MonkeyPatch) -> None:
     tries = itertools.count()
-    monkeypatch.setattr("random.randrange", lambda first, _: first + next(tries))  # the lowest that is free
+    monkeypatch.setattr("random.choice", lambda ports: ports[next(tries) // 2])  # each twice, from the lowest
 
-    assert servers.free_port() > 10_080
+    assert 10_080 < servers.free_port() < servers.free_port() < servers.free_port()
 
 
 def test_valkey_keeps_its_address_after_a_restart(tmp_path: Path) -> None:
