@@ -51,7 +51,10 @@ def test_dragging_selects_a_period_in_every_chart(page: Page, enter: Enter, page
     expect(page.locator("#wait [data-when]")).to_have_text(f"{start + 24 * STEP:%d %b %H:%M}")
 
 
-def test_the_keyboard_leads_from_a_chart_to_its_items(page: Page, enter: Enter, unknown: Shown) -> None:
+def test_the_keyboard_leads_from_a_chart_to_its_items(page: Page, enter: Enter, unknown: Shown, superuser: Any) -> None:
+    superuser.execute("ALTER TABLE work_event DISABLE TRIGGER append_only")
+    superuser.execute("UPDATE work_event SET at = at - interval '2 min'")  # a chart may end before the current minute
+    superuser.execute("ALTER TABLE work_event ENABLE ALWAYS TRIGGER append_only")
     enter(page)
     page.keyboard.press("g")
     page.keyboard.press("c")

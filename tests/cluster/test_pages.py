@@ -260,10 +260,12 @@ def test_a_database_that_is_slow_or_silent_holds_nobody_up(
     omar = person()
     omar.get("/")
     monkeypatch.setattr(fan_out, "GRACE_SECONDS", 1.5)
+    for limit in ("dashboard.people.access.STATEMENT", "dashboard.services.items.STATEMENT"):
+        monkeypatch.setattr(f"fencewatch.{limit}_MILLISECONDS", 50_000)  # main gives up before the page would
     with three.superusers["main"].transaction(), only_late("main"):
         three.superusers["main"].execute("LOCK work_item")
         answer = omar.get("/work/")
-        assert count(three, "pg_locks WHERE NOT granted")[0], "the page came while main was still being asked"
+        wait_until(lambda: count(three, "pg_locks WHERE NOT granted")[0], what="main is still being asked")
     assert "main is too slow" in text(answer)
     assert set(items_in(answer)) == {items["east"], items["west"]}
     monkeypatch.setattr(shards, "SHORT_GRACE_SECONDS", 0.5)
