@@ -4,7 +4,7 @@ import getpass
 import os
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
@@ -133,9 +133,11 @@ class SetupSteps:
             yield
             return
         environment_file.require_writable()
-        names = (file.with_name(f"{file.name}.former{number or ''}") for number in count())
-        copy = next(name for name in names if not name.exists())
-        copy.touch(mode=0o600)
+        for number in count():
+            copy = file.with_name(f"{file.name}.former{number or ''}")
+            with suppress(FileExistsError):
+                copy.touch(mode=0o600, exist_ok=False)
+                break
         copy.write_bytes(file.read_bytes())
         try:
             yield

@@ -12,16 +12,12 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 from django.utils.module_loading import module_has_submodule
 
-from fencewatch.workitems.conf import databases, options
+from fencewatch.workitems.conf import databases, options, role_names
 from fencewatch.workitems.onboarding.project import environment_file, logs
 from fencewatch.workitems.task_backend import options as task_options
 
 PROJECT = "FENCEWATCH_PROJECT"
-# The variables that say where the installation is. The owner's comes first.
-URLS = tuple(
-    f"FENCEWATCH_{role}_DATABASE_URL"
-    for role in ("OWNER", "WORKER", "RECONCILER", "KEEPER", "WEB", "ACCOUNTS", "INTAKE")
-)
+URLS = tuple(role_names.VARIABLES.values())  # they say where the installation is; the owner's comes first
 SHARDS = "FENCEWATCH_OTHER_DATABASES"
 NO_JOBS = (
     "There are no jobs. Write them in the module jobs.py of an app, or name modules in FENCEWATCH_JOB_MODULES. An"
