@@ -56,6 +56,7 @@ def await_notes(three: Three, name: str, *texts: str, process: Any) -> None:
     wait_until(lambda: values(three, name, NOTES) == list(texts), what=f"{name} has {texts}", process=process)
 
 
+@pytest.mark.long
 def test_one_worker_in_a_project_serves_all_databases_also_if_main_is_away_at_its_start(
     three: Three, variables: dict[str, str], start_process: StartProcess
 ) -> None:

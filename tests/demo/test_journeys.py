@@ -24,7 +24,7 @@ from tests.demo.running import start
 from tests.fixtures.processes import WAIT_SECONDS, wait_until
 from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
-pytestmark = [pytest.mark.programs, pytest.mark.browser]
+pytestmark = [pytest.mark.long, pytest.mark.programs, pytest.mark.browser]
 
 PATIENT = WAIT_SECONDS * 1000  # the demo's workers and faults share the machine
 KEY_TOWARDS = """control => control === document.activeElement ? null

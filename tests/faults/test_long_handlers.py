@@ -14,6 +14,7 @@ from tests.factories.jobs import enqueue
 from tests.fixtures.processes import StartProcess, wait_until
 
 
+@pytest.mark.long
 def test_a_worker_ends_handlers_that_stand_still_and_no_others(
     tenants: tuple[str, str], superuser: Any, start_celery: StartProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:

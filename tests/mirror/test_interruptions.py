@@ -68,7 +68,7 @@ def recovered(attached: Attached) -> set[str]:
 
 
 @pytest.mark.programs
-@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("fault", [pytest.param(one, marks=[pytest.mark.long] * (one != "killed")) for one in FAULTS])
 def test_at_each_step_of_an_action(team: Team, attach, interrupt, fault: str) -> None:
     team.add("quarantined", 100, name="op")
     attached = attach()
@@ -89,8 +89,9 @@ def test_at_each_step_of_an_action(team: Team, attach, interrupt, fault: str) ->
     assert recovered(attached) == expected.get(fault, {"applied", "busy"})
 
 
+@pytest.mark.long
 @pytest.mark.programs
-@pytest.mark.parametrize("fault", [pytest.param(one, marks=[pytest.mark.long] * (one != "killed")) for one in FAULTS])
+@pytest.mark.parametrize("fault", FAULTS)
 def test_at_each_step_of_a_batch(team: Team, attach, interrupt, fault: str) -> None:
     team.add("quarantined", 200, name="op")
     attached = attach()

@@ -92,6 +92,7 @@ def listed(client: httpx.Client, query: str) -> set[str]:
     return set(re.findall(r"/work/[0-9a-f]{32,}/", client.get(f"/work/?{query}").raise_for_status().text))
 
 
+@pytest.mark.long
 def test_a_job_whose_worker_was_killed_is_stalled_and_a_long_healthy_one_is_not(
     queue: Queue, open_watch: Callable[[], httpx.Client]
 ) -> None:

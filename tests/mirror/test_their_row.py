@@ -171,7 +171,7 @@ def test_a_move_that_leaves_updated_at_alone_restarts_it(team: Team, attached: A
     assert attached.form("unknown-1", "verdict") is None
 
 
-@pytest.mark.system
+@pytest.mark.long
 def test_the_last_of_many_stuck_rows_can_be_redriven(team: Team, attach, worker: LiveWorker) -> None:
     team.add("unknown", 12_000)
     team.run("UPDATE work_item SET updated_at = updated_at - interval '1 hour'")

@@ -85,6 +85,7 @@ def test_in_a_fresh_database(release: Callable[[], None], superuser: Any) -> Non
     require_upgraded(superuser, rows=0)
 
 
+@pytest.mark.long
 @pytest.mark.programs
 def test_in_a_database_of_format_2_whose_workers_go_on_through_each_interruption(
     release: Callable[[], None], database: Database, superuser: Any, tmp_path: Path

@@ -39,7 +39,9 @@ def company(tmp_path: Path) -> Iterator[Company]:
         yield made
 
 
-@pytest.mark.parametrize("data_format", sorted(FORMATS.keys() - {1}))
+@pytest.mark.parametrize(
+    "data_format", [pytest.param(one, marks=[pytest.mark.long] * (one < max(FORMATS))) for one in FORMATS if one > 1]
+)
 def test_on_data_of_each_later_format(company: Company, page: Page, data_format: int) -> None:
     old = {"PYTHONPATH": f"{code_of(FORMATS[data_format])}/deploy/package:{company.folder}"}
     old_command = (sys.executable, "-m", "fencewatch")

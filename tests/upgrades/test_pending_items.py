@@ -19,7 +19,7 @@ from tests.fixtures.processes import wait_until
 from tests.upgrades.hosts import Hosts
 from tests.upgrades.releases import LAST_FORMAT, code_of
 
-pytestmark = [pytest.mark.system, pytest.mark.programs]
+pytestmark = [pytest.mark.long, pytest.mark.programs]
 NORTH = next(iter(TENANTS))
 TOLD = {
     **{

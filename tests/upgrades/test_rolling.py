@@ -19,12 +19,7 @@ from tests.upgrades.hosts import Hosts, running_release
 from tests.upgrades.releases import FORMATS, HARMLESS, LAST_FORMAT, SCHEMAS
 
 NORTH = next(iter(TENANTS))
-# CI runs the upgrade from the last data format each time.
-RELEASES = {
-    schema: pytest.param(commit, marks=() if commit == LAST_FORMAT else pytest.mark.long)
-    for schema, commit in SCHEMAS.items()
-}
-WITH_OLDER_SCHEMA = [release for schema, release in RELEASES.items() if schema < versions.SCHEMA]
+WITH_OLDER_SCHEMA = [commit for schema, commit in SCHEMAS.items() if schema < versions.SCHEMA]
 
 pytestmark = pytest.mark.programs
 
@@ -49,7 +44,8 @@ def test_work_goes_on_through_an_upgrade_and_each_item_has_one_effect(hosts: Hos
     hosts.require_each_effect_once()
 
 
-@pytest.mark.parametrize("hosts", RELEASES.values(), indirect=True)
+@pytest.mark.long
+@pytest.mark.parametrize("hosts", SCHEMAS.values(), indirect=True)
 def test_old_processes_start_again_with_the_new_schema_and_a_new_worker_takes_over_from_one(hosts: Hosts) -> None:
     call_command("migrate", verbosity=0)
     assert drift.differences() == ()
@@ -86,6 +82,7 @@ def test_old_processes_start_again_with_the_new_schema_and_a_new_worker_takes_ov
     assert install.is_current()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("hosts", WITH_OLDER_SCHEMA, indirect=True)
 def test_an_upgrade_that_is_killed_with_the_tables_locked_leaves_the_old_release_as_it_was(
     hosts: Hosts, cluster: Cluster, database: Database

@@ -240,6 +240,7 @@ def start_adoption(old: Old, start_process: StartProcess) -> tuple[subprocess.Po
     return process, log
 
 
+@pytest.mark.long
 def test_the_next_run_finishes_an_adoption_that_was_killed_at_any_moment(
     make_old: MakeOld, start_process: StartProcess
 ) -> None:

@@ -56,6 +56,7 @@ def test_the_owner_dumps_its_database_before_a_dba_has_finished_the_undo(shop: S
     assert "op-39" in own_dump(shop)
 
 
+@pytest.mark.long
 def test_the_audit_log_and_all_other_tables_are_saved_in_a_file(shop: Shop, tmp_path: Path) -> None:
     shop.adopt("--person", "ann")
     shop.as_app("DELETE FROM work_item WHERE operation_id = 'op-0'")

@@ -130,6 +130,7 @@ def test_one_folder_can_set_up_two_databases_of_a_server(shop: Shop, server: Ser
     assert enqueue(shop) == enqueue(shop, **other) == "enqueued"
 
 
+@pytest.mark.long
 def test_the_app_checks_the_jobs_and_keeps_the_tables_up_to_date(
     shop: Shop, server: Server, refused: Callable[..., str]
 ) -> None:

@@ -46,6 +46,7 @@ def test_with_the_newest_django_and_its_runner(tmp_path: Path, server: Server, n
     assert "Ran 4 tests" in shop.run("python", "manage.py", "test", "billing")
 
 
+@pytest.mark.long
 def test_with_the_oldest_django_and_pytest(tmp_path: Path, server: Server, oldest: Path) -> None:
     shop = follow_the_page(tmp_path, server, oldest)
     (shop.folder / "billing/tests/test_drills.py").write_text(DRILL)
