@@ -48,9 +48,10 @@ class OwnConnections(ConnectionHandler):
         return {alias: complete[alias] for alias in databases}
 
     def require_project(self) -> None:
-        """Raise WrongDatabase or Undecided until the host's database has once been found to suit these connections."""
+        """Raise an error of `pairing` until the host's database has once been found to suit these connections."""
         if not self._is_paired:
             pairing.compare(options.DATABASE, pairing.shards_of(self.settings, DASHBOARD))
+            pairing.require_together(self.settings, DASHBOARD, ["accounts"])
             self._is_paired = True
 
     def create_connection(self, alias: str) -> Connection:

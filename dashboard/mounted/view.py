@@ -28,6 +28,7 @@ NOT_SET_UP = "Fencewatch's dashboard is not set up in this project. `manage.py c
 # Anybody may read these, so only the log names the databases.
 REASONS: dict[type[Exception], str] = {
     pairing.WrongDatabase: f"Fencewatch's dashboard is off: {pairing.NOT_OF_INSTALLATION}. The log names both.\n",
+    pairing.MixedVariables: "Fencewatch's dashboard is off: its variables lead to two databases. The log names both.\n",
     pairing.Undecided: "Fencewatch's dashboard waits for a database that is unreachable or a standby. Try again.\n",
 }
 
@@ -42,7 +43,7 @@ def serve(request: HttpRequest, *ignored: Any, fencewatch_path: str, **more: Any
         checks.require_usable(request)
         mount = configuration.load()
         cast(Any, mount.connections).require_project()
-    except (ImproperlyConfigured, pairing.WrongDatabase, pairing.Undecided) as error:
+    except (ImproperlyConfigured, *REASONS) as error:
         log.error("The dashboard cannot be served: %s", error)
         reason = REASONS.get(type(error), NOT_SET_UP)
         return HttpResponse(reason, "text/plain; charset=utf-8", status=503, headers={"Cache-Control": "no-store"})

@@ -46,6 +46,13 @@ def test_the_default_alias_may_be_another_shard_than_main(three: Three, tmp_path
     assert "added: notes.write" in run(three, tmp_path, '{"default": east}', "-m", "fencewatch", "sync_job_types")
 
 
+def test_a_command_takes_the_alias_of_another_shard(three: Three, tmp_path: Path) -> None:
+    command = ("-m", "fencewatch", "sync_job_types", "--check", "--database", "owner@east")
+    said = run(three, tmp_path, '{"default": main}', *command)
+    assert "notes.write" in said
+    assert "Traceback" not in said
+
+
 @pytest.mark.parametrize("aliases", ['{"default": main, "default@east": west}', '{"default": west}'])
 def test_the_worker_of_a_shard_refuses_another_installation(three: Three, tmp_path: Path, aliases: str) -> None:
     assert NOT_OF_INSTALLATION in run(

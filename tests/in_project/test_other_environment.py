@@ -90,6 +90,19 @@ def test_the_mounted_dashboard_answers_503_and_only_its_log_names_the_databases(
     assert production.as_view(VISIT, **PEOPLE).startswith("302")
 
 
+@pytest.mark.parametrize("role", ["OWNER", "RECONCILER", "KEEPER", "ACCOUNTS"])
+def test_one_url_of_another_environment_is_refused_by_name(production: Host, role: str) -> None:
+    name, variables = f"FENCEWATCH_{role}_DATABASE_URL", production.as_container()
+    variables[name] = variables[name].replace("/shop", "/copy")
+    if role == "ACCOUNTS":
+        said = production.as_view(VISIT, **variables | PEOPLE)
+        assert said.startswith("503 ")
+    else:
+        said = production.fencewatch("worker", "--overdue", status=1, **variables)
+    assert f"leads to shop at 127.0.0.1:{production.server.port}, but {name} to copy at 127.0.0.1:" in said
+    assert "Traceback" not in said
+
+
 @pytest.mark.parametrize("name", ["copy", "empty"])
 def test_another_database_of_the_same_server_is_refused(production: Host, name: str) -> None:
     said = production.fencewatch("sync_job_types", status=1, SHOP_DATABASE=name)

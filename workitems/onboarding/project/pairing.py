@@ -20,14 +20,16 @@ from django.db import OperationalError, connections
 from django.db.backends.signals import connection_created
 from django.db.utils import load_backend
 
-from fencewatch.workitems.conf import options
-from fencewatch.workitems.conf.databases import MAIN, NAME_KEY
+from fencewatch.workitems.conf import options, role_names
+from fencewatch.workitems.conf.databases import DASHBOARD, MAIN, NAME_KEY
 from fencewatch.workitems.errors import FencewatchError
 
 log = logging.getLogger(__name__)
 
 AGAIN_SECONDS = 1.0
 NOT_OF_INSTALLATION = "the project's database is not that of this installation"
+# By alias.
+_VARIABLES = role_names.VARIABLES | {"owner": role_names.VARIABLES["migrator"], DASHBOARD: role_names.VARIABLES["web"]}
 _PLACE = """
 SELECT current_database()::text, extract(epoch FROM pg_postmaster_start_time())::text, pg_is_in_recovery(),
        to_regnamespace('fencewatch') IS NOT NULL
@@ -49,6 +51,10 @@ class WrongDatabase(FencewatchError):
             f"{NOT_OF_INSTALLATION}. The project uses {of_project}, but the FENCEWATCH_..._DATABASE_URL variables lead to"
             f" {of_fencewatch}. Give this process the settings and the variables of one environment."
         )
+
+
+class MixedVariables(FencewatchError):
+    """Two of Fencewatch's URLs belong to different environments. The message names both variables and databases."""
 
 
 class Undecided(FencewatchError):
@@ -192,20 +198,36 @@ def _has_alias_for(shard: Database, *, beside: str) -> bool:
     )
 
 
+def require_together(databases: Mapping[str, Database], first: str, others: Iterable[str]) -> None:
+    """Raise MixedVariables if one of Fencewatch's aliases `others` is seen to lead to another database than `first`."""
+    for other in others:
+        if other == first or other not in databases:
+            continue
+        with suppress(Undecided):  # a role that cannot connect does not stop the others
+            own, found = _places(partial(connect, databases[first]), partial(connect, databases[other]))
+            if not own.is_same(found):
+                raise MixedVariables(
+                    f"{_VARIABLES[first]} leads to {own}, but {_VARIABLES[other]} to {found}. Give this process the"
+                    " variables of one environment."
+                )
+
+
 def require(role: str, *, waits: bool = False) -> None:
     """In a command that has loaded a project, raise WrongDatabase unless its databases suit Fencewatch's alias `role`.
 
     The project's alias for this process's shard must be compared now: Undecided is raised, or with `waits`, the call
     returns only once both servers answer. No shard may delay another, so the project's other aliases are compared at
-    the latest when they first connect.
+    the latest when they first connect. Raises: MixedVariables.
     """
-    if options.is_own_project() or role not in connections.settings:
-        return
-    shards, shard = shards_of(connections.settings, role), connections.settings[role][NAME_KEY]
+    if options.is_own_project() or not (shard := connections.settings.get(role, {}).get(NAME_KEY)):
+        return  # the alias is unset, or the project's own
+    role = role.partition("@")[0]
+    shards = shards_of(connections.settings, role)
     own = options.DATABASE if shard == MAIN else f"{options.DATABASE}@{shard}"
     later = {alias for alias in connections.settings if alias.partition("@")[0] == options.DATABASE} - {own}
     if own in connections.settings:
         (_wait_for if waits else compare)(own, shards)
+    require_together(connections.settings, role, ("owner", "worker", "reconciler", "keeper"))
     if options.DATABASE in later:
         with suppress(Undecided):
             compare(options.DATABASE, shards)
