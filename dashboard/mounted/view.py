@@ -43,7 +43,7 @@ def serve(request: HttpRequest, *ignored: Any, fencewatch_path: str, **more: Any
         checks.require_usable(request)
         mount = configuration.load()
         cast(Any, mount.connections).require_project()
-    except (ImproperlyConfigured, *REASONS) as error:
+    except (ImproperlyConfigured, pairing.WrongDatabase, pairing.MixedVariables, pairing.Undecided) as error:
         log.error("The dashboard cannot be served: %s", error)
         reason = REASONS.get(type(error), NOT_SET_UP)
         return HttpResponse(reason, "text/plain; charset=utf-8", status=503, headers={"Cache-Control": "no-store"})

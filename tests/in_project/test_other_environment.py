@@ -73,6 +73,11 @@ def test_a_command_refuses_a_snapshot_of_its_database(production: Host, staging:
     assert production.sql("SELECT * FROM fencewatch.job_type") == before
 
 
+def test_setup_migrates_no_installation_on_another_server(production: Host, staging: dict[str, str]) -> None:
+    said = production.fencewatch("setup", status=1, **production.as_container(), **staging)
+    assert f"FENCEWATCH_OWNER_DATABASE_URL leads to 127.0.0.1:{production.server.port}/shop, but" in said
+
+
 def test_doctor_says_wrong(production: Host, staging: dict[str, str]) -> None:
     said = production.fencewatch("doctor", status=1, **staging)
     (line,) = [line for line in said.splitlines() if line.startswith("WRONG  project")]

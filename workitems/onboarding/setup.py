@@ -24,7 +24,7 @@ from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
-from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
+from fencewatch.workitems.db.tenancy import ADMINISTRATOR, add_tenant, install_context_key
 from fencewatch.workitems.errors import BadIdentifier, FencewatchError
 from fencewatch.workitems.identifiers import check_tenant_id, pads
 from fencewatch.workitems.onboarding.project import (
@@ -61,6 +61,7 @@ from fencewatch.workitems.retention.rules import name_owner
 PROJECT, CONTEXT_KEY, JOBS_ROLE = "FENCEWATCH_PROJECT", "FENCEWATCH_CONTEXT_KEY", "FENCEWATCH_SAME_DATABASE_ROLE"
 SECRET_KEY = "FENCEWATCH_SECRET_KEY"  # noqa: S105 - a name
 DEFAULT_TENANT = "main"
+DEFAULT_DATABASES = ("postgres", "defaultdb")  # in the administrator's URL that a hosted service hands out
 NO_DATABASE = (
     "there is no manage.py in this folder. Go to the folder of your project; or name a database without one by"
     " --admin-url postgresql://postgres:...@host/database."
@@ -103,11 +104,19 @@ class Setup(SetupSteps):
         owners = [source[OWNER] for source in (known, environment) if OWNER in source]
         at = self._administrator(project, owners)
         plan = Plan(at=at, project=project, known=known, is_format_1=survey.is_format_1(at, owners=owners))
+        if (self.new_passwords or self.print_env) and installations.read(plan.dsns({})).here:
+            self._require_named(project)
+        elif difference := self._other_name(project):
+            self.say(f"  note: {difference} The project's database is the one that is set up.")
         if self.print_env and not plan.is_for(known):  # such as the file of a laptop's own database
             plan.known = {}
         has_no_file = not (plan.is_format_1 or plan.known or self.print_only)
         exported = {name: value for name, value in os.environ.items() if name.startswith("FENCEWATCH_") and value}
         if has_no_file and self._takes_environment(exported, plan):
+            if OWNER in exported:
+                urls.require_same_server(
+                    urls.parts(exported[OWNER]), project.connection if project else at, at, must_be_sure=False
+                )
             if self._only_migrates(exported):
                 call_command("migrate", verbosity=0)
                 self.say("The tables are up to date. Your URLs and keys stay in the environment.")
@@ -122,7 +131,8 @@ class Setup(SetupSteps):
     def _takes_environment(self, exported: Mapping[str, str], plan: Plan) -> bool:
         """Return whether the environment holds the installation in this database, in place of a file."""
         if OWNER not in exported:  # the URLs of an installation are lost, and its keys are not
-            return self.new_passwords and self.print_env and bool(installations.read(plan.dsns({})).here)
+            has_no_disk = self.print_env or not exported.keys().isdisjoint(database_setup.new_secrets())
+            return self.new_passwords and has_no_disk and bool(installations.read(plan.dsns({})).here)
         # Without --print-env, --new-passwords replaces a part of the variables by a whole new file.
         is_whole = self.print_env or not self.new_passwords or not _missing(exported)
         return is_whole and urls.names(exported[OWNER], plan.database)
@@ -191,16 +201,19 @@ class Setup(SetupSteps):
         urls.require_one_server(at, project)
         return at
 
-    def _require_named(self, project: Project | None) -> None:
-        """Before a step that takes a database from its roles, refuse an --admin-url that names another database.
-
-        Otherwise that name does not matter, since an administrator's URL often has the server's default database.
-        """
+    def _other_name(self, project: Project | None) -> str | None:
+        """Return a sentence if --admin-url names a database that is neither the project's nor the server's default."""
         named = urls.parts(self.admin_url or "").get("dbname", "postgres")
-        if project and named not in ("postgres", project.database, project.connection["dbname"]):
+        if project is None or named in (*DEFAULT_DATABASES, project.database, project.connection["dbname"]):
+            return None
+        return f"--admin-url names the database {named}, but {project.settings} uses {project.database}."
+
+    def _require_named(self, project: Project | None) -> None:
+        """Before an installation is removed, or its secrets are printed or replaced, refuse an --admin-url of another."""
+        if difference := self._other_name(project):
             raise FencewatchError(
-                f"--admin-url names the database {named}, but {project.settings} uses {project.database}. Make them"
-                " agree. Nothing was changed."
+                f"{difference} Run this with the settings and variables of the database that you mean, and name that"
+                " one. Nothing was changed."
             )
 
     def _plan_variables(self, plan: Plan, environment: dict[str, str]) -> None:
@@ -311,7 +324,6 @@ class Setup(SetupSteps):
         with database_setup.administrator(plan.at) as connection:
             database_setup.check(connection, knows_passwords=OWNER in plan.known or self.new_passwords)
             if plan.roles.former:
-                self._require_named(plan.project)
                 separation.require_ready(connection, plan.roles.former)
 
     def _plan_producer(self, plan: Plan, project: Project) -> None:
@@ -399,6 +411,8 @@ class Setup(SetupSteps):
             self.say("".join(f"  - {grant}.\n" for grant in plan.grants))
         if replaced := [name for role in plan.passwords if (name := role_names.of(role)) in plan.state.roles]:
             self.say(f"These roles get a new password: {', '.join(replaced)}.")
+        elif self.new_passwords and plan.state.roles and not plan.roles.renews:
+            self.say("No password changes, since all URLs work. To replace one, remove its URL and repeat this.")
         is_asking = plan.scripts and self.tables == "ask" and not self.print_only and sys.stdin.isatty()
         if is_asking and not self._ask("Go on?", default=True):
             raise FencewatchError("nothing was changed.")
@@ -539,12 +553,12 @@ class Setup(SetupSteps):
         if fetch_all("SELECT FROM fencewatch.membership WHERE user_id = %s", [user_id_of(name)], using="owner"):
             self.say(f"{accounts} {name} has roles already; `fencewatch member add` adds more.")
             return
-        for role in first_roles():
+        for role in (roles := first_roles()):
             call_command(
                 "member", "add", "--all-tenants", "--reason=added by set-up", "--", name, role, stdout=StringIO()
             )
         name_owner(name, reason="added by set-up")
-        self.say(f"{accounts} {name} has all roles.")
+        self.say(f"{accounts} {name} has all roles{'' if ADMINISTRATOR in roles else ' but administrator'}.")
 
 
 def _shards_of(variables: Mapping[str, str]) -> dict[str, str]:

@@ -109,6 +109,10 @@ class SetupSteps:
                     passwords=database_setup.passwords(variables) if passwords is None else passwords,
                     before_commit=before_commit,
                 )
+            except psycopg.errors.UniqueViolation:
+                raise FencewatchError(
+                    "another set-up made roles just now. Nothing was changed. Run this again."
+                ) from None
             except psycopg.Error as error:
                 if not connection.broken:
                     raise FencewatchError(f"PostgreSQL refused, and nothing was changed: {error}") from None

@@ -4,6 +4,7 @@ import re
 import shutil
 import subprocess
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -18,7 +19,16 @@ from fencewatch.workitems.onboarding.project.environment_lines import variables_
 from fencewatch.workitems.onboarding.project.installations import Choice, Server, choose, renewed
 from tests.factories import plain_table
 from tests.fixtures.processes import ROOT, wait_until
-from tests.onboarding.project.deployments import PEOPLE, deployed, project, reach, run_apart, secrets_of, share_roles
+from tests.onboarding.project.deployments import (
+    ADA,
+    PEOPLE,
+    deployed,
+    project,
+    reach,
+    run_apart,
+    secrets_of,
+    share_roles,
+)
 from tests.onboarding.project.hosting import Service, dump_as_told, enqueue, moved
 from tests.onboarding.project.shop import Shop, commands_of
 
@@ -158,18 +168,49 @@ def test_a_copied_file_gets_new_secrets_and_the_former_ones_are_kept(hosted: Ser
 
 @pytest.mark.programs
 @pytest.mark.long
+@pytest.mark.parametrize("has_file", [True, False], ids=["with a file", "with variables"])
+def test_staging_is_refreshed_as_the_page_says_and_no_role_passes_to_another_user(
+    hosted: Service, tmp_path: Path, start: Start, has_file: bool
+) -> None:
+    production, staging = project(hosted, tmp_path, "shop"), project(hosted, tmp_path, "staging")
+    ((key,),) = hosted.ask("SELECT id FROM accounts_user", database="staging")
+    hosted.ask(ADA.replace("gen_random_uuid()", f"'{key}'").replace("ada@", "customer@"), role="shop")
+    production.run("fencewatch", "setup", "--admin-url", hosted.address("dba"))
+    flags = ("--admin-url", hosted.address("dba", "staging"), *PEOPLE)
+    if has_file:
+        staging.run("fencewatch", "setup", *flags)
+    else:
+        staging = deployed(staging, *flags)
+    runs_a_job(staging, start, "before")
+    secrets = secrets_of(staging)
+
+    hosted.ask("DROP DATABASE staging WITH (FORCE)")
+    hosted.ask("CREATE DATABASE staging OWNER staging")
+    words = {
+        "PRODUCTION_URL": hosted.address("shop"),
+        "STAGING_URL": hosted.address("staging", "staging"),
+        "STAGING_ADMIN_URL": hosted.address("dba", "staging"),
+        "NAME": "ada@shop.example",
+    }
+    for command in commands_of(ROOT / "docs/operate/staging.md")[0]:
+        staging.run(*re.sub(r"\w+_URL|NAME", lambda found: words[found[0]], command).split())
+    members = (
+        "SELECT u.email, count(*) FROM accounts_user u JOIN fencewatch.auth_user a ON a.host_id = u.id::text"
+        " JOIN fencewatch.membership m ON m.user_id = a.id GROUP BY 1"
+    )
+    assert hosted.ask(members, database="staging") == [("ada@shop.example", 4)]
+    assert secrets_of(staging) == secrets
+    assert reach(production, "staging") == reach(staging, "shop") == set()
+    runs_a_job(staging, start, "after")
+
+
+@pytest.mark.programs
+@pytest.mark.long
 def test_staging_takes_over_a_dump_of_production(hosted: Service, tmp_path: Path, start: Start) -> None:
     admin = ("--admin-url", hosted.address("dba"))
     production, staging = project(hosted, tmp_path, "shop"), project(hosted, tmp_path, "staging")
     for shop in (production, staging):
         shop.run("fencewatch", "setup", *admin)
-    places = {"PRODUCTION_URL": hosted.address("shop"), "STAGING_URL": hosted.address("staging", "staging")}
-    users = hosted.ask("TABLE accounts_user")
-    for command in commands_of(ROOT / "docs/operate/staging.md")[0]:
-        staging.run(*re.sub(r"\w+_URL", lambda found: places[found[0]], command).split())
-    assert hosted.ask("TABLE accounts_user", database="staging") == users
-    assert reach(production, "staging") == set()
-
     dump_as_told(production, production.run("fencewatch", "backup", "allow", "dumper", *admin))
     hosted.ask("DROP DATABASE staging")
     hosted.ask("CREATE DATABASE staging OWNER staging")
@@ -208,6 +249,18 @@ def test_a_printed_script_does_not_take_roles_that_another_database_got_meanwhil
     hosted.ask(run_apart(staging, "fencewatch", "setup", "--print")[0], database="staging")
     assert "Ready." in staging.run("fencewatch", "setup")
     assert reach(staging, "shop") == set()
+
+
+@pytest.mark.programs
+@pytest.mark.long
+def test_the_later_of_two_set_ups_at_once_is_told_to_repeat(hosted: Service, tmp_path: Path) -> None:
+    shop, command = project(hosted, tmp_path, "shop"), ("fencewatch", "setup", "--admin-url", hosted.address("dba"))
+    with ThreadPoolExecutor() as threads, psycopg.connect(hosted.address("dba")) as earlier:
+        earlier.execute("CREATE ROLE fencewatch_owner")
+        later = threads.submit(shop.run, *command, status=1)
+        wait_until(lambda: hosted.ask("SELECT 1 FROM pg_locks WHERE NOT granted"), what="it waits for the name")
+    assert "another set-up made roles just now" in later.result()
+    assert not (shop.folder / "fencewatch.env").exists()
 
 
 @pytest.mark.programs

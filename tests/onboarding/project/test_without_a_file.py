@@ -11,6 +11,7 @@ from tests.onboarding.project.deployments import ADA, PEOPLE, deployed, project,
 from tests.onboarding.project.hosting import Service, enqueue
 
 ROLES_OF_USERS = "SELECT count(*) FROM fencewatch.membership"
+PASSWORDS = "SELECT rolpassword FROM pg_authid WHERE rolname ~ '^fencewatch_' AND rolcanlogin ORDER BY rolname"
 
 
 @pytest.mark.programs
@@ -62,6 +63,44 @@ def test_variables_are_kept_and_the_file_of_a_laptop_is_left_alone(hosted: Servi
     said = shop.run("fencewatch", "setup", "--person", "ben", status=1, FENCEWATCH_WEB_DATABASE_URL="")
     assert "the environment lacks FENCEWATCH_WEB_DATABASE_URL" in said
     assert not file.exists()
+
+
+@pytest.mark.programs
+@pytest.mark.long
+def test_an_admin_url_of_staging_neither_prints_nor_replaces_productions_secrets(
+    hosted: Service, tmp_path: Path
+) -> None:
+    bare = project(hosted, tmp_path, "shop")
+    shop = deployed(bare, "--admin-url", hosted.address("dba"))
+    before = hosted.ask(PASSWORDS)
+    command = ("fencewatch", "setup", "--admin-url", hosted.address("dba", "staging"))
+    for shell, flags in (
+        (shop, ["--print-env"]),
+        (bare, ["--print-env", "--new-passwords"]),
+        (bare, ["--new-passwords"]),
+    ):
+        printed, said = run_apart(shell, *command, *flags, status=1)
+        assert "--admin-url names the database staging, but shop.settings uses shop." in said
+        assert "FENCEWATCH_" not in printed
+    assert "note: --admin-url names the database staging" in shop.run(*command)
+    assert hosted.ask(PASSWORDS) == before
+
+
+@pytest.mark.programs
+@pytest.mark.long
+def test_new_passwords_are_printed_where_the_environment_has_the_keys(hosted: Service, tmp_path: Path) -> None:
+    admin = ("--admin-url", hosted.address("dba"))
+    shop = deployed(project(hosted, tmp_path, "shop"), *admin)
+    before, command = hosted.ask(PASSWORDS), ("fencewatch", "setup", "--new-passwords", *admin)
+    padded = {name: f"{value}\r" for name, value in secrets_of(shop).items()}
+    assert "No password changes" in shop.run(*command, **padded)
+    assert hosted.ask(PASSWORDS) == before
+
+    lost = [name for name in secrets_of(shop) if name.endswith(("_URL", "_CONTEXT_KEY"))]
+    printed = shop.run(*command, **dict.fromkeys(lost, ""))
+    assert sorted(re.findall(r"^(FENCEWATCH_\w+)=", printed, re.MULTILINE)) == sorted(lost)
+    assert not {*hosted.ask(PASSWORDS)} & {*before}
+    assert not (shop.folder / "fencewatch.env").exists()
 
 
 def test_secrets_are_kept_out_of_every_image_that_could_hold_them(

@@ -1,5 +1,6 @@
 """`fencewatch setup`: prepare or upgrade a project's database."""
 
+import os
 from argparse import ArgumentParser
 from pathlib import Path
 from typing import Any
@@ -65,6 +66,8 @@ class Command(PlainCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         if options["dry_run"] and not options["undo"]:
             raise FencewatchError("--dry-run belongs to --undo. --print shows what a set-up would do.")
+        # Every other process strips its variables, which a paste or a CRLF file may have padded.
+        os.environ.update({name: value.strip() for name, value in os.environ.items() if name.startswith("FENCEWATCH_")})
         setup = (SetupUndo if options["undo"] else Setup)(
             say=self.stdout.write,
             warn=self.stderr.write,

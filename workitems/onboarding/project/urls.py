@@ -1,5 +1,6 @@
 """Chooses the database URLs of fencewatch.env. A URL that is there already stays as somebody has written it."""
 
+import os
 import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -97,10 +98,15 @@ def require_same_server(
         return
     servers = _server(owner), _server(wanted)
     if must_be_sure if None in servers else servers[0] != servers[1]:
+        source, apart = (
+            (OWNER, "remove the first one's variables")
+            if owner == parts(os.environ.get(OWNER, ""))
+            else (environment_file.path(), "name another file in FENCEWATCH_ENV_FILE")
+        )
         raise CannotSetUp(
-            f"{environment_file.path()} leads to {':'.join(address(owner))}/{owner.get('dbname', '')}, but the database"
-            f" to set up is {':'.join(address(wanted))}/{wanted['dbname']}. If it has moved, correct the URLs in that"
-            " file. For a second installation, name another file in FENCEWATCH_ENV_FILE. Nothing was changed."
+            f"{source} leads to {':'.join(address(owner))}/{owner.get('dbname', '')}, but the database to set up is"
+            f" {':'.join(address(wanted))}/{wanted['dbname']}. If it has moved, correct the URLs. For a second"
+            f" installation, {apart}. Nothing was changed."
         )
 
 
