@@ -109,11 +109,9 @@ class SetupSteps:
                     passwords=database_setup.passwords(variables) if passwords is None else passwords,
                     before_commit=before_commit,
                 )
-            except psycopg.errors.UniqueViolation:
-                raise FencewatchError(
-                    "another set-up made roles just now. Nothing was changed. Run this again."
-                ) from None
             except psycopg.Error as error:
+                if error.diag.constraint_name == "pg_authid_rolname_index":
+                    raise FencewatchError("another set-up made roles just now. Run this again.") from None
                 if not connection.broken:
                     raise FencewatchError(f"PostgreSQL refused, and nothing was changed: {error}") from None
                 undo.pop_all()  # the commit may have succeeded
