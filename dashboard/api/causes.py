@@ -122,7 +122,7 @@ def _as_json(cause: Waiting) -> Cause:
         "summary": cause.words,
         "count": cause.count,
         "count_capped": cause.is_cut,
-        "may_have_acted": cause.begun,
+        "may_have_acted": cause.may_have_acted,
         "since": cause.since.isoformat(),
         "latest": cause.latest.isoformat(),
         "tenants": sorted(tenant.hex() for tenant in cause.of_tenants),

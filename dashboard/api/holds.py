@@ -1,6 +1,7 @@
 """Endpoints that list, set and release the holds of job types."""
 
 import datetime
+from collections.abc import Sequence
 from typing import Annotated, TypedDict
 
 from pydantic import AwareDatetime, Field
@@ -9,8 +10,10 @@ from fencewatch.dashboard.api.actions import KEY, action_token, applied
 from fencewatch.dashboard.api.endpoints import ApiRequest, endpoint
 from fencewatch.dashboard.api.fields import Body
 from fencewatch.dashboard.services import actions
-from fencewatch.dashboard.services.json_types import Time
-from fencewatch.workitems.queries import overview
+from fencewatch.dashboard.services.caller import Caller
+from fencewatch.dashboard.services.json_types import Digest, Time
+from fencewatch.workitems.queries import holds, overview
+from fencewatch.workitems.queries.filter_row import DIGEST
 from fencewatch.workitems.queries.overview import JobFacts
 from fencewatch.workitems.queries.periodic_jobs import ScheduleFacts, schedules
 from fencewatch.workitems.queries.reading import database_clock
@@ -27,6 +30,15 @@ class Schedule(TypedDict):
     missed_at: Annotated[Time | None, Field(description="The latest time that is a minute overdue and not enqueued.")]
 
 
+class TenantHold(TypedDict):
+    """A hold that concerns one tenant."""
+
+    tenant: Digest
+    held_until: Time
+    reason: str
+    held_by: Annotated[int, Field(description="The user's id.")]
+
+
 class Hold(TypedDict):
     """A job type and its hold."""
 
@@ -35,6 +47,7 @@ class Hold(TypedDict):
     held_until: Annotated[Time | None, Field(description="The end of its hold, which may be in the past.")]
     reason: Annotated[str | None, Field(description="Empty unless you see all tenants, or a check set the hold.")]
     held_by: Annotated[int | None, Field(description="The user's id. Null for a command or a failed check.")]
+    tenants: Annotated[list[TenantHold], Field(description="Its holds for single tenants, among those that you see.")]
     schedule: Annotated[Schedule | None, Field(description="Null unless it is a periodic job.")]
 
 
@@ -42,6 +55,7 @@ class Holds(TypedDict):
     """All job types, by name."""
 
     holds: list[Hold]
+    missing_shards: Annotated[list[str], Field(description="Shards whose holds for single tenants are missing.")]
 
 
 class HoldResult(TypedDict):
@@ -59,6 +73,9 @@ class Release(Body):
     job_type: str = Field(max_length=100)
     held_until: AwareDatetime | None = Field(strict=False, description="`held_until` exactly as the list showed it.")
     reason: str
+    tenant: str | None = Field(
+        None, pattern=DIGEST, description="Only for this tenant. `held_until` is then that of its entry, or null."
+    )
 
 
 class NewHold(Release):
@@ -73,11 +90,15 @@ def list_holds(request: ApiRequest) -> Holds:
 
     The list is complete, and has no pages.
     """
+    of_tenants = _of_tenants(request.caller)
     with request.caller.context():
         at = database_clock()
         listed = overview.job_types()
         periodic = schedules(listed, at)
-        return Holds(holds=[_as_json(one, at, periodic.get(one.name)) for one in listed])
+    return Holds(
+        holds=[_as_json(one, at, periodic.get(one.name), of_tenants) for one in listed],
+        missing_shards=[*request.caller.missing],
+    )
 
 
 @endpoint(
@@ -91,7 +112,7 @@ def list_holds(request: ApiRequest) -> Holds:
     description=VERBS["hold"].effect,
 )
 def hold(request: ApiRequest, body: NewHold, key: str | None = KEY) -> HoldResult:
-    """Put a job type on hold."""
+    """Put a job type on hold, for all tenants or for one."""
     return _set(request, body, key, hours=body.hours)
 
 
@@ -104,15 +125,29 @@ def release_hold(request: ApiRequest, body: Release, key: str | None = KEY) -> H
 def _set(request: ApiRequest, body: Release, key: str | None, *, hours: int | None) -> HoldResult:
     caller, name = request.caller, body.job_type
     token = action_token(caller, key)
-    changed = actions.set_hold(caller, name, hours=hours, seen_until=_seen(body), reason=body.reason, token=token)
+    changed = actions.set_hold(
+        caller,
+        name,
+        hours=hours,
+        seen_until=_seen(body),
+        reason=body.reason,
+        token=token,
+        tenant=bytes.fromhex(body.tenant) if body.tenant else None,
+    )
     result = applied(changed.answer)
+    of_tenants = _of_tenants(caller)
     with caller.context():
         facts = next((one for one in overview.job_types() if one.name == name), JobFacts(name=name, registered=False))
         at = database_clock()
-        hold = _as_json(facts, at, schedules([facts], at).get(name))
+        hold = _as_json(facts, at, schedules([facts], at).get(name), of_tenants)
     return HoldResult(
         outcome=result["outcome"], repeated=result["repeated"], hold=hold, missing_shards=sorted(changed.not_reached)
     )
+
+
+def _of_tenants(caller: Caller) -> list[holds.TenantHold]:
+    """Return the holds for single tenants. Each is kept on its tenant's shard."""
+    return [one for found in caller.query_each(lambda _: holds.tenant_holds()).values() for one in found]
 
 
 def _seen(body: Release) -> datetime.datetime | None:
@@ -123,7 +158,9 @@ def _seen(body: Release) -> datetime.datetime | None:
         return datetime.datetime.min.replace(tzinfo=datetime.UTC)
 
 
-def _as_json(facts: JobFacts, at: datetime.datetime, schedule: ScheduleFacts | None) -> Hold:
+def _as_json(
+    facts: JobFacts, at: datetime.datetime, schedule: ScheduleFacts | None, of_tenants: Sequence[holds.TenantHold]
+) -> Hold:
     is_held = facts.held_until is not None and facts.held_until > at
     return Hold(
         job_type=facts.name,
@@ -131,6 +168,11 @@ def _as_json(facts: JobFacts, at: datetime.datetime, schedule: ScheduleFacts | N
         held_until=facts.held_until.isoformat() if facts.held_until else None,
         reason=facts.held_reason if is_held else None,
         held_by=facts.held_by if is_held else None,
+        tenants=[
+            TenantHold(tenant=one.tenant.hex(), held_until=one.until.isoformat(), reason=one.reason, held_by=one.by)
+            for one in of_tenants
+            if one.job_type == facts.name
+        ],
         schedule=None if schedule is None else _schedule_as_json(schedule),
     )
 

@@ -41,7 +41,7 @@ from fencewatch.workitems.db import availability, shards
 from fencewatch.workitems.models import Batch, Erasure, Report
 
 _MODELS: dict[str, Any] = {"batch_id": Batch, "report": Report, "erasure_id": Erasure}
-_ABOUT_A_TENANT = ("erase", "place-hold")
+_ABOUT_A_TENANT = ("erase", "place-hold", "hold", "release_hold")
 
 
 class AccountsShard(Middleware):

@@ -9,7 +9,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.services.caller import Caller
-from fencewatch.dashboard.services.ownership import of_item, of_request
+from fencewatch.dashboard.services.ownership import of_item, of_request, of_tenant
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.jobs.stores import PostgresPayloads, StoreUnreachable, payload_store
@@ -119,14 +119,20 @@ def set_hold(
     seen_until: datetime.datetime | None,
     reason: str,
     token: UUID | None,
+    tenant: bytes | None = None,
 ) -> HoldChanged:
-    """Put a job type on hold for `hours`, or release it with None, on all shards. `seen_until` is as the user saw it."""
-    with caller.acting():
+    """Pause a job type for `hours`, or resume it with None: for one `tenant`, or else on all shards.
+
+    `seen_until` is the end of that pause as the user saw it.
+    """
+    with caller.acting(None if tenant is None else of_tenant(tenant)):
         if hours is None:
-            answer = actions.release_hold(job_type, seen_until=seen_until, reason=reason, token=token)
+            answer = actions.release_hold(job_type, seen_until=seen_until, reason=reason, token=token, tenant=tenant)
         else:
-            answer = actions.hold(job_type, seen_until=seen_until, hours=hours, reason=reason, token=token)
-    if answer.outcome != "applied":
+            answer = actions.hold(
+                job_type, seen_until=seen_until, hours=hours, reason=reason, token=token, tenant=tenant
+            )
+    if answer.outcome != "applied" or tenant is not None:
         return HoldChanged(answer=answer)
     return HoldChanged(answer=answer, not_reached=metadata_sync.sync(role="accounts", seconds=SYNC_SECONDS))
 

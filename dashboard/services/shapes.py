@@ -190,7 +190,7 @@ def row_as_json(row: overview.Row) -> ItemSummary:
         "max_attempts": row.max_attempts,
         "since": row.since.isoformat(),
         "age_seconds": round(row.age_seconds, 3),
-        "may_have_acted": row.begun,
+        "may_have_acted": row.may_have_acted,
         "outcome_code": row.outcome_code,
         "pending_since": row.since.isoformat() if row.is_pending else None,
         "next_ask_at": row.next_ask_at.isoformat() if row.next_ask_at else None,

@@ -43,7 +43,9 @@ def inbox_query(cause: Cause) -> str:
 @register.filter
 def headline(cause: Waiting) -> str:
     """Return a cause's label for the overview's table: that of its most frequent error, without a leading "the"."""
-    return "worker unresponsive" if cause.state == STALLED else cause.kinds[0].words.removeprefix("the ")
+    if cause.state == STALLED:
+        return "lease expired while paused" if cause.is_paused else "worker unresponsive"
+    return cause.kinds[0].words.removeprefix("the ")
 
 
 @register.filter

@@ -24,6 +24,7 @@ SCHEMAS = {
     14: "d8068a29",
     15: "2915dc75",
     16: "4baeb3f3",
+    17: "fc1c325d",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

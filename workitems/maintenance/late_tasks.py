@@ -8,8 +8,10 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.maintenance.periodic_tasks import TASKS, PeriodicTask
+from fencewatch.workitems.queries.situations import spell
 
-NO_KEEPER = "no keeper runs"
+NOT_RUN = "last ran"  # all that is known: its process may be gone, or only slow
+COUNT = "count"  # the task that maintains the rates and the charts
 GRACE = datetime.timedelta(seconds=20)  # a failure counts once it has lasted for more than one report
 LONG_RUN = datetime.timedelta(minutes=2)
 GIVEN_UP = datetime.timedelta(days=1)  # an optional task that nobody has run for this long was switched off
@@ -24,6 +26,17 @@ class LateTasks:
     names: tuple[str, ...]
     cause: str
     since: datetime.datetime | None
+    needs: str = ""  # the process that runs them, or the setting without which none does
+
+    @property
+    def labels(self) -> list[str]:
+        """What these tasks do, in an operator's words."""
+        return [task.label for task in TASKS if task.name in self.names]
+
+    @property
+    def has_not_run(self) -> bool:
+        """True if no process has reported these tasks in time."""
+        return self.cause == NOT_RUN
 
 
 @dataclass(frozen=True)
@@ -55,14 +68,16 @@ def late_tasks(runs: Mapping[str, Run], *, at: datetime.datetime) -> tuple[LateT
     return _by_cause(late for task in tasks if (late := _late(task, runs, at=at)))
 
 
-def cause_of_delay(name: str, runs: Mapping[str, Run], *, at: datetime.datetime) -> str:
-    """Return why the figures that the periodic task `name` maintains are out of date."""
-    run = runs.get(name)
-    if run is None or not run.is_recent(at):
-        return f"task {name} has not run" if any(one.is_recent(at) for one in runs.values()) else NO_KEEPER
+def cause_of_delay(runs: Mapping[str, Run], *, at: datetime.datetime) -> str:
+    """Return why the figures that the periodic task COUNT maintains are out of date."""
+    run = runs.get(COUNT)
+    if run is None:
+        return "counting has not run yet"
+    if not run.is_recent(at):
+        return f"counting {NOT_RUN} {spell((at - run.seen_at).total_seconds())} ago"
     if run.running_since:
-        return f"task {name} is still running"
-    return f"task {name} fails with {run.error}" if run.error else f"task {name} is behind"
+        return "counting is still under way"
+    return f"counting fails with {run.error}" if run.error else "counting is behind"
 
 
 def _late(task: PeriodicTask, runs: Mapping[str, Run], *, at: datetime.datetime) -> LateTasks | None:
@@ -81,11 +96,9 @@ def _late(task: PeriodicTask, runs: Mapping[str, Run], *, at: datetime.datetime)
     back_since = min((one.resumed_at for one in runs.values() if one.is_recent(at)), default=None)
     if back_since and at - back_since <= _patience(run.every_seconds if run else task.interval()):
         return None
-    if "keeper" not in task.processes:
-        cause = "no worker runs"
-    else:
-        cause = f"no keeper has FENCEWATCH_{task.setting}" if task.setting and back_since else NO_KEEPER
-    return LateTasks(names=(task.name,), cause=cause, since=run.seen_at if run else None)
+    needs = " or ".join(f"a {process}" for process in task.processes)
+    needs += f" with FENCEWATCH_{task.setting}" if task.setting and back_since else ""
+    return LateTasks(names=(task.name,), cause=NOT_RUN, since=run.seen_at if run else None, needs=needs)
 
 
 def _patience(every_seconds: float) -> datetime.timedelta:
@@ -94,11 +107,10 @@ def _patience(every_seconds: float) -> datetime.timedelta:
 
 
 def _by_cause(found: Iterable[LateTasks]) -> tuple[LateTasks, ...]:
-    groups: dict[str, LateTasks] = {}
+    groups: dict[tuple[str, str], LateTasks] = {}
     for one in found:
-        if same := groups.get(one.cause):
+        if same := groups.get((one.cause, one.needs)):
             since = max(filter(None, (same.since, one.since)), default=None)
-            groups[one.cause] = replace(same, names=same.names + one.names, since=since)
-        else:
-            groups[one.cause] = one
+            one = replace(same, names=same.names + one.names, since=since)
+        groups[one.cause, one.needs] = one
     return tuple(groups.values())

@@ -36,6 +36,7 @@ class PeriodicTask:
     function: str  # a path below `fencewatch.workitems`, so that a process imports only the tasks that it runs
     interval: Callable[[], float]  # seconds between two starts
     _: KW_ONLY
+    label: str = "maintenance"  # what it does, for pages
     role: Literal["keeper", "reconciler", "worker"] = "keeper"  # the connection that checks the high-water mark
     processes: tuple[Process, ...] = ("keeper", "worker")
     setting: Literal["AUDIT_PUBLISH", "NOTICES", "MESSAGES", "ATTACHED_URL"] | None = None  # if empty, it is skipped
@@ -87,22 +88,41 @@ def _close_if_stale(connection: Any) -> None:
 
 
 TASKS = (
-    PeriodicTask("sweep", "worker.tasks.sweep", lambda: options.SWEEP_EVERY_SECONDS, on_mirror=False),
+    PeriodicTask(
+        "sweep",
+        "worker.tasks.sweep",
+        lambda: options.SWEEP_EVERY_SECONDS,
+        label="ending expired claims",
+        on_mirror=False,
+    ),
     PeriodicTask(
         "reconcile",
         "worker.tasks.reconcile",
         lambda: options.RECONCILE_EVERY_SECONDS,
+        label="reconciling unknown items",
         role="reconciler",
         processes=_NEEDS_JOB_CODE,
     ),
     PeriodicTask(
-        "check", "worker.tasks.check", lambda: options.CHECK_EVERY_SECONDS, role="reconciler", processes=_NEEDS_JOB_CODE
+        "check",
+        "worker.tasks.check",
+        lambda: options.CHECK_EVERY_SECONDS,
+        label="checking payloads",
+        role="reconciler",
+        processes=_NEEDS_JOB_CODE,
     ),
-    PeriodicTask("seal", "audit.tasks.seal", lambda: options.SEAL_EVERY_SECONDS, while_suspended=True),
+    PeriodicTask(
+        "seal",
+        "audit.tasks.seal",
+        lambda: options.SEAL_EVERY_SECONDS,
+        label="sealing the audit log",
+        while_suspended=True,
+    ),
     PeriodicTask(
         "publish",
         "audit.tasks.publish",
         lambda: options.PUBLISH_EVERY_SECONDS,
+        label="publishing the audit log’s seals",
         setting="AUDIT_PUBLISH",
         while_suspended=True,
     ),
@@ -110,37 +130,78 @@ TASKS = (
         "notify",
         "alerting.notifications.tasks.notify",
         lambda: options.NOTIFY_EVERY_SECONDS,
+        label="sending notifications",
         setting="NOTICES",
         while_suspended=True,
     ),
-    PeriodicTask("relay", "messages.tasks.relay", lambda: options.RELAY_EVERY_SECONDS, setting="MESSAGES"),
-    PeriodicTask("forget", "retention.tasks.forget", lambda: options.FORGET_EVERY_SECONDS),
-    PeriodicTask("retain", "retention.tasks.retain", lambda: options.RETAIN_EVERY_SECONDS, on_mirror=False),
-    PeriodicTask("archive", "retention.tasks.archive", lambda: options.ARCHIVE_EVERY_SECONDS, on_mirror=False),
-    PeriodicTask("erase", "retention.tasks.erase", lambda: options.ERASE_EVERY_SECONDS, on_mirror=False),
-    PeriodicTask("batches", "operations.tasks.batches", lambda: options.BATCHES_EVERY_SECONDS),
+    PeriodicTask(
+        "relay",
+        "messages.tasks.relay",
+        lambda: options.RELAY_EVERY_SECONDS,
+        label="sending outcomes",
+        setting="MESSAGES",
+    ),
+    PeriodicTask(
+        "forget", "retention.tasks.forget", lambda: options.FORGET_EVERY_SECONDS, label="deleting old records"
+    ),
+    PeriodicTask(
+        "retain",
+        "retention.tasks.retain",
+        lambda: options.RETAIN_EVERY_SECONDS,
+        label="deleting old items",
+        on_mirror=False,
+    ),
+    PeriodicTask(
+        "archive",
+        "retention.tasks.archive",
+        lambda: options.ARCHIVE_EVERY_SECONDS,
+        label="archiving finished items",
+        on_mirror=False,
+    ),
+    PeriodicTask(
+        "erase",
+        "retention.tasks.erase",
+        lambda: options.ERASE_EVERY_SECONDS,
+        label="erasing on request",
+        on_mirror=False,
+    ),
+    PeriodicTask("batches", "operations.tasks.batches", lambda: options.BATCHES_EVERY_SECONDS, label="running batches"),
     PeriodicTask(
         "recover",
         "mirror.recovery.recover",
         lambda: options.BATCHES_EVERY_SECONDS,
+        label="confirming changes of the attached table",
         processes=("keeper",),
         setting="ATTACHED_URL",
         while_suspended=True,
     ),
-    PeriodicTask("count", "alerting.metrics.tasks.count", lambda: options.COUNT_EVERY_SECONDS, while_suspended=True),
     PeriodicTask(
-        "prove", "readiness.tasks.prove", lambda: options.PROVE_EVERY_SECONDS, role="worker", processes=_NEEDS_JOB_CODE
+        "count",
+        "alerting.metrics.tasks.count",
+        lambda: options.COUNT_EVERY_SECONDS,
+        label="counting for rates and charts",
+        while_suspended=True,
+    ),
+    PeriodicTask(
+        "prove",
+        "readiness.tasks.prove",
+        lambda: options.PROVE_EVERY_SECONDS,
+        label="checking readiness",
+        role="worker",
+        processes=_NEEDS_JOB_CODE,
     ),
     PeriodicTask(
         "find_twins",
         "operations.duplicates.tasks.find_twins",
         lambda: options.FIND_TWINS_EVERY_SECONDS,
+        label="finding suspected duplicates",
         on_mirror=False,
     ),
     PeriodicTask(
         "carry",
         "cluster.sharding.tasks.carry",
         lambda: options.CARRY_EVERY_SECONDS,
+        label="syncing the shards",
         while_suspended=True,
         cross_shard=True,
     ),

@@ -118,6 +118,10 @@ BEGIN
         named := decode(press.given ->> 'tenant', 'hex');
         press.tenant := CASE WHEN fencewatch.context_sees(named) THEN named END;
         press.job_type := press.subject;
+    ELSIF press.verb IN ('hold', 'release_hold') AND press.given ? 'tenant' THEN
+        named := decode(press.given ->> 'tenant', 'hex');
+        press.tenant := CASE WHEN fencewatch.context_sees(named) THEN named END;
+        press.because := CASE WHEN press.tenant IS NULL THEN 'not_permitted' END;
     ELSIF press.verb IN ('take', 'assign', 'leave') THEN
         press := fencewatch.with_cause(press);
     END IF;

@@ -92,21 +92,35 @@ def revealed_payload(token: UUID, *, using: str = DASHBOARD) -> RevealedPayload 
 
 
 def hold(
-    job_type: str, *, seen_until: datetime | None, hours: int, reason: str, token: UUID | None, using: str = DASHBOARD
+    job_type: str,
+    *,
+    seen_until: datetime | None,
+    hours: int,
+    reason: str,
+    token: UUID | None,
+    tenant: bytes | None = None,
+    using: str = DASHBOARD,
 ) -> ActionResult:
-    """Put a job type on hold: workers claim none of its items for `hours` (up to 720). Claimed items keep running.
+    """Pause a job type: workers claim none of its items for `hours` (up to 720). Claimed items keep running.
 
-    `seen_until` is the end of the current hold as the user saw it, or None. If that has changed, nothing happens.
+    `seen_until` is the end of the current pause as the user saw it, or None. If that has changed, nothing happens.
+    With the digest of a `tenant`, only that tenant's items wait.
     """
-    given = {"seen_until": seen_until, "hours": hours}
+    given = {"seen_until": seen_until, "hours": hours} | ({} if tenant is None else {"tenant": tenant.hex()})
     return submit_action("hold", subject=job_type, given=given, reason=reason, token=token, using=using)
 
 
 def release_hold(
-    job_type: str, *, seen_until: datetime | None, reason: str, token: UUID | None, using: str = DASHBOARD
+    job_type: str,
+    *,
+    seen_until: datetime | None,
+    reason: str,
+    token: UUID | None,
+    tenant: bytes | None = None,
+    using: str = DASHBOARD,
 ) -> ActionResult:
-    """End a job type's hold. `seen_until` is the hold's end as the user saw it; if that changed, nothing happens."""
-    given = {"seen_until": seen_until}
+    """End a job type's pause, or that of one `tenant`. If its end is no longer `seen_until`, nothing happens."""
+    given = {"seen_until": seen_until} | ({} if tenant is None else {"tenant": tenant.hex()})
     return submit_action("release_hold", subject=job_type, given=given, reason=reason, token=token, using=using)
 
 

@@ -107,9 +107,23 @@ BEGIN
     RETURN fencewatch.denial_refusal(of_verb, w, t);
 END $$;
 
--- The refusal code for a redrive or abandon, which need a fresh did_not_happen verdict: one under the current fence and
--- within the job type's validity period. A verdict from before a failover does not count, since a later redrive and the
--- claim that then acted may be lost. Nor does one from before a move to another system, or from another job type.
+-- True if the answer under an item's current fence is did_not_happen, and is within the job type's validity period at
+-- `at`. A verdict from before a failover does not count, since a later redrive and the claim that then acted may be
+-- lost. Nor does one from before a move to another system, or from another job type.
+CREATE OR REPLACE FUNCTION fencewatch.is_valid_denial(
+    answer fencewatch.reconcile_run, w fencewatch.work_item, t fencewatch.job_type, at timestamptz)
+RETURNS boolean
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN (answer.verdict IS DISTINCT FROM 'did_not_happen'
+            OR answer.asked_at + fencewatch.answer_valid(t) <= at
+            OR NOT answer.by_person AND (answer.job_type <> w.job_type OR answer.asked_at < t.declared_at)
+            OR fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline())
+            OR answer.asked_at < (SELECT a.resumed_at FROM fencewatch.attachment a)
+            OR fencewatch.moved_since(w, answer.asked_at)) IS NOT TRUE;
+END $$;
+
+-- The refusal code for a redrive or abandon, which need a valid did_not_happen verdict.
 CREATE OR REPLACE FUNCTION fencewatch.denial_refusal(of_verb text, w fencewatch.work_item, t fencewatch.job_type)
 RETURNS text
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -121,12 +135,7 @@ BEGIN
      WHERE r.item_id = w.item_id AND r.fence = w.fence AND r.ended_as = 'answered'
      ORDER BY r.run_id DESC
      LIMIT 1;
-    IF answer.verdict IS DISTINCT FROM 'did_not_happen'
-       OR answer.asked_at + fencewatch.answer_valid(t) <= clock_timestamp()
-       OR NOT answer.by_person AND (answer.job_type <> w.job_type OR answer.asked_at < t.declared_at)
-       OR fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline())
-       OR answer.asked_at < (SELECT a.resumed_at FROM fencewatch.attachment a)
-       OR fencewatch.moved_since(w, answer.asked_at) THEN
+    IF NOT fencewatch.is_valid_denial(answer, w, t, clock_timestamp()) THEN
         RETURN CASE WHEN fencewatch.can_be_asked(w, t) THEN 'no_fresh_answer' ELSE 'no_fresh_verdict' END;
     ELSIF of_verb = 'abandon' THEN
         -- At type C an earlier call may still arrive. Only an answer from after the settle time says that none will.

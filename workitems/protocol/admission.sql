@@ -30,6 +30,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     prefix CONSTANT bytea := fencewatch.limit_key_prefix(limits);
     scope CONSTANT text[] := fencewatch.worker_tenants();
+    paused CONSTANT bytea[] := fencewatch.held_tenants(of_type);
 BEGIN
     FOR at, tenant, key IN
         SELECT q.ctid, q.tenant_digest, fencewatch.current_limit_key(q.claim_limit_key, prefix)
@@ -40,6 +41,7 @@ BEGIN
                                     WHERE w.lease_expires_at < expired_by))
            AND (q.attempts < q.max_attempts OR fencewatch.ran_beside_others(q))
            AND coalesce(q.tenant_id = ANY (scope), true)
+           AND q.tenant_digest <> ALL (paused)
          ORDER BY q.claimed_at
     LOOP
         CONTINUE WHEN fencewatch.is_in_transaction(of_type, at);
@@ -198,7 +200,8 @@ DECLARE
     names CONSTANT text[] := fencewatch.limited_together(t.limits);
     running CONSTANT jsonb := fencewatch.running_by_scope(t.limits, names);
 BEGIN
-    IF NOT fencewatch.is_served(tenant, fencewatch.worker_tenants(), fencewatch.resting_tenants())
+    IF NOT fencewatch.is_served(tenant, fencewatch.worker_tenants(),
+                                fencewatch.resting_tenants() || fencewatch.held_tenants(of_type))
        OR EXISTS (SELECT FROM fencewatch.limit_rules(t.limits, names, running, tenant, NULL, clock) r
                    WHERE r.used >= r.most) THEN
         RETURN;
@@ -235,7 +238,7 @@ SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_pl
 DECLARE
     clock CONSTANT timestamptz := clock_timestamp();
     scope CONSTANT text[] := fencewatch.worker_tenants();
-    resting CONSTANT bytea[] := fencewatch.resting_tenants();
+    resting CONSTANT bytea[] := fencewatch.resting_tenants() || fencewatch.held_tenants(of_type);
     t fencewatch.job_type;
     names text[];
     running jsonb;
@@ -303,7 +306,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enab
 SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan SET lock_timeout = '1s' AS $$
 DECLARE
     scope CONSTANT text[] := fencewatch.worker_tenants();
-    resting CONSTANT bytea[] := fencewatch.resting_tenants();
+    resting CONSTANT bytea[] := fencewatch.resting_tenants() || fencewatch.held_tenants(of_type);
     t fencewatch.job_type;
     clock timestamptz;
     names text[];

@@ -90,7 +90,7 @@ DECLARE
     limits CONSTANT jsonb := (SELECT t.limits FROM fencewatch.job_type t WHERE t.name = of_type);
     prefix CONSTANT bytea := fencewatch.limit_key_prefix(limits);
     scope CONSTANT text[] := fencewatch.worker_tenants();
-    resting CONSTANT bytea[] := fencewatch.resting_tenants();
+    resting CONSTANT bytea[] := fencewatch.resting_tenants() || fencewatch.held_tenants(of_type);
     clock CONSTANT timestamptz := clock_timestamp();
     c CONSTANT fencewatch.limit_cursor := fencewatch.cursor_of(limits, ARRAY[of_type]);
     places tid[];

@@ -64,6 +64,8 @@ UPDATE fencewatch.work_item w
                               AND q.lease_expires_at < (SELECT clock_timestamp())
                               AND (q.attempts < q.max_attempts OR fencewatch.ran_beside_others(q))
                               AND (%(alone)s OR fencewatch.is_first_takeover(q))
+                              AND fencewatch.hold_key(q.job_type, q.tenant_digest)
+                                  <> ALL ((SELECT fencewatch.held_work())::text[])
                             ORDER BY q.claimed_at
                             LIMIT %(limit)s::bigint
                               FOR UPDATE SKIP LOCKED)
@@ -133,7 +135,8 @@ RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_ow
 -- Leases are checked only without `since` (worker/claim_cursor.py). Job types on hold are omitted.
 --
 -- There is a row for each partition that has items due, with their number. If `most` items or more are due, they are
--- not read. Instead the query skips through the index from one partition to the next, and their numbers are null.
+-- not read. Instead the query skips through the index from one partition to the next, and their numbers are null. The
+-- partitions of paused tenants are dropped last, so that no search reads through their backlog.
 SELECT t.name, date_part('epoch', q.available_at - clock_timestamp()) AS due_in,
        o.found IS NOT NULL AS overdue,
        least(q.available_at, asked.at) AS since,
@@ -155,6 +158,8 @@ SELECT t.name, date_part('epoch', q.available_at - clock_timestamp()) AS due_in,
                         AND i.claimed_at <= (SELECT clock_timestamp() - make_interval(secs => %(seconds_ago)s))
                         AND i.lease_expires_at < (SELECT clock_timestamp() - make_interval(secs => %(seconds_ago)s))
                         AND (i.attempts < i.max_attempts OR fencewatch.ran_beside_others(i))
+                        AND fencewatch.hold_key(t.name, i.tenant_digest)
+                            <> ALL ((SELECT fencewatch.held_work())::text[])
                       LIMIT 1
                         -- a transaction of type A may outlive its lease
                         FOR KEY SHARE SKIP LOCKED) o ON true
@@ -179,7 +184,9 @@ SELECT t.name, date_part('epoch', q.available_at - clock_timestamp()) AS due_in,
        UNION ALL
        SELECT f.tenant_id, f.tenant_digest, f.claim_priority, min(f.available_at), count(*) FROM oldest f
         WHERE NOT EXISTS (SELECT FROM heads)
-        GROUP BY 1, 2, 3) p ON p.tenant_digest <> ALL ((SELECT fencewatch.resting_tenants())::bytea[])
+        GROUP BY 1, 2, 3) p
+    ON p.tenant_digest <> ALL ((SELECT fencewatch.resting_tenants())::bytea[])
+   AND fencewatch.hold_key(t.name, p.tenant_digest) <> ALL ((SELECT fencewatch.held_work())::text[])
  WHERE t.name <> ALL ((SELECT fencewatch.held_types())::text[]);
 
 -- name: overdue
@@ -193,6 +200,8 @@ SELECT t.name
                         AND i.lease_expires_at < (SELECT clock_timestamp() - make_interval(secs => %(seconds_ago)s))
                         AND (i.attempts < i.max_attempts OR fencewatch.ran_beside_others(i))
                         AND fencewatch.is_first_takeover(i) = %(first)s
+                        AND fencewatch.hold_key(t.name, i.tenant_digest)
+                            <> ALL ((SELECT fencewatch.held_work())::text[])
                       LIMIT 1
                         FOR KEY SHARE SKIP LOCKED) o   -- as in `due`
  WHERE t.name <> ALL ((SELECT fencewatch.held_types())::text[]);

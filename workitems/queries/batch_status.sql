@@ -72,6 +72,7 @@ BEGIN
     RETURN CASE WHEN t.name IS NULL THEN 'unregistered'
                 WHEN t.held_until > clock
                 THEN CASE WHEN starts_with(t.held_reason, 'A check failed: ') THEN 'check_failed' ELSE 'held' END
+                WHEN i.tenant_digest = ANY (fencewatch.held_tenants(t.name)) THEN 'held'
                 WHEN EXISTS (SELECT FROM fencewatch.pauses() p WHERE p.job_type = t.name) THEN 'rate_limited'
                 WHEN fencewatch.is_foreign(t.name) THEN NULL   -- their workers do not report
                 WHEN t.key_expires_on <= (clock AT TIME ZONE 'UTC')::date THEN 'key_over'

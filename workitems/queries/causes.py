@@ -33,6 +33,7 @@ from fencewatch.workitems.queries.cause_labels import went_wrong
 from fencewatch.workitems.queries.item import NextReconcile
 from fencewatch.workitems.queries.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.reading import Parts
+from fencewatch.workitems.queries.rows import AFTER_PAUSE
 from fencewatch.workitems.queries.scope import Filters
 from fencewatch.workitems.queries.waiting import FEW, Tally
 from fencewatch.workitems.states import SideEffect, State
@@ -120,6 +121,10 @@ class Waiting(Cause):
     since: datetime.datetime
     latest: datetime.datetime
     begun: int
+    denied: int = 0  # those of `begun` of which a valid answer says that they did not happen
+    is_paused: bool = False  # all are expired claims that no worker takes over until a pause ends
+    has_paused: bool = False  # some are
+    key_is_over: bool = False  # they wait until the job type's key record is renewed
     of_tenants: frozenset[bytes]
     oldest: tuple[bytes, ...]  # digests of the oldest few items
     kinds: tuple[Kind, ...]  # most frequent first
@@ -140,6 +145,21 @@ class Waiting(Cause):
         return f"{self.count:,}{'+' if self.is_cut else ''}"
 
     @property
+    def may_have_acted(self) -> int:
+        """The number of items that may have had an effect, as far as is known now."""
+        return max(self.begun - self.denied, 0)
+
+    @property
+    def has_not_acted(self) -> int:
+        """The number of items that never began, or did not happen according to a valid answer."""
+        return self.count - self.may_have_acted
+
+    @property
+    def words(self) -> str:
+        """The cause's readable label. A pause explains expired claims better than their workers do."""
+        return "the lease expired, and a pause prevents the takeover" if self.is_paused else super().words
+
+    @property
     def tenants(self) -> int:
         """The number of affected tenants."""
         return len(self.of_tenants)
@@ -147,8 +167,13 @@ class Waiting(Cause):
     @property
     def shown(self) -> tuple[object, ...]:
         """The values that the overview displays for this group of items, which are hashed to detect changes."""
-        numbers = (self.count_text, self.begun, self.tenants, [(kind.because, kind.count) for kind in self.kinds])
-        schedule = (self.next_ask, self.left_to_people, self.in_decision)
+        numbers = (
+            self.count_text,
+            self.may_have_acted,
+            self.tenants,
+            [(kind.because, kind.count) for kind in self.kinds],
+        )
+        schedule = (self.next_ask, self.left_to_people, self.in_decision, self.is_paused, self.next_owner)
         people = (self.marks, self.is_later, self.last_time, self.open_batch)
         return self.database, self.query, self.since, self.latest, self.urgency, numbers, schedule, people
 
@@ -167,7 +192,15 @@ class Waiting(Cause):
         """The party that must act next on these items, such as on-call or the producer team."""
         if self.state != STALLED:
             return self.facts.next_owner(State(self.state))
-        return self.facts.next_owner(State.CLAIMED) if self.urgency == _BY_ITSELF else "On-call"
+        if self.key_is_over:
+            return self.facts.next_owner(State.FAILED_TERMINAL)
+        if self.is_paused:
+            return AFTER_PAUSE
+        if self.urgency != _BY_ITSELF:
+            return "On-call"
+        return (
+            "Workers; for paused tenants after the pause" if self.has_paused else self.facts.next_owner(State.CLAIMED)
+        )
 
 
 def causes(
@@ -196,6 +229,8 @@ def causes(
         for key, group in groups.items()
     ]
     found.sort(key=lambda one: (one.is_later, one.urgency, one.since, one.query))
+    if any(one.state == State.UNKNOWN and one.begun for one in found):
+        found = parts.read("answers about unknown items", lambda: _with_denials(found, at=at)) or found
     scheduled = parts.read("scheduled reconciles", lambda: _scheduled(found)) or found
     return tuple(parts.read("batches", lambda: _with_batches(scheduled)) or scheduled)
 
@@ -265,6 +300,8 @@ def _waiting(
     if urgency == _BY_ITSELF and is_mirror():  # nobody knows whether the team's workers take over
         urgency -= 1
     tenants = frozenset(tenant for tally in tallies for tenant in tally.tenants)
+    lapsed = [tally for tally in tallies if tally.condition == "lapsed"]
+    paused = sum(tally.paused for tally in lapsed)
     valid, is_later = active_assignments(taken, tenants=tenants, since=since, at=at)
     return Waiting(
         **vars(cause),
@@ -273,6 +310,9 @@ def _waiting(
         since=since,
         latest=max(tally.latest for tally in tallies),
         begun=sum(tally.begun for tally in tallies),
+        is_paused=paused == sum(tally.count for tally in tallies),
+        has_paused=paused > 0,
+        key_is_over=len(lapsed) == len(tallies) and cause.facts.key_is_over(at),
         of_tenants=tenants,
         oldest=tuple(item for tally in tallies for item in tally.oldest)[:FEW],
         kinds=_kinds(cause, tallies),
@@ -308,6 +348,12 @@ def _urgency(tally: Tally, facts: JobFacts) -> int:
         case "lapsed", _:
             return _BY_ITSELF
     return 8
+
+
+def _with_denials(shown: Sequence[Waiting], *, at: datetime.datetime) -> list[Waiting]:
+    """Return the overview's item groups with the number of unknown items that are known not to have happened."""
+    denied = dict(_query("denied", {"at": at}))
+    return [replace(one, denied=denied.get(one.facts.name, 0)) if one.state == State.UNKNOWN else one for one in shown]
 
 
 def _scheduled(shown: Sequence[Waiting]) -> list[Waiting]:

@@ -13,6 +13,10 @@ SELECT v.verb, v.job_type,
 -- The next automatic reconcile of each item. An item without a row is left to operators.
 SELECT n.item, n.due_at, n.number, n.at_most FROM fencewatch.next_asks(%(items)s::bytea[]) n;
 
+-- name: denied
+-- By job type, the unknown items that have begun, but did not happen according to a valid answer.
+SELECT d.job_type, count(*) FROM fencewatch.denied_items(%(at)s) d WHERE d.is_begun GROUP BY d.job_type;
+
 -- name: taken
 -- The assignments to causes that this user may see, newest first.
 SELECT t.job_type, t.state, t.because, t.fault, t.tenants, coalesce(t.assignee, t.person), t.taken_at, t.later_until,

@@ -73,6 +73,7 @@ class JobFacts:
     held_until: datetime.datetime | None = None
     held_reason: str = ""
     held_by: int | None = None
+    is_held_for_tenant: bool = False  # in an item's facts: the pause above concerns only its tenant
     drops_repeats: bool | None = None  # False if the API is not declared to deduplicate; it then has no key window
     key_window_seconds: int | None = None
     key_scope: str = ""
@@ -243,7 +244,7 @@ def facts_of(name: str, registered: JobType | None) -> JobFacts:
     taken = {
         field: getattr(registered, field)
         for field in JobFacts.__dataclass_fields__
-        if field not in {"registered", "target_name"}
+        if field not in {"registered", "target_name", "is_held_for_tenant"}
     }
     taken["limits"] = rules_of(registered.limits)
     taken["answer_valid_seconds"] = registered.answers_last_seconds
@@ -268,7 +269,7 @@ def registered_targets() -> dict[str, str]:
 
 
 def held_words(facts: JobFacts) -> str:
-    """Return a sentence that says until when a job type is on hold, and why."""
+    """Return a sentence that says until when a job type is paused, and why."""
     until = f"{facts.held_until:%H:%M} UTC on {facts.held_until:%d %B}" if facts.held_until else ""
     because = f": “{facts.held_reason}”" if facts.held_reason else ""
-    return f"Its job type is on hold until {until}{because}."
+    return f"Its job type is paused{' for this tenant' * facts.is_held_for_tenant} until {until}{because}."

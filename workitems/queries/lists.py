@@ -9,7 +9,6 @@ from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
-from fencewatch.workitems.db.begun import BEGUN
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, statements
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries import error_filter, past
@@ -21,6 +20,7 @@ from fencewatch.workitems.queries.scope import (
     ATTEMPTS,
     CAP,
     CLOSED,
+    MAY_HAVE_ACTED,
     OPEN,
     UNREGISTERED,
     WAITING,
@@ -43,7 +43,7 @@ _TEXT = "left(coalesce({}, ''), 100) COLLATE \"C\""
 _SORT_KEYS = {
     "type": _TEXT.format("i.job_type"),
     "situation": _TEXT.format("concat(i.outcome_code, ' ', i.fault)"),
-    "effect": f"CASE WHEN i.state = 'succeeded' THEN 0 WHEN {BEGUN} THEN 2 ELSE 1 END",
+    "effect": f"CASE WHEN i.state = 'succeeded' THEN 0 WHEN {MAY_HAVE_ACTED} THEN 2 ELSE 1 END",
     "worker": _TEXT.format(past.LAST_WORKER),
     "attempts": ATTEMPTS,
     "fence": "i.fence",
@@ -144,7 +144,7 @@ def open_kinds() -> list[str]:
 def _without_clock(row: Row) -> tuple[object, ...]:
     held = (row.condition, row.fence, row.attempts, row.progress, row.lease_owner, row.lease_expires_at)
     times = (row.facts.held_until, row.stored.paused_until, row.since, row.effect_at)
-    return row.digest, row.state, row.begun, row.next_owner, *times, row.outcome_code, held
+    return row.digest, row.state, row.may_have_acted, row.next_owner, *times, row.outcome_code, held
 
 
 def _ranges(scope: Scope, filters: Filters, *, at: datetime.datetime) -> tuple[list[IndexRange], dict[str, Any]]:

@@ -121,6 +121,10 @@ class Status:
         """A string that changes whenever the scan status that the dashboard shows for the mirrored table changes."""
         return repr((replace(self, age_seconds=0), self.is_stale))
 
+    def misses(self, state: str) -> bool:
+        """Return whether the table may have rows in this state that the mirror does not list."""
+        return not self.is_complete or any((one.state, one.flaw) == (state, UNLISTED) for one in self.counts)
+
     def corrected(self, overview: Overview) -> Overview:
         """Return `overview` with the mirrored table's unlisted rows added to its counts, and without rates."""
         unlisted = {count.state: count for count in self.counts if count.flaw == UNLISTED}
@@ -134,9 +138,7 @@ class Status:
             seconds = None if oldest is None else max(0.0, (overview.at - oldest).total_seconds())
             return replace(of, count=of.count + more.items, oldest_at=oldest, oldest_seconds=seconds, begun=None)
 
-        causes = tuple(
-            replace(one, is_cut=one.is_cut or one.state in unlisted or not self.is_complete) for one in overview.causes
-        )
+        causes = tuple(replace(one, is_cut=one.is_cut or self.misses(one.state)) for one in overview.causes)
         return replace(overview, tiles=tuple(map(tile, overview.tiles)), causes=causes, rates=None)  # no history
 
 

@@ -91,7 +91,7 @@ class Tile:
     oldest_seconds: float | None
     begun: int | None
     threshold_seconds: float | None
-    waits_for_limits: bool = False  # all its items that are older than the threshold have waited for a limit
+    waits_for_limits: bool = False  # all its items that are older than the threshold have waited for a limit or a pause
 
     @property
     def over_threshold(self) -> bool:

@@ -45,7 +45,13 @@ WITH of_tenant AS MATERIALIZED (   -- grouped by hashing, without the order of t
       FROM ({stalled}) i
      GROUP BY i.tenant_digest, i.job_type, i.lapsed)
 SELECT CASE WHEN c.lapsed THEN 'lapsed' ELSE 'without_progress' END, c.job_type, '-', '', array_agg(c.tenant_digest),
-       sum(c.items)::bigint, min(c.since), max(c.latest), sum(c.begun)::bigint
+       sum(c.items)::bigint, min(c.since), max(c.latest), sum(c.begun)::bigint, '{{}}'::bytea[],
+       coalesce(sum(c.items) FILTER (
+           WHERE c.job_type IN (SELECT j.name FROM fencewatch.job_type j WHERE j.held_until > %(at)s
+                                 UNION ALL
+                                SELECT r.job_type FROM fencewatch.rate_limit r WHERE r.until > %(at)s)
+              OR (c.job_type, c.tenant_digest)
+                 IN (SELECT h.job_type, h.tenant_digest FROM fencewatch.tenant_holds() h)), 0)::bigint
   FROM of_tenant c
  GROUP BY c.lapsed, c.job_type
  ORDER BY c.lapsed DESC, c.job_type;
@@ -64,22 +70,27 @@ SELECT 'failed_terminal', (SELECT min(i.since) FROM ({oldest_failed_terminal}) i
 
 -- name: queue
 -- The capped count and oldest time of: queued items, queued items of unregistered job types, and items pending at their
--- provider (including those being polled). Then whether any job type has limits. Always one row.
+-- provider (including those being polled). Then whether there is any limit or pause. Always one row.
 SELECT (SELECT count(*) FROM (SELECT FROM ({queued}) i LIMIT %(cap)s + 1) q),
        (SELECT min(i.since) FILTER (WHERE i.since <= %(at)s) FROM ({oldest_queued}) i),
        unregistered.number, unregistered.oldest,
        (SELECT count(*) FROM (SELECT FROM ({pending}) i LIMIT %(cap)s + 1) p) + asked.number,
        least((SELECT min(i.since) FROM ({oldest_pending}) i), asked.oldest),
-       EXISTS (SELECT FROM fencewatch.job_type j WHERE j.limits IS NOT NULL)
+       EXISTS (SELECT FROM fencewatch.job_type j WHERE j.limits IS NOT NULL OR j.held_until > %(at)s)
+       OR EXISTS (SELECT FROM fencewatch.tenant_hold h WHERE h.held_until > %(at)s)
   FROM (SELECT count(*) AS number, min(i.since) AS oldest FROM ({asked}) i) asked,
        (SELECT count(*) AS number, min(s.since) AS oldest
           FROM ({unregistered}) s
          WHERE NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.name = s.job_type)) unregistered;
 
 -- name: is_late
--- True if due work has waited five minutes for anything but a limit. Always one row.
+-- True if due work has waited five minutes for anything but a limit or an operator's pause. Always one row.
 SELECT EXISTS (SELECT FROM fencewatch.due_work(%(tenants)s::bytea[], 1) d
-                WHERE d.since < %(at)s::timestamptz - interval '5 minutes');
+                WHERE d.since < %(at)s::timestamptz - interval '5 minutes'
+                  AND d.kind NOT IN (SELECT j.name FROM fencewatch.job_type j
+                                      WHERE j.held_until > %(at)s
+                                        AND NOT starts_with(fencewatch.hold_reason(j.held_reason, j.held_by),
+                                                            'A check failed: ')));
 
 -- name: rates
 -- Takeovers, claims, quarantines and results, and the time of the keeper's last count. Always three rows: the last

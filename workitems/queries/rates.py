@@ -10,6 +10,8 @@ from fencewatch.workitems.queries.scope import Scope
 
 TAKEOVER_THRESHOLD = 0.05  # fraction of all claims
 QUARANTINE_THRESHOLD = 0.01  # fraction of all ended claims
+FEW = 20  # with fewer claims than this, a percentage says nothing
+EVENTS_FOR_ALARM = 3
 LATE = datetime.timedelta(minutes=1)  # the keeper counts every ten seconds
 
 _SQL = Path(__file__).with_name("overview.sql")
@@ -44,8 +46,13 @@ class Rate:
 
     @property
     def over_threshold(self) -> bool:
-        """True if the last hour's rate, such as takeovers per claim, exceeds `threshold`."""
-        return self.share is not None and self.share > self.threshold
+        """True if the last hour's rate, such as takeovers per claim, exceeds `threshold`. One or two events never do."""
+        return self.part >= EVENTS_FOR_ALARM and self.share is not None and self.share > self.threshold
+
+    @property
+    def is_of_few(self) -> bool:
+        """True if there were events, but too few claims for a percentage to mean much."""
+        return self.part > 0 and self.whole < FEW
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -2,7 +2,7 @@
 
 import datetime
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from fencewatch.workitems.conf.mirror import is_mirror
@@ -16,6 +16,7 @@ from fencewatch.workitems.queries.situations import spell as spell
 from fencewatch.workitems.queries.stored import stored_items
 from fencewatch.workitems.states import MirrorState, State, Target, state_of
 
+AFTER_PAUSE = "Workers, after the pause"
 _UNCHANGED = (  # the columns that a Row copies from the stored item
     *("job_type", "foreign_claimed", "failed_over", "effect_fence", "effect_at", "since"),
     *("fence", "lease_owner", "lease_expires_at", "progress", "progress_at", "outcome_code"),
@@ -61,7 +62,7 @@ class Row:
     fault: str
     awaits_approval: bool
     closed: bool  # closed as unresolved, rejected, replaced, abandoned or cancelled; not a failure
-    held: bool  # its job type is on hold
+    held: bool  # its job type is paused, for all tenants or for its own; `facts` has the pause that ends last
     is_pending: bool  # pending at the provider since `since`, even while a worker polls, unless that claim has stalled
     waits_for_pause: bool  # delayed by the provider's rate limit
     updated_at: datetime.datetime
@@ -175,6 +176,11 @@ class Row:
         return bool(self.stored.begun) or self.state is MirrorState.GONE
 
     @property
+    def may_have_acted(self) -> bool:
+        """True if the item has `begun`, and no valid answer says that it did not happen."""
+        return self.begun and not self.stored.is_denied
+
+    @property
     def started(self) -> bool:
         """True if the handler of a type D (plain external system) item is running, and so may already have acted."""
         return self.state is State.CLAIMED and self.facts.target == Target.D and not self.waiting
@@ -231,6 +237,14 @@ def rows_of(digests: Sequence[bytes], *, at: datetime.datetime) -> tuple[Row, ..
 
 def _fields(item: Any, facts: JobFacts) -> dict[str, Any]:
     state = state_of(item.state)
+    if item.tenant_held_until and (facts.held_until is None or facts.held_until < item.tenant_held_until):
+        facts = replace(
+            facts,
+            held_until=item.tenant_held_until,
+            held_reason=item.tenant_held_reason,
+            held_by=item.tenant_held_by,
+            is_held_for_tenant=True,
+        )
     lapsed = item.is_lapsed
     unspent = item.unspent_attempts
     asks = item.is_pending and state is State.CLAIMED  # such a claim counts only if it ends the item
@@ -270,4 +284,7 @@ def _next_owner(item: Any, *, state: State | MirrorState, facts: JobFacts, lapse
         return facts.next_owner(State.QUARANTINED)
     if facts.key_is_over(item.clock) and (lapsed or state is State.QUEUED):
         return facts.next_owner(State.FAILED_TERMINAL)  # no worker takes it before the owner renews the key record
-    return "The provider" if item.is_pending else facts.next_owner(state)
+    if item.is_pending:
+        return "The provider"
+    is_paused = situations.is_held(item) or item.paused_until is not None
+    return AFTER_PAUSE if is_paused and (lapsed or state is State.QUEUED) else facts.next_owner(state)

@@ -40,6 +40,8 @@ _PROGRESS_DUE = (
 WITHOUT_PROGRESS = f"i.lease_expires_at >= %(at)s AND NOT i.waiting_in_worker AND {_PROGRESS_DUE} < %(at)s"
 STALLED_SINCE = f"CASE WHEN {LAPSED} THEN i.lease_expires_at ELSE {_PROGRESS_DUE} END"
 STALLED = f"({LAPSED} OR {WITHOUT_PROGRESS})"
+_DENIED = "i.item_id IN (SELECT d.item_id FROM fencewatch.denied_items(%(at)s) d)"
+MAY_HAVE_ACTED = f"({BEGUN} AND NOT (i.state = 'unknown' AND {_DENIED}))"
 BECAUSE = f"CASE WHEN i.outcome_code IS NULL THEN '{NO_CODE}' ELSE i.outcome_code END"  # as in the indexes
 # As lists show them: without claims that spent no attempt, such as one that only polls the provider.
 ATTEMPTS = f"(i.attempts - i.unspent_attempts - (i.state = 'claimed' AND {_PENDING} AND {STALLED} IS NOT TRUE)::int)"
@@ -120,7 +122,7 @@ class Filters:
         "yes_no",
         choices={"yes": "May have acted", "no": "Has not acted"},
         label="Effect",
-        condition=BEGUN,
+        condition=MAY_HAVE_ACTED,
     ).field()
     job_types: tuple[str, ...] = Filter(
         "type", "Any of these job types.", max_length=100, several=True, label="Job type", flag="--job-type"

@@ -41,9 +41,9 @@ def spell(seconds: float) -> str:
 
 
 def is_held(item: Any) -> bool:
-    """Return whether an item's job type is on hold."""
-    held_until = item.registered and item.registered.held_until
-    return held_until is not None and held_until > item.clock
+    """Return whether an item's job type is paused, for all tenants or for the item's."""
+    ends = (item.registered and item.registered.held_until, item.tenant_held_until)
+    return any(until is not None and until > item.clock for until in ends)
 
 
 def waits_for_pause(item: Any) -> bool:
@@ -75,6 +75,8 @@ def acted(item: Any) -> str:
     """Return a clause that says whether an item may have had an effect, and since when."""
     if item.state == State.SUCCEEDED:
         return "it is done"
+    if item.is_denied:
+        return "it did not happen, as the latest answer says"
     if item.state == MirrorState.GONE:
         return "its row is gone, so it may have acted"
     if item.pending_since is not None and item.state != State.FAILED_TERMINAL:
@@ -108,6 +110,8 @@ def reason(item: Any, *, state: State | MirrorState, facts: JobFacts, lapsed: bo
             return _claimed_reason(item, facts=facts, lapsed=lapsed)
         case State.UNKNOWN if item.closed:
             return f"Closed as unresolved. Nobody knows whether the effect happened; {acted(item)}."
+        case State.UNKNOWN if item.is_denied:
+            return "It did not happen, as the latest answer says. It waits for a decision."
         case State.UNKNOWN:
             return f"Nobody knows whether the effect happened; {acted(item)}."
         case State.QUARANTINED:

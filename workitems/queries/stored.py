@@ -31,18 +31,25 @@ _NAMES = (
         "paused_until",
     ),
     "is_fence_old",  # for an unknown item: a later failover or restore may have lost a newer claim
+    *("tenant_held_until", "tenant_held_reason", "tenant_held_by"),
+    "is_denied",  # a valid answer says that it did not happen
 )
 _ROWS = f"""
 SELECT i.*, (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = i.tenant_digest),
        (i.state = 'claimed' AND {WITHOUT_PROGRESS}) IS TRUE, {FAILED_OVER}, {BEGUN}, r.since, r.until,
        i.state = 'unknown'
-       AND (i.fence >> 32) - i.timeline_shift <> ALL ((SELECT fencewatch.safe_timelines())::bigint[])
+       AND (i.fence >> 32) - i.timeline_shift <> ALL ((SELECT fencewatch.safe_timelines())::bigint[]),
+       h.held_until, h.held_reason, h.held_by,
+       i.state = 'unknown' AND EXISTS (SELECT FROM fencewatch.reconcile_run r WHERE r.item_id = i.item_id
+                                          AND r.fence = i.fence AND r.verdict = 'did_not_happen')
+       AND (SELECT count(*) > 0 FROM fencewatch.denied_items(%(at)s, ARRAY[i.item_id]))
   FROM (SELECT {_COLUMNS}, i.claim_priority, NULL::timestamptz FROM fencewatch.work_item i
          WHERE i.ctid = ANY ((SELECT fencewatch.places_of(%(digests)b::bytea[]))::tid[])
         UNION ALL
         SELECT {_COLUMNS}, NULL, i.archived_at FROM fencewatch.archived_item i
          WHERE i.op_digest = ANY (%(digests)b::bytea[])) i
   LEFT JOIN fencewatch.rate_limit r ON r.job_type = i.job_type AND r.until > %(at)s
+  LEFT JOIN fencewatch.tenant_holds() h ON h.job_type = i.job_type AND h.tenant_digest = i.tenant_digest
 """  # noqa: S608
 
 

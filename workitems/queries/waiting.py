@@ -34,6 +34,7 @@ class Tally:
     latest: datetime.datetime
     begun: int
     oldest: Sequence[bytes] = ()
+    paused: int = 0  # of stalled claims: those whose job type or tenant is paused
 
 
 @dataclass(frozen=True, kw_only=True)

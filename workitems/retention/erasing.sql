@@ -373,6 +373,7 @@ BEGIN
     DELETE FROM fencewatch.payload_seen s WHERE s.tenant_digest = e.tenant_digest;
     DELETE FROM fencewatch.twin t WHERE t.tenant_digest = e.tenant_digest;
     DELETE FROM fencewatch.limit_start s WHERE s.tenant_digest = e.tenant_digest;
+    DELETE FROM fencewatch.tenant_hold h WHERE h.tenant_digest = e.tenant_digest;
     DELETE FROM fencewatch.waiting_count c WHERE c.tenant_digest = e.tenant_digest;
     DELETE FROM fencewatch.minute_total t WHERE t.tenant_digest = e.tenant_digest;
     PERFORM fencewatch.erase_rollups(e.tenant_digest);

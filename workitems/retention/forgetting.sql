@@ -44,6 +44,7 @@ BEGIN
     DELETE FROM fencewatch.erasure e
      WHERE e.stage = 'preview' AND e.made_at < (SELECT clock_timestamp()) - interval '1 day';
     DELETE FROM fencewatch.taken_cause t WHERE t.taken_at < (SELECT clock_timestamp()) - interval '7 days';
+    DELETE FROM fencewatch.tenant_hold h WHERE h.held_until < (SELECT clock_timestamp());
     DELETE FROM fencewatch.shadow_finding f WHERE f.found_at < (SELECT clock_timestamp()) - interval '90 days';
     RETURN greatest(sessions, tokens, items);
 END $$;

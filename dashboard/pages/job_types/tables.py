@@ -1,11 +1,87 @@
-"""The readiness board: one row per job type, one column per control."""
+"""The tables with one row per job type: their work, and the readiness board."""
 
+import datetime
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from fencewatch.dashboard.pages.common.tables import Cell, Table
 from fencewatch.dashboard.templatetags.readiness import short
+from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.queries.holds import TenantHold
+from fencewatch.workitems.queries.job_facts import JobFacts
+from fencewatch.workitems.queries.job_load import Count, Load
 from fencewatch.workitems.readiness.controls import CONTROLS
+
+STUCK = ("stalled", "unknown", "quarantined")
+
+
+@dataclass(frozen=True, kw_only=True)
+class JobTypeRow:
+    """A job type with its work and its pauses."""
+
+    facts: JobFacts
+    load: Load
+    provider_pause: tuple[datetime.datetime, datetime.datetime] | None  # its start and end
+    tenant_holds: Sequence[TenantHold]
+
+    @property
+    def waiting(self) -> Count | None:
+        """The queued items, or None if they were not counted in time."""
+        return self.load.counts.get("queued")
+
+    @property
+    def running(self) -> Count | None:
+        """The claimed items, stalled ones included, or None if they were not counted in time."""
+        return self.load.counts.get("claimed")
+
+    @property
+    def stuck(self) -> list[tuple[str, Count]]:
+        """The states in which items need a person, each with its count."""
+        return [(state, count) for state in STUCK if (count := self.load.counts.get(state)) and count.items]
+
+    @property
+    def is_counted(self) -> bool:
+        """True if every kind of stuck item was counted to the end, so that none means none."""
+        return all(state in self.load.counts and not self.load.counts[state].is_cut for state in STUCK)
+
+    @property
+    def ranks(self) -> dict[str, float]:
+        """The number by which each column sorts this row."""
+        load = self.load
+        return {
+            **{state: load.counts.get(state, Count()).items for state in ("queued", "claimed")},
+            "stuck": sum(count.items for _, count in self.stuck),
+            "oldest": -load.due_since.timestamp() if load.due_since else float("-inf"),
+            "rate": load.per_minute or 0,
+        }
+
+
+class JobTypesTable(Table):
+    """What waits, runs and is stuck in each job type. Each count leads to its items."""
+
+    caption = "Job types"
+    cells = "dashboard/tables/job_types.html"
+    row_header = "name"
+
+    name = Cell("Job type", order_by="facts__name")
+    waiting = Cell("Waiting", order_by="ranks__queued", attrs={"th": {"title": "Queued, whether due or not"}})
+    running = Cell("Running", order_by="ranks__claimed", attrs={"th": {"title": "Claimed by a worker"}})
+    stuck = Cell("Stuck", order_by="ranks__stuck")
+    oldest = Cell("Oldest wait", order_by="ranks__oldest", attrs={"th": {"title": "Since the first item became due"}})
+    rate = Cell("Rate", order_by="ranks__rate", attrs={"th": {"title": "Finished items, over the last 5 minutes"}})
+    limit = Cell("Limit")
+    paused = Cell("Paused")
+
+    class Meta(Table.Meta):
+        attrs = {"class": "job-types"}
+        row_attrs = {"id": lambda record: f"t-{record.facts.name}"}
+        empty_text = "No job type is registered yet."
+
+    def __init__(self, rows: Sequence[JobTypeRow], *, at: datetime.datetime) -> None:
+        # A scan sees neither due times nor every end, and the team's workers know no limit or pause of ours.
+        super().__init__(rows, exclude=("oldest", "rate", "limit", "paused") if is_mirror() else ())
+        self.at = at
 
 
 class BoardTable(Table):

@@ -1,61 +1,69 @@
-"""The Job types page, with the forms that pause a job type (put it on hold) and resume it."""
+"""The Job types page: a table of all, the details of one, and the actions that pause and resume."""
 
 import datetime
-from collections.abc import Mapping
-from dataclasses import dataclass
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
 from typing import Any
 
 from django.contrib import messages
-from django.http import HttpRequest, HttpResponse
+from django.http import HttpRequest, HttpResponse, QueryDict
 from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import (
-    ActionForm,
     given_to,
     job_type_submission,
     orphaned_texts,
+    posted_text,
     refusal_context,
     texts_of,
-    token_for,
 )
+from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.context import PersonRequest, caller_of, operator_view, request_context
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
-from fencewatch.dashboard.pages.common.rendering import SeeOther, page
-from fencewatch.dashboard.people.names import names_of
+from fencewatch.dashboard.pages.common.rendering import SeeOther, live, mirror_status, missing, page
+from fencewatch.dashboard.pages.common.tables import SORT
+from fencewatch.dashboard.pages.job_types.pauses import pauses_of
+from fencewatch.dashboard.pages.job_types.tables import JobTypeRow, JobTypesTable
 from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.services import actions
 from fencewatch.dashboard.services.statuses import status_of
+from fencewatch.dashboard.templatetags.figures import type_query
 from fencewatch.workitems.cluster.sharding.metadata_sync import not_yet
-from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import overview
-from fencewatch.workitems.queries.overview import JobFacts
-from fencewatch.workitems.queries.periodic_jobs import ScheduleFacts, schedules
-from fencewatch.workitems.queries.reading import database_clock
-from fencewatch.workitems.readiness.board import Readiness
-from fencewatch.workitems.readiness.inventory import LastDrill, as_csv, inventory
+from fencewatch.workitems.db import shards
+from fencewatch.workitems.queries import holds, overview
+from fencewatch.workitems.queries.filter_row import DIGEST
+from fencewatch.workitems.queries.job_facts import facts_of
+from fencewatch.workitems.queries.job_load import loads
+from fencewatch.workitems.queries.periodic_jobs import schedules
+from fencewatch.workitems.queries.reading import database_clock, in_parts, items_clock, stamp_of
+from fencewatch.workitems.readiness.inventory import as_csv, inventory
 from fencewatch.workitems.verbs import VERBS
+
+_NO_TENANT = bytes(32)  # stands for an invalid digest, so that the database refuses the action and audits that
 
 
 @dataclass(frozen=True, kw_only=True)
-class Entry:
-    """A job type on the Job types page, with the form that pauses or resumes it."""
-
-    facts: JobFacts
-    readiness: Readiness | None
-    drill: LastDrill | None
-    is_held: bool
-    pause: tuple[datetime.datetime, datetime.datetime] | None  # start and end of a pause requested by the provider
-    schedule: ScheduleFacts | None
-    form: ActionForm
+class _Listing:
+    at: datetime.datetime
+    rows: Sequence[JobTypeRow]
+    left_out: Sequence[str]
 
 
 @require_safe
 @operator_view
-@accepts_filters()
+@accepts_filters("type", SORT)
 def job_types(request: PersonRequest) -> HttpResponse:
-    """Show all job types."""
-    return _page(request, {})
+    """Show the table of all job types, or with `type` the details of one."""
+    if name := request.GET.get("type"):
+        context = _details(request, name)
+        return page(request, "job_type", context) if context else missing(request)
+    found = cached(request, "job types", lambda: _listing(request))
+    table = JobTypesTable(found.rows, at=found.at).sorted_for(request)
+    context = {"at": found.at, "table": table, "left_out": found.left_out}
+    return live(request, "job_types", context, stamp=stamp_of(found.at, found.rows, found.left_out, bucket_seconds=60))
 
 
 @require_safe
@@ -71,70 +79,85 @@ def export(request: PersonRequest) -> HttpResponse:
 
 @post_only
 def hold(request: HttpRequest) -> HttpResponse:
-    """Put a job type on hold, so that workers claim none of its items for the submitted number of hours."""
+    """Pause a job type for the submitted number of hours: for all tenants, or for the submitted one."""
     return _act(request, "hold", hours=int(given_to(VERBS["hold"], texts_of(request.POST))["hours"]))
 
 
 @post_only
 def release_hold(request: HttpRequest) -> HttpResponse:
-    """End a job type's hold, so that workers claim its items again."""
+    """End a pause, so that workers claim the items again."""
     return _act(request, "release_hold", hours=None)
 
 
 def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
-    sent = job_type_submission(request, verb)
+    sent, chosen = job_type_submission(request, verb), posted_text(request.POST, "tenant")
+    tenant = bytes.fromhex(chosen) if re.fullmatch(DIGEST, chosen) else _NO_TENANT if chosen else None
     changed = actions.set_hold(
         caller_of(request),
         sent.name,
         hours=hours,
-        seen_until=sent.seen_at,
+        # The form for a new pause carries the state of the whole job type, and offers only tenants that have none.
+        seen_until=None if tenant and verb == "hold" else sent.seen_at,
         reason=sent.texts["reason"],
         token=sent.token,
+        tenant=tenant,
     )
+    own_address = f"{reverse('job-types')}?{type_query(sent.name)}"
     if changed.answer.outcome == "applied":
-        messages.success(request, f"{VERBS[verb].done}: {sent.name}.")
+        with request_context(request):
+            only = f", for {holds.tenants_open_to(verb).get(tenant, 'one tenant')} only" if tenant else ""
+        messages.success(request, f"{VERBS[verb].done}: {sent.name}{only}.")
         if changed.not_reached:
             messages.warning(request, not_yet(changed.not_reached))
-        return SeeOther(f"{reverse('job-types')}#t-{sent.name}")
+        cause = QueryDict(posted_text(request.POST, "cause")).urlencode()
+        return SeeOther(f"{shard_url(shards.shown_name(), 'cause')}?{cause}" if cause else own_address)
     with request_context(request):
-        return _page(request, refusal_context(verb, changed.answer) | {"verb": verb, "about": sent.name}, sent.texts)
+        context = _details(request, sent.name) | refusal_context(verb, changed.answer) | {"about": sent.name}
+        forms = []
+        if "pauses" in context:
+            context["pauses"] = context["pauses"].refused(verb, chosen, changed.answer.because, sent.texts)
+            context["own_address"], forms = own_address, context["pauses"].forms
+        context["typed"] = orphaned_texts(sent.texts, forms)
+        return page(request, "job_type", context, status=status_of(changed.answer))
 
 
-def _page(request: PersonRequest, context: dict[str, Any], texts: Mapping[str, str] | None = None) -> HttpResponse:
-    at, may = overview.may_hold()
-    answer = context.get("answer")
-    listed, pauses = [], overview.pauses()
-    found = inventory()
-    periodic = schedules((one.facts for one in found), at)
-    for one in found:
-        facts = one.facts
-        is_held = facts.held_until is not None and facts.held_until > at
-        verb = "release_hold" if is_held else "hold"
-        state = facts.held_until.isoformat() if facts.held_until else ""
-        form = ActionForm(
-            verb=VERBS[verb],
-            why_not="" if may[verb] else refusal_message("not_permitted"),
-            token=token_for(request.person.user_id, verb, facts.name, state),
-            state=state,
-            reasons=(*facts.reasons, *VERBS[verb].reasons),
-            url=reverse(verb),
-        )
-        # If another user set a hold in the meantime, the form that releases it stays closed.
-        if answer and (facts.name, verb) == (context["about"], context["verb"]):
-            form = form.refused(answer.because, texts)
-        pause = pauses.get(facts.name)
-        listed.append(
-            Entry(
-                facts=facts,
-                readiness=one.readiness,
-                drill=one.drill,
-                is_held=is_held,
-                pause=pause,
-                schedule=periodic.get(facts.name),
-                form=form,
+def _listing(request: PersonRequest) -> _Listing:
+    at, mirror = items_clock(), mirror_status(request)
+    registered = {facts.name: facts for facts in overview.job_types()}
+    of_providers, of_tenants = overview.pauses(), holds.tenant_holds()
+    with in_parts() as parts:
+        found = loads(request.person.scope, list(registered), at=at, parts=parts)
+    rows = []
+    for name, load in found.items():
+        counts = {
+            key: replace(count, is_cut=True) if mirror and mirror.misses(key) else count
+            for key, count in load.counts.items()
+        }
+        rows.append(
+            JobTypeRow(
+                facts=registered.get(name) or facts_of(name, None),
+                load=replace(load, counts=counts),
+                provider_pause=of_providers.get(name),
+                tenant_holds=[one for one in of_tenants if one.job_type == name],
             )
         )
-    names = names_of(entry.facts.held_by for entry in listed if entry.is_held)
-    shown = {"listed": listed, "names": names, "at": at, "may_hold": any(may.values())}
-    shown["typed"] = orphaned_texts(texts, [entry.form for entry in listed]) if texts else ()
-    return page(request, "job_types", context | shown, status=status_of(answer) if answer else 200)
+    return _Listing(at=at, rows=rows, left_out=parts.left_out)
+
+
+def _details(request: PersonRequest, name: str) -> dict[str, Any]:
+    """Return the context of one job type's page. It is empty if no job type has this name."""
+    entry = next((one for one in inventory() if one.facts.name == name), None)
+    if entry is None:
+        return {}
+    at, facts = database_clock(), entry.facts
+    return {
+        "at": at,
+        "facts": facts,
+        "readiness": entry.readiness,
+        "drill": entry.drill,
+        "is_held": facts.held_until is not None and facts.held_until > at,
+        "provider_pause": overview.pauses().get(name),
+        "schedule": schedules([facts], at).get(name),
+        "pauses": pauses_of(facts, request.person.user_id),
+        "here": "job_types",
+    }

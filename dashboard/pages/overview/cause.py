@@ -21,12 +21,14 @@ from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.context import PersonRequest, operator_view
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
+from fencewatch.dashboard.pages.job_types.pauses import pauses_of
 from fencewatch.dashboard.pages.overview.snapshot import Snapshot, snapshot
 from fencewatch.dashboard.pages.overview.tables import start_button
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.services.filters import FIELDS, parse_filters
 from fencewatch.dashboard.services.statuses import status_of
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.causes import assign, leave, take
 from fencewatch.workitems.queries.cause_history import assignees
@@ -35,6 +37,12 @@ from fencewatch.workitems.queries.overview import BadFilter
 from fencewatch.workitems.verbs import VERBS
 
 NAMING = ("state", "stalled", "type", "because", "fault")  # the work list's filters that name a cause
+_PAUSE_REASONS = {  # without the error, which may come from another tenant's item
+    "unknown": "Its items become unknown",
+    "quarantined": "Its items are quarantined",
+    "failed_terminal": "Its items fail",
+    "stalled": "Its items stall",
+}
 NOBODY_NOTIFIED = "Notifications are not set up, so tell your colleague yourself."
 
 
@@ -117,6 +125,9 @@ def _context(request: PersonRequest, named: Cause, found: Snapshot) -> dict[str,
         "offered": offered,
         "colleagues": sorted(names_of(offered.people).items(), key=lambda one: one[1].casefold()),
         "nobody_notified": NOBODY_NOTIFIED,
+        "pauses": cause.facts.registered
+        and not is_mirror()
+        and pauses_of(cause.facts, user_id, among=cause.of_tenants, reason=_PAUSE_REASONS[cause.state]),
         "take": VERBS["take"],
         "start": cause.is_mine and start_button(cause, csrf_input(request)),
         "tokens": {verb: token_for(user_id, verb, cause.query) for verb in ("take", "assign", "leave")},

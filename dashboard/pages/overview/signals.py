@@ -47,7 +47,8 @@ def signals(seen: Overview, hour: Hour | None, delays: Mapping[str, str]) -> lis
         found.append(_of_tile(tile, "unknown_age", "Oldest unknown", "seconds"))
     if rates := seen.rates:
         stale = Stale(what="", since=rates.late_since, why=delays["rates"]) if "rates" in delays else None
-        since = f"since={seen.at.astimezone(datetime.UTC) - datetime.timedelta(hours=1):%Y-%m-%dT%H:%MZ}"
+        first_minute = seen.at.astimezone(datetime.UTC) - datetime.timedelta(minutes=59)  # as the rates count
+        since = f"since={first_minute:%Y-%m-%dT%H:%MZ}"
         found.append(_of_rate(rates.quarantines, "quarantine", "quarantined", since, stale))
         found.append(_of_rate(rates.takeovers, "takeover", "claimed", since, stale))
     if hour is None:

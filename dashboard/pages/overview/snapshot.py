@@ -14,19 +14,18 @@ from fencewatch.workitems.alerting.notifications.health import (
 )
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
-from fencewatch.workitems.maintenance.late_tasks import cause_of_delay, late_tasks, recorded_runs
+from fencewatch.workitems.maintenance.late_tasks import COUNT, cause_of_delay, late_tasks, recorded_runs
 from fencewatch.workitems.models import NoticeChannel
 from fencewatch.workitems.queries import merging, mirror, trends
 from fencewatch.workitems.queries.cause_history import Key
 from fencewatch.workitems.queries.double_effects import open_doubles
+from fencewatch.workitems.queries.holds import tenant_holds
 from fencewatch.workitems.queries.key_records import ending_keys
 from fencewatch.workitems.queries.late_outcomes import with_open_doubles
 from fencewatch.workitems.queries.overview import Overview, Scope, overview
 from fencewatch.workitems.queries.reading import Parts, in_parts, select, stamp_of
 from fencewatch.workitems.queries.stuck_batches import stuck_batches
 from fencewatch.workitems.readiness.attestations import expiring
-
-_COUNT = "count"  # the periodic task that maintains the rates and the charts
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -64,10 +63,10 @@ def snapshot(scope: Scope) -> Snapshot:
     if is_suspended(warnings["problems"] or ()):  # a banner reports it; other warnings would mislead
         warnings |= {"is_suspended": True, "problems": (), "silent": [], "late": None, "tasks": (), "batches": ()}
         seen = replace(seen, causes=())  # nobody can act on them now; the tiles still count their items
-    run, rollups = runs.get(_COUNT), hour and hour.rollups
+    run, rollups = runs.get(COUNT), hour and hour.rollups
     is_first_minute = rollups and rollups.recorded_until is None and run and run.is_recent(seen.at) and not run.error
     delays = {
-        name: cause_of_delay(_COUNT, runs, at=seen.at) + (f" in {database}" if database else "")
+        name: cause_of_delay(runs, at=seen.at) + (f" in {database}" if database else "")
         for name, figures in (("rates", seen.rates), ("charts", None if is_first_minute else rollups))
         if figures and figures.is_late
     }
@@ -109,6 +108,7 @@ def _warnings(scope: Scope, seen: Overview, parts: Parts) -> dict[str, Any]:
         "doubles": doubles or (),
         "silent": parts.read("failing notifications", _failing_channels) or [],
         "late": late,
+        "tenant_holds": parts.read("the pauses of single tenants", tenant_holds) or (),
         "batches": parts.read("batches that do not move", stuck_batches) or (),
         "ending_keys": parts.read("key records", lambda: ending_keys(scope, at=seen.at)) or (),
         "statements": parts.read("expiring attestations", lambda: expiring(at=seen.at)),

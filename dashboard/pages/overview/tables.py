@@ -9,6 +9,7 @@ from typing import Any
 import django_tables2 as tables
 from django.urls import reverse
 from django.utils.safestring import SafeString
+from django.utils.timezone import get_current_timezone_name, localtime
 
 from fencewatch.dashboard.pages.common.tables import Cell, Table
 from fencewatch.dashboard.routing.shards import shard_url
@@ -18,9 +19,10 @@ from fencewatch.dashboard.templatetags.figures import headline, inbox_query
 from fencewatch.dashboard.templatetags.states import state_badge
 from fencewatch.workitems.queries.cause_history import Key
 from fencewatch.workitems.queries.causes import Waiting
+from fencewatch.workitems.verbs import VERBS
 
 TIME_ONLY = datetime.timedelta(hours=12)  # an older time is shown with its date
-_BUTTONS = {"redrive": "Ask and run again", "verdict": "Record verdict", "revoke": "Revoke"}
+_BUTTONS = {"redrive": "Reconcile and redrive", "verdict": "Record verdict", "revoke": VERBS["revoke"].button}
 _PERSON = (
     '<svg viewBox="0 0 16 16" aria-hidden="true"><circle cx="8" cy="5" r="2.8"/>'
     '<path d="M2.500 14.500a5.500 5 0 0 1 11 0"/></svg>'
@@ -48,7 +50,7 @@ class CausesTable(Table):
     job = _column("Job type", "facts__name")
     cause = _column("Cause", "key", sorts=False)
     items = _column("Items", "count")
-    begun = _column("May have acted", "begun")
+    begun = _column("May have acted", "may_have_acted")
     trend = _column("Trend", "key", sorts=False)
     first = _column("First seen", "since")
     last = _column("Last seen", "latest")
@@ -69,6 +71,7 @@ class CausesTable(Table):
     ) -> None:
         super().__init__(causes)
         self.at, self.charts, self.reader = at, charts or {}, reader
+        self.zone = get_current_timezone_name()  # of the times in its cells
 
     @cached_property
     def urls(self) -> dict[str, dict[str, str]]:
@@ -93,14 +96,17 @@ class CausesTable(Table):
         url = f"{self.urls[record.database]['work']}?{record.query}&order=oldest"
         return SafeString(f'<a href="{escape(url)}">{record.count_text}</a>')
 
-    def render_begun(self, value: int) -> str:
-        return f"{value:,}" if value else ""
+    def render_begun(self, record: Waiting, value: int) -> str:
+        if not value:
+            return SafeString('<span class="quiet">none</span>' if record.denied else "")
+        url = f"{self.urls[record.database]['work']}?{record.query}&begun=yes&order=oldest"
+        return SafeString(f'<a href="{escape(url)}">{value:,}{"+" * record.is_cut}</a>')
 
     def render_trend(self, record: Waiting) -> str:
         return self.charts.get((record.database, record.identity), "")
 
     def render_first(self, value: datetime.datetime) -> str:
-        when = value.astimezone(datetime.UTC)
+        when = localtime(value)
         shown = f"{when:%H:%M}" if self.at - when < TIME_ONLY else f"{when:%d %b %H:%M}"
         return SafeString(f'<time datetime="{when.isoformat()}" title="{exact(when)}">{shown}</time>')
 

@@ -6,6 +6,7 @@ from typing import Any
 from django.http import HttpResponse
 from django.template.backends.utils import csrf_input
 from django.utils.safestring import SafeString
+from django.utils.timezone import get_current_timezone_name
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.cache import cached
@@ -15,6 +16,7 @@ from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, mirr
 from fencewatch.dashboard.pages.common.tables import SORT
 from fencewatch.dashboard.pages.overview.signals import signals
 from fencewatch.dashboard.pages.overview.snapshot import Snapshot, merged, snapshot
+from fencewatch.dashboard.pages.overview.status import status_line
 from fencewatch.dashboard.pages.overview.tables import CausesTable
 from fencewatch.dashboard.services.fan_out import Parts, shard_state_of
 from fencewatch.dashboard.templating import render_to_string
@@ -46,7 +48,12 @@ def _figures(request: PersonRequest, found: Snapshot) -> SafeString:
         "only": sharding and sharding.only,
         "lacks": sharding and sharding.is_partial,
     }
-    kind = (request.GET.get(SORT), *shows.values(), *((cause.query, cause.is_mine) for cause in causes))
+    kind = (
+        request.GET.get(SORT),
+        get_current_timezone_name(),
+        *shows.values(),
+        *((cause.query, cause.is_mine) for cause in causes),
+    )
     if kind not in found.drawn:
         found.drawn[kind] = _draw(request, found, causes, shows)
     return SafeString(found.drawn[kind].replace(_CSRF, csrf_input(request)))
@@ -62,6 +69,7 @@ def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], sh
         "at": seen.at,
         "names": found.names,
         "warnings": [render_to_string("dashboard/_warnings.html", one | {"at": seen.at}) for one in found.warnings],
+        "status": status_line(found.warnings, at=seen.at),
         "is_partial": shows["lacks"] or is_partial or (mirror and mirror.is_uncertain),
         "mirror": mirror,
         "has_problems": any(one["problems"] or one["tasks"] or one["batches"] for one in found.warnings),

@@ -204,6 +204,8 @@ class WorkTable(Table):
             return '<span class="quiet">Done</span>'
         if record.is_pending:
             return '<span class="quiet">Sent, not finished</span>'
+        if record.stored.is_denied:
+            return '<span class="quiet">Did not happen</span>'
         if record.effect_at is not None:
             return f'<span class="acted">May have acted</span> {moment(record.effect_at, self.at)}'
         if record.begun:

@@ -17,7 +17,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
                                        WHERE i.state = 'queued' AND i.job_type = h.kind AND i.available_at <= clock
                                        LIMIT 10000) due)
         UNION ALL
-        SELECT 'queue_age_seconds', fencewatch.seconds_waited(h.kind, h.since, clock)) m (metric, number)
+        SELECT 'queue_age_seconds',
+               fencewatch.seconds_waited(h.kind, least(fencewatch.unpaused_head(h.kind, h.since), clock), clock)) m (metric, number)
      WHERE h.since <= clock
     UNION ALL
     SELECT 'pending_items', p.job_type, '', count(*)
@@ -39,7 +40,10 @@ CREATE OR REPLACE FUNCTION fencewatch.claim_gauges(clock timestamptz)
 RETURNS TABLE (metric text, job_type text, label text, number float8)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     WITH held AS MATERIALIZED (
-        SELECT i.job_type, s.why, count(*) AS items, min(s.since) AS since,
+        SELECT i.job_type, s.why, count(*) AS items,
+               -- nobody takes over the claims of a paused tenant
+               coalesce(min(s.since) FILTER (WHERE s.why <> 'lease_over' OR (i.job_type, i.tenant_digest) NOT IN (
+                   SELECT p.job_type, p.tenant_digest FROM fencewatch.tenant_holds() p)), clock) AS since,
                min(s.since) FILTER (WHERE s.why = 'lease_over' AND i.attempts >= i.max_attempts
                                           AND (j.target <> 'D' AND fencewatch.ran_beside_others(i)) IS NOT TRUE)
                    AS to_sweep_since

@@ -23,9 +23,9 @@ EVERYWHERE = {
         runbook="database-restored",
     ),
     "no_worker": Description(
-        title="No worker is running",
-        meanwhile="No work is done. New work is accepted and waits. The dashboard still works.",
-        next_step="Start a worker. The log of the last one says why it ended.",
+        title="No worker reports",
+        meanwhile="Without a worker, no work is done. New work is accepted and waits. The dashboard still works.",
+        next_step="If none runs, start one. If one runs, read its log: it may be overloaded or cut off.",
         runbook="no-worker",
     ),
     "no_broker": Description(
@@ -35,15 +35,15 @@ EVERYWHERE = {
         runbook="nothing-wakes-workers",
     ),
     "no_beat": Description(
-        title="Celery beat does not wake the workers",
+        title="No wake-up from Celery beat arrives",
         meanwhile="New work can still run. Retries wait, and the audit log is not sealed.",
-        next_step="Start beat, or read its log.",
+        next_step="Check that beat runs, and that its host and the workers are not overloaded.",
         runbook="nothing-wakes-workers",
     ),
     "no_seal": Description(
         title="The audit log is not sealed",
         meanwhile="Work goes on, and every decision is logged. Tampering with unsealed entries would go undetected.",
-        next_step="Start `fencewatch worker` or `fencewatch keeper`, or read in its log why sealing fails.",
+        next_step="Check that `fencewatch worker` or `fencewatch keeper` runs, and read in its log whether sealing fails.",
         runbook="audit-log-late",
     ),
     "half_moved": Description(
@@ -109,7 +109,7 @@ ONE_JOB_TYPE = {
         next_step="Check whether long items keep the workers busy. If so, start more workers.",
     ),
     "unserved": Description(
-        title="No worker runs {job_type}",
+        title="No worker reports {job_type}",
         meanwhile="No running worker has this code in the registered version. Other job types are not affected.",
         next_step="Start a worker with this code. If the code is gone for good, run `fencewatch job_type retire`.",
     ),
@@ -125,7 +125,7 @@ ONE_JOB_TYPE = {
         runbook="",
     ),
     "held": Description(
-        title="{job_type} is on hold",
+        title="{job_type} is paused",
         meanwhile="Its queued items wait until then. Claimed items go on. Other job types are not affected.",
         next_step="Nothing to do. Workers continue automatically.",
         runbook="",
@@ -164,9 +164,9 @@ OLD_SNAPSHOT = Description(
 )
 # Shown only by the overview and the doctor. If it matters, the notification about unknown items follows.
 NO_FILE_KEEPER = Description(
-    title="No keeper runs the file of job types",
+    title="No keeper reports the file of job types",
     meanwhile="Your workers go on. Unknown items are not looked up, and payloads are not checked.",
-    next_step="Start `fencewatch keeper --job-types FILE` with the current file, or read its log.",
+    next_step="Check that `fencewatch keeper --job-types FILE` runs with the current file, and read its log.",
     runbook="",
 )
 # Shown only by the overview and the doctor, during the resend period set by `fencewatch restored`.

@@ -78,6 +78,16 @@ class HealthProblem:
         return self.kind not in {"held", "paused", "unserved", "old_snapshot", "undone", "resend", "first_scan"}
 
     @property
+    def needs_action(self) -> bool:
+        """True unless the problem ends by itself, or is only a fact to know."""
+        return self.kind not in {"held", "paused", "undone", "first_scan"}
+
+    @property
+    def is_silence(self) -> bool:
+        """True if all that is known is when a process last gave a sign, which is `since`."""
+        return self.kind in {"no_worker", "no_beat", "unserved", "no_file_keeper"}
+
+    @property
     def mark(self) -> str:
         """The work state whose colour and shape the dashboard uses for this problem."""
         return "stalled" if self.stops_work else "queued"

@@ -218,8 +218,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Return the due work by job type, for some tenants or all (null): the item count, capped at `most`, and since when it
--- has waited for a worker. Lists the twenty job types that have waited longest, plus those on hold or paused. SECURITY
--- INVOKER, so that row security applies to the dashboard.
+-- has waited for a worker, which a paused tenant's work does not. Lists the twenty job types that have waited longest,
+-- plus those on hold or paused. SECURITY INVOKER, so that row security applies to the dashboard.
 CREATE OR REPLACE FUNCTION fencewatch.due_work(of_tenants bytea[], most int DEFAULT 10001)
 RETURNS TABLE (kind text, waiting int, since timestamptz)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -234,8 +234,11 @@ BEGIN
         WITH late AS (
             SELECT w.kind, a.since
               FROM fencewatch.queue_heads() w
-             CROSS JOIN fencewatch.admitted_since(w.kind, w.since) a (since)
-             WHERE w.since <= clock AND (a.since < clock - interval '5 minutes' OR w.kind = ANY (held))
+             CROSS JOIN LATERAL (SELECT CASE WHEN w.kind = ANY (held) THEN w.since
+                                             ELSE fencewatch.unpaused_head(w.kind, w.since) END
+                                 OFFSET 0) h (since)
+             CROSS JOIN fencewatch.admitted_since(w.kind, h.since) a (since)
+             WHERE h.since <= clock AND (a.since < clock - interval '5 minutes' OR w.kind = ANY (held))
              ORDER BY w.kind = ANY (held) DESC, a.since
              LIMIT 20 + cardinality(held))
         SELECT l.kind,
@@ -277,6 +280,8 @@ BEGIN
         SELECT d.job_type, least(sum(d.items), most)::int, min(a.since)
           FROM (SELECT * FROM oldest UNION ALL SELECT * FROM hidden) d
          CROSS JOIN fencewatch.admitted_since(d.job_type, d.since, d.digest) a (since)
+         WHERE d.job_type = ANY (held)
+            OR (d.job_type, d.digest) NOT IN (SELECT h.job_type, h.tenant_digest FROM fencewatch.tenant_holds() h)
          GROUP BY d.job_type
         HAVING min(a.since) < clock - interval '5 minutes' OR d.job_type = ANY (held)
          ORDER BY d.job_type = ANY (held) DESC, min(a.since)

@@ -13,7 +13,7 @@ END $$;
 
 -- The gate for operator actions: return true if the tenant lives on another shard, instead of raising an error.
 CREATE OR REPLACE FUNCTION fencewatch.lives_elsewhere(of_tenant bytea) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     PERFORM fencewatch.require_home(t) FROM fencewatch.tenant t WHERE t.tenant_digest = of_tenant;
     RETURN false;
@@ -71,3 +71,4 @@ ALTER TABLE set_aside ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON tenant_move TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY owner_all ON set_aside TO fencewatch_owner USING (true) WITH CHECK (true);
 GRANT EXECUTE ON FUNCTION fencewatch.resting_tenants() TO fencewatch_worker;
+GRANT EXECUTE ON FUNCTION fencewatch.lives_elsewhere TO fencewatch_actions;

@@ -62,6 +62,7 @@ MOVED = (
     Table("double_effect", ("op_digest",), acts="closed_at IS NULL"),
     Table("payload_seen", ("tenant_digest", "job_type", "payload_hash")),
     Table("legal_hold", ("hold_id",), number="hold_id"),
+    Table("tenant_hold", ("tenant_digest", "job_type"), acts="true"),
     Table("tenant_key", ("tenant_id", "version"), BY_ID),
     TOKENS,
 )

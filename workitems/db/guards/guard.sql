@@ -124,7 +124,8 @@ BEGIN
             RAISE EXCEPTION 'no arrow from % to claimed', OLD.state USING ERRCODE = 'FW002';
         ELSIF OLD.lease_expires_at >= clock THEN
             RAISE EXCEPTION 'the lease of fence % still runs', OLD.fence USING ERRCODE = 'FW002';
-        ELSIF OLD.job_type = ANY (fencewatch.held_types()) THEN
+        ELSIF ARRAY[OLD.job_type::text, fencewatch.hold_key(OLD.job_type, OLD.tenant_digest)]
+              && fencewatch.held_work() THEN
             RETURN NULL;
         END IF;
         -- The claim before this one does not count if its handler never started, or if it ran beside others.

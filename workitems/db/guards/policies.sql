@@ -34,7 +34,7 @@ CREATE POLICY web_own ON membership FOR SELECT TO fencewatch_web
 -- each subquery of a policy for every statement, which is most of the cost of row-level security for a single-row
 -- write.
 --
--- Items that are not due, or whose job type is on hold, are hidden from UPDATE and FOR UPDATE, and so from a plain SQL
+-- Items that are not due, or paused with their job type, are hidden from UPDATE and FOR UPDATE, and so from a plain SQL
 -- claim too. Foreign workers, which stamp no effects, see only the job types that are open to them. They see no item on
 -- which one of our workers may have acted, because they would repeat the effect under their own idempotency key. After
 -- a restore, they also do not see rows that they may have run themselves (db/restore/foreign_rows.sql).
@@ -46,7 +46,8 @@ CREATE POLICY worker_enqueue ON work_item FOR INSERT TO fencewatch_worker
 CREATE POLICY worker_write ON work_item FOR UPDATE TO fencewatch_worker
     USING ((state <> 'queued'
             OR (available_at <= (SELECT clock_timestamp())
-                AND job_type <> ALL ((SELECT fencewatch.held_types())::text[])))
+                AND NOT ARRAY[job_type::text, fencewatch.hold_key(job_type, tenant_digest)]
+                        && (SELECT fencewatch.held_work())))
            AND ((SELECT coalesce(current_setting('fencewatch.worker', true), '') = 'stamps')
                 OR job_type = ANY ((SELECT fencewatch.foreign_types())::text[])
                    AND effect_fence IS NULL

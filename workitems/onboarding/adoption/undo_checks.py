@@ -47,7 +47,10 @@ _BLOCKING_ROWS = (
         "run `fencewatch doctor`",
     ),
     (
-        "job_type IN (SELECT name FROM fencewatch.job_type WHERE held_until > clock_timestamp())",
+        (
+            "job_type IN (SELECT name FROM fencewatch.job_type WHERE held_until > clock_timestamp())"
+            " OR (job_type, tenant_digest) IN (SELECT h.job_type, h.tenant_digest FROM fencewatch.tenant_holds() h)"
+        ),
         "are on hold with their job type",
         "release the hold",
     ),

@@ -1,0 +1,134 @@
+"""The table of job types, and the forms that pause and resume one."""
+
+import html
+import re
+
+import pytest
+
+from fencewatch.workitems.states import State
+from tests.factories.actions import WHY
+from tests.factories.api_client import api_of, problem
+from tests.factories.items import JOB_TYPE, add_job_type, enqueue, make_item
+from tests.factories.page_forms import form_on, text
+from tests.factories.pauses import digest_of_tenant, pause
+from tests.factories.people import add_person, digest_of, signed_in
+from tests.factories.rollups import MINUTE, add_minute, add_sampled
+from tests.factories.worker_reports import wait_minutes
+
+DETAILS, CAUSE = f"/job-types/?type={JOB_TYPE}", f"/causes/?state=unknown&type={JOB_TYPE}"
+
+
+@pytest.fixture
+def ada(tenants):
+    add_job_type()
+    return add_person("ada", tenants[0])
+
+
+def cells(user, name=JOB_TYPE):
+    row = re.search(rf'<tr[^>]* id="t-{name}".*?</tr>', signed_in(user).get("/job-types/").text, re.DOTALL)[0]
+    found = re.findall(r'<t[hd] [^>]*class="c-(\w+)"[^>]*>(.*?)</t[hd]>', row, re.DOTALL)
+    return {column: " ".join(re.sub(r"<[^>]+>", "", cell).split()) for column, cell in found}
+
+
+def choices(page):
+    return re.findall(r'type="radio" name="tenant" value="(\w*)"', page)
+
+
+def send(browser, address, verb, **given):
+    form = {name: html.unescape(value) for name, value in form_on(browser.get(address).text, verb).items()}
+    return browser.post(f"/job-types/{verb}/", form | {"reason": WHY, "hours": 4} | given)
+
+
+def test_a_row_has_the_work_of_the_users_own_tenants(ada, tenants, superuser):
+    north, south = tenants
+    for state in (State.UNKNOWN, State.QUARANTINED, State.CLAIMED):
+        make_item(state, north, state)
+    make_item(State.UNKNOWN, south)
+    enqueue(south, "oldest")
+    wait_minutes(superuser, 50)
+    enqueue(north, "waits")
+    enqueue(north, "strange", job_type="nobody.knows")
+    wait_minutes(superuser, 10)
+    (now,) = superuser.execute("SELECT clock_timestamp()").fetchone()
+    add_sampled(superuser, now - 30 * MINUTE, now)
+    for tenant, minutes, finished in ((north, 2, 15), (south, 2, 35), (north, 20, 1000)):
+        add_minute(superuser, now - minutes * MINUTE, tenant, finished=finished)
+    omar = add_person("omar", None)
+    same = {"name": JOB_TYPE, "running": "1", "limit": "", "paused": ""}
+    own = {"waiting": "1", "stuck": "1 unknown 1 quarantined", "oldest": "10 min", "rate": "3/min"}
+    assert cells(ada) == same | own
+    assert cells(omar) == same | {"waiting": "2", "stuck": "2 unknown 1 quarantined", "oldest": "1 h", "rate": "10/min"}
+    for user in (ada, omar):
+        assert cells(user, "nobody.knows")["name"] == "nobody.knows not registered"
+    assert "nobody.knows" not in signed_in(add_person("sam", south)).get("/job-types/").text
+
+
+def test_a_rate_that_was_not_recorded_lately_is_not_known(ada, tenants, superuser):
+    (now,) = superuser.execute("SELECT clock_timestamp()").fetchone()
+    add_minute(superuser, now - 10 * MINUTE, tenants[0], finished=15)
+    assert cells(ada)["rate"] == "not known"
+
+
+def test_the_table_sorts_and_leads_to_the_details(ada, tenants):
+    add_job_type("other.job")
+    enqueue(tenants[0])
+    browser = signed_in(ada)
+    for column in ("waiting", "oldest"):
+        for sort, first in ((column, "legacy"), (f"-{column}", JOB_TYPE)):
+            assert re.search(r'id="t-([\w.]+)"', browser.get("/job-types/", {"sort": sort}).text)[1] == first
+    assert f'href="{DETAILS}"' in browser.get("/job-types/").text
+    assert "Duplicate risk" in browser.get(DETAILS).text
+    assert browser.get("/job-types/?type=absent").status_code == 404
+
+
+def test_a_tenants_operator_pauses_from_the_cause_and_resumes(ada, tenants):
+    north, south = tenants
+    for tenant in tenants:
+        make_item(State.UNKNOWN, tenant)
+    enqueue(north, "waits")
+    browser, own = signed_in(ada), digest_of_tenant(north).hex()
+    assert choices(browser.get(CAUSE).text) == [own]
+    assert len(choices(signed_in(add_person("omar", None)).get(CAUSE).text)) == 3
+    assert choices(signed_in(add_person("vera", north, role="viewer")).get(CAUSE).text) == []
+    assert send(browser, CAUSE, "hold", tenant=own)["Location"] == CAUSE
+    assert choices(browser.get(CAUSE).text) == []
+    assert "until" in cells(ada)["paused"]
+    assert "paused for this tenant" in text(browser.get(f"/work/{digest_of(north, 'waits')}/"))
+    sam = add_person("sam", south)
+    assert cells(sam)["paused"] == ""
+    assert all(WHY not in signed_in(sam).get(address).text for address in ("/", CAUSE, DETAILS))
+    assert send(browser, DETAILS, "release-hold")["Location"] == DETAILS
+    assert cells(ada)["paused"] == ""
+
+
+def test_an_ended_pause_of_all_tenants_is_not_in_the_way_of_one_tenants(ada, tenants, superuser):
+    superuser.execute("UPDATE job_type SET held_until = now() - interval '1 day'")
+    assert send(signed_in(ada), DETAILS, "hold", tenant=digest_of_tenant(tenants[0]).hex()).status_code == 303
+
+
+@pytest.mark.parametrize("tenant", ["", "nonsense", "0" * 64, "other"])
+def test_a_form_for_a_tenant_that_is_not_the_users_pauses_nothing(ada, tenants, superuser, tenant):
+    tenant = digest_of_tenant(tenants[1]).hex() if tenant == "other" else tenant
+    refused = send(signed_in(ada), DETAILS, "hold", tenant=tenant)
+    assert (refused.status_code, WHY in refused.text) == (403, True)
+    assert superuser.execute("SELECT count(*), held_types() FROM tenant_hold").fetchone() == (0, [])
+
+
+def test_a_refused_form_keeps_its_tenant_and_reason(ada, tenants):
+    omar, south = signed_in(add_person("omar", None)), digest_of_tenant(tenants[1]).hex()
+    refused = send(omar, DETAILS, "hold", tenant=south, hours=0)
+    assert refused.status_code == 422
+    assert f'value="{south}" required checked' in refused.text
+    assert f'value="{WHY}"' in refused.text
+
+
+def test_the_api_pauses_and_resumes_one_tenant(ada, tenants):
+    api, own = api_of(ada), digest_of_tenant(tenants[0]).hex()
+    pause(add_person("omar", None), tenants[1])
+    body = {"job_type": JOB_TYPE, "held_until": None, "reason": WHY, "tenant": own}
+    hold = api.post("holds", body | {"hours": 1}).json()["hold"]
+    assert (hold["is_held"], [(one["tenant"], one["reason"]) for one in hold["tenants"]]) == (False, [(own, WHY)])
+    assert hold in api.get("holds").json()["holds"]
+    assert problem(api.post("holds/release", body)) == (409, "changed_meanwhile")
+    released = api.post("holds/release", body | {"held_until": hold["tenants"][0]["held_until"]})
+    assert released.json()["hold"]["tenants"] == []

@@ -1,0 +1,85 @@
+"""The work of each job type at one moment: how much waits, runs and is stuck, and how fast it finishes."""
+
+import datetime
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all, statements
+from fencewatch.workitems.queries.lists import open_kinds
+from fencewatch.workitems.queries.reading import Parts
+from fencewatch.workitems.queries.scope import CAP, STALLED, Scope, range_of
+from fencewatch.workitems.queries.trends import LATE
+from fencewatch.workitems.states import State
+
+RATE_PERIOD = datetime.timedelta(minutes=5)
+
+_SQL = Path(__file__).with_name("job_load.sql")
+
+
+@dataclass(frozen=True, order=True)
+class Count:
+    """A number of items. If it `is_cut`, there may be more."""
+
+    items: int = 0
+    is_cut: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.items:,}{'+' if self.is_cut else ''}"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Load:
+    """One job type's work. `counts` is by state or `stalled`, and lacks those whose query timed out."""
+
+    counts: Mapping[str, Count]
+    due_since: datetime.datetime | None  # of the queued item that has been due longest
+    per_minute: float | None  # finished items; None if the keeper has not recorded them lately
+
+
+def loads(scope: Scope, registered: Sequence[str], *, at: datetime.datetime, parts: Parts) -> dict[str, Load]:
+    """Return the load of these job types, and of unregistered ones that have unfinished items, by name."""
+    kinds = parts.read("job types that are not registered", open_kinds) if scope.sees_all else ()
+    names = sorted({*registered, *(kinds or ())})
+    params = scope.params | {"at": at, "names": names, "kinds": names, "cap": CAP}
+    params |= {
+        "rolled_up_as": [b""] if scope.sees_all else list(scope.tenants),
+        "period": RATE_PERIOD,
+        "fresh_since": at - LATE,
+    }
+
+    def read(part: str, statement: str, **pieces: str) -> dict[str, Any] | None:
+        sql = statements(_SQL)[statement].format(**pieces)
+        return parts.read(part, lambda: {name: rest for name, *rest in fetch_all(sql, params, using=DASHBOARD)})
+
+    flight = range_of(State.CLAIMED, scope).each(
+        f"i.job_type, {STALLED} AS is_stalled", (), f"ORDER BY i.claimed_at LIMIT (SELECT {CAP + 1})"
+    )
+    queued = read("waiting items", "queued_of_all" if scope.sees_all else "queued_of_tenants")
+    claimed = read("running and stalled items", "claimed", claimed=flight)
+    undecided = read("unknown and quarantined items", "undecided", own=scope.condition)
+    finished = read("the rates", "finished") or {}
+    # For some tenants, one scan covers all job types.
+    is_scan_cut = not scope.sees_all and sum(items for items, _ in (claimed or {}).values()) > CAP
+
+    found = {}
+    for name in sorted({*names, *(queued or ()), *(claimed or ()), *(undecided or ())}):
+        counts: dict[str, Count] = {}
+        items, since = (queued or {}).get(name, (0, None))
+        if queued is not None:
+            counts[State.QUEUED] = Count(min(items, CAP), items > CAP)
+        if claimed is not None:
+            items, stalled = claimed.get(name, (0, 0))
+            is_cut = is_scan_cut or items > CAP
+            counts |= {State.CLAIMED: Count(min(items, CAP), is_cut), "stalled": Count(min(stalled, CAP), is_cut)}
+        if undecided is not None:
+            unknown, quarantined = undecided.get(name, (0, 0))
+            counts |= {State.UNKNOWN: Count(unknown), State.QUARANTINED: Count(quarantined)}
+        found[name] = Load(
+            counts=counts,
+            due_since=since if since and since <= at else None,
+            per_minute=finished[name][0] if name in finished else None,
+        )
+    return {name: load for name, load in found.items() if not name.endswith(" (drill)")}
