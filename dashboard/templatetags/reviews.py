@@ -1,15 +1,17 @@
 """Tags and filters for the pages of reviews."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from django import template
 
 from fencewatch.workitems.audit.entries import Entry
 from fencewatch.workitems.audit.kinds import KINDS
+from fencewatch.workitems.audit.periods import Period
 from fencewatch.workitems.audit.reviews import Mark
-from fencewatch.workitems.audit.sign_offs import Draft, SignOff
+from fencewatch.workitems.audit.sign_offs import ALL_TENANTS, Draft, Missing, SignOff, Standing
 
 register = template.Library()
+_NAMED = 3  # tenants in one line
 
 
 @register.filter
@@ -21,7 +23,7 @@ def kind_label(code: str) -> str:
 @register.filter
 def covered(sign_off: SignOff, labels: Mapping[bytes, str]) -> str:
     """Name the tenants that a sign-off covers."""
-    return "all tenants" if sign_off.tenant is None else labels.get(sign_off.tenant, "an erased tenant")
+    return ALL_TENANTS if sign_off.tenant is None else labels.get(sign_off.tenant, "an erased tenant")
 
 
 @register.filter
@@ -34,3 +36,33 @@ def unmarked(figures: SignOff | Draft) -> str:
 def of_entry(marks: Mapping[int, Mark], entry: Entry) -> Mark | None:
     """Return the newest mark of an entry, if it has one."""
     return marks.get(entry.entry_id)
+
+
+@register.filter
+def of_mark(notes: Mapping[Mark, str], mark: Mark) -> str:
+    """Return the note of a mark, or "" if the user sees none."""
+    return notes.get(mark, "")
+
+
+@register.filter
+def missing_names(missing: Sequence[Missing]) -> str:
+    """Name the tenants that lack a sign-off, as in `East, North, South and 4 more`."""
+    return _some(one.name for one in missing)
+
+
+@register.filter
+def overdue_names(standings: Sequence[Standing]) -> str:
+    """Name the tenants whose sign-off is overdue in any of these periods."""
+    return _some(one.name for standing in standings for one in standing.missing if one.is_overdue)
+
+
+@register.filter
+def months_within(missing: Missing, period: Period) -> str:
+    """Name the months of a quarter that lack the sign-off, or return "" for a month."""
+    return ", ".join(month.label for month in missing.months) if period.is_quarter else ""
+
+
+def _some(names: Iterable[str]) -> str:
+    distinct = sorted(set(names))
+    more = len(distinct) - _NAMED
+    return ", ".join(distinct[:_NAMED]) + (f" and {more:,} more" if more > 0 else "")

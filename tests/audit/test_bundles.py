@@ -138,6 +138,12 @@ def test_the_first_line_is_the_verdict(bundles: Bundles, name: str, code: int, s
     assert (found, first.partition(":")[0], says in first) == (code, "NOT PROVED" if code else "PROVED", True), said
 
 
+def test_a_bundle_that_lacks_a_sign_off_says_whose_it_needs(bundles: Bundles) -> None:
+    assert "needs a sign-off for all tenants" in bundles.verdict("signed by a tenant")[1]
+    assert "own sign-offs, for North" in bundles.verdict("north quarter")[1]
+    assert "this bundle needs" not in bundles.verdict("both")[1]
+
+
 def test_sealing_publishes_at_once_only_what_a_download_may_wait_for(tenants: Any, tmp_path: Path) -> None:
     write_key(tmp_path / "key", make_key("ops.example/audit"))
     made, north = past_month(), signed_in(add_person("noor", NORTH, role="auditor"))

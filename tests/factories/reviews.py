@@ -58,6 +58,18 @@ def past_month(actor: int | None = None) -> dict[str, int]:
     return made
 
 
+def past_reveals(tenant: str, count: int) -> list[int]:
+    """Write so many exceptions of MONTH, without a reason. Return their numbers, newest first."""
+    with connections["owner"].cursor() as cursor:
+        cursor.execute(
+            "INSERT INTO audit_entry (at, verb, outcome, tenant_digest)"
+            " SELECT '2025-03-20T00:00Z'::timestamptz + n * interval '1 minute', 'reveal', 'applied', t.tenant_digest"
+            " FROM tenant t, generate_series(1, %s) n WHERE t.tenant_id = %s ORDER BY n RETURNING entry_id",
+            [count, tenant],
+        )
+        return sorted((number for (number,) in cursor.fetchall()), reverse=True)
+
+
 def sign_off_form(client: Client, period: str = MONTH) -> dict[str, str]:
     """Return the hidden fields of the sign-off form, or nothing if the page does not offer it."""
     page = client.get(reverse("review", args=[period])).text
@@ -69,7 +81,7 @@ def sign_off(client: Client, period: str = MONTH, form: dict[str, str] | None = 
     return client.post(reverse("review-sign-off", args=[period]), form or sign_off_form(client, period))
 
 
-def mark(client: Client, *entries: int, mark: str = "fine", note: str = "") -> Any:
+def mark(client: Client, *entries: int | str, mark: str = "fine", note: str = "") -> Any:
     """Mark entries of MONTH."""
     return client.post(reverse("review-mark", args=[MONTH]), {"entry": entries, "mark": mark, "note": note})
 

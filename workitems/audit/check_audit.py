@@ -818,6 +818,14 @@ def unsigned_parts(review, manifest, sign_offs, *, has_all):
             yield f"{found - counted[tenant, month]} entries of {name} arrived after the sign-off: sign off again"
 
 
+def other_sign_offs(manifest):
+    """Say which sign-offs the bundle needs, since another auditor may see its period as signed off."""
+    if manifest["tenants"] == "every":
+        return "this bundle needs a sign-off for all tenants: those for single tenants do not count for it"
+    names = ", ".join(tenant_of(one, manifest) for one in tenants_of(manifest))
+    return f"this bundle needs its tenants' own sign-offs, for {names}: one for all tenants does not count for it"
+
+
 def check_bundle(archive, manifest, seals, covered, keys):
     """Verify a review's evidence bundle, whose checkpoint is seal `covered`. Return (is it proved, the report's lines).
 
@@ -842,14 +850,15 @@ def check_bundle(archive, manifest, seals, covered, keys):
     whole = whole if whole and is_published(whole[1]) else None
     waiting = sum(entries for seal, entries in review.by_seal.items() if not is_published(seal))
     waiting += sum(not is_published(line["seal"]) for line, _ in review.marks + review.sign_offs)
+    unsigned = list(
+        unsigned_parts(review, manifest, review.sign_offs, has_all=has_receipt or whole)
+        if review.sign_offs
+        else [f"{review.period} is not signed off"]
+    )
     gaps = [
         covered is None and "no seal was ever published, so no signature protects the bundle",
         keys is None and "the signature was not checked: give the public key",
-        *(
-            unsigned_parts(review, manifest, review.sign_offs, has_all=has_receipt or whole)
-            if review.sign_offs
-            else [f"{review.period} is not signed off"]
-        ),
+        *unsigned,
         waiting and f"{waiting} entries, marks or sign-offs are in no signed seal yet: download the bundle again",
     ]
     if has_receipt:
@@ -869,6 +878,7 @@ def check_bundle(archive, manifest, seals, covered, keys):
     details = [
         *(f"not proved: {gap}" for gap in gaps[1:20]),
         *findings(review, manifest, whole, is_published),
+        *([other_sign_offs(manifest)] if unsigned else []),
         *limits(archive, manifest, absent, has_receipt),
     ]
     if gaps:

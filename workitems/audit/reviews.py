@@ -14,6 +14,7 @@ from fencewatch.workitems.db.statements import fetch_all, fetch_row
 from fencewatch.workitems.queries.scope import Scope
 
 MARKS = {"fine": "Fine", "follow_up": "Follow up"}
+MOST_MARKED = 500  # entries in one request; `fencewatch.mark_entries` refuses more
 EXCEPTIONS = "exceptions"  # the `kind` that selects the entries of all kinds
 _NO_COPY = "e.subject -> 'copy_of' IS NULL"  # a reviewer of all tenants has the original, so a copy is no exception
 
@@ -67,13 +68,12 @@ class Summary:
 
 @dataclass(frozen=True, kw_only=True)
 class Mark:
-    """The newest mark of an entry. `entry_id` is the mark's own entry, and `note` is None unless the user sees one."""
+    """The newest mark of an entry. `entry_id` is the mark's own entry."""
 
     entry_id: int
     at: datetime.datetime
     actor: int
     mark: str
-    note: str | None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -141,17 +141,23 @@ def summary(scope: Scope, period: Period, marked: Iterable[int]) -> Summary:
 def marks(scope: Scope, period: Period) -> dict[int, Mark]:
     """Return the newest mark of each marked entry of a period, by the id of the marked entry."""
     rows = fetch_all(
-        "SELECT (e.subject ->> 'entry')::bigint, e.entry_id, e.at, e.actor, e.subject ->> 'mark', t.reason"  # noqa: S608
-        " FROM fencewatch.audit_entry e LEFT JOIN fencewatch.audit_text t ON t.entry_id = e.entry_id"
-        " WHERE e.verb = 'mark_entry' AND e.outcome = 'applied' AND e.at >= %(since)s"
+        "SELECT (e.subject ->> 'entry')::bigint, e.entry_id, e.at, e.actor, e.subject ->> 'mark'"  # noqa: S608
+        " FROM fencewatch.audit_entry e WHERE e.verb = 'mark_entry' AND e.outcome = 'applied' AND e.at >= %(since)s"
         f" AND e.subject ->> 'month' = ANY (%(months)s) AND {_within(scope)} ORDER BY e.entry_id",
         _params(scope, period),
         using=DASHBOARD,
     )
     return {
-        marked: Mark(entry_id=entry_id, at=at, actor=actor, mark=mark, note=note)
-        for marked, entry_id, at, actor, mark, note in rows
+        marked: Mark(entry_id=entry_id, at=at, actor=actor, mark=mark) for marked, entry_id, at, actor, mark in rows
     }
+
+
+def notes(of_marks: Sequence[Mark]) -> dict[Mark, str]:
+    """Return the notes that the user may read. Ask for few: the check for each reads all marks made with it."""
+    by_entry = {one.entry_id: one for one in of_marks}
+    sql = "SELECT entry_id, reason FROM fencewatch.audit_text WHERE entry_id = ANY (%s::bigint[])"
+    rows = fetch_all(sql, [list(by_entry)], using=DASHBOARD) if by_entry else []
+    return {by_entry[entry_id]: note for entry_id, note in rows}
 
 
 def review_entries(scope: Scope, period: Period) -> list[int]:
@@ -171,6 +177,17 @@ def mark_entries(entries: Sequence[int], mark: str, note: str) -> str | None:
     sql = "SELECT because FROM fencewatch.mark_entries(%s::bigint[], %s, %s)"
     (because,) = fetch_row(sql, [list(entries), mark, note], using=DASHBOARD)
     return None if because is None else str(because)
+
+
+def outside(scope: Scope, entries: Sequence[int]) -> list[int]:
+    """Return those of these entries that are not in `scope`, whether they exist or not."""
+    rows = fetch_all(
+        "SELECT n FROM unnest(%(entries)s::bigint[]) n WHERE NOT EXISTS ("  # noqa: S608
+        f" SELECT FROM fencewatch.audit_entry e WHERE e.entry_id = n AND {_within(scope)}) ORDER BY n",
+        {**scope.params, "entries": list(entries)},
+        using=DASHBOARD,
+    )
+    return [number for (number,) in rows]
 
 
 def _within(scope: Scope) -> str:

@@ -199,21 +199,27 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.entries_to_mark(of_entries bigint[], of_mark text, note text)
 RETURNS TABLE (entry_id bigint, month text, tenant_digest bytea, op_digest bytea, is_repeated boolean)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    WITH chosen AS MATERIALIZED (
+        SELECT e.entry_id, e.at, e.tenant_digest, e.op_digest, r.person
+          FROM (SELECT fencewatch.reviewed_tenants() AS tenants, fencewatch.context_user() AS person OFFSET 0) r
+          JOIN fencewatch.audit_entry e ON r.tenants = ARRAY[NULL::bytea] OR e.tenant_digest = ANY (r.tenants)
+         WHERE e.entry_id = ANY (of_entries)),
+    -- No index leads from an entry to its marks, so they are read once for all the entries.
+    newest AS MATERIALIZED (
+        SELECT DISTINCT ON (1) (k.subject ->> 'entry')::bigint AS entry, k.entry_id, k.actor, k.subject ->> 'mark' AS mark
+          FROM fencewatch.audit_entry k
+         WHERE k.verb = 'mark_entry' AND k.outcome = 'applied' AND k.at >= (SELECT min(c.at) FROM chosen c)
+           AND k.subject ->> 'entry' = ANY ((SELECT of_entries::text[])::text[])
+         ORDER BY 1, k.at DESC)
     SELECT e.entry_id, to_char(e.at AT TIME ZONE 'UTC', 'YYYY-MM'), e.tenant_digest, e.op_digest,
-           (SELECT (k.actor, k.subject ->> 'mark', t.reason) IS NOT DISTINCT FROM (r.person, of_mark, note)
-              FROM fencewatch.audit_entry k
-              LEFT JOIN fencewatch.audit_text t ON t.entry_id = k.entry_id
-             WHERE k.verb = 'mark_entry' AND k.outcome = 'applied' AND k.at >= e.at
-               AND k.subject -> 'entry' = to_jsonb(e.entry_id)
-             ORDER BY k.at DESC
-             LIMIT 1) IS TRUE
-      FROM (SELECT fencewatch.reviewed_tenants() AS tenants, fencewatch.context_user() AS person OFFSET 0) r
-      JOIN fencewatch.audit_entry e ON r.tenants = ARRAY[NULL::bytea] OR e.tenant_digest = ANY (r.tenants)
-     WHERE e.entry_id = ANY (of_entries)
+           (k.actor, k.mark, (SELECT t.reason FROM fencewatch.audit_text t WHERE t.entry_id = k.entry_id))
+           IS NOT DISTINCT FROM (e.person, of_mark, note)
+      FROM chosen e
+      LEFT JOIN newest k ON k.entry = e.entry_id
      ORDER BY e.entry_id
 $$;
 
--- Mark 1 to 100 entries as `fine` or `follow_up`: all or none. The newest mark of an entry counts. A mark has the
+-- Mark 1 to 500 entries as `fine` or `follow_up`: all or none. The newest mark of an entry counts. A mark has the
 -- tenant and the item of its entry, so that an erasure finds its note. A repeat writes nothing; otherwise every
 -- entry gets the mark, as in sign_off.
 CREATE OR REPLACE FUNCTION fencewatch.mark_entries(of_entries bigint[], of_mark text, why text,
@@ -226,7 +232,7 @@ BEGIN
     PERFORM pg_advisory_xact_lock(hashtextextended('fencewatch.review', fencewatch.context_user()));
     because := CASE WHEN cardinality(tenants) = 0 THEN 'not_permitted'
                     WHEN coalesce(of_mark NOT IN ('fine', 'follow_up'), true) THEN 'no_such_mark'
-                    WHEN coalesce(cardinality(of_entries) NOT BETWEEN 1 AND 100, true) THEN 'nothing_chosen'
+                    WHEN coalesce(cardinality(of_entries) NOT BETWEEN 1 AND 500, true) THEN 'nothing_chosen'
                     WHEN of_mark = 'follow_up' AND note IS NULL THEN 'note_missing'
                     WHEN char_length(note) > 2000 THEN 'note_too_long' END;
     IF because IS NULL THEN

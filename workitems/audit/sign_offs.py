@@ -2,17 +2,20 @@
 
 import datetime
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Literal
+from typing import Any, Literal
 
 from fencewatch.workitems.audit.periods import Period
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
+from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.queries.scope import Scope
 
 GRACE = datetime.timedelta(days=14)  # from the end of a period until its review is overdue
+ALL_TENANTS = "all tenants"
 _FIGURES = ("entries", "own_entries", "follow_ups", "exceptions", "unmarked")
+type _Active = dict[Period, dict[bytes | None, str]]  # the names of the tenants with entries in each month
 type Status = Literal["running", "empty", "due", "overdue", "signed"]
 
 
@@ -38,13 +41,27 @@ class SignOff:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Missing:
+    """A sign-off that a period lacks: the name of its tenant or ALL_TENANTS, and the months that it has to cover."""
+
+    name: str
+    months: tuple[Period, ...]
+    due: datetime.datetime
+    is_overdue: bool
+
+
+@dataclass(frozen=True, kw_only=True)
 class Standing:
-    """The status of one period's review, with the sign-offs that cover any part of it."""
+    """The status of one period's review, the sign-offs that cover any part of it, and those that it lacks.
+
+    `missing` begins with the sign-off that is due first, and `due` is that one's time.
+    """
 
     period: Period
     status: Status
     due: datetime.datetime
     sign_offs: tuple[SignOff, ...]
+    missing: tuple[Missing, ...]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,6 +78,11 @@ class Draft:
     follow_ups: int
     exceptions: int
     unmarked: int
+
+    @property
+    def scope(self) -> Scope:
+        """The tenants whose entries the user may mark. They may be fewer than those that the user reads."""
+        return Scope(sees_all=None in self.tenants, tenants=tuple(filter(None, self.tenants)))
 
 
 def sign_offs(scope: Scope) -> list[SignOff]:
@@ -95,28 +117,48 @@ def sign_offs(scope: Scope) -> list[SignOff]:
 class Calendar:
     """The reviews of the tenants in `scope` on the current shard, as of the time `at`.
 
-    A month is signed once every tenant with entries in it is. An auditor of all tenants needs a sign-off for all
-    tenants, because some entries belong to none.
+    A month is signed once every tenant with entries in it is. A tenant's status and due date follow from its own
+    sign-offs alone, so they are the same for all its auditors. "All tenants" is reviewed like one more tenant: its
+    sign-off also covers the entries of no tenant, and counts other tenants' entries, so no tenant's bundle can hold it.
     """
 
     def __init__(self, scope: Scope, at: datetime.datetime) -> None:
         self._at, self._signed, self._active = at, sign_offs(scope), _tenants_by_month(scope, at)
-        self._is_quarterly = bool(self._signed) and self._signed[-1].period.is_quarter
+        self._covered = {(month, one.tenant) for one in self._signed for month in one.entries}
+        self._is_quarterly = {one.tenant: one.period.is_quarter for one in self._signed}  # by the last sign-off
 
     def standing(self, period: Period) -> Standing:
-        """Return the status of a period. After a quarter was signed last, months are due with their quarter."""
+        """Return the status of a period."""
         signed = tuple(one for one in self._signed if one.entries.keys() & set(period.months))
-        needed = {(month, tenant) for month in period.months for tenant in self._active.get(month, ())}
-        lacking = needed - {(month, one.tenant) for one in signed for month in one.entries}
-        due = (period.quarter if self._is_quarterly else period).until + GRACE
+        missing = self._missing(period, self._active)
         status: Status
         if period.until > self._at:
             status = "running"
-        elif lacking:
-            status = "overdue" if self._at >= due else "due"
+        elif missing:
+            status = "overdue" if missing[0].is_overdue else "due"
         else:
             status = "signed" if signed else "empty"
-        return Standing(period=period, status=status, due=due, sign_offs=signed)
+        due = missing[0].due if missing else period.until + GRACE
+        return Standing(period=period, status=status, due=due, sign_offs=signed, missing=missing)
+
+    def missing_of_single_tenants(self, period: Period) -> tuple[Missing, ...]:
+        """Return the sign-offs that each tenant's own auditors see as missing, for an auditor of all tenants."""
+        return self._missing(period, _single_tenants_in(period))
+
+    def _missing(self, period: Period, active: _Active) -> tuple[Missing, ...]:
+        """After a tenant's last sign-off was for a quarter, its months are due with their quarter."""
+        if period.until > self._at:
+            return ()
+        lacking: dict[tuple[bytes | None, str], list[Period]] = {}
+        for month in period.months:
+            for tenant, name in active.get(month, {}).items():
+                if (month, tenant) not in self._covered:
+                    lacking.setdefault((tenant, name), []).append(month)
+        found = []
+        for (tenant, name), months in lacking.items():
+            due = (period.quarter if self._is_quarterly.get(tenant) else period).until + GRACE
+            found.append(Missing(name=name, months=tuple(months), due=due, is_overdue=self._at >= due))
+        return tuple(sorted(found, key=lambda one: (one.due, one.name)))
 
     def standings(self) -> list[Standing]:
         """Return each quarter followed by its months, from the current month back to the first entry."""
@@ -129,12 +171,12 @@ class Calendar:
             found.append(self.standing(month))
         return found
 
-    def overdue(self) -> list[Period]:
+    def overdue(self) -> list[Standing]:
         """Return the months whose review is overdue, oldest first."""
-        return [month for month in sorted(self._active) if self.standing(month).status == "overdue"]
+        return [one for one in map(self.standing, sorted(self._active)) if one.status == "overdue"]
 
 
-def _tenants_by_month(scope: Scope, at: datetime.datetime) -> dict[Period, set[bytes | None]]:
+def _tenants_by_month(scope: Scope, at: datetime.datetime) -> _Active:
     """Return the tenants with entries in each month (None for a scope of all), with one index probe for each pair."""
     within = "true" if scope.sees_all else "e.tenant_digest = m.tenant"
     rows = fetch_all(
@@ -144,13 +186,33 @@ def _tenants_by_month(scope: Scope, at: datetime.datetime) -> dict[Period, set[b
         " SELECT m.tenant, n.at, (date_trunc('month', n.at AT TIME ZONE 'UTC') + interval '1 month') AT TIME ZONE 'UTC'"
         "   FROM months m CROSS JOIN LATERAL (SELECT e.at FROM fencewatch.audit_entry e"
         f"   WHERE {within} AND e.at >= m.next AND e.at <= %(at)s ORDER BY e.at LIMIT 1) n)"
-        " SELECT tenant, at FROM months WHERE at IS NOT NULL",
+        " SELECT m.at, m.tenant, t.label FROM months m"
+        " LEFT JOIN fencewatch.tenant t ON t.tenant_digest = m.tenant WHERE m.at IS NOT NULL",
         {"tenants": [None] if scope.sees_all else list(scope.tenants), "at": at},
         using=DASHBOARD,
     )
-    found: dict[Period, set[bytes | None]] = {}
-    for tenant, first in rows:
-        found.setdefault(Period.month_of(first), set()).add(tenant and bytes(tenant))
+    return _by_month(rows)
+
+
+def _single_tenants_in(period: Period) -> _Active:
+    """Return every tenant with entries in each month of a period, with one index probe for each pair."""
+    rows = fetch_all(
+        "SELECT m.since, t.tenant_digest, t.label FROM fencewatch.tenant t"
+        " CROSS JOIN unnest(%s::timestamptz[], %s::timestamptz[]) m (since, until)"
+        " CROSS JOIN LATERAL (SELECT FROM fencewatch.audit_entry e WHERE e.tenant_digest = t.tenant_digest"
+        "   AND e.at >= m.since AND e.at < m.until ORDER BY e.at LIMIT 1) e",
+        [[month.since for month in period.months], [month.until for month in period.months]],
+        using=DASHBOARD,
+    )
+    return _by_month(rows)
+
+
+def _by_month(rows: Iterable[Sequence[Any]]) -> _Active:
+    found: _Active = {}
+    for at, digest, label in rows:
+        tenant = digest and bytes(digest)
+        name = (label or show(tenant, prefix="tn")) if tenant else ALL_TENANTS
+        found.setdefault(Period.month_of(at), {})[tenant] = name
     return found
 
 

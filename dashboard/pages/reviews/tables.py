@@ -45,7 +45,7 @@ class ReviewedTable(EntriesTable):
     caption = "Entries to review"
 
     when = Cell("When")  # `sort` belongs to the summary
-    choose = Cell("Tick", partial=f"{PeriodsTable.cells}#choose")
+    choose = Cell("Select", partial=f"{PeriodsTable.cells}#choose")
     marked = Cell("Mark", partial=f"{PeriodsTable.cells}#marked")
 
     class Meta(EntriesTable.Meta):

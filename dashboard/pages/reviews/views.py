@@ -3,6 +3,7 @@
 import re
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import islice
 from typing import Any
 
 from django.contrib import messages
@@ -17,6 +18,7 @@ from fencewatch.dashboard.pages.common.context import PersonRequest, operator_vi
 from fencewatch.dashboard.pages.common.known_filters import UnknownFilter, accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, page
 from fencewatch.dashboard.pages.reviews.bundle import BundleFile
+from fencewatch.dashboard.pages.reviews.selection import selection
 from fencewatch.dashboard.pages.reviews.tables import ActivitiesTable, PeriodsTable, ReviewedTable
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
@@ -25,7 +27,7 @@ from fencewatch.workitems.audit.entries import COMMAND, EntryFilters, audit_scop
 from fencewatch.workitems.audit.kinds import KINDS
 from fencewatch.workitems.audit.periods import Period
 from fencewatch.workitems.audit.restores import REDO
-from fencewatch.workitems.audit.reviews import EXCEPTIONS, MARKS, Mark, ReviewFilters
+from fencewatch.workitems.audit.reviews import EXCEPTIONS, MARKS, MOST_MARKED, Mark, ReviewFilters
 from fencewatch.workitems.audit.seal_status import seal_status
 from fencewatch.workitems.audit.sign_offs import GRACE, Calendar
 from fencewatch.workitems.db import shards
@@ -48,8 +50,8 @@ COUNT_MILLISECONDS = 6_000  # for each month, so that a quarter is counted befor
 NOT_DONE = {
     "not_permitted": (403, "Marking and signing off need the permission sign_off."),
     "no_such_mark": (422, "Choose “Fine” or “Follow up”."),
-    "nothing_chosen": (422, "Tick 1 to 100 entries."),
-    "no_such_entry": (422, "One of these entries is not yours to review. Nothing was marked."),
+    "nothing_chosen": (422, f"Select 1 to {MOST_MARKED} entries."),
+    "no_such_entry": (422, "You may mark only entries of the tenants that you review."),
     "note_missing": (422, "Say in the note what to follow up."),
     "note_too_long": (422, "The note is longer than 2,000 characters. Shorten it."),
     "note_names_the_item": (422, "The note contains an item’s real id. Remove it."),
@@ -94,8 +96,7 @@ def review(request: PersonRequest, period: Period) -> HttpResponse:
 @accepts_filters(*PARAMETERS)
 def mark(request: PersonRequest, period: Period) -> HttpResponse:
     """Mark the ticked entries, and return to the same list."""
-    ticked = [_number(text) for text in request.POST.getlist("entry")]
-    chosen = posted_text(request.POST, "mark")
+    ticked, chosen = _ticked(request), posted_text(request.POST, "mark")
     if because := reviews.mark_entries(ticked, chosen, posted_text(request.POST, "note")):
         return _review(request, period, refused=("mark", *NOT_DONE[because]))
     messages.success(request, f"{len(ticked)} marked as “{MARKS[chosen]}”.")
@@ -145,7 +146,8 @@ def _review(request: PersonRequest, period: Period, *, refused: tuple[str, int, 
         return forbidden(request)
     status, marks = seal_status(), reviews.marks(scope, period)
     filters = _filters(request, scope, period, marks)
-    standing = Calendar(scope, status.at).standing(period)
+    calendar = Calendar(scope, status.at)
+    standing = calendar.standing(period)
     with in_parts(COUNT_MILLISECONDS) as parts:
         summary = parts.read("summary", lambda: reviews.summary(scope, period, marks))
         draft = summary and parts.read("sign-off", lambda: sign_offs.draft(period))
@@ -153,19 +155,29 @@ def _review(request: PersonRequest, period: Period, *, refused: tuple[str, int, 
             found = parts.read("entries", lambda: entries(scope, filters, request.GET.get("cursor") or None))
         except BadCursor:
             raise UnknownFilter("cursor") from None
-    rows, activities = found.rows if found else (), summary.activities if summary else ()
+        rows = found.rows if found else ()
+        notes = parts.read(
+            "notes", lambda: reviews.notes([marks[row.entry_id] for row in rows if row.entry_id in marks])
+        )
+        chosen = unsigned = None
+        if found and draft and draft.tenants:
+            own, sent = draft.scope, _ticked(request)
+            chosen = parts.read("selection", lambda: selection(own, filters, found, marked=marks, sent=sent))
+        if scope.sees_all and standing.status != "running":
+            unsigned = parts.read("tenants", lambda: calendar.missing_of_single_tenants(period))
+    activities = summary.activities if summary else ()
     actors = [one.actor for some in (activities, marks.values(), standing.sign_offs) for one in some]
     names = names_of([*actors, *(user for row in rows for user in (row.actor, row.second_person, row.about_person))])
     people = [
         {"activity": one, "name": names.get(one.actor, f"user {one.actor}") if one.actor else "commands and processes"}
         for one in activities
     ]
-    may_mark = bool(draft and draft.tenants)
     lost = [one for one in status.restores if one.since and one.since < period.until and one.at >= period.since]
     context = {
         **_frame(request, scope, standing.sign_offs),
         "period": period,
         "standing": standing,
+        "unsigned_tenants": unsigned,
         "status": replace(status, restores=tuple(lost)),
         "redo": REDO,
         "at": status.at,
@@ -180,9 +192,11 @@ def _review(request: PersonRequest, period: Period, *, refused: tuple[str, int, 
         "activities": ActivitiesTable(people).sorted_for(request),
         "filters": filters,
         "found": found,
-        "reviewed": ReviewedTable(list(rows), exclude=("entry",) if may_mark else ("entry", "choose")),
+        "reviewed": ReviewedTable(list(rows), exclude=("entry",) if chosen else ("entry", "choose")),
         "marks": marks,
-        "may_mark": may_mark,
+        "notes": notes or {},
+        "selection": chosen,
+        "most_marked": MOST_MARKED,
         "follow_ups": sum(one.mark == "follow_up" for one in marks.values()),
         "draft": draft,
         "covered": sorted(request.person.labels(filter(None, draft.tenants)).values()) if draft else [],
@@ -193,7 +207,6 @@ def _review(request: PersonRequest, period: Period, *, refused: tuple[str, int, 
         "refused": refused[0],
         "fault": refused[2],
         "typed": request.POST,
-        "ticked": [_number(text) for text in request.POST.getlist("entry")],
     }
     return page(request, "review", context, status=refused[1])
 
@@ -219,6 +232,12 @@ def _frame(request: PersonRequest, scope: Scope, signed: Sequence[sign_offs.Sign
     labels = request.person.labels([*scope.tenants, *(one.tenant for one in signed if one.tenant)])
     own = sorted(labels[tenant] for tenant in scope.tenants if tenant in labels)
     return {"here": "entry", "sees_all": scope.sees_all, "tenants": own, "labels": labels}
+
+
+def _ticked(request: PersonRequest) -> list[int]:
+    """Return the entries that the form selected, each once. A field has one number, or several with commas."""
+    texts = dict.fromkeys(text for field in request.POST.getlist("entry") for text in field.split(","))
+    return [_number(text) for text in islice(texts, 2 * MOST_MARKED)]  # more than a page offers, and too many anyway
 
 
 def _number(text: str) -> int:

@@ -10,19 +10,31 @@ import pytest
 from django.db import connections
 from django.test import Client
 from django.urls import reverse
+from django.utils.html import strip_tags
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.audit import seals
 from fencewatch.workitems.audit.entries import audit_scope
 from fencewatch.workitems.audit.periods import Period
+from fencewatch.workitems.audit.reviews import MOST_MARKED
 from fencewatch.workitems.audit.sign_offs import Calendar
-from fencewatch.workitems.db.tenancy import add_membership, take_right
+from fencewatch.workitems.db.tenancy import add_membership, give_right, take_right
 from fencewatch.workitems.states import State
 from tests.factories.actions import reconcile_with
 from tests.factories.api_client import api_of
 from tests.factories.items import add_job_type, enqueue, make_item
 from tests.factories.people import add_person, digest_of, signed_in
-from tests.factories.reviews import MONTH, NORTH, SOUTH, mark, past_entry, past_month, sign_off, sign_off_form
+from tests.factories.reviews import (
+    MONTH,
+    NORTH,
+    SOUTH,
+    mark,
+    past_entry,
+    past_month,
+    past_reveals,
+    sign_off,
+    sign_off_form,
+)
 from tests.factories.second_person import decide, request_verb
 
 pytestmark = pytest.mark.usefixtures("tenants")
@@ -53,6 +65,29 @@ def statuses(user: int, at: str, *periods: str) -> list[str]:
     with operator_context(user):
         calendar = Calendar(audit_scope(), datetime.datetime.fromisoformat(at))
     return [calendar.standing(Period.parse(period)).status for period in periods]
+
+
+def boxes(page: str) -> dict[str, tuple[list[int], bool]]:
+    """Return the entries of each box that selects many, and whether it is ticked."""
+    found = re.findall(r'id="select-(\w+)" name="entry" value="([\d,]+)"( checked)?', page)
+    return {code: ([int(number) for number in value.split(",")], bool(ticked)) for code, value, ticked in found}
+
+
+def joined(entries: list[int]) -> str:
+    return ",".join(map(str, entries))
+
+
+def text_of(page: str, element_id: str, end: str) -> str:
+    return strip_tags(page.partition(f'id="{element_id}"')[2].partition(">")[2].partition(end)[0])
+
+
+def told(client: Client) -> list[str]:
+    """Return the missing tenants of MONTH as the list, the month's head and its section of sign-offs name them."""
+    row, page = text_of(client.get(reverse("reviews")).text, f"p-{MONTH}", "</tr>"), client.get(REVIEW).text
+    lines = (row, text_of(page, "review-status", "</p>"))
+    named = [re.findall(r"sign-off for (all tenants|(?:(?:North|South)(?:, )?)+)", line) for line in lines]
+    named.append(re.findall(r"<strong>(.*?)</strong>", page.partition('id="missing"')[2].partition("</ul>")[0]))
+    return [", ".join(names) for names in named]
 
 
 def test_each_number_leads_to_its_entries_and_none_counts_another_tenant() -> None:
@@ -244,6 +279,78 @@ def test_periods_are_overdue_after_the_grace_time_and_a_quarter_covers_its_month
     assert statuses(user, "2025-07-15T00:00Z", "2025-04") == ["overdue"]
     rows = re.findall(r'<tr[^>]* id="p-([\w-]+)"', every.get(reverse("reviews")).text)
     assert rows[-7:] == ["2025-Q2", "2025-06", "2025-05", "2025-04", "2025-Q1", "2025-03", "2025-02"]
+
+
+def test_every_auditor_is_told_which_sign_off_is_missing_and_nothing_of_other_tenants() -> None:
+    past_month()
+    (_, north), (_, south) = auditor("noor", NORTH), auditor("sam", SOUTH)
+    (_, both), (_, every) = auditor("bo", NORTH, SOUTH), auditor("eva", None)
+    assert told(both) == ["North, South"] * 3
+    sign_off(north)
+    assert [told(client) for client in (north, south, both)] == [[""] * 3, ["South"] * 3, ["South"] * 3]
+    assert told(every) == ["all tenants"] * 3
+    assert "noor for North" in text_of(both.get(reverse("reviews")).text, f"p-{MONTH}", "</tr>")
+    assert re.search(r"data-overdue.*for all tenants\.", every.get(reverse("audit")).text)
+    assert re.search(r"data-overdue.*for South\.", south.get(reverse("audit")).text)
+    assert "North: February 2025 overdue" in text_of(both.get("/audit/reviews/2025-Q1/").text, "missing", "</ul>")
+    sign_off(every)
+    assert [told(client) for client in (every, south)] == [[""] * 3, ["South"] * 3]
+    unsigned = text_of(every.get(REVIEW).text, "unsigned-tenants", "</details>")
+    assert ("South overdue" in unsigned, "North" in unsigned) == (True, False)
+    for address in (reverse("reviews"), REVIEW):
+        page = south.get(address).text
+        assert "does not count here" in page
+        assert not re.search(r"\b(North|noor|eva)\b", page)
+
+
+def test_a_tenants_due_date_follows_its_own_sign_offs() -> None:
+    past_month()
+    for tenant in (NORTH, SOUTH):
+        past_entry(tenant, at="2025-04-10T00:00Z")
+    (noor, north), (sam, _) = auditor("noor", NORTH), auditor("sam", SOUTH)
+    (both, _), (every, _) = auditor("bo", NORTH, SOUTH), auditor("eva", None)
+    sign_off(north, "2025-Q1")
+    found = [statuses(user, "2025-06-01T00:00Z", "2025-04") for user in (noor, sam, both, every)]
+    assert found == [["due"], ["overdue"], ["overdue"], ["overdue"]]
+
+
+def test_one_box_marks_many_pages_up_to_the_limit_and_a_repeat_goes_no_further() -> None:
+    asked, *made = past_reveals(NORTH, MOST_MARKED + 3)
+    past_reveals(SOUTH, 2)
+    _, north = auditor("noor", NORTH)
+    mark(north, asked, mark="follow_up", note="why?")
+    page = north.get(REVIEW).text
+    assert boxes(page) == {"page": (made[:49], False), "list": (made[:MOST_MARKED], False)}
+    assert f"The newest {MOST_MARKED} not marked" in page
+    older = unescape(re.findall(r'rel="next" href="([^"#]+)', page)[0])
+    assert listed(north, older) == set(made[49:99])
+    assert "Select 1 to 500" in mark(north, joined(made[: MOST_MARKED + 1])).text
+    for _ in range(2):
+        assert mark(north, made[0], joined(made[:MOST_MARKED]), note="ticket 7").status_code == 303
+    applied = [subject["entry"] for outcome, _, _, subject in logged("mark_entry") if outcome == "applied"]
+    assert applied == [asked, *sorted(made[:MOST_MARKED])]
+    assert boxes(north.get(REVIEW).text) == {"list": (made[MOST_MARKED:], False)}
+    assert boxes(north.get(REVIEW + "?mark=follow_up").text) == {"list": ([asked], False)}
+
+
+def test_a_refused_selection_names_the_entries_and_keeps_the_rest() -> None:
+    (foreign,), made = past_reveals(SOUTH, 1), past_reveals(NORTH, 60)
+    user, north = auditor("noor", NORTH)
+    give_right(role="operator", verb="read_audit", reason="test")
+    add_membership(user_id=user, tenant_id=SOUTH, role="operator", reason="test")
+    oldest = north.get(unescape(re.findall(r'rel="next" href="([^"#]+)', north.get(REVIEW).text)[0])).text
+    assert (f'id="a-{foreign}"' in oldest, f'aria-label="Entry {foreign}"' in oldest) == (True, False)
+    page = mark(north, joined([*made, foreign]), 10**17, note="<b>kept</b>").text
+    assert f"entries {foreign}, {10**17}." in text_of(page, "fault", "</p>")
+    assert 'value="&lt;b&gt;kept&lt;/b&gt;"' in page
+    assert boxes(page) == {"page": (made[:50], True), "list": (made, True)}
+    page = mark(north, made[0], made[-1], mark="follow_up").text
+    assert re.findall(r'aria-label="Entry (\d+)" checked', page) == [str(made[0])]
+    assert boxes(page)["rest"] == ([made[-1]], True)
+    assert {row[0] for row in logged("mark_entry")} == {"refused"}
+    take_right(role="auditor", verb="sign_off", reason="test")
+    assert "my words" in mark(north, made[0], note="my words").text
+    assert "my words" in sign_off(north, form={"note": "my words"}).text
 
 
 def test_only_a_verdict_against_the_systems_answer_is_an_exception() -> None:
