@@ -526,7 +526,7 @@ document.addEventListener("keydown", (event) => {
     j: () => step(1),
     k: () => step(-1),
     g: () => (going = performance.now()),
-    x: () => document.activeElement.closest("li, tr")?.querySelector("input[name=item]")?.click(),
+    x: () => document.activeElement.closest("li, tr")?.querySelector("input[name=item], input[name=entry]")?.click(),
     p: () => byId("live") && pause(!paused),
     a: () => byId("act")?.focus(),
     "?": () => byId("help")?.showModal(),

@@ -206,7 +206,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
          WHERE e.entry_id = ANY (of_entries)),
     -- No index leads from an entry to its marks, so they are read once for all the entries.
     newest AS MATERIALIZED (
-        SELECT DISTINCT ON (1) (k.subject ->> 'entry')::bigint AS entry, k.entry_id, k.actor, k.subject ->> 'mark' AS mark
+        SELECT DISTINCT ON (1) (k.subject ->> 'entry')::bigint AS entry, k.entry_id, k.actor,
+               k.subject ->> 'mark' AS mark
           FROM fencewatch.audit_entry k
          WHERE k.verb = 'mark_entry' AND k.outcome = 'applied' AND k.at >= (SELECT min(c.at) FROM chosen c)
            AND k.subject ->> 'entry' = ANY ((SELECT of_entries::text[])::text[])

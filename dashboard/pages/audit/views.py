@@ -38,13 +38,12 @@ from fencewatch.workitems.audit.entries import (
     list_name,
     position_of,
 )
-from fencewatch.workitems.audit.periods import Period
 from fencewatch.workitems.audit.presets import PRESETS
 from fencewatch.workitems.audit.proofs import TooFar, prove
 from fencewatch.workitems.audit.restores import REDO
 from fencewatch.workitems.audit.seal_status import SealStatus, seal_status
 from fencewatch.workitems.audit.short_ids import Match
-from fencewatch.workitems.audit.sign_offs import Calendar
+from fencewatch.workitems.audit.sign_offs import Calendar, Standing
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.queries import merging
@@ -75,7 +74,7 @@ class _Read:
     scope: Scope
     form: EntryFilterForm
     status: SealStatus
-    overdue: list[Period]
+    overdue: list[Standing]
     found: EntryPage | BadFilter | BadCursor | None = None
     looked_up: tuple[str, set[Match]] | None = None  # instead of entries, if an id is incomplete
 
