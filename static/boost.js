@@ -70,3 +70,13 @@ document.addEventListener("htmx:after:swap", (event) => {
   next.focus({ preventScroll: next !== answer || Boolean(ctx.request.anchor) });
   if (isRead(ctx)) setTimeout(() => announce(document.querySelector("h1")?.textContent ?? ""), 100);
 });
+
+// A revealed value goes with its document. So a button that reveals loads a new one, even in a boosted form, and the
+// value is removed before the browser can keep the page for its back button.
+document.addEventListener("submit", (event) => event.submitter?.matches("[data-reveals]") && event.stopPropagation(), true);
+
+window.addEventListener("pagehide", () => {
+  const revealed = [...document.querySelectorAll("[data-revealed], .answer:has(.revealed)")];
+  for (const part of revealed) part.remove();
+  if (revealed.length) window.addEventListener("pageshow", () => location.reload());
+});

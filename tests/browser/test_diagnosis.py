@@ -34,5 +34,4 @@ def test_one_press_leads_to_the_differences_and_the_next_to_a_replacement(
     page.click("#act .primary:has-text('Replace')")
     expect(page.locator("#payload-replace")).to_be_visible()
     expect(page.locator(".remedy")).to_contain_text("send /amount as an integer")
-    page.click("#act-replace > summary")
     assert_fits_and_is_readable(page, impacts=ANY)

@@ -217,6 +217,12 @@ def with_hashes(lines: Sequence[Refused[Any]]) -> set[tuple[str, str]]:
     return set(fetch_all(sql, named, using=DASHBOARD)) if lines else set()
 
 
+def may_reveal_payloads(tenant: bytes) -> bool:
+    """Return whether this user's roles permit revealing a tenant's payloads. A job type's team may still bar it."""
+    sql = "SELECT fencewatch.person_may('reveal', %(tenant)s) AND fencewatch.person_may('reveal_payload', %(tenant)s)"
+    return bool(fetch_value(sql, {"tenant": tenant}, using=DASHBOARD))
+
+
 def may_see_to() -> bool:
     """Return whether this user may mark rejected messages and conflicts as seen in any tenant."""
     return bool(fetch_value("SELECT fencewatch.may_somewhere('see_to')", using=DASHBOARD))

@@ -92,7 +92,7 @@ ON_PAYLOADS = (
             ),
         ),
         template="replace.html",
-        reasons=("The producer sent a corrected payload",),
+        reasons=("Correcting an invalid payload", "The producer sent a corrected payload"),
         roles=("approver",),
         by_team=True,
         for_two=True,

@@ -4,6 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from typing import Any
 
+from fencewatch.dashboard.pages.common.action_forms import token_for
 from fencewatch.dashboard.pages.common.context import PersonRequest
 from fencewatch.dashboard.pages.inbox.tables import DifferencesTable, MembersTable
 from fencewatch.workitems.conf.mirror import is_mirror
@@ -15,6 +16,7 @@ from fencewatch.workitems.verbs import VERBS
 from fencewatch.workitems.verbs.payloads import ON_PAYLOADS
 
 _VERBS = tuple(verb.code for verb in ON_PAYLOADS if verb.for_many or verb.code == "replace")
+_TO_REVEAL = ("reveal", "reveal_payload")
 _NAMED = 3  # variants of one trait
 
 
@@ -22,14 +24,14 @@ def group_context(request: PersonRequest, group: Members) -> dict[str, Any]:
     """Build the context for group.html. Call this inside `operator_context`."""
     diagnosis = diagnose([member.payload_check for member in group.members])
     many_tenants = request.person.sees_all or len(request.person.tenants) > 1
-    reasons = _reasons(group, diagnosis)
+    codes = inbox.refusals((*_VERBS, *_TO_REVEAL), job_type=group.facts.name)
+    reasons = _reasons(group, diagnosis, {verb: codes[verb] for verb in _VERBS})
     allowed = [verb for verb, why in reasons.items() if not why]
     primary = diagnosis.next_action(allowed, is_unread=group.facts.has_unread_payloads)
     refused = defaultdict(list)
     for verb, why in reasons.items():
         if why:
             refused[why].append(VERBS[verb].button)
-    invalid = (member for member in group.members if member.payload_check and member.payload_check.is_invalid)
     return {
         "group": group,
         "at": group.at,
@@ -40,15 +42,19 @@ def group_context(request: PersonRequest, group: Members) -> dict[str, Any]:
         "primary": primary,
         "choices": [VERBS[verb] for verb in sorted(allowed, key=lambda verb: verb != primary)],
         "refused": list(refused.items()),
-        "to_replace": next(invalid, group.members[0] if group.members else None),
+        "may_reveal": not any(codes[right] for right in _TO_REVEAL),
+        "start_token": token_for(request.person.user_id, "start", group.facts.name),
+        "usual_reason": VERBS["replace"].reasons[0],
     }
 
 
-def _reasons(group: Members, diagnosis: Diagnosis) -> dict[str, str]:
+def _reasons(group: Members, diagnosis: Diagnosis, codes: dict[str, str | None]) -> dict[str, str]:
     """Map each action that applies to a group to the reason against it, which is empty if it can succeed."""
-    facts, codes = group.facts, dict(inbox.refusals(_VERBS, job_type=group.facts.name))
-    if group.first_run or facts.declared_at or is_mirror():
+    facts = group.facts
+    if group.first_run or is_mirror():
         del codes["replace"]
+    elif facts.declared_at:
+        codes["replace"] = codes["replace"] or "foreign_payloads"
     if not facts.registered:
         codes |= {verb: because or "unregistered" for verb, because in codes.items() if verb != "reject"}
     if facts.has_unread_payloads:

@@ -1,4 +1,4 @@
-"""The tables of an inbox group's page. The item's page shows the differences, too."""
+"""The tables of an inbox group's page and of the payload editor. The item's page shows the differences, too."""
 
 from fencewatch.dashboard.pages.common.tables import Cell, Table
 from fencewatch.workitems.queries.diagnosis import Diagnosis
@@ -22,6 +22,21 @@ class DifferencesTable(Table):
 
     def __init__(self, diagnosis: Diagnosis) -> None:
         super().__init__(diagnosis.lines, exclude=["share"] if diagnosis.total == 1 else [])
+
+
+class ChangesTable(Table):
+    """The differences between a payload and its replacement."""
+
+    caption = "Changes from the old payload"
+    cells = DifferencesTable.cells
+    row_header = "where"
+
+    where = Cell("Where")
+    before = Cell("Old")
+    after = Cell("New")
+
+    class Meta(Table.Meta):
+        attrs = {"class": "payload-changes"}
 
 
 class MembersTable(Table):

@@ -74,7 +74,7 @@ def check_group(request: HttpRequest) -> HttpResponse:
     if refused := [answer for answer in answers if answer.outcome != "applied"]:
         why = refusal_message(refused[0].because)
         messages.warning(request, f"{len(refused)} of {len(answers)} not checked. {why}")
-    return SeeOther(f"{reverse('group')}?{_query(named)}")
+    return SeeOther(group_url(named))
 
 
 def _as_read(row: Row) -> ExpectedState:
@@ -86,6 +86,11 @@ def group_in(data: QueryDict) -> GroupName:
     """Parse the fields that identify an inbox group (items with the same payload error) from a query or form."""
     job_type, reason, fault = (posted_text(data, name)[:200] for name in ("type", "because", "fault"))
     return GroupName(job_type=job_type, reason=reason, fault=fault, first_run=data.get("first", "") == "yes")
+
+
+def group_url(named: GroupName) -> str:
+    """Return the address of an inbox group's page."""
+    return f"{reverse('group')}?{_query(named)}"
 
 
 def _query(named: GroupName) -> str:

@@ -16,6 +16,8 @@ from fencewatch.dashboard.pages.common.action_forms import (
 )
 from fencewatch.dashboard.pages.common.context import caller_of, request_context
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
+from fencewatch.dashboard.pages.inbox import editor
+from fencewatch.dashboard.pages.inbox.payload_text import PAYLOAD_SHOWN
 from fencewatch.dashboard.pages.work.item_page import item_context
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.routing.actions import post_only
@@ -27,8 +29,6 @@ from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries import find, overview
 from fencewatch.workitems.verbs import CLOSE_DOUBLE, VERBS
 
-PAYLOAD_SHOWN = 100_000  # bytes
-
 
 @post_only
 def act(request: HttpRequest, digest: bytes, verb: str) -> HttpResponse:
@@ -37,6 +37,8 @@ def act(request: HttpRequest, digest: bytes, verb: str) -> HttpResponse:
     seen = expected_state(request.POST, user_id=caller.user_id, verb=verb, subject=digest.hex())
     if verb == "reveal":
         return _reveal(request, digest, seen, field=texts["field"])
+    if verb == "replace":
+        return editor.edit(request, digest, seen, is_request=False)
     acted = actions.perform(caller, verb, digest, seen, given_to(VERBS[verb], texts))
     return _response(request, digest, verb, acted, seen)
 
@@ -46,6 +48,8 @@ def send_request(request: HttpRequest, digest: bytes, verb: str) -> HttpResponse
     """Request a second approver for an action that needs two-person approval."""
     caller, subject = caller_of(request), request_subject(digest.hex(), verb)
     seen = expected_state(request.POST, user_id=caller.user_id, verb="request", subject=subject)
+    if verb == "replace":
+        return editor.edit(request, digest, seen, is_request=True)
     acted = actions.request_approval(caller, verb, digest, seen, given_to(VERBS[verb], texts_of(request.POST)))
     return _response(request, digest, verb, acted, seen)
 

@@ -20,6 +20,7 @@ from fencewatch.dashboard.pages.work.next_action import primary_action, refusals
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.operations import actions, approvals
+from fencewatch.workitems.queries import inbox
 from fencewatch.workitems.queries.diagnosis import diagnose
 from fencewatch.workitems.queries.overview import Item
 from fencewatch.workitems.queries.reading import in_parts
@@ -73,6 +74,7 @@ def item_context(
         "versions": approvals.known_versions(item.digest)
         if item.facts.registered and "replace" in applicable_actions(item) and not status
         else (),
+        "may_reveal": lambda: inbox.may_reveal_payloads(item.tenant_digest),
         "trace_id": trace_id,
         "trace_url": options.TRACE_URL.replace("{trace_id}", trace_id),
         "live_url": f"{own}?before={before}" if before.isdecimal() else own,

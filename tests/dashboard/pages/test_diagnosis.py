@@ -67,7 +67,7 @@ def test_a_group_says_what_all_have_in_common_where_they_differ_and_the_remedy(
         "Approve No payload is valid.",
     ):
         assert part in words(page)
-    assert primary_of_group(page) == ["Replace one by one"]
+    assert primary_of_group(page) == ["Reveal and replace"]
     item = item_page(pia, tenants[0], "op-3")
     assert "amount: null" in item
     assert primary_of_item(item) == ["replace"]
@@ -110,7 +110,7 @@ def test_the_primary_action_follows_checks_and_deploys(job: JobType, pia: Any, t
     assert "All 2 being checked" in pia.post(CHECK, group_form(group_page(pia)), follow=True).text
     assert primary() == ([], [])
     assert run_checks(job, scheduled=False) == 2
-    assert primary() == (["Replace one by one"], ["replace"])
+    assert primary() == (["Reveal and replace"], ["replace"])
     with registry.isolated():
         deployed = define_and_sync(Target.D, schema={**SCHEMA, 7: {"required": ["amount"]}})
     assert primary() == (["Check again"], ["check"])

@@ -1,0 +1,124 @@
+"""The template context of the payload editor: its form, the faults of its text, and the difference from the original."""
+
+import hashlib
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from itertools import islice
+from typing import Any
+
+from django.urls import reverse
+
+from fencewatch.dashboard.pages.common.action_forms import INPUTS, ActionForm, forms_of, refusal_context, wrong_field
+from fencewatch.dashboard.pages.common.context import PersonRequest
+from fencewatch.dashboard.pages.inbox.payload_changes import changes
+from fencewatch.dashboard.pages.inbox.payload_text import Original
+from fencewatch.dashboard.pages.inbox.series import Series
+from fencewatch.dashboard.pages.inbox.tables import ChangesTable, DifferencesTable
+from fencewatch.dashboard.people.names import names_of
+from fencewatch.dashboard.services.actions import Acted
+from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
+from fencewatch.workitems.jobs.payloads.json_errors import first_fault
+from fencewatch.workitems.operations import actions, approvals
+from fencewatch.workitems.operations.actions import ExpectedState
+from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.queries import inbox
+from fencewatch.workitems.queries.diagnosis import diagnose
+from fencewatch.workitems.queries.overview import Item
+
+_CHANGES_SHOWN = 200
+_AROUND = 30  # characters on each side of a syntax error
+
+
+@dataclass(frozen=True, kw_only=True)
+class Editing:
+    """What the editor holds, and what the last press came to."""
+
+    texts: Mapping[str, str]
+    original: Original = field(default_factory=Original)
+    series: Series | None = None
+    seen: ExpectedState | None = None  # as the form was sent; None if the editor has just opened
+    refused: Acted | None = None
+    tried: str = "replace"  # the action that was refused
+    done: str = ""  # what became of the item before this one
+    is_held_back: bool = False  # it was sent before its difference had been shown
+
+    @property
+    def body(self) -> bytes:
+        """The new payload, as it would be stored."""
+        body = INPUTS["payload"].read(self.texts["payload"])
+        assert isinstance(body, bytes)
+        return body
+
+    @property
+    def fingerprint(self) -> str:
+        """A hash by which a form says which text its page has compared."""
+        return hashlib.sha256(self.body).hexdigest()
+
+
+def replace_form(item: Item, *, user_id: int) -> tuple[ActionForm | None, str]:
+    """Return the form that replaces an item, or None and the reason against it. Call this inside `operator_context`."""
+    offers = [offer for offer in actions.offers(item.digest) if offer.verb == "replace"]
+    form = next(iter(forms_of(item, offers, user_id=user_id)), None)
+    if form is None:
+        return None, refusal_message(offers[0].because if offers else "no_such_item")
+    return (form, "") if form.offered else (None, form.why_not)
+
+
+def editor_context(request: PersonRequest, item: Item, editing: Editing) -> dict[str, Any]:
+    """Build the context for editor.html. Call this inside `operator_context`."""
+    form, why_not = replace_form(item, user_id=request.person.user_id)
+    diagnosis, series = diagnose([item.payload_check]), editing.series
+    back = series.url if series else reverse("item", args=[item.full])
+    newer = item.since_seen(state=editing.seen.state, fence=editing.seen.fence) if editing.seen else ()
+    if editing.refused and editing.refused.answer.because == "not_seen":  # state and fence are the same
+        newer = item.events[:3]
+    context = {
+        "item": item,
+        "at": item.at,
+        "here": "group" if series else "item",
+        "own_address": back,
+        "editing": editing,
+        "series": series,
+        "original": editing.original.signed(item.full),
+        "why_not": why_not,
+        "may_reveal": inbox.may_reveal_payloads(item.tenant_digest),
+        "diagnosis": diagnosis,
+        "differences": lambda: DifferencesTable(diagnosis),
+        "seen": editing.seen,
+        "newer": newer,
+        "names": names_of([item.facts.held_by, *(event.by for event in newer)]),
+    }
+    wrong = wrong_field(editing.refused.answer.because) if editing.refused else ""
+    if editing.refused and not (form and wrong):  # a field's error stands at the field
+        context |= refusal_context(editing.tried, editing.refused.answer) | {"because": editing.refused.message}
+    if form is None:
+        typed = tuple(editing.texts[name] for name in ("reason", "payload", "operation") if editing.texts[name].strip())
+        posted = {name: request.POST.get(name, "") for name in ("token", "state", "fence")}
+        return context | {"typed": typed if editing.seen else (), "posted": posted}
+    form = replace(form, given=editing.texts, wrong=wrong, fault=editing.refused.message if editing.refused else "")
+    if editing.seen and not editing.refused:  # nothing was sent, so the form stays bound to what the user first saw
+        kept = {"token": request.POST.get("token", ""), "state": editing.seen.state, "fence": editing.seen.fence}
+        form = replace(form, url=request.path, **kept)  # type: ignore[arg-type]
+    return context | _comparison(item, editing) | {"form": form, "versions": approvals.known_versions(item.digest)}
+
+
+def _comparison(item: Item, editing: Editing) -> dict[str, Any]:
+    body, old = editing.body, editing.original.text
+    text = body.decode()
+    context: dict[str, Any] = {"rows": min(max(text.count("\n") + 3, 8), 24), "size": len(body)}
+    if len(body) > LIMIT_BYTES:
+        fault = f"{refusal_message('payload_unfit')} This one has {len(body):,}."
+        return context | {"faults": [fault], "is_too_large": True}
+    if not body and not (editing.refused and editing.tried == "replace"):
+        return context
+    if place := first_fault(body):
+        line, column = re.split(r"\r\n?|\n", text)[place.line - 1], place.column - 1
+        parts = line[max(column - _AROUND, 0) : column], line[column : column + 1], line[column + 1 : column + _AROUND]
+        context |= {"place": place, "around": parts}
+    found = [] if old is None or place else list(islice(changes(old, text), _CHANGES_SHOWN + 1))
+    return context | {
+        "faults": approvals.payload_faults(item.digest, body),
+        "changes": ChangesTable(found[:_CHANGES_SHOWN]) if found else None,
+        "more_changes": _CHANGES_SHOWN if len(found) > _CHANGES_SHOWN else 0,
+    }
