@@ -202,7 +202,7 @@ def test_an_approver_reads_on_the_page_of_a_group_what_is_wrong(user):
     user.sees("#diagnosis .statement", "invalid")
     user.sees(".remedy", "set /version to 1")
     user.sees(".differences tr:has-text('/amount')", "integer")
-    expect(user.page.locator("#act .primary")).to_have_text(re.compile("Replace|Check"))
+    expect(user.page.locator("#act .primary")).to_have_text(re.compile("Reveal and replace|Check"))
     user.can_read_the_page()
 
 

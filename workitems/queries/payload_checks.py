@@ -1,10 +1,13 @@
 """Queries for payload checks (validations of an item's payload), which a user needs before approving the item."""
 
 import datetime
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.models import PayloadCheck, WorkItem
 from fencewatch.workitems.states import QuarantineReason, State
 
@@ -91,6 +94,12 @@ def newest_checks(items: Sequence[Any], *, at: datetime.datetime) -> Mapping[int
     found = PayloadCheck.objects.for_tenants(tenants).filter(item_id__in=[item.item_id for item in items])
     newest = {check.item_id: check for check in found.order_by("item_id", "-check_id").distinct("item_id")}
     return {item.item_id: _check_run(newest[item.item_id], item, at) for item in items if item.item_id in newest}
+
+
+def schemas_of(job_type: str) -> Mapping[int, Any]:
+    """Return the schemas with which a job type's payloads are checked, by version. Empty if none is registered."""
+    row = fetch_row("SELECT schemas::text FROM fencewatch.job_type WHERE name = %s", [job_type], using=DASHBOARD)
+    return {int(version): schema for version, schema in json.loads(row[0]).items()} if row else {}
 
 
 def _check_run(check: PayloadCheck, item: Any, at: datetime.datetime) -> CheckRun:

@@ -2,7 +2,7 @@
 
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import islice
 from typing import Any
@@ -11,20 +11,22 @@ from django.urls import reverse
 
 from fencewatch.dashboard.pages.common.action_forms import INPUTS, ActionForm, forms_of, refusal_context, wrong_field
 from fencewatch.dashboard.pages.common.context import PersonRequest
-from fencewatch.dashboard.pages.inbox.payload_changes import changes
+from fencewatch.dashboard.pages.inbox.payload_changes import changes, pointer
 from fencewatch.dashboard.pages.inbox.payload_text import Original
 from fencewatch.dashboard.pages.inbox.series import Series
 from fencewatch.dashboard.pages.inbox.tables import ChangesTable, DifferencesTable
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.services.actions import Acted
-from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
+from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, LIMIT_FAULTS, JsonSchema, Unparseable, parse, version_of
 from fencewatch.workitems.jobs.payloads.json_errors import first_fault
+from fencewatch.workitems.jobs.payloads.validator import broken_rules
 from fencewatch.workitems.operations import actions, approvals
 from fencewatch.workitems.operations.actions import ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries import inbox
 from fencewatch.workitems.queries.diagnosis import diagnose
 from fencewatch.workitems.queries.overview import Item
+from fencewatch.workitems.queries.payload_checks import schemas_of
 
 _CHANGES_SHOWN = 200
 _AROUND = 30  # characters on each side of a syntax error
@@ -100,10 +102,11 @@ def editor_context(request: PersonRequest, item: Item, editing: Editing) -> dict
     if editing.seen and not editing.refused:  # nothing was sent, so the form stays bound to what the user first saw
         kept = {"token": request.POST.get("token", ""), "state": editing.seen.state, "fence": editing.seen.fence}
         form = replace(form, url=request.path, **kept)  # type: ignore[arg-type]
-    return context | _comparison(item, editing) | {"form": form, "versions": approvals.known_versions(item.digest)}
+    schemas = schemas_of(item.job_type)
+    return context | _comparison(item, editing, schemas) | {"form": form, "versions": sorted(schemas)}
 
 
-def _comparison(item: Item, editing: Editing) -> dict[str, Any]:
+def _comparison(item: Item, editing: Editing, schemas: Mapping[int, JsonSchema]) -> dict[str, Any]:
     body, old = editing.body, editing.original.text
     text = body.decode()
     context: dict[str, Any] = {"rows": min(max(text.count("\n") + 3, 8), 24), "size": len(body)}
@@ -119,6 +122,22 @@ def _comparison(item: Item, editing: Editing) -> dict[str, Any]:
     found = [] if old is None or place else list(islice(changes(old, text), _CHANGES_SHOWN + 1))
     return context | {
         "faults": approvals.payload_faults(item.digest, body),
+        "unknown_keys": list(islice(_unknown_keys(body, schemas), LIMIT_FAULTS)),
         "changes": ChangesTable(found[:_CHANGES_SHOWN]) if found else None,
         "more_changes": _CHANGES_SHOWN if len(found) > _CHANGES_SHOWN else 0,
     }
+
+
+def _unknown_keys(body: bytes, schemas: Mapping[int, JsonSchema]) -> Iterator[str]:
+    """Yield the path of each key that the schema forbids. Other messages hide such keys, but this user has the text."""
+    try:
+        value = parse(body)
+    except Unparseable:
+        return
+    version = version_of(value, schemas) if isinstance(value, dict) else None
+    errors: list[Any] = [] if version is None else broken_rules(value, schemas[version])
+    for error in errors:
+        if error.validator == "additionalProperties":
+            known, patterns = error.schema.get("properties", {}), error.schema.get("patternProperties", {})
+            extra = (key for key in error.instance if key not in known and not any(re.search(p, key) for p in patterns))
+            yield from (pointer(*error.absolute_path, key) for key in extra)

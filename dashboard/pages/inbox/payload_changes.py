@@ -33,11 +33,15 @@ def changes(old: str, new: str) -> Iterator[Change]:
         return _in_text(_WORD.findall(old), _WORD.findall(new))
 
 
+def pointer(*steps: str | int) -> str:
+    """Return the JSON pointer (RFC 6901) that follows these keys and indexes."""
+    return "".join("/" + str(step).replace("~", "~0").replace("/", "~1") for step in steps)
+
+
 def _in_values(path: str, old: Any, new: Any) -> Iterator[Change]:
     if isinstance(old, dict) and isinstance(new, dict):
         for key in old | new:
-            step = key.replace("~", "~0").replace("/", "~1")
-            yield from _in_values(f"{path}/{step}", old.get(key, _ABSENT), new.get(key, _ABSENT))
+            yield from _in_values(path + pointer(key), old.get(key, _ABSENT), new.get(key, _ABSENT))
     elif isinstance(old, list) and isinstance(new, list):
         for gone, come in _unequal([_json(one) for one in old], [_json(one) for one in new]):
             for offset in range(max(len(gone), len(come))):

@@ -172,3 +172,8 @@ def test_an_items_page_opens_the_editor_with_or_without_a_reveal(pia: Any, tenan
     assert "canary-1" in payload_in(editor)
     done = step(pia, step(pia, editor, "compare", payload=GOOD), "send")
     assert "Replaced." in text(pia.get(done["Location"]))
+
+
+def test_schema_errors_name_their_paths_and_unknown_keys(pia: Any) -> None:
+    compared = text(step(pia, start(pia), "compare", payload='{"version": 1, "amount": 0, "a/b": 1}'))
+    assert "/amount must be 1 or more Not in the schema: /a~1b" in compared
