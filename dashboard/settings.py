@@ -76,6 +76,7 @@ MIDDLEWARE = [
     "whitenoise.middleware.WhiteNoiseMiddleware",
     "fencewatch.dashboard.middleware.NoStore",
     "fencewatch.dashboard.middleware.api.ApiRequests",
+    "fencewatch.dashboard.middleware.time_zone.ViewerZone",
     "fencewatch.dashboard.middleware.shard_routing.AccountsShard",
     "django.contrib.sessions.middleware.SessionMiddleware",
     "django.middleware.common.CommonMiddleware",

@@ -13,6 +13,7 @@ from fencewatch.dashboard.pages.approvals import urls as approvals
 from fencewatch.dashboard.pages.audit import urls as audit
 from fencewatch.dashboard.pages.batches import urls as batches
 from fencewatch.dashboard.pages.common.rendering import forbidden, missing
+from fencewatch.dashboard.pages.common.time_filters import times_in_utc
 from fencewatch.dashboard.pages.inbox import urls as inbox
 from fencewatch.dashboard.pages.job_types import urls as job_types
 from fencewatch.dashboard.pages.links import urls as links
@@ -25,6 +26,7 @@ from fencewatch.dashboard.pages.status import urls as status
 from fencewatch.dashboard.pages.status.errors import server_error
 from fencewatch.dashboard.pages.trends import urls as trends
 from fencewatch.dashboard.pages.work import urls as work
+from fencewatch.dashboard.pages.work.filters import TIMES
 from fencewatch.dashboard.pages.work.views import work as work_list
 from fencewatch.dashboard.routing.access import Access, allow
 
@@ -32,7 +34,7 @@ urlpatterns = [
     *allow(
         Access.STAFF, *routes.patterns()
     ),  # deprecated routes come first, because `reverse` takes the last route of a name
-    *allow(Access.STAFF, path("work/", routes.with_old_filters(work_list), name="work")),
+    *allow(Access.STAFF, path("work/", times_in_utc(routes.with_old_filters(work_list), *TIMES), name="work")),
     *overview.urlpatterns,
     *trends.urlpatterns,
     *status.urlpatterns,

@@ -180,13 +180,11 @@ let checkedAt = performance.now();
 
 function showAsOf(headers) {
   const [at, place] = [headers.get("Fencewatch-As-Of"), document.querySelector("[data-as-of]")];
-  if (!at || !place) return;
+  if (!at || !place || !headers.has("Fencewatch-Time")) return;
   const time = document.createElement("time");
-  Object.assign(time, {
-    dateTime: at,
-    title: `${at.slice(0, 10)} ${at.slice(11, 19)} UTC`,
-    textContent: `${at.slice(11, 19)} UTC`,
-  });
+  const title = headers.get("Fencewatch-Time"); // 2026-12-01 03:11:07.123 CET (02:11:07 UTC)
+  const [, clock, zone] = title.split(" ");
+  Object.assign(time, { dateTime: at, title, textContent: `${clock.slice(0, 8)} ${zone}` });
   place.querySelector("time").replaceWith(time);
   place.querySelector("[data-age]").dataset.age = headers.get("Fencewatch-Age");
   showAge();
@@ -251,9 +249,24 @@ function tick() {
   }
 }
 
-// Add the local time to the tooltip of a UTC time.
+// Time zones --------------------------------------------------------------------------------------------------------
+// The server writes all times, in the zone that the user chose. The browser's own zone is only offered.
+const OWN_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
+const isOwnZone = () => !OWN_ZONE || OWN_ZONE === document.body.dataset.zone;
+
+function offerOwnZone() {
+  for (const button of document.querySelectorAll("[data-own-zone]")) {
+    Object.assign(button, { hidden: isOwnZone(), value: OWN_ZONE, textContent: `Use ${OWN_ZONE}` });
+  }
+}
+
+document.addEventListener("submit", (event) => {
+  if (event.target.id === "own-zone") event.target.elements.next.value = location.pathname + location.search;
+});
+
+// Add the browser's time to the tooltip of a time in another zone.
 function nameZone(element) {
-  if (element.dataset.zoned !== undefined || !element.title) return;
+  if (element.dataset.zoned !== undefined || !element.title || isOwnZone()) return;
   element.dataset.zoned = "";
   const local = new Date(element.dateTime).toLocaleString("en-GB", {
     dateStyle: "medium",
@@ -484,6 +497,14 @@ document.addEventListener("change", (event) => {
   if (event.target.matches?.("form[data-at-once] select")) event.target.form.requestSubmit();
 });
 
+// On a phone, filters that the user has unfolded stay so while each choice replaces the page.
+let unfoldedAt = null;
+
+document.addEventListener("click", (event) => {
+  const fold = event.target.closest?.(".fold");
+  if (fold) unfoldedAt = fold.open ? null : location.pathname; // it has not toggled yet
+});
+
 // Leave empty fields out of the URL, so that shared links are short.
 document.addEventListener("submit", (event) => {
   if (event.defaultPrevented || !event.target.matches?.("form[data-at-once]")) return;
@@ -542,9 +563,8 @@ document.addEventListener("fencewatch:page", () => {
   lastAnswer = shownAt = checkedAt = performance.now();
   selected = new Set();
 
-  // On small screens, fold the filters unless one is set.
-  const folded = document.querySelector(".more-filters");
-  if (folded && matchMedia("(max-width: 56rem)").matches && !folded.querySelector(".set")) folded.open = false;
+  if (unfoldedAt !== location.pathname) unfoldedAt = null;
+  if (unfoldedAt) document.querySelector(".fold")?.setAttribute("open", "");
 
   // Give the response to a POST the URL of the form's page, so that reloading does not resubmit the form.
   if (document.body.dataset.ownAddress) history.replaceState(history.state, "", document.body.dataset.ownAddress);
@@ -557,6 +577,7 @@ document.addEventListener("fencewatch:page", () => {
   showAge();
   showTheme();
   showLive();
+  offerOwnZone();
 });
 
 document.addEventListener("DOMContentLoaded", () => document.dispatchEvent(new Event("fencewatch:page")));

@@ -5,9 +5,16 @@
   const MONTHS = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
   const [MINUTE, HOUR, DAY] = [60, 3600, 86400];
   const minute = (at) => `${new Date(at * 1000).toISOString().slice(0, 16)}Z`;
-  const clock = (at) => minute(at).slice(11, 16);
-  const day = (at) => `${minute(at).slice(8, 10)} ${MONTHS[new Date(at * 1000).getUTCMonth()]}`;
-  const span = (from, to) => `${day(from)} ${clock(from)}–${day(to) === day(from) ? "" : `${day(to)} `}${clock(to)} UTC`;
+  // Times are shown in the viewer's zone, whose offsets the server gives. The browser's own zone plays no part.
+  const zoneAt = (at) => axis.zones.findLast((zone) => zone.at <= at) ?? axis.zones[0];
+  const local = (at) => minute(at + zoneAt(at).offset);
+  const clock = (at) => local(at).slice(11, 16);
+  const day = (at) => `${local(at).slice(8, 10)} ${MONTHS[local(at).slice(5, 7) - 1]}`;
+  const span = (from, to) => {
+    const [first, last] = [zoneAt(from).name, zoneAt(to).name];
+    const start = `${day(from)} ${clock(from)}${first === last ? "" : ` ${first}`}`;
+    return `${start}–${day(to) === day(from) ? "" : `${day(to)} `}${clock(to)} ${last}`;
+  };
   const decimal = (value, digits) => value.toLocaleString("en-GB", { maximumFractionDigits: digits });
 
   // As templatetags/charts.py words them.
@@ -35,7 +42,7 @@
   const TICKS = { count: tens(0), rate: tens(-2), share: tens(-3), seconds: TIMES };
   const LOWEST_TOP = { count: 2, rate: 0.1, share: 0.01, seconds: 0.1 };
 
-  let axis; // since, step, steps and markers
+  let axis; // since, step, steps, markers and zones
   let charts = [];
   let cursor = null; // the number of a step
   let selection = null; // the steps at which it began and ended
@@ -63,28 +70,78 @@
       line(bbox.left, y, bbox.left + bbox.width, y);
     }
     ctx.setLineDash([]);
-    ctx.font = `${parseFloat(style.fontSize) * ratio}px ${style.fontFamily}`;
-    ctx.textAlign = "left";
-    ctx.textBaseline = "bottom";
-    let free = ctx.canvas.width; // labels end before it; the newest marker has the first choice
-    for (const marker of axis.markers.toReversed()) {
+    for (const marker of axis.markers) {
       const x = Math.round(xOf(marker.at)) + 0.5;
       if (marker.until) {
         ctx.globalAlpha = 0.15;
         ctx.fillRect(x, bbox.top, xOf(marker.until) - x, bbox.height);
         ctx.globalAlpha = 1;
       }
-      line(x, bbox.top - 3 * ratio, x, bbox.top + bbox.height);
-      // Of markers that stand close together, the first gets the label: a rise begins there.
-      if (axis.markers.some(({ at }) => at < marker.at && x - xOf(at) < 24 * ratio)) continue;
-      const label = marker.label.length > 28 ? `${marker.label.slice(0, 27)}…` : marker.label;
-      const width = ctx.measureText(label).width;
-      const left = Math.max(0, Math.min(x - width / 2, free - width));
-      if (left + width > free || left + width < x - 8 * ratio) continue;
-      ctx.fillText(label, left, bbox.top - 4 * ratio);
-      free = left - 10 * ratio;
+      line(x, 0, x, bbox.top + bbox.height);
     }
     ctx.restore();
+  }
+
+  // Each label is a flag on its own marker's line. It may pass over another line only above that line's own flag, so
+  // close markers form a staircase. A marker without room gets no flag: the tooltip and the list of changes name it.
+  const ROWS = 3;
+  const GAP = 8; // px between a flag and the next line or flag
+  const cut = (most) => ({ label }) => (label.length > most ? `${label.slice(0, most - 1)}…` : label);
+  const WORDINGS = [cut(28), cut(18), ({ word }) => word]; // the longest with which the most flags fit is taken
+
+  function raiseFlags({ section, plot }) {
+    const strip = section.querySelector(".flags");
+    const [start, room] = [plot.bbox.left / uPlot.pxRatio, strip.clientWidth];
+    const lines = axis.markers.map((marker) => ({ marker, x: Math.round(start + plot.valToPos(Math.max(marker.at, axis.since), "x")) }));
+    const pen = document.createElement("canvas").getContext("2d");
+    const style = getComputedStyle(strip);
+    pen.font = `${style.fontSize} ${style.fontFamily}`;
+    const isFree = (own, { row, left, right }) =>
+      left >= 0 &&
+      right <= room &&
+      lines.every((other) => {
+        if (other === own) return true;
+        const { flag, x } = other;
+        if (flag?.row === row && left < flag.right + GAP && flag.left - GAP < right) return false;
+        if (flag?.row < row && flag.left + 1 < own.x && own.x < flag.right - 1) return false; // the line would cross it
+        const isBeneath = left === own.x ? own.x < x && x < right + GAP : left - GAP < x && x < own.x;
+        return !isBeneath || flag?.row < row;
+      });
+    // Return the number of flags that fit if `textOf` gives their texts.
+    const arrange = (textOf) => {
+      for (const line of lines) line.flag = undefined;
+      for (const own of lines) {
+        const text = textOf(own.marker);
+        const width = Math.ceil(pen.measureText(text).width) + 10;
+        const places = Array.from({ length: ROWS }, (_, row) => [own.x, own.x - width].map((left) => ({ text, row, left, right: left + width })));
+        own.flag = places.flat().find((place) => isFree(own, place));
+      }
+      return lines.filter(({ flag }) => flag).length;
+    };
+    const counts = WORDINGS.map(arrange);
+    arrange(WORDINGS[counts.indexOf(Math.max(...counts))]);
+    const flagged = lines.filter(({ flag }) => flag);
+    strip.style.setProperty("--rows", Math.max(0, ...flagged.map(({ flag }) => flag.row + 1)));
+    strip.replaceChildren(
+      ...flagged.map(({ x, flag }) => {
+        const element = document.createElement("span");
+        element.className = flag.left === x ? "flag" : "flag leftward";
+        element.textContent = flag.text;
+        element.style.setProperty("--row", flag.row);
+        Object.assign(element.style, { left: `${flag.left}px`, width: `${flag.right - flag.left + 1}px` });
+        return element;
+      }),
+    );
+  }
+
+  // Ticks stand at round times of the viewer's zone, also after a change of the clocks.
+  function ticksOf(from, to, distance) {
+    const all = axis.zones.flatMap(({ at, offset }, n) => {
+      const first = Math.ceil((Math.max(from, at) + offset) / distance) * distance - offset;
+      const end = axis.zones[n + 1]?.at ?? to + 1;
+      return Array.from({ length: Math.max(0, Math.ceil((end - first) / distance)) }, (_, k) => first + k * distance);
+    });
+    return all.filter((at, n) => !n || at - all[n - 1] > 0.7 * distance);
   }
 
   function draw(chart) {
@@ -102,10 +159,9 @@
     const options = {
       width: chart.area.clientWidth,
       height: chart.area.clientHeight,
-      padding: [1.8 * em, 1.5 * em, 0, 0],
+      padding: [0.6 * em, 1.5 * em, 0, 0],
       legend: { show: false },
       cursor: { y: false, points: { show: false }, bind: Object.fromEntries(MOUSE.map((name) => [name, () => null])) },
-      // Ticks at multiples of their distance are in UTC, whatever the browser's zone.
       scales: { x: { time: false, range: [axis.since, startOf(axis.steps)] }, y: { range: [0, top] } },
       series: [
         {},
@@ -123,7 +179,8 @@
           space: 5.5 * em,
           incrs: TIMES,
           grid: { show: false },
-          values: (_, ticks) => ticks.map((at) => (at % DAY ? clock(at) : day(at))),
+          splits: (_, __, from, to, distance) => ticksOf(from, to, distance),
+          values: (_, ticks) => ticks.map((at) => (clock(at) === "00:00" ? day(at) : clock(at))),
         },
         {
           ...shared,
@@ -134,7 +191,7 @@
           values: (_, ticks) => ticks.map((value) => (value >= 1e5 && chart.unit !== "seconds" ? compact(value) : chart.format(value))),
         },
       ],
-      hooks: { draw: [(plot) => paint(plot, chart)], setSize: [() => requestAnimationFrame(show)] },
+      hooks: { draw: [(plot) => (paint(plot, chart), raiseFlags({ ...chart, plot }))], setSize: [() => requestAnimationFrame(show)] },
     };
     return new uPlot(options, [times, chart.values.flatMap((value) => [value, value])], chart.area);
   }
@@ -145,17 +202,20 @@
     const [from, to] = selection ? selected() : [axis.since, startOf(axis.steps)];
     const when = span(startOf(step), startOf(step + 1));
     const marked = axis.markers.filter(({ at }) => startOf(step) <= at && at < startOf(step + 1)).map((one) => one.label);
-    for (const { section, area, plot, values, format } of charts) {
+    for (const { section, area, plot, values, format, isPeak } of charts) {
       const value = values[step] === null ? null : format(values[step]);
       const xOf = (at) => plot.valToPos(at, "x");
       section.querySelector("[data-value]").textContent = value ?? "–";
-      section.querySelector("[data-when]").textContent = cursor === null ? "latest" : `${day(startOf(step))} ${clock(startOf(step))}`;
-      section.querySelector("[data-period]").textContent = selection ? span(from, to) : "Whole period";
+      section.querySelector("[data-when]").textContent = `${isPeak ? "peak from" : "from"} ${day(startOf(step))} ${clock(startOf(step))} ${zoneAt(startOf(step)).name}`;
+      section.querySelector("[data-current]").hidden = cursor !== null;
+      section.querySelector("[data-pointed]").hidden = cursor === null;
+      section.querySelector("[data-period]").textContent = selection ? span(from, to) : `Whole period, in ${document.body.dataset.zone}`;
+      section.querySelector("[data-period]").title = [from, to].map((at) => minute(at).slice(0, 16).replace("T", " ")).join(" to ") + " UTC";
       section.classList.toggle("has-selection", Boolean(selection));
       area.title = cursor === null ? "" : marked.join(", ");
       area.ariaValueNow = step + 1;
       const range = selection && selection[0] !== selection[1] ? [`selected ${span(from, to)}`] : [];
-      area.ariaValueText = [when, value ?? "no sample", ...marked, ...range].join(", ");
+      area.ariaValueText = [when, value === null ? "no sample" : `${isPeak ? "peak " : ""}${value}`, ...marked, ...range].join(", ");
       plot.setCursor({ left: cursor === null ? -10 : xOf(startOf(step + 0.5)), top: 1 }, false);
       plot.setSelect({ left: xOf(from), width: selection ? xOf(to) - xOf(from) : 0, top: 0, height: selection ? plot.over.clientHeight : 0 }, false);
       for (const link of section.querySelectorAll(".chart-items a")) {

@@ -19,6 +19,7 @@ from fencewatch.dashboard.middleware.large_forms import LargeFormsNeedSignIn
 from fencewatch.dashboard.middleware.mirror import NotOnMirror
 from fencewatch.dashboard.middleware.replicas import ReplicaPositions
 from fencewatch.dashboard.middleware.shard_routing import AccountsShard, RouteToShard
+from fencewatch.dashboard.middleware.time_zone import ViewerZone
 from fencewatch.dashboard.mounted.middleware import AppendSlash, Csrf, HostUsers, Messages
 from fencewatch.dashboard.pages.common.rendering import forbidden, missing
 from fencewatch.dashboard.pages.status.errors import server_error
@@ -30,6 +31,7 @@ type View = Callable[[HttpRequest], HttpResponseBase]
 MIDDLEWARE: tuple[Any, ...] = (
     NoStore,
     ApiRequests,
+    ViewerZone,
     AccountsShard,
     AppendSlash,
     LargeFormsNeedSignIn,

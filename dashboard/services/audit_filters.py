@@ -1,56 +1,24 @@
 """The audit log's filters. FILTERS declares them; the page's form and the API's parameters are derived from it."""
 
-import datetime
 from dataclasses import dataclass
 from typing import Any, Literal
 
 from django import forms
 
 from fencewatch.dashboard.people.names import id_of
+from fencewatch.dashboard.services.typed_times import MomentField
 from fencewatch.dashboard.templating import Form
 from fencewatch.workitems.audit.entries import COMMAND, OUTCOMES, EntryFilters
 from fencewatch.workitems.audit.presets import PRESETS
 from fencewatch.workitems.queries.scope import BadFilter
 from fencewatch.workitems.text.invisible import plain
-from fencewatch.workitems.text.times import EXAMPLE, in_utc, parse_time
 
 NOBODY = -1  # a user id that matches no entry
 YES = "yes"  # the value of a flag that is set
 QUERY_NAMES = {"since": "from", "until": "to"}  # `from` is a keyword in Python
-WRITE_A_TIME = f"Enter a date and time such as {EXAMPLE}."
 PASTE_AN_ID = "Paste an item’s op_…, a tenant’s tn_…, an entry’s number, or 8 or more characters of a batch or request."
 DIGEST = "[0-9a-f]{64}"
 REQUEST_ID = "[!-~]([ -~]{0,98}[!-~])?"
-
-
-class MomentInput(forms.DateTimeInput):
-    """A date and time input, in UTC."""
-
-    input_type = "datetime-local"
-
-    def __init__(self) -> None:
-        super().__init__(attrs={"step": "1"})
-
-    def format_value(self, value: Any) -> str | None:
-        """Format the value for `datetime-local`, or return None if it is invalid."""
-        try:
-            return in_utc(parse_time(str(value))).strftime("%Y-%m-%dT%H:%M:%S") if value else None
-        except (ValueError, OverflowError):
-            return None
-
-
-class MomentField(forms.CharField):
-    """A timestamp field. Values without a time zone are read as UTC."""
-
-    widget = MomentInput
-
-    def clean(self, value: Any) -> datetime.datetime | None:
-        """Parse the timestamp, or raise ValidationError."""
-        try:
-            text = super().clean(value)
-            return in_utc(parse_time(text)) if text else None
-        except (ValueError, OverflowError, forms.ValidationError):
-            raise forms.ValidationError(WRITE_A_TIME) from None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -64,7 +32,7 @@ class Filter:
     choices: tuple[str, ...] = ()
     pattern: str = ""
     max_length: int | None = None
-    advice: str = "Choose it again."  # after an invalid value
+    advice: str = "Choose it again."  # after an invalid value; a time has its own
     in_api: bool = True
 
     @property
@@ -76,7 +44,7 @@ class Filter:
         """Return the form field that validates and parses this filter."""
         common: dict[str, Any] = {"label": self.label, "required": False}
         if self.kind == "time":
-            return MomentField(max_length=40, **common)
+            return MomentField(self.label)
         if self.kind == "uuid":
             return forms.UUIDField(**common)
         if self.kind == "number":
@@ -91,16 +59,8 @@ class Filter:
 FILTERS = (
     Filter(name="kind", label="Preset", description="One of the audit log's presets.", choices=tuple(PRESETS)),
     Filter(name="people", label="People only", description="Only entries that a user made.", kind="flag"),
-    Filter(
-        name="since",
-        label="From (UTC)",
-        description="Only entries from this time on.",
-        kind="time",
-        advice=WRITE_A_TIME,
-    ),
-    Filter(
-        name="until", label="To (UTC)", description="Only entries before this time.", kind="time", advice=WRITE_A_TIME
-    ),
+    Filter(name="since", label="From", description="Only entries from this time on.", kind="time"),
+    Filter(name="until", label="To", description="Only entries before this time.", kind="time"),
     Filter(name="actor_name", label="Who", description="A user's name, even if it looks like an id.", max_length=150),
     Filter(
         name="actor",
@@ -136,12 +96,15 @@ class FilterForm(_Fields):  # type: ignore[misc]
         """Return the parsed filters, or raise BadFilter with the names of the invalid ones."""
         if not self.is_valid():
             parts = ", ".join(f"“{self.add_prefix(name)}”" for name in self.errors)
-            advice = next((one.advice for one in FILTERS if one.name in self.errors), PASTE_AN_ID)
+            advice = next((self._advice(one) for one in FILTERS if one.name in self.errors), PASTE_AN_ID)
             raise BadFilter(f"the value of the filter {parts} is not valid. {advice}")
         asked = {one.name: self.cleaned_data[one.name] for one in FILTERS}
         asked["actor"] = user_id_of(asked["actor"], name=asked.pop("actor_name"))
         asked["people"] = bool(asked["people"])
         return EntryFilters(**asked | {name: bytes.fromhex(asked[name]) or None for name in ("tenant", "item")})
+
+    def _advice(self, one: Filter) -> str:
+        return str(self.errors[one.name][0]) if one.kind == "time" else one.advice
 
 
 def user_id_of(reference: str, *, name: str) -> int | None:

@@ -7,7 +7,7 @@ from django.http import QueryDict
 
 from fencewatch.workitems.queries.filter_row import Filter
 from fencewatch.workitems.queries.scope import FILTERS, SORTS, BadFilter, Filters
-from fencewatch.workitems.text.times import EXAMPLE
+from fencewatch.workitems.text.times import EXAMPLE, UnclearTime
 
 ORDER = Filter("order", "`oldest` is the same as `sort=-age`.", choices={"newest": "", "oldest": ""})
 SORT = Filter(
@@ -21,7 +21,7 @@ FIELDS = tuple(one.name for one in PARAMETERS.values())
 _SINGLE = {one.name for one in PARAMETERS.values() if not one.several}
 _OF_ANY_FORM = ("csrfmiddlewaretoken", "position")  # middleware/replicas.py adds the second
 _HINTS = {
-    "time": f"Write a time such as {EXAMPLE}, in UTC or with an offset.",
+    "time": f"Write a time such as {EXAMPLE}, with an offset if you like.",
     "count": "Write a whole number from 1, which means at least so many.",
 }
 
@@ -32,16 +32,18 @@ def parse_filters(data: QueryDict) -> Filters:
     Raise BadFilter for an invalid value, because ignoring it would list more items than the user asked for.
     """
     values: dict[str, Any] = {}
-    invalid = []
+    invalid: dict[str, str] = {}  # the advice for each name
     for attribute, one in PARAMETERS.items():
         try:
             if (value := one.parse(data.getlist(one.name))) is not None:
                 values[attribute] = value
+        except UnclearTime as error:
+            invalid[one.name] = str(error)
         except ValueError:
-            invalid.append(one)
+            invalid[one.name] = one.hint or _HINTS.get(one.kind, "Choose it again.")
     if invalid:
-        names = ", ".join(f"“{one.name}”" for one in invalid)
-        hints = dict.fromkeys(one.hint or _HINTS.get(one.kind, "Choose it again.") for one in invalid)
+        names = ", ".join(f"“{name}”" for name in invalid)
+        hints = dict.fromkeys(invalid.values())
         raise BadFilter(f"the value of the filter {names} is not valid. {' '.join(hints)}")
     for name, texts in data.lists():
         if name in _SINGLE and len(set(texts)) > 1:

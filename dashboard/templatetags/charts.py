@@ -71,12 +71,14 @@ def sparkbars(values: Samples, label: str, unit: str = "count") -> SafeString:
 
 
 def describe(values: Samples, label: str, unit: str) -> str:
-    """Return a chart's text alternative, such as `Stalled: first 0, highest 40, latest 12`."""
+    """Return a chart's text alternative, such as `Stalled: first 0, highest 40, last step 12`."""
     known = [value for value in values if value is not None]
     if not known:
         return f"{label}: no samples"
     first, highest, latest = (measure(value, unit) for value in (known[0], max(known), known[-1]))
-    text = f"steady at {latest}" if min(known) == max(known) else f"first {first}, highest {highest}, latest {latest}"
+    text = (
+        f"steady at {latest}" if min(known) == max(known) else f"first {first}, highest {highest}, last step {latest}"
+    )
     missing = len(values) - len(known)
     return f"{label}: {text}" + (f"; {missing} of {len(values)} samples missing" if missing else "")
 

@@ -6,6 +6,7 @@ from django import template
 from django.core.cache.backends.locmem import LocMemCache
 from django.core.cache.utils import make_template_fragment_key
 from django.template.base import FilterExpression, Parser, Token
+from django.utils.timezone import get_current_timezone_name
 
 register = template.Library()
 _fragments = LocMemCache("fencewatch fragments", {})
@@ -19,7 +20,9 @@ class _Fragment(template.Node):
     keys: list[FilterExpression]
 
     def render(self, context: template.Context) -> str:
-        key = make_template_fragment_key(self.name, [one.resolve(context) for one in self.keys])
+        key = make_template_fragment_key(
+            self.name, [get_current_timezone_name(), *(one.resolve(context) for one in self.keys)]
+        )
         if (html := _fragments.get(key)) is None:
             html = self.nodelist.render(context)
             _fragments.set(key, html, self.seconds)
@@ -28,7 +31,7 @@ class _Fragment(template.Node):
 
 @register.tag
 def cache(parser: Parser, token: Token) -> template.Node:
-    """Keep the block's HTML for some seconds, under its name and the values of its keys."""
+    """Keep the block's HTML for some seconds, under its name, the viewer's time zone and the values of its keys."""
     _, seconds, name, *keys = token.split_contents()
     nodelist = parser.parse(("endcache",))
     parser.delete_first_token()

@@ -16,7 +16,17 @@ urlpatterns = [
         route
         for route in urls.urlpatterns
         if not str(route.name).startswith(
-            ("api-", "oidc-", "account", "link", "people", "person", "second-factor", "sign-in-code", "confirm-sign-in")
+            (
+                "api-",
+                "oidc-",
+                "account-",
+                "link",
+                "people",
+                "person",
+                "second-factor",
+                "sign-in-code",
+                "confirm-sign-in",
+            )
         )
     ),
 ]

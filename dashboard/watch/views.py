@@ -24,6 +24,7 @@ from fencewatch.workitems.queries.mirror import status
 
 # An allow-list, so that a new route stays blocked until it is added here.
 READ_ONLY_ROUTES = {"overview", "work", "item", "find", "inbox", "group", "sign-in", "sign-out", "health", "alive"}
+READ_ONLY_ROUTES |= {"account"}  # it has only the time zone
 
 
 @require_safe

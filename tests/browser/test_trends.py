@@ -1,6 +1,8 @@
 """The trends page in a browser: drawing, and selecting a period by mouse, by keyboard and without script."""
 
 import datetime
+import itertools
+import json
 import re
 from collections.abc import Callable
 from typing import Any
@@ -17,6 +19,10 @@ from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 pytestmark = pytest.mark.browser
 
 STEP = 15 * MINUTE
+BOX = """element => {
+    const box = element.getBoundingClientRect().toJSON();
+    return {...box, pole: element.matches('.leftward') ? box.right : box.left};
+}"""
 PICTURE = "async canvas => (await document.fonts.ready, await new Promise(requestAnimationFrame), canvas.toDataURL())"
 
 
@@ -39,6 +45,7 @@ def test_dragging_selects_a_period_in_every_chart(page: Page, enter: Enter, page
     page.click("#period-day")
     expect(page.locator("#period-day")).to_have_attribute("aria-current", "true")
     expect(page.locator("canvas")).to_have_count(7)
+    expect(page.locator("#stalled .u-select")).to_have_css("box-shadow", "none")  # which would be a dot
     link = page.locator("#takeover_rate").get_by_role("link", name="Taken over")
     start, _ = period_of(link)
     box = page.locator("#stalled .u-over").bounding_box()
@@ -48,7 +55,29 @@ def test_dragging_selects_a_period_in_every_chart(page: Page, enter: Enter, page
     page.mouse.move(box["x"] + box["width"] * 24.5 / 96, box["y"] + 20)
     page.mouse.up()
     assert period_of(link) == (start + 24 * STEP, start + 48 * STEP)
-    expect(page.locator("#wait [data-when]")).to_have_text(f"{start + 24 * STEP:%d %b %H:%M}")
+    expect(page.locator("#wait [data-when]")).to_have_text(f"from {start + 24 * STEP:%d %b %H:%M} UTC")
+    expect(page.locator("#stalled [data-when]")).to_contain_text("peak from")
+
+
+def test_each_label_stands_at_its_own_line(page: Page, enter: Enter, pages: Pages, superuser: Any) -> None:
+    (now,) = superuser.execute("SELECT now()").fetchone()
+    add_marker(superuser, "hold", now - 20 * MINUTE, until=now + STEP, job_type="test.job")
+    add_marker(superuser, "hold", now - 900 * MINUTE, until=now - 800 * MINUTE, job_type="other.job")
+    add_marker(superuser, "failover", now - 880 * MINUTE)
+    enter(page)
+    for width in (1440, 390):
+        page.set_viewport_size({"width": width, "height": 900})
+        page.goto(f"{pages.url}/trends/")
+        flags = page.locator("#stalled .flag")
+        expect(flags).to_have_text([re.compile(f"^{word}") for word in ("Pause", "Failover", "Release", "Pause")])
+        axis = json.loads(page.locator("#charts").get_attribute("data-axis") or "")
+        plot, boxes = page.locator("#stalled .u-over").evaluate(BOX), [one.evaluate(BOX) for one in flags.all()]
+        for marker, box in zip(axis["markers"], boxes, strict=True):
+            line = plot["left"] + plot["width"] * (marker["at"] - axis["since"]) / (axis["step"] * axis["steps"])
+            assert box["pole"] == pytest.approx(line, abs=2)
+        for one, other in itertools.permutations(boxes, 2):
+            assert one["top"] < other["top"] or not one["left"] < other["pole"] < one["right"]
+            assert one["top"] != other["top"] or one["right"] < other["left"] or other["right"] < one["left"]
 
 
 def test_the_keyboard_leads_from_a_chart_to_its_items(page: Page, enter: Enter, unknown: Shown, superuser: Any) -> None:

@@ -32,7 +32,7 @@ ROWS = {
     "/sign-in/oidc/confirm/": Row(get=SIGNED_IN, head=False, mounted=False),
     "/sign-out/": Row(post=ANYBODY, signs_out=True),
     "/link/": Row(get=ANYBODY, post=ANYBODY, form=lambda it, caller: {"secret": "wrong"}, passes=(200, 404)),
-    "/account/": Row(get=SIGNED_IN),
+    "/account/": Row(get=SIGNED_IN, post=SIGNED_IN, form=lambda it, caller: {"time_zone": "UTC"}),
     "/account/tokens/": Row(post=SIGNED_IN, about=subjects.tenant, form=new_token, passes=OR_NOT_NOW),
     "/account/tokens/revoke/": Row(
         post=SIGNED_IN, about=subjects.token, form=lambda it, caller: {"token_id": it["token_id"]}, owned=True

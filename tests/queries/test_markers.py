@@ -99,7 +99,7 @@ def test_a_hold_is_one_marker_from_its_start_to_its_end(people: tuple[str, str],
     add_job_type()
     for hours in (1, 2):
         hold(JOB_TYPE, until=timezone.now() + datetime.timedelta(hours=hours), reason="canary")
-    assert [(marker.label, marker.until) for marker in markers(SOUTH)] == [("Hold of test.job", None)]
+    assert [(marker.label, marker.until) for marker in markers(SOUTH)] == [("Pause of test.job", None)]
     release_hold(JOB_TYPE)
     hold(JOB_TYPE, until=timezone.now() + datetime.timedelta(hours=1), reason="canary")
     first, second = markers(SOUTH, JOB_TYPE)

@@ -15,6 +15,7 @@ from fencewatch.workitems.queries.scope import Scope
 LATE = datetime.timedelta(minutes=3)  # the keeper rolls up once a minute
 SIGNALS = ("stalled", "unknown_age", "quarantine_rate", "takeover_rate")
 MEASURES = (*SIGNALS, "throughput", "backlog", "wait")
+SAMPLED = ("stalled", "unknown_age", "backlog")  # read once a minute; a bucket has their peak
 MARKERS = 500  # the newest ones of a period are read
 
 _SQL = Path(__file__).with_name("trends.sql")
@@ -110,7 +111,12 @@ class Marker:
         """The text for a legend, such as `Release 4.2.0`."""
         if self.kind == "release":
             return f"{'Rollback to' if self.is_rollback else 'Release'} {self.release}"
-        return f"Hold of {self.job_type}" if self.kind == "hold" else self.kind.capitalize()
+        return f"Pause of {self.job_type}" if self.kind == "hold" else self.kind.capitalize()
+
+    @property
+    def word(self) -> str:
+        """The first word of `label`, for where there is little room."""
+        return self.label.partition(" ")[0]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -124,6 +130,7 @@ class Trends:
     recorded_until: datetime.datetime | None
     markers: tuple[Marker, ...] = ()  # oldest first
     notes: tuple[str, ...] = ()  # remarks on the period's data, to be shown as they are
+    last_hour: "Trends | None" = None  # of a longer period, for `current`
 
     @property
     def since(self) -> datetime.datetime:
@@ -147,6 +154,20 @@ class Trends:
         """
         step = self.period.step
         return tuple(Point(start, start + step, self._value(measure, start)) for start in self.period.starts(self.at))
+
+    def current(self, measure: str) -> Point | None:
+        """Return where one of `MEASURES` stands, whatever the period, or None if the last hour has no sample.
+
+        One of `SAMPLED` is its last sample, taken in the minute from `until`. The others cover the last hour, as the
+        overview's rates do. The last bucket would not do: it has a peak, or only some minutes.
+        """
+        hour = self if self.period == HOUR else self.last_hour
+        if hour is None or not hour.totals:
+            return None
+        if measure in SAMPLED:
+            last = max(hour.totals)
+            return Point(last, last + _MINUTE, hour.totals[last].measure(measure, 1))
+        return Point(hour.since, hour.until, _sum(list(hour.totals.values())).measure(measure, len(hour.totals)))
 
     def _value(self, measure: str, start: datetime.datetime) -> float | None:
         if start not in self.totals:
@@ -176,7 +197,8 @@ def trends(scope: Scope, period: Period, *, at: datetime.datetime, job_type: str
         if kind != "note"
     ]
     notes = tuple(label for kind, _, _, label, _ in rows if kind == "note")
-    return replace(found, markers=_distinct(markers), notes=notes)
+    hour = None if period == HOUR else _without_markers(scope, HOUR, at=at, job_type=job_type)
+    return replace(found, markers=_distinct(markers), notes=notes, last_hour=hour)
 
 
 def sparklines(scope: Scope, *, at: datetime.datetime) -> Trends:
@@ -219,8 +241,10 @@ def merged(found: Sequence[Trends]) -> Trends:
         for start in {start for one in found for start in one.totals}
         if all(start in one.totals or start + step <= (one.recorded_since or start) for one in recording)
     }
+    hours = [one.last_hour for one in found if one.last_hour]
     return replace(
         found[0],
+        last_hour=merged(hours) if hours else None,
         at=max(one.at for one in found),
         totals=totals,
         recorded_since=min((one.recorded_since for one in found if one.recorded_since), default=None),

@@ -12,8 +12,9 @@ from django.contrib import messages
 from django.http import HttpRequest, HttpResponse, HttpResponseBase
 from django.urls import reverse
 from django.views.decorators.debug import sensitive_variables
-from django.views.decorators.http import require_safe
+from django.views.decorators.http import require_http_methods
 
+from fencewatch.dashboard.pages.account import time_zone
 from fencewatch.dashboard.pages.account.forms import DAYS, TokenForm, faults_of
 from fencewatch.dashboard.pages.account.tables import SessionsTable, TokensTable
 from fencewatch.dashboard.pages.common.context import PersonRequest, operator_view, request_context
@@ -26,6 +27,7 @@ from fencewatch.dashboard.services.fan_out import shard_state_of
 from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_watching
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.identifiers import show
@@ -74,11 +76,17 @@ def done(request: HttpRequest, message: str) -> HttpResponse:
     return SeeOther(reverse("account"))
 
 
-@require_safe
+@require_http_methods(["GET", "HEAD", "POST"])
+def account(request: HttpRequest) -> HttpResponseBase:
+    """Show the user's roles, time zone, password, sessions and tokens. A POST sets the time zone."""
+    if request.method != "POST":
+        return _shown(request)
+    return time_zone.choose(request) or account_page(cast(PersonRequest, request), time_zone.refusal(request), 422)
+
+
 @operator_view
 @accepts_filters()
-def account(request: PersonRequest) -> HttpResponse:
-    """Show the user's roles, password, sessions and tokens."""
+def _shown(request: PersonRequest) -> HttpResponse:
     return page(request, "account", _sections(request))
 
 
@@ -90,7 +98,10 @@ def account_page(request: PersonRequest, context: dict[str, Any], status: int = 
 
 def _sections(request: PersonRequest) -> dict[str, Any]:
     at = database_clock()
-    context = {"at": at, **_rights(), **_tokens(request, at)}
+    context = {"at": at, **time_zone.section()}
+    if is_watching():  # its one account lasts only as long as the command
+        return context
+    context |= _rights() | _tokens(request, at)
     if options.is_own_project():
         sessions = user_sessions.sessions_of(request)
         context |= {"sessions": SessionsTable(sessions), **identities.account_section(request.person.user_id)}

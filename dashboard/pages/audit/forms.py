@@ -6,15 +6,19 @@ from urllib.parse import urlencode
 from django import forms
 from django.http import QueryDict
 
+from fencewatch.dashboard.pages.common.time_filters import readings
 from fencewatch.dashboard.people.access import Tenant
 from fencewatch.dashboard.services.audit_filters import DIGEST, FILTERS, REQUEST_ID, FilterForm
+from fencewatch.dashboard.services.typed_times import named_time
 from fencewatch.workitems.audit import short_ids
 from fencewatch.workitems.audit.entries import COMMAND
+from fencewatch.workitems.audit.presets import PRESETS
 from fencewatch.workitems.audit.rights_history import RIGHTS_VERBS
 from fencewatch.workitems.text.invisible import plain
 from fencewatch.workitems.verbs import VERBS
 
 FIELDS = (*(one.parameter for one in FILTERS), "id")
+TIMES = tuple(one.parameter for one in FILTERS if one.kind == "time")
 IN_BAR = ("since", "until", "actor_name", "verb", "outcome", "tenant", "id")
 WITHOUT_FIELD = ("actor", "item", "batch", "request", "entry")  # set by a link, or by an id once it has been looked up
 # Actions that only commands perform, so they have no button label.
@@ -81,6 +85,23 @@ class EntryFilterForm(FilterForm):
     def shown(self) -> list[forms.BoundField]:
         """The fields of the audit log's filter bar. The tenant field appears only if the user sees several tenants."""
         return [self[name] for name in IN_BAR if name != "tenant" or len(self.tenants) > 1 or self[name].data]
+
+    @property
+    def active(self) -> list[str]:
+        """The filters that are set, in words, to be shown while the fields are folded."""
+        tenants = {tenant.full: tenant.label for tenant in self.tenants}
+        found = [PRESETS[kind].label] if (kind := self["kind"].data) in PRESETS else []
+        found += ["People only"] * bool(self["people"].data) + ["Commands only"] * self.is_without_user
+        for one in FILTERS:
+            if one.name in IN_BAR and (text := self[one.name].data):
+                found.append(f"{one.label}: {named_time(text) if one.kind == 'time' else tenants.get(text, text)}")
+        labels = {one.name: one.label for one in FILTERS}
+        return found + [f"{labels[one.name]}: {one.shown}" for one in self.ids if one != ("actor", COMMAND)]
+
+    @property
+    def readings(self) -> list[tuple[str, str]]:
+        """The choices for a time that the clocks show twice, each as a label and a query."""
+        return readings(self.data, *TIMES)
 
     @property
     def is_without_user(self) -> bool:

@@ -6,6 +6,7 @@ from typing import Any
 
 from django import forms
 from django.http import HttpResponse, QueryDict
+from django.utils import timezone
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.audit.tables import InactiveTable, PermissionChangesTable, RolesTable, TeamsTable
@@ -16,37 +17,49 @@ from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.people.access import Tenant
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.services.audit_filters import user_id_of
+from fencewatch.dashboard.services.typed_times import ZONE, MomentField, MomentInput
 from fencewatch.dashboard.templating import Form
 from fencewatch.workitems.audit.entries import audit_scope
 from fencewatch.workitems.audit.rights_history import Names, Rights, Span, rights_csv, rights_during
 from fencewatch.workitems.db.tenancy import ROLES
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.queries.scope import BadFilter
-from fencewatch.workitems.text.times import in_utc
+from fencewatch.workitems.text.times import in_utc, without_zone
+from fencewatch.workitems.text.zones import in_zone, zone_named
 
-FIELDS = ("on", "through", "tenant", "user", "user_name", "permission")
+FIELDS = ("on", "through", ZONE, "tenant", "user", "user_name", "permission")
 SORTS = ("sort", "team_sort", "account_sort", "permission_sort")
 ROLES_SHOWN = 500
 _DAY = datetime.timedelta(days=1)
+_FIRST_DAY = datetime.date.min + _DAY  # which begins within the year 1 in every zone
 
 
-class DayField(forms.DateField):
-    """A day in UTC, written as 2026-03-01."""
+class DayInput(MomentInput):
+    """A text input for a day. It keeps what was typed, because a day cannot be rewritten in another zone."""
+
+    def format_value(self, value: Any) -> str | None:
+        return without_zone(value) or None
+
+
+class DayField(MomentField):
+    """A day, written as 2026-03-01. A time stands for its day."""
+
+    widget = DayInput
+    default_error_messages = {"invalid": "Enter a date such as 2026-03-01."}
 
     def __init__(self, label: str) -> None:
-        super().__init__(
-            label=label,
-            required=False,
-            input_formats=["%Y-%m-%d"],
-            widget=forms.DateInput({"type": "date"}),
-            error_messages={"invalid": "Enter a date such as 2026-03-01."},
-        )
+        super().__init__(label)
+        self.label = label  # RightsForm knows the zone
+        self.widget.attrs |= {"placeholder": "YYYY-MM-DD", "class": "day"}
 
 
 class RightsForm(Form):
-    """The filters of the rights page. Without a day, it shows today."""
+    """The filters of the rights page. Without a day, it shows today.
 
-    on = DayField("On (UTC)")
+    A day has no offset, so the URL keeps its `zone`. Without one, the days of a link are those of UTC.
+    """
+
+    on = DayField("On")
     through = DayField("Through")
     tenant = forms.RegexField(label="Tenant", regex=r"\A[0-9a-f]{64}\Z", required=False, widget=forms.Select)
     user = forms.CharField(max_length=150, required=False, widget=forms.HiddenInput)  # an id, set by a link
@@ -55,30 +68,48 @@ class RightsForm(Form):
 
     def __init__(self, data: QueryDict, *, tenants: Iterable[Tenant]) -> None:
         super().__init__(data)
+        has_days = data.get("on") or data.get("through")
+        self.zone = zone_named(data.get(ZONE) or ("UTC" if has_days else timezone.get_current_timezone_name()))
+        self.zone_name = str(self.zone or "UTC")
+        for name in ("on", "through"):
+            self.fields[name].label = f"{self.fields[name].label} ({self.zone_name})"
         self.fields["tenant"].widget.choices = [("", "All"), *((tenant.full, tenant.label) for tenant in tenants)]
         self.fields["permission"].widget.choices = [("", "Any")]
 
-    def rights(self, *, today: datetime.date) -> Rights:
+    @property
+    def active(self) -> list[str]:
+        """The filters that are set, in words, to be shown while the fields are folded."""
+        tenants = dict(self.fields["tenant"].widget.choices)
+        return [f"{field.label}: {tenants.get(field.data, without_zone(field.data))}" for field in self if field.data]
+
+    def rights(self, *, at: datetime.datetime) -> Rights:
         """Return the rights that the filters select, and offer their permissions. Raises BadFilter."""
+        if self.zone is None:
+            raise BadFilter(f"the value of the filter “{ZONE}” is not valid. Use a name such as Europe/Berlin.")
         if not self.is_valid():
             name, (error, *_) = next(iter(self.errors.items()))
             raise BadFilter(f"the value of the filter “{name}” is not valid. {error}")
-        asked = self.cleaned_data
-        first = asked["on"] or today
-        last = asked["through"] or first
+        asked, today = self.cleaned_data, self.day_of(at)
+        first = self.day_of(asked["on"] or at)
+        last = self.day_of(asked["through"]) if asked["through"] else first
         if last < first:
             raise BadFilter(
                 "the period ends before it begins. Put its first day into “On”, and its last into “Through”."
             )
         if first > today:
             raise BadFilter("this day is still to come. Choose today or an earlier day.")
-        since, until = (
-            datetime.datetime.combine(day, datetime.time(), datetime.UTC) for day in (first, min(last, today))
+        since, until = (  # each from its date, because a day may have 23 or 25 hours
+            in_utc(datetime.datetime.combine(day, datetime.time(), self.zone))
+            for day in (max(first, _FIRST_DAY), min(last, today) + _DAY)
         )
-        found = rights_during(since, until + _DAY, tenant=bytes.fromhex(asked["tenant"]) or None)
+        found = rights_during(since, until, tenant=bytes.fromhex(asked["tenant"]) or None)
         offered = {span.name for span in found.permissions} | {asked["permission"]} - {""}
         self.fields["permission"].widget.choices += [(name, name) for name in sorted(offered)]
         return found.only(user_id=user_id_of(asked["user"], name=asked["user_name"]), permission=asked["permission"])
+
+    def day_of(self, at: datetime.datetime) -> datetime.date:
+        """Return the date of a time in the form's zone."""
+        return in_zone(at, self.zone or datetime.UTC).date()
 
 
 @require_safe
@@ -94,11 +125,11 @@ def rights_page(request: PersonRequest) -> HttpResponse:
     try:
         if request.GET.get("format", "csv") != "csv":
             raise BadFilter("the only format is csv.")
-        rights = form.rights(today=in_utc(at).date())
+        rights = form.rights(at=at)
     except BadFilter as error:
         return page(request, "rights", context | {"refused": error}, status=400)
     names = names_of(rights.user_ids)
-    days = list(dict.fromkeys(moment.date().isoformat() for moment in (rights.since, rights.until - _DAY)))
+    days = list(dict.fromkeys(day.isoformat() for day in (form.day_of(rights.since), form.day_of(rights.until) - _DAY)))
     if "format" in request.GET:
         headers = {"Content-Disposition": f'attachment; filename="rights-{"-to-".join(days)}.csv"'}
         return HttpResponse(rights_csv(rights, names), content_type="text/csv; charset=utf-8", headers=headers)

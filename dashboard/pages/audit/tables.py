@@ -12,7 +12,7 @@ class EntriesTable(Table):
     caption = "Entries of the audit log"
     cells = "dashboard/tables/entries.html"
 
-    when = Cell("When (UTC)", order_by=("at", "entry_id"))
+    when = Cell("When", order_by=("at", "entry_id"))
     who = Cell("Who")
     verb = Cell("Action")
     outcome = Cell("Outcome")

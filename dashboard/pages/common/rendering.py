@@ -7,6 +7,7 @@ from typing import Any
 
 from django.http import HttpRequest, HttpResponse, HttpResponseNotModified, HttpResponseRedirect
 from django.urls import reverse
+from django.utils.timezone import get_current_timezone_name
 from django_htmx.http import HttpResponseClientRefresh
 
 from fencewatch.dashboard.pages.common.context import PersonRequest
@@ -15,6 +16,7 @@ from fencewatch.dashboard.routing.access import Access
 from fencewatch.dashboard.routing.actions import page_of_form
 from fencewatch.dashboard.services.caller import NotAdmitted
 from fencewatch.dashboard.services.fan_out import shard_state_of
+from fencewatch.dashboard.templatetags.durations import exact
 from fencewatch.dashboard.templating import render, render_to_string
 from fencewatch.version import __version__
 from fencewatch.workitems.alerting.notifications.descriptions import SUSPENDED
@@ -37,7 +39,9 @@ def is_unchanged(request: PersonRequest, stamp: str) -> bool:
 
 def not_modified(request: PersonRequest, stamp: str, *, at: datetime.datetime | None) -> HttpResponse:
     """Return a 304 response with headers that let the page update its "as of" time. No query may follow."""
-    headers = {"Fencewatch-As-Of": at.isoformat(), "Fencewatch-Age": _age(request)} if at else {}
+    headers = {}
+    if at:
+        headers = {"Fencewatch-As-Of": at.isoformat(), "Fencewatch-Time": exact(at), "Fencewatch-Age": _age(request)}
     return _as_live(request, HttpResponseNotModified(headers=headers), stamp, is_last=request.method != "POST")
 
 
@@ -75,11 +79,11 @@ def _banner(request: HttpRequest) -> str:
 
 
 def _tag(request: PersonRequest, stamp: str) -> str:
-    """Build a page's ETag from its data version `stamp`, the user's roles, and the status shown in its banners."""
+    """Build a page's ETag from its data version `stamp`, the user's roles and zone, and the status in its banners."""
     # The roles matter because they decide which buttons the page shows.
     sharding, copy = shard_state_of(request), mirror_status(request)
     more = (request.person.memberships, sharding and sharding.missing, copy and copy.stamp, _suspensions(request))
-    return f'"{__version__}-{stamp}-{zlib.crc32(repr(more).encode()):x}"'
+    return f'"{__version__}-{stamp}-{zlib.crc32(repr((more, get_current_timezone_name())).encode()):x}"'
 
 
 def _age(request: PersonRequest) -> str:

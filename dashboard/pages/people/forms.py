@@ -11,6 +11,7 @@ from fencewatch.dashboard import templating
 from fencewatch.dashboard.people import directory
 from fencewatch.dashboard.people.access import TENANTS_LISTED, Person, Tenant
 from fencewatch.dashboard.people.directory import ALL_TENANTS
+from fencewatch.dashboard.services.typed_times import MomentField
 from fencewatch.workitems.db.tenancy import MEMBER_ROLES
 
 MOST_RIGHTS = 1_000  # in one request, which has five seconds
@@ -55,17 +56,15 @@ class ReasonForm(forms.Form):
 
 
 class _EndForm(ReasonForm):
-    until = forms.DateField(
-        required=False,
-        input_formats=["%Y-%m-%d"],
-        error_messages={"invalid": "Enter the end date like 2027-03-01, or leave it empty."},
+    until = MomentField(
+        "End date", error_messages={"invalid": "Enter the end date like 2027-03-01, or leave it empty."}
     )
 
     def clean_until(self) -> datetime.datetime | None:
-        day = self.cleaned_data["until"]
-        if day and day.year > 9000:
+        end: datetime.datetime | None = self.cleaned_data["until"]
+        if end and end.year > 9000:
             raise forms.ValidationError("This end date is too far away. Leave it empty for no end.")
-        return datetime.datetime.combine(day, datetime.time(), datetime.UTC) if day else None
+        return end
 
     def asked(self) -> dict[str, Any]:
         return super().asked() | {"until": self.cleaned_data["until"]}

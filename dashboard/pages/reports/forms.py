@@ -8,8 +8,8 @@ from django import forms
 from django.http import QueryDict
 
 from fencewatch.dashboard.people.access import Tenant
-from fencewatch.dashboard.services.audit_filters import MomentField
 from fencewatch.dashboard.services.report_preview import KIND_WORDS, MEANING_WORDS
+from fencewatch.dashboard.services.typed_times import MomentField, sent_time
 from fencewatch.dashboard.templating import Form
 from fencewatch.workitems.operations.reports.columns import (
     Columns,
@@ -86,8 +86,8 @@ class ColumnsForm(Form):
             ("month-first", "Month first: 03/04 is March 4"),
         ],
     )
-    since = MomentField(label="From (UTC)", max_length=40, required=False)
-    until = MomentField(label="Until (UTC)", max_length=40, required=False)
+    since = MomentField("From")
+    until = MomentField("Until")
     complete = forms.BooleanField(label="This export is complete, and includes pending payments", required=False)
 
     def __init__(
@@ -106,7 +106,8 @@ class ColumnsForm(Form):
         """
         self.described, self.columns = described, columns
         first = {name: getattr(columns, name) for name in (*NUMBERED, "sign", "date_order")}
-        first |= {name: (typed or {}).get(name) for name in ("since", "until", "complete")}
+        first |= {name: sent_time(typed or {}, name) for name in ("since", "until")}
+        first["complete"] = (typed or {}).get("complete")
         is_open = is_guess and columns.status is None
         super().__init__(data, initial=first | ({"status": NOT_CHOSEN} if is_open else {}))
         numbers = [(str(number), text or f"Column {number + 1}") for number, text in enumerate(described.headings)]

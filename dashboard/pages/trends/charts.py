@@ -9,7 +9,7 @@ from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.mirror.reader import LIMITS
 from fencewatch.workitems.queries.overview import THRESHOLDS
 from fencewatch.workitems.queries.rates import QUARANTINE_THRESHOLD, TAKEOVER_THRESHOLD
-from fencewatch.workitems.queries.trends import Point
+from fencewatch.workitems.queries.trends import SAMPLED, Point
 
 
 @dataclass(frozen=True)
@@ -34,6 +34,11 @@ class Chart:
     selections: tuple[Selection, ...]  # the closest fit first
     limit: float | None = None
 
+    @property
+    def is_sampled(self) -> bool:
+        """True if each step shows the peak of its minutes."""
+        return self.measure in SAMPLED
+
 
 _ALL = Selection("All items")
 _TAKEN_OVER = Selection("Taken over", "event=takeover")
@@ -41,7 +46,7 @@ CHARTS = (
     Chart(
         measure="stalled",
         title="Stalled",
-        meaning="items, peak",
+        meaning="items, peak of each step",
         unit="count",
         colour="stalled",
         selections=(_ALL, _TAKEN_OVER, Selection("Still stalled", "stalled=yes", has_start=False)),
@@ -49,7 +54,7 @@ CHARTS = (
     Chart(
         measure="unknown_age",
         title="Age of unknown",
-        meaning="oldest item",
+        meaning="oldest item, peak of each step",
         unit="seconds",
         colour="unknown",
         selections=(
@@ -87,7 +92,7 @@ CHARTS = (
     Chart(
         measure="backlog",
         title="Backlog",
-        meaning="items, peak",
+        meaning="due items, peak of each step",
         unit="count",
         colour="queued",
         selections=(_ALL, Selection("Still queued", "state=queued&sort=-age", has_start=False)),
@@ -108,11 +113,11 @@ def shown_charts() -> tuple[Chart, ...]:
     """Return the charts of this installation. A mirror has those that are sampled, because scans miss events."""
     if not is_mirror():
         return CHARTS
-    listed = f"listed items, peak, up to {LIMITS['queued']:,}"
+    listed = f"listed items, peak of each step, up to {LIMITS['queued']:,}"
     return tuple(
         replace(one, selections=one.selections[-1:], meaning=listed if one.measure == "backlog" else one.meaning)
         for one in CHARTS
-        if one.measure in ("stalled", "unknown_age", "backlog")
+        if one.is_sampled
     )
 
 

@@ -5,11 +5,14 @@ from typing import Any
 
 import django_tables2 as tables
 from django.utils.html import format_html
+from django.utils.timezone import localtime
 
 from fencewatch.dashboard.pages.common.tables import Table
 from fencewatch.dashboard.pages.trends.charts import Chart, WorkLinks, shown_charts
 from fencewatch.dashboard.templatetags.charts import measure
+from fencewatch.dashboard.templatetags.durations import exact
 from fencewatch.workitems.queries.trends import Point, Trends
+from fencewatch.workitems.text.zones import abbreviation
 
 
 class Figure(tables.Column):
@@ -19,7 +22,8 @@ class Figure(tables.Column):
         self.chart = chart
         # Missing samples sort below zero.
         order = f"{chart.measure}_rank"
-        super().__init__(chart.title, orderable=True, order_by=order, attrs={"th": {"title": chart.meaning}})
+        title = f"{chart.title}, peak" if chart.is_sampled else chart.title
+        super().__init__(title, orderable=True, order_by=order, attrs={"th": {"title": chart.meaning}})
 
     def render(self, value: float, record: dict[str, Any], table: "TrendsTable") -> str:
         text = measure(value, self.chart.unit)
@@ -35,7 +39,7 @@ class TrendsTable(Table):
     caption = "The figures of each step of the period"
     row_header = "since"
 
-    since = tables.Column("From (UTC)", orderable=True)
+    since = tables.Column("From", orderable=True)
 
     class Meta(Table.Meta):
         attrs = {"class": "work trends-table"}
@@ -48,7 +52,9 @@ class TrendsTable(Table):
 
     def render_since(self, value: datetime.datetime, record: dict[str, Any]) -> str:
         url = self.links.to(value, record["until"])
-        return format_html('<a href="{}" data-row>{}</a>', url, f"{value.astimezone(datetime.UTC):%d %b %H:%M}")
+        when = localtime(value)
+        shown = f"{when:%d %b %H:%M} {abbreviation(when)}"
+        return format_html('<a href="{}" title="{}" data-row>{}</a>', url, exact(value), shown)
 
 
 def _rows(found: Trends) -> list[dict[str, Any]]:

@@ -11,6 +11,7 @@ from urllib.parse import urlencode
 
 from django.http import HttpResponse, QueryDict
 from django.utils.safestring import SafeString
+from django.utils.timezone import get_current_timezone, localtime
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.cache import cached
@@ -25,6 +26,7 @@ from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.queries.scope import Scope
 from fencewatch.workitems.queries.trends import DAY, PERIODS, Marker, Trends, merged, trends
+from fencewatch.workitems.text.zones import abbreviation, clock_changes
 
 FILTERS = {
     "period": re.compile("|".join(PERIODS)),
@@ -72,6 +74,7 @@ def trends_page(request: PersonRequest, parts: Parts[_Read | None]) -> HttpRespo
         "at": found.at,
         "trends": found,
         "has_access": not _scope(request).is_empty,
+        "sums_peaks": found.period.minutes > 1 and _summed(_scope(request), shards=len(read)),
         "markers": [_listed(marker, links) for marker in reversed(found.markers[-MARKERS_LISTED:])],
         "earlier_markers": max(0, len(found.markers) - MARKERS_LISTED),
     }
@@ -94,12 +97,21 @@ def _scope(request: PersonRequest) -> Scope:
     return request.person.scope.only(bytes.fromhex(request.GET.get("tenant", "")) or None)
 
 
+def _summed(scope: Scope, *, shards: int) -> str:
+    """Return of what each has its own peaks, which the charts add up, or "" if the peaks are exact."""
+    return "tenant" if len(scope.tenants) > 1 and not scope.sees_all else "shard" * (shards > 1)
+
+
 def _controls(request: PersonRequest, chosen: dict[str, str], job_types: tuple[str, ...]) -> dict[str, Any]:
     tenants = {tenant.full: tenant.label for tenant in request.person.tenants}
     names = dict.fromkeys(filter(None, (*job_types, chosen.get("type"))))
     return {
         "chosen": chosen,
         "narrowed": tenants.get(chosen.get("tenant", "")),
+        "active": [
+            *([f"Job type: {chosen['type']}"] if "type" in chosen else []),
+            *([f"Tenant: {tenants[chosen['tenant']]}"] if chosen.get("tenant") in tenants else []),
+        ],
         "periods": [(period, urlencode(chosen | {"period": name})) for name, period in PERIODS.items()],
         "as_table": urlencode(chosen | {"show": "table"}),
         "as_charts": urlencode({name: value for name, value in chosen.items() if name != "show"}),
@@ -121,11 +133,12 @@ def _options(choices: Iterable[tuple[str, str]], chosen: str | None) -> SafeStri
 def _drawn(chart: Chart, found: Trends, links: WorkLinks) -> dict[str, Any]:
     points = found.series(chart.measure)
     values = [point.value for point in points]
+    data = {"values": values, "limit": chart.limit, "unit": chart.unit, "isPeak": chart.is_sampled}
     return {
         "chart": chart,
         "samples": values,
-        "latest": values[-1],
-        "data": json.dumps({"values": values, "limit": chart.limit, "unit": chart.unit}, separators=(",", ":")),
+        "current": found.current(chart.measure),
+        "data": json.dumps(data, separators=(",", ":")),
         "links": [(one, links.behind(points, one)) for one in chart.selections],
     }
 
@@ -133,14 +146,25 @@ def _drawn(chart: Chart, found: Trends, links: WorkLinks) -> dict[str, Any]:
 def _axis(found: Trends) -> str:
     """Return the time axis and the markers for static/trends.js, with times in seconds since 1970."""
     markers = [
-        {"at": one.at.timestamp(), "label": one.label}
+        {"at": one.at.timestamp(), "label": one.label, "word": one.word}
         | ({"until": (one.until or found.at).timestamp()} if one.kind == "hold" else {})
         for one in found.markers
     ]
     period = found.period
-    return json.dumps(
-        {"since": found.since.timestamp(), "step": period.minutes * 60, "steps": period.buckets, "markers": markers}
-    )
+    steps = {"since": found.since.timestamp(), "step": period.minutes * 60, "steps": period.buckets}
+    return json.dumps(steps | {"markers": markers, "zones": _zones(found.since, found.until)})
+
+
+def _zones(since: datetime.datetime, until: datetime.datetime) -> list[dict[str, Any]]:
+    """Return the viewer's offset from UTC at `since`, and after each change of the clocks up to `until`."""
+    return [
+        {
+            "at": at.timestamp(),
+            "offset": (at.utcoffset() or datetime.timedelta()).total_seconds(),
+            "name": abbreviation(at),
+        }
+        for at in (localtime(since), *clock_changes(since, until, get_current_timezone()))
+    ]
 
 
 def _listed(marker: Marker, links: WorkLinks) -> dict[str, Any]:

@@ -7,17 +7,20 @@ from django.http import QueryDict
 from django.urls import reverse
 from django.utils.safestring import SafeString
 
+from fencewatch.dashboard.pages.common.time_filters import readings
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.services.filters import FIELDS
+from fencewatch.dashboard.services.typed_times import PLACEHOLDER, named_time, shown_time, zoned
+from fencewatch.dashboard.templatetags.durations import zone_field
 from fencewatch.dashboard.templatetags.states import state_mark, state_meaning, state_word
 from fencewatch.workitems.conf.mirror import is_mirror, is_watching
 from fencewatch.workitems.queries.job_facts import registered_targets
 from fencewatch.workitems.queries.lists import spell_window
 from fencewatch.workitems.queries.scope import FILTERS, WINDOWS
 from fencewatch.workitems.states import State
-from fencewatch.workitems.text.times import pasted_time
 
 CAUSE = ("because", "fault")
+TIMES = tuple(one.name for one in FILTERS.values() if one.kind == "time")
 _LABELLED = {one.name: one for one in FILTERS.values() if one.label}
 # The fields that come first above the list. The others follow as they are declared.
 _FIRST = ("type", "tenant", "worker", "since", "until", "error", "attempts", "event")
@@ -61,10 +64,30 @@ class FilterBar:
     @property
     def fields(self) -> SafeString:
         """The labelled fields as HTML."""
-        return SafeString("".join(map(self._field, self._names)))
+        return SafeString("".join(map(self._field, self._names)) + zone_field())
+
+    @property
+    def active(self) -> list[str]:
+        """The filters that are set, in words, to be shown while the fields are folded."""
+        conditions = [key for key in CONDITIONS if self.query.get(key)]
+        found = [state_word(key) for key in CHIPS if key in (*conditions, *self.query.getlist("state"))]
+        for one in FILTERS.values():
+            if one.label or one.name in CAUSE:
+                label, texts = one.label or "Cause", dict(self._choices.get(one.name) or one.options)
+                found += [
+                    f"{label}: {named_time(value) if one.kind == 'time' else texts.get(value, value)}"
+                    for value in filter(None, self.query.getlist(one.name))
+                ]
+        return found
+
+    @property
+    def readings(self) -> list[tuple[str, str]]:
+        """The choices for a time that the clocks show twice, each as a label and a query."""
+        return readings(self.query, *TIMES)
 
     def _field(self, name: str) -> str:
         one = _LABELLED[name]
+        label = zoned(one.label) if one.kind == "time" else one.label
         chosen, named = self.query.get(name, ""), f'name="{name}" id="id_{name}"'
         if one.options or name in self._choices:
             choices = dict(self._choices.get(name) or {"": "Any", **one.options})
@@ -78,17 +101,9 @@ class FilterBar:
         else:
             more = ' inputmode="numeric"' if one.kind == "count" else ""
             if one.kind == "time":
-                more, chosen = ' placeholder="YYYY-MM-DD hh:mm"', _in_utc(chosen)
+                more, chosen = f' class="time" placeholder="{PLACEHOLDER}"', shown_time(chosen)
             control = f'<input type="text" {named} value="{escape(chosen)}" spellcheck="false"{more}>'
-        return f'<label class="f-{name}{" set" if chosen else ""}"><span>{one.label}</span>{control}</label>'
-
-
-def _in_utc(text: str) -> str:
-    """Rewrite a pasted time in UTC, to show how it was read. Keep a text that is no time, for the user to correct."""
-    try:
-        return pasted_time(text[:101]).replace(tzinfo=None).isoformat(" ").removesuffix(":00") if text else ""
-    except ValueError:
-        return text
+        return f'<label class="f-{name}{" set" if chosen else ""}"><span>{label}</span>{control}</label>'
 
 
 def chips(data: QueryDict) -> SafeString:

@@ -1,6 +1,7 @@
 """The account page: roles, password, sessions and personal tokens."""
 
 import datetime
+import re
 from typing import Any
 from uuid import uuid4
 
@@ -68,7 +69,8 @@ def test_the_page_shows_own_roles_with_their_ends_and_teams(ada: Any, tenants: t
     page = signed_in(ada).get("/account/")
     assert f"Approver {own[0]} until" in text(page)
     assert "&lt;b&gt;checkout" in page.text
-    assert not [one for one in (*foreign, *tenants) if one in page.text]
+    without_zones = re.sub('<datalist id="zones">.*</datalist>', "", page.text)  # one is the South Pole
+    assert not [one for one in (*foreign, *tenants) if one in without_zones]
 
 
 def test_it_works_without_a_role_and_for_an_administrator(tenants: tuple[str, str], superuser: Any) -> None:

@@ -33,9 +33,9 @@ def test_the_limit_is_drawn_when_the_samples_come_near_it():
         ([], "count", "no samples"),
         ([None], "count", "no samples"),
         ([0, 0], "count", "steady at 0"),
-        ([0, 1200, 12], "count", "first 0, highest 1,200, latest 12"),
-        ([None, 5, 1020], "seconds", "first 5 s, highest 17 min, latest 17 min; 1 of 3 samples missing"),
-        ([0.5, 0.004], "share", "first 50 %, highest 50 %, latest 0.4 %"),
+        ([0, 1200, 12], "count", "first 0, highest 1,200, last step 12"),
+        ([None, 5, 1020], "seconds", "first 5 s, highest 17 min, last step 17 min; 1 of 3 samples missing"),
+        ([0.5, 0.004], "share", "first 50 %, highest 50 %, last step 0.4 %"),
     ],
 )
 def test_the_text_alternative_gives_the_course(values, unit, text):

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from fencewatch.workitems.queries.trends import HOUR, MEASURES, Marker
+from fencewatch.workitems.queries.trends import HOUR, MEASURES, PERIODS, Marker
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, signed_in
-from tests.factories.rollups import add_minute
+from tests.factories.rollups import MINUTE, add_minute
 from tests.factories.trends import rise
 
 pytestmark = pytest.mark.system
@@ -72,6 +72,36 @@ def test_a_user_sees_only_the_figures_of_their_tenants(client: Any, tenants: tup
     assert peak(signed_in(add_person("sam"))) == 0
 
 
+@pytest.mark.parametrize("period", PERIODS)
+def test_a_chart_is_headed_by_the_last_sample_and_not_by_a_peak(
+    period: str, client: Any, tenants: Any, superuser: Any
+) -> None:
+    (at,) = superuser.execute("SELECT date_bin('15 min', now() - interval '20 min', 'epoch')").fetchone()
+    add_minute(superuser, at, tenants[0], stalled=108, backlog=50, claims=30, takeovers=4, finished=30)
+    add_minute(superuser, at + MINUTE, tenants[0], stalled=8, unknown_age=90, claims=10, finished=10)
+    page = client.get(f"/trends/?period={period}")
+    heads = re.findall(r"data-current>(.*?)<strong>([^<]*)", page.text)
+    assert [value for _, value in heads] == ["8", "1 min", "–", "10 %", "20", "0", "–"]
+    assert f"{at + 2 * MINUTE:%H:%M} UTC" in heads[0][0]
+    assert "last hour" in heads[3][0]
+    assert max(filter(None, drawn(page)["stalled"]["values"])) >= 108
+
+
+def test_the_axis_and_the_table_follow_the_viewers_clocks(client: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    change = datetime.datetime(2026, 10, 25, 1, tzinfo=datetime.UTC)
+    reads = "fencewatch.dashboard.pages.trends.views.trends"
+    monkeypatch.setattr(reads, lambda _, period, **__: rise(period, change + 200 * MINUTE))
+    client.post("/account/", {"time_zone": "Europe/Berlin"})
+    axis = json.loads(html.unescape(re.findall('data-axis="([^"]*)"', client.get("/trends/").text)[0]))
+    assert [tuple(zone.values()) for zone in axis["zones"]] == [
+        (axis["since"], 7200, "CEST"),
+        (change.timestamp(), 3600, "CET"),
+    ]
+    table = client.get("/trends/?show=table")
+    assert links(table, "25 Oct 02:30 CEST") == ["/work/?since=2026-10-25T00:30Z&until=2026-10-25T00:45Z"]
+    assert links(table, "25 Oct 02:30 CET") == ["/work/?since=2026-10-25T01:30Z&until=2026-10-25T01:45Z"]
+
+
 def test_a_marker_leads_to_the_items_after_it(client: Any, record: Any) -> None:
     record()
     page = client.get("/trends/?period=hour&type=a%26b")
@@ -96,11 +126,11 @@ def test_the_table_has_every_step_and_links_each_figure(client: Any, record: Any
     record()
     page = client.get("/trends/?period=hour&show=table")
     assert page.text.count('<th scope="row"') == 60
-    assert "28 Feb 23:03 – – – – – – –" in text(page)
-    assert links(page, "28 Feb 23:59") == ["/work/?since=2026-02-28T23:59Z&until=2026-03-01T00:00Z"]
+    assert "28 Feb 23:03 UTC – – – – – – –" in text(page)
+    assert links(page, "28 Feb 23:59 UTC") == ["/work/?since=2026-02-28T23:59Z&until=2026-03-01T00:00Z"]
     assert links(page, "10 min") == ["/work/?since=2026-02-28T23:49Z&until=2026-03-01T00:00Z&event=park"]
     lowest_first = client.get("/trends/?period=hour&show=table&sort=backlog").text
-    assert re.findall(r"data-row>(28 Feb [^<]*)", lowest_first)[0] == "28 Feb 23:03"
+    assert re.findall(r"data-row>(28 Feb [^<]*)", lowest_first)[0] == "28 Feb 23:03 UTC"
 
 
 @pytest.mark.parametrize(
