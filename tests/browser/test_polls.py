@@ -35,7 +35,15 @@ class Server:
     def answer(self, status: int = 304, *, after: int = 0) -> None:
         wait_until(lambda: self.page.evaluate("polls > ended") and self.held, what="the page asks")
         self.page.clock.run_for(after)
-        headers = {"Fencewatch-As-Of": "2030-01-02T03:04:05+00:00", "Fencewatch-Age": "0.4"} if status == 304 else {}
+        headers = (
+            {
+                "Fencewatch-As-Of": "2030-01-02T03:04:05+00:00",
+                "Fencewatch-Time": "2030-01-02 03:04:05.000 UTC",
+                "Fencewatch-Age": "0.4",
+            }
+            if status == 304
+            else {}
+        )
         self.held.pop().fulfill(status=status, headers=headers)
         wait_until(lambda: self.page.evaluate("polls == ended"), what="the page has its answer")
 

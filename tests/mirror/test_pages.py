@@ -35,7 +35,7 @@ def calm(attached: Attached) -> list[str]:
 
 
 def forms_in(page: str) -> set[str]:
-    return set(re.findall(r'method="post" action="[^"]*?([\w-]+)/"', page)) - {"find", "sign-out"}
+    return set(re.findall(r'method="post" action="[^"]*?([\w-]+)/"', page)) - {"find", "sign-out", "account"}
 
 
 def crawl(attached: Attached, starts: list[str]) -> dict[str, Any]:

@@ -64,7 +64,12 @@ def test_the_pages_show_troubled_work_by_digests_and_say_how_to_act(team: Team, 
         page = watching.client.get(path, follow=True)
         assert "fencewatch attach" in words(page)
         assert not re.search("canary|ref-1|fencewatch (worker|keeper)|Start a worker|Ask an administrator", page.text)
-        assert set(re.findall(r'method="post" action="[^"]*?([\w-]+)/"', page.text)) <= {"find", "sign-out", "reveal"}
+        assert set(re.findall(r'method="post" action="[^"]*?([\w-]+)/"', page.text)) <= {
+            "find",
+            "sign-out",
+            "reveal",
+            "account",
+        }
     assert "2 items" in watching.text("/inbox/items/?type=legacy")
     assert "Last workernode-1" in watching.text(items[1])
     assert "the quarantine rate are not known" in watching.text()
@@ -87,6 +92,12 @@ def test_no_form_changes_the_mirror_and_only_reveal_works(team: Team, watching: 
     form |= {"field": "operation_id", "reason": "-"}
     assert "unknown-1" in watching.client.post(f"{item}reveal/", form, follow=True).text
     assert watching.database.superuser.execute(everything).fetchall() == before
+
+
+def test_the_account_page_has_only_the_time_zone(watching: Watching) -> None:
+    page = watching.client.post("/account/", {"time_zone": "Asia/Tokyo"}, follow=True)
+    assert re.findall(r'<section class="panel" id="([\w-]+)"', page.text) == ["time-zone"]
+    assert "Times in Asia/Tokyo" in watching.client.get("/").text
 
 
 def test_a_person_sees_only_the_rows_and_counts_of_their_tenant(team: Team, watching: Watching) -> None:

@@ -99,6 +99,14 @@ def test_a_message_arrives_and_a_date_is_english_and_in_utc(site: Mounted, ada: 
     )
 
 
+def test_a_viewer_chooses_a_zone_whatever_the_hosts_is(ada: httpx.Client) -> None:
+    assert "Times in UTC" in ada.get("/work/").text
+    follow(ada, submit(ada, ada.get("/account/"), "/account/", time_zone="Asia/Kathmandu"))
+    assert "UTC+05:45</time>" in ada.get("/work/").text
+    assert "since=2026-03-01T00:00Z" in ada.get("/work/?since=2026-03-01T05:45&zone=Asia/Kathmandu").headers["Location"]
+    ada.cookies.delete("fencewatch_zone")
+
+
 def test_errors_get_the_dashboards_pages(site: Mounted, ada: httpx.Client) -> None:
     missing, forged = ada.get("/nothing/"), ada.post("/sign-out/")
     assert (missing.status_code, forged.status_code) == (404, 403)

@@ -113,7 +113,8 @@ def test_the_forms_give_end_and_take(superuser: Any, monkeypatch: pytest.MonkeyP
         assert client.post(url, ticked | {"change": "end"} | bad).status_code == 422
     assert client.post(url, ticked | {"change": "crown"}).status_code == 400
     assert (
-        client.post(url, ticked | {"change": "end", "until": "2999-01-01"}, follow=True).text.count("01-01 00:00") == 4
+        client.post(url, ticked | {"change": "end", "until": "2999-01-01"}, follow=True).text.count("01-01 00:00 UTC<")
+        == 4
     )
     assert client.post(url, ticked | {"change": "take"})["Location"] == f"/people/{ben.pk}/"
     assert roles_of(superuser, ben) == set()
