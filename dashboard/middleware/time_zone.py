@@ -1,16 +1,10 @@
-"""The time zone in which a browser sees the pages. A cookie keeps the choice, so it outlasts the session."""
-
-import datetime
+"""Middleware that applies the time zone in which a browser sees the pages."""
 
 from django.http import HttpRequest, HttpResponseBase
-from django.urls import get_script_prefix
 from django.utils import timezone
 
 from fencewatch.dashboard.middleware import Middleware
-from fencewatch.workitems.text.zones import zone_named
-
-COOKIE = "fencewatch_zone"
-_LASTS = datetime.timedelta(days=400)  # the most that browsers allow
+from fencewatch.dashboard.people.zone_cookie import chosen_zone
 
 
 class ViewerZone(Middleware):
@@ -20,18 +14,5 @@ class ViewerZone(Middleware):
     """
 
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
-        with timezone.override(zone_named(request.COOKIES.get(COOKIE, "UTC")) or datetime.UTC):
+        with timezone.override(chosen_zone(request)):
             return self.get_response(request)
-
-
-def remember_zone(request: HttpRequest, response: HttpResponseBase, zone: datetime.tzinfo) -> None:
-    """Make this browser's next pages show times in `zone`."""
-    response.set_cookie(
-        COOKIE,
-        str(zone),
-        max_age=_LASTS,
-        path=get_script_prefix(),
-        secure=request.is_secure(),
-        httponly=True,
-        samesite="Lax",
-    )

@@ -6,8 +6,8 @@ from typing import Any, Literal
 from django import forms
 
 from fencewatch.dashboard.people.names import id_of
-from fencewatch.dashboard.services.typed_times import MomentField
 from fencewatch.dashboard.templating import Form
+from fencewatch.dashboard.templating.typed_times import MomentField
 from fencewatch.workitems.audit.entries import COMMAND, OUTCOMES, EntryFilters
 from fencewatch.workitems.audit.presets import PRESETS
 from fencewatch.workitems.queries.scope import BadFilter

@@ -9,7 +9,7 @@ from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.timezone import get_current_timezone, get_current_timezone_name
 
-from fencewatch.dashboard.services.typed_times import ZONE, shown_time
+from fencewatch.dashboard.templating.typed_times import ZONE, shown_time
 from fencewatch.workitems.onboarding.shadow.facts import format_duration as spell_briefly
 from fencewatch.workitems.queries.overview import spell
 from fencewatch.workitems.text.zones import abbreviation, in_zone

@@ -8,9 +8,9 @@ from django.http import HttpRequest, HttpResponse
 from django.urls import reverse
 from django.utils.html import format_html_join
 
-from fencewatch.dashboard.middleware.time_zone import remember_zone
 from fencewatch.dashboard.pages.common.rendering import SeeOther
 from fencewatch.dashboard.people.sign_in_flow import local_url
+from fencewatch.dashboard.people.zone_cookie import remember_zone
 from fencewatch.workitems.text.invisible import plain
 from fencewatch.workitems.text.zones import zone_named, zone_names
 

@@ -17,8 +17,8 @@ from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.people.access import Tenant
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.services.audit_filters import user_id_of
-from fencewatch.dashboard.services.typed_times import ZONE, MomentField, MomentInput
 from fencewatch.dashboard.templating import Form
+from fencewatch.dashboard.templating.typed_times import ZONE, MomentField, MomentInput
 from fencewatch.workitems.audit.entries import audit_scope
 from fencewatch.workitems.audit.rights_history import Names, Rights, Span, rights_csv, rights_during
 from fencewatch.workitems.db.tenancy import ROLES

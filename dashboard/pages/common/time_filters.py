@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from django.http import HttpRequest, HttpResponseBase, HttpResponseRedirect, QueryDict
 
-from fencewatch.dashboard.services.typed_times import ZONE
+from fencewatch.dashboard.templating.typed_times import ZONE
 from fencewatch.workitems.text.times import UnclearTime, pasted_time, with_zone
 from fencewatch.workitems.text.zones import abbreviation, zone_named
 

@@ -11,7 +11,7 @@ from fencewatch.dashboard import templating
 from fencewatch.dashboard.people import directory
 from fencewatch.dashboard.people.access import TENANTS_LISTED, Person, Tenant
 from fencewatch.dashboard.people.directory import ALL_TENANTS
-from fencewatch.dashboard.services.typed_times import MomentField
+from fencewatch.dashboard.templating.typed_times import MomentField
 from fencewatch.workitems.db.tenancy import MEMBER_ROLES
 
 MOST_RIGHTS = 1_000  # in one request, which has five seconds

@@ -9,8 +9,8 @@ from django.http import QueryDict
 
 from fencewatch.dashboard.people.access import Tenant
 from fencewatch.dashboard.services.report_preview import KIND_WORDS, MEANING_WORDS
-from fencewatch.dashboard.services.typed_times import MomentField, sent_time
 from fencewatch.dashboard.templating import Form
+from fencewatch.dashboard.templating.typed_times import MomentField, sent_time
 from fencewatch.workitems.operations.reports.columns import (
     Columns,
     guessed,

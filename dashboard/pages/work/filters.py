@@ -10,9 +10,9 @@ from django.utils.safestring import SafeString
 from fencewatch.dashboard.pages.common.time_filters import readings
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.services.filters import FIELDS
-from fencewatch.dashboard.services.typed_times import PLACEHOLDER, named_time, shown_time, zoned
 from fencewatch.dashboard.templatetags.durations import zone_field
 from fencewatch.dashboard.templatetags.states import state_mark, state_meaning, state_word
+from fencewatch.dashboard.templating.typed_times import PLACEHOLDER, named_time, shown_time, zoned
 from fencewatch.workitems.conf.mirror import is_mirror, is_watching
 from fencewatch.workitems.queries.job_facts import registered_targets
 from fencewatch.workitems.queries.lists import spell_window

@@ -10,8 +10,8 @@ from django.conf import settings
 from django.http import QueryDict
 from django.utils import timezone
 
-from fencewatch.dashboard.middleware.time_zone import COOKIE
 from fencewatch.dashboard.pages.audit.rights import RightsForm
+from fencewatch.dashboard.people.zone_cookie import COOKIE
 from fencewatch.dashboard.services.caller import Caller
 from tests.factories.api_client import api_of
 from tests.factories.items import add_job_type, enqueue
