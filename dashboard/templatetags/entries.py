@@ -10,6 +10,7 @@ from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
+from fencewatch.dashboard.templatetags.durations import to_minute
 from fencewatch.dashboard.templatetags.states import shape_svg
 from fencewatch.workitems.audit.entries import Entry
 from fencewatch.workitems.states import State
@@ -139,5 +140,5 @@ def change_of_person(entry: Entry) -> str:
         words.append(f"through the group {group}")
     with contextlib.suppress(TypeError, ValueError):  # no end, or `infinity`
         end = datetime.datetime.fromisoformat(after.get("ends_at"))  # type: ignore[arg-type]
-        words.append(f"until {end.astimezone(datetime.UTC):%Y-%m-%d %H:%M} UTC")
+        words.append(f"until {to_minute(end)}")
     return ", ".join(filter(None, words)) or "no longer has an end date"

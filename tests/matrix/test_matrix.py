@@ -106,7 +106,10 @@ def faults_of(world, route, methods):
         secret |= (
             set() if caller.role in STAFF | READ_TOKEN else hidden["own"] | hidden["foreign"] - {"South", "southern"}
         )
-        text = without_names(answer.body, it)
+        # The list of time zones has the South Pole and North Dakota, which are no tenants.
+        text = re.sub(
+            r"(?:Antarctica|Atlantic|America|Australia)/(?:North|South)\w*", "", without_names(answer.body, it)
+        )
         return [name for name in secret if name in text]
 
     for method in methods:

@@ -163,7 +163,7 @@ class Filters:
         "Only items that changed or were held from this time on.",
         "time",
         max_length=100,
-        label="Since (UTC)",
+        label="Since",
         phrase="since {}",
         flag="--since TIME",
         help="only items that changed or were held from this time on (default zone: UTC)",
@@ -174,7 +174,7 @@ class Filters:
         "Only items that changed or were held before this time.",
         "time",
         max_length=100,
-        label="Until (UTC)",
+        label="Until",
         phrase="until {}",
         flag="--until TIME",
         looks_back=True,
@@ -215,7 +215,7 @@ class Filters:
 
     def __post_init__(self) -> None:
         if self.since and self.until and self.since >= self.until:
-            raise BadFilter("“until” must be later than “since”. It is exclusive, and a date alone means 00:00 UTC.")
+            raise BadFilter("“until” must be later than “since”. It is exclusive, and a date alone means 00:00.")
         if self.error is not None and not self.wanted:
             raise BadFilter("succeeded items have no error. Remove the error filter, or choose another state.")
         if self.hours not in WINDOWS:

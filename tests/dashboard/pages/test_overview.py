@@ -73,7 +73,7 @@ def test_charts_are_kept_by_tenant_set_until_the_next_minute_is_rolled_up(
     assert stalled(ada, 0.9) == "steady at 7"
     assert stalled(ada, 1.1) == "steady at 8"
     add_minute(superuser, now, tenants[0], stalled=9)
-    assert stalled(ada, 1.2) == "first 8, highest 9, latest 9"
+    assert stalled(ada, 1.2) == "first 8, highest 9, last step 9"
 
 
 def test_a_stale_figure_is_marked_with_its_age_and_the_cause(ada: Client, superuser: Any) -> None:
