@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from fencewatch.dashboard.templatetags.digests import fence_number
-from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.identifiers import show, show_fence
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.approval_requests import Request
@@ -13,10 +13,15 @@ from fencewatch.workitems.queries.rows import spell
 from fencewatch.workitems.text.control_characters import one_line
 
 
+def fence_option(fence: int) -> str:
+    """Format a fencing token as `--fence` takes it, such as `1:7`. A mirrored one has no timeline."""
+    return str(fence) if is_mirror() else show_fence(fence)
+
+
 def row_as_line(row: Row, status: Status | None = None) -> str:
     """Format one row of an item list as a single line."""
     state = f"{row.state}{f' ({row.condition})' if row.condition else ''}"
-    fence = "" if status and "fence" in status.absent else f"fence {fence_number(row.fence)}  "
+    fence = "" if status and "fence" in status.absent else f"fence {fence_option(row.fence)}  "
     return one_line(
         f"{row.full}  {row.short}  {state:<18} {fence}{spell(row.age_seconds):>10}  {row.job_type}  {row.tenant_label}"
     )
@@ -27,7 +32,7 @@ def request_as_line(request: Request) -> str:
     note = "for you to decide" if request.is_yours_to_decide else refusal_message(request.refusal)
     return one_line(
         f"{request.request_id}  {request.verb} {request.full}  {show(bytes.fromhex(request.full))},"
-        f" fence {fence_number(request.fence)}: {request.why}  ({note})"
+        f" fence {fence_option(request.fence)}: {request.why}  ({note})"
     )
 
 
@@ -45,7 +50,7 @@ def mirror_as_lines(status: Status | None) -> list[str]:
 def item_as_text(item: Item, offers: Sequence[Offer], status: Status | None = None) -> str:
     """Format an item as text: its state, the next step, and the actions that the user may perform."""
     absent = status.absent if status else ()
-    fence = "" if "fence" in absent else f", fence {fence_number(item.fence)}"
+    fence = "" if "fence" in absent else f", fence {fence_option(item.fence)}"
     revision = f", revision {item.revision}" if item.revision and item.state != "gone" else ""
     limit = "" if "max_attempts" in absent else f" of {item.max_attempts}"
     attempt = "" if item.is_pending or "attempts" in absent else f", attempt {item.attempts}{limit}"
@@ -64,7 +69,7 @@ def item_as_text(item: Item, offers: Sequence[Offer], status: Status | None = No
     if item.newest_run:
         run = item.newest_run
         until = f", valid until {run.valid_until:%H:%M:%S} UTC" if run.valid_until else ""
-        lines.append(f"Reconcile with fence {fence_number(run.fence)}: {run.verdict or run.status}{until}")
+        lines.append(f"Reconcile with fence {fence_option(run.fence)}: {run.verdict or run.status}{until}")
     possible = [offer for offer in offers if offer.because != "not_offered"]
     lines += [f"  {offer.verb}: {refusal_message(offer.because) or 'available'}" for offer in possible]
     lines += mirror_as_lines(status)

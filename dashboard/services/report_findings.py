@@ -39,14 +39,14 @@ FINDINGS = (
     Finding(
         code="did_not_happen",
         title="Did not happen, by their status",
-        meaning="They can then run again, or be abandoned.",
+        meaning="They can then run again, or be cancelled.",
         colour="claimed",
     ),
     Finding(
         code="absent",
         title="Did not happen, because they are not in the file",
         meaning="This verdict rests on absence: the file is complete for their time, and lists no payment for them."
-        " They can then run again, or be abandoned.",
+        " They can then run again, or be cancelled.",
         colour="claimed",
     ),
     Finding(

@@ -11,6 +11,7 @@ from fencewatch.dashboard.templatetags.states import state_word
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.batches import ELIGIBLE, Part, Progress, kind_of
+from fencewatch.workitems.queries.outcome_labels import outcome_label
 from fencewatch.workitems.queries.scope import FILTERS
 from fencewatch.workitems.verbs import VERBS
 
@@ -70,6 +71,7 @@ _COLOURS = {
     "cancelled": "closed",
     "expired": "closed",
 }
+_ASKS_FIRST = "The other system is asked first (reconcile). Items whose effect happened succeed"
 _SENTENCES = {
     ("done", "happened"): "It had happened, and succeeded",
     ("done", "did_not_happen"): "It did not happen; you can run it again, unless the provider has refused it",
@@ -160,15 +162,15 @@ def will_be(forecast: str, batch: Batch, length: str = "") -> str:
     if length == "short" and forecast in ELIGIBLE:
         return "will be done" if forecast == "acts" else "will be asked about first"
     if forecast == "acts" and batch.verb == "redrive":
-        return "It is known that this did not happen, so it runs again."
+        return "It is known that this did not happen, so it runs again (redrive)."
     if forecast == "acts":
         return f"{verb.button}: {verb.does}."
     if forecast == "asks":
         if batch.verb == "approve":
             return "The payload is checked first. If it is valid, the item runs."
         if batch.verb == "redrive":
-            return "The other system is asked first. Items whose effect happened succeed; the others run again."
-        return "The other system is asked first. Items whose effect happened succeed."
+            return f"{_ASKS_FIRST}; the others run again (redrive)."
+        return f"{_ASKS_FIRST}."
     return refusal_message(forecast) if forecast else "Not examined yet"
 
 
@@ -178,7 +180,11 @@ def _filter_word(name: str, text: str) -> str:
     one = next((one for one in FILTERS.values() if one.name == name), None)  # none if a later release made the batch
     if one and one.kind == "switch" and one.phrase == "{}":
         return state_word(name)
-    return one.phrase.format(text) if one else f"{name} {text}"
+    if one is None:
+        return f"{name} {text}"
+    if one.name == "because":
+        return outcome_label(text) or text
+    return one.phrase.format(one.choices.get(text) or text)
 
 
 @register.filter

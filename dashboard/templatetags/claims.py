@@ -11,6 +11,7 @@ from django.utils.safestring import SafeString
 
 from fencewatch.workitems.queries.overview import ClaimEpisode, Item
 from fencewatch.workitems.states import PENDING, RATE_LIMITED, RETRY
+from fencewatch.workitems.verbs import labels
 
 register = template.Library()
 
@@ -23,7 +24,7 @@ ENDINGS = {
     "takeover": "lease ran out, another worker took over",
     "claim": "replaced by another claim",
     "sweep": "lease ran out",
-    "revoke": "revoked",
+    "revoke": "taken from its worker",
     "void": "stopped by a late outcome",
     "webhook": "settled by a webhook",
 }
@@ -42,7 +43,14 @@ def ended_word(claim: ClaimEpisode, item: Item) -> str:
         return "lease ran out, no worker took over yet" if item.lapsed else "running now"
     if claim.ended_by == "release" and claim.outcome_code in GIVEN_BACK:
         return GIVEN_BACK[claim.outcome_code]
-    return ENDINGS.get(claim.ended_by, claim.ended_by)
+    return ENDINGS.get(claim.ended_by) or labels.label(labels.EVENTS, claim.ended_by).lower()
+
+
+@register.filter
+def adds_outcome(claim: ClaimEpisode) -> bool:
+    """Return whether a claim has an outcome code that says more than `ended_word`."""
+    is_said = claim.ended_by == "revoke" or (claim.ended_by == "release" and claim.outcome_code in GIVEN_BACK)
+    return bool(claim.outcome_code) and claim.outcome_code != PENDING and not is_said
 
 
 @register.filter

@@ -28,14 +28,25 @@ def grouped(digits: str) -> SafeString:
 
 @register.simple_tag
 def fence_badge(fence: int) -> SafeString:
-    """Render a fencing token as `timeline:number`, with the raw value as a tooltip."""
-    return SafeString(f'<span class="fence" title="fence {fence:d}">{fence_number(fence)}</span>')
+    """Render a fencing token like `fence_number`, with the raw value as a tooltip."""
+    count, timeline = _parts(fence)
+    note = f' <span class="timeline">{timeline}</span>' if timeline else ""
+    return SafeString(f'<span class="fence" title="fence {fence:d}">{count:d}{note}</span>')
 
 
 @register.filter
 def fence_number(fence: int) -> str:
-    """Format a fencing token as `timeline:number`, such as `1:7` for 4294967303. A mirrored one has no timeline."""
-    return str(fence) if is_mirror() else identifiers.show_fence(fence)
+    """Format a fencing token for a page: `7` on a database's first timeline, and `7 (timeline 2)` on any other."""
+    count, timeline = _parts(fence)
+    return f"{count} {timeline}".strip()
+
+
+def _parts(fence: int) -> tuple[int, str]:
+    """Split a fencing token into its count and the note on its timeline. A mirrored one has no timeline."""
+    if not fence or is_mirror():
+        return fence, ""
+    timeline, count = divmod(fence, 1 << 32)
+    return count, "" if timeline == 1 else f"(timeline {timeline})"
 
 
 @register.filter

@@ -11,9 +11,11 @@ from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.templatetags.durations import to_minute
-from fencewatch.dashboard.templatetags.states import shape_svg
+from fencewatch.dashboard.templatetags.states import shape_svg, state_word
+from fencewatch.dashboard.templatetags.verbs import field_name, verdict_word
 from fencewatch.workitems.audit.entries import Entry
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import TARGET_NAME, State, Target
+from fencewatch.workitems.verbs import labels
 
 register = template.Library()
 
@@ -56,6 +58,56 @@ _PEOPLE_REFUSALS = {
     "managed": "the identity provider manages this right",
     "not_signed": "the dashboard had not signed this request",
 }
+# The other refusal codes read well with spaces for underscores.
+_REFUSALS = {
+    "ask_first": "it must be reconciled first",
+    "ceiling_reached": "no attempts are left",
+    "check_runs": "a payload check was running",
+    "first_run_waits": "its first run waits for approval",
+    "held_already": "it is on legal hold already",
+    "key_exists": "the operation id is in use",
+    "key_window_over": "the provider may have forgotten its key",
+    "lives_elsewhere": "the tenant is in another database",
+    "looked_before_settled": "the answer came before the settle time was over",
+    "no_fresh_answer": "no valid answer that it did not happen",
+    "no_fresh_check": "no valid payload check",
+    "no_fresh_verdict": "no valid verdict that it did not happen",
+    "no_open_double": "no open double effect",
+    "no_such_hold": "no such legal hold",
+    "no_such_verb": "no such action",
+    "not_examined": "the preview was not complete",
+    "not_seen": "the page had not shown the latest change",
+    "not_settled": "the settle time was not over",
+    "not_understood": "the payload is invalid",
+    "not_unknown": "the item was not unknown",
+    "one_person_is_enough": "it needs no second approver",
+    "operation_unfit": "the operation id is invalid",
+    "outcome_code_unfit": "the outcome code is invalid",
+    "payload_unfit": "the new payload is invalid",
+    "position_lost": "the database had failed over",
+    "position_missing": "the form did not say when its page was read",
+    "proposer_may_no_longer": "the proposer no longer has the permission",
+    "reason_names_the_item": "the reason contained a real id",
+    "evidence_names_the_item": "the evidence contained a real id",
+    "reconcile_runs": "a reconcile was running",
+    "requester_may_no_longer": "the requester no longer has the permission",
+    "second_person_asked": "a request already waits",
+    "second_person_needed": "it needs a second approver",
+    "seen_to_already": "already marked as seen",
+    "token_missing": "the form was not valid",
+    "token_reused": "the form was sent before, with other input",
+}
+# The same holds for the names of an entry's details.
+_DETAILS = {
+    "of": "about",
+    "verb": "action",
+    "for": "action",
+    "held_until": "paused until",
+    "held_reason": "reason for the pause",
+    "hold": "legal hold",
+    "hold_twins_seconds": "seconds in which suspected duplicates need approval",
+    "second_person": "needs a second approver",
+}
 
 
 @register.simple_tag
@@ -91,8 +143,26 @@ def meaning(outcome: str) -> str:
 
 @register.filter
 def word(code: str | None) -> str:
-    """Turn a code such as `release_hold` into `release hold`."""
+    """Turn a code such as `follow_up` into `follow up`. For an entry's action, use `entry_label`."""
     return (code or "").replace("_", " ")
+
+
+@register.filter
+def entry_label(verb: str) -> str:
+    """Return the label of an audit entry's action, such as `Pause job type` for `hold`."""
+    return labels.label(labels.ENTRIES, verb)
+
+
+@register.filter
+def permission_label(permission: str) -> str:
+    """Return the label of a permission, such as `Read audit log` for `read_audit`."""
+    return labels.label(labels.PERMISSIONS, permission)
+
+
+@register.filter
+def detail_label(name: str) -> str:
+    """Return the label of one of an audit entry's details."""
+    return _DETAILS.get(name) or word(name)
 
 
 @register.simple_tag
@@ -102,10 +172,25 @@ def person_name(person: int | None, names: Mapping[int, str]) -> str:
 
 
 @register.filter
-def value(content: Any) -> str:
-    """Format a value from before or after an audited change as plain text, which the template escapes."""
-    if content is None:
-        return ""
+def value(content: Any, name: str = "") -> str:
+    """Format a value of the detail `name`, from before or after an audited change, as text that the template escapes."""
+    match name, content:
+        case _, None:
+            return ""
+        case "verb" | "for", str():
+            return permission_label(content)
+        case "second_person", [str(), *_]:
+            return ", ".join(permission_label(str(verb)) for verb in content)
+        case "target", str() if content in TARGET_NAME:
+            return f"{TARGET_NAME[Target(content)]}, type {content}"
+        case "verdict", str():
+            return verdict_word(content)
+        case "field", str():
+            return field_name(content)
+        case "because", str():
+            return word(content)
+        case "state" | "webhook", str():
+            return state_word(content)
     return content if isinstance(content, str) else json.dumps(content, ensure_ascii=False, sort_keys=True)
 
 
@@ -126,7 +211,8 @@ def refused_because(entry: Entry) -> str:
         if entry.verb in _PEOPLE_CHANGES
         else _OF_SENT
     )
-    return phrases.get(entry.outcome_reason or "") or word(entry.outcome_reason)
+    because = entry.outcome_reason or ""
+    return phrases.get(because) or _REFUSALS.get(because) or word(because)
 
 
 @register.filter

@@ -22,7 +22,7 @@ def named(number: int | None, names: Mapping[int, str]) -> str:
 
 @register.simple_tag
 def on_hold(facts: JobFacts, names: Mapping[int, str], at: datetime.datetime) -> SafeString:
-    """Describe an operator's pause of a job type, as in `on hold until 10:36:05 UTC, by ada: “reason”`."""
+    """Describe an operator's pause of a job type, as in `paused until 10:36:05 UTC, by ada: “reason”`."""
     by_whom = facts.held_from if facts.held_by is None else f"by {named(facts.held_by, names)}"
     because = f": “{Truncator(facts.held_reason).chars(200)}”" if facts.held_reason else ""
-    return format_html("on hold until {}, {}{}", moment(facts.held_until, at), by_whom, because)
+    return format_html("paused until {}, {}{}", moment(facts.held_until, at), by_whom, because)

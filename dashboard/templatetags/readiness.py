@@ -5,7 +5,7 @@ from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.templatetags.states import shape_svg
-from fencewatch.workitems.readiness.board import Standing
+from fencewatch.workitems.readiness.board import Readiness, Standing
 from fencewatch.workitems.readiness.controls import Control
 from fencewatch.workitems.states import SideEffect
 
@@ -29,8 +29,14 @@ SHORT = {
     8: "Messages",
     9: "Data",
 }
-
-
+# Why a job type is a no-go, by the kind of evidence that is open and its result.
+NO_GO_BECAUSE = {
+    ("check", Standing.FAILS): "a check fails",
+    ("fault", Standing.FAILS): "its drill failed",
+    ("check", Standing.NOT_SHOWN): "a check has no result",
+    ("fault", Standing.NOT_SHOWN): "it needs a drill",
+    ("statement", Standing.NOT_SHOWN): "an attestation is missing",
+}
 COSTS = {
     SideEffect.IRREVERSIBLE: "Nobody can undo a duplicate",
     SideEffect.IDEMPOTENT: "A duplicate changes nothing more",
@@ -79,8 +85,19 @@ def standing_mark(standing: Standing) -> SafeString:
 
 @register.simple_tag
 def go_badge(is_go: bool, size: str = "") -> SafeString:
-    """Render a `Go` or `No-go` badge."""
+    """Render a `Go` or `No-go` badge alone, for a place that gives the reason itself. Elsewhere use `go_with_reason`."""
     shape, word = ("succeeded", "Go") if is_go else ("failed_terminal", "No-go")
     return format_html(
         '<span class="badge s-{}{}">{}{}</span>', shape, f" {size}" if size else "", shape_svg(shape), word
     )
+
+
+@register.simple_tag
+def go_with_reason(readiness: Readiness, size: str = "") -> SafeString:
+    """Render a job type's `Go` badge, or its `No-go` badge followed by the reasons, such as `it needs a drill`."""
+    badge = go_badge(readiness.is_go, size)
+    if readiness.is_go:
+        return badge
+    missing = {(evidence.kind, evidence.standing) for evidence in readiness.missing}
+    reasons = ", ".join(reason for found, reason in NO_GO_BECAUSE.items() if found in missing)
+    return format_html('{} <span class="no-go-reason">{}</span>', badge, reasons)

@@ -39,7 +39,7 @@ MEANINGS = {
     "quarantined": "Invalid payload",
     "stalled": "Claimed, but the lease ran out or there is no progress",
     "without_progress": "The worker extends its lease, but makes no progress",
-    "closed": "Closed on purpose: unresolved, rejected, replaced, abandoned or cancelled",
+    "closed": "Closed on purpose: unresolved, rejected, replaced or cancelled",
     "pending": "Pending at the provider, which has taken it and has not finished it",
     "gone": "Its row is no longer seen in the table",
     "unregistered": "No code has registered its job type, so no worker can claim it",

@@ -8,8 +8,9 @@ from django.utils.safestring import mark_safe
 
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries.approval_requests import Request, RequestDecision
+from fencewatch.workitems.queries.history import Event
 from fencewatch.workitems.queries.rows import Row
-from fencewatch.workitems.verbs import VERBS
+from fencewatch.workitems.verbs import VERBS, labels
 from fencewatch.workitems.verbs.row import Choice
 
 register = template.Library()
@@ -17,12 +18,13 @@ register = template.Library()
 # The effect of each verdict once it is approved.
 VERDICT_DOES = {
     "happened": "The item succeeds",
-    "did_not_happen": "The item can then run again or be abandoned",
+    "did_not_happen": "The item can then run again or be cancelled",
     "cannot_tell": "The item is closed as unresolved",
 }
 VERDICTS = {"happened": "it happened", "did_not_happen": "it did not happen", "cannot_tell": "not known"}
 
-REQUEST_STATUS = {"overtaken": "outdated", "void": "cancelled"}
+REQUEST_STATUS = {"overtaken": "outdated", "void": "no longer valid"}
+RUN_STATUS = {"waits": "not asked yet", "asks": "asking now", "expired": "no answer", "overtaken": "answered too late"}
 
 WRONG_BUTTON = mark_safe(' autofocus aria-describedby="fault"')
 WRONG_FIELD = mark_safe(' autofocus aria-describedby="fault" aria-invalid="true"')
@@ -50,6 +52,21 @@ def value_of(texts: Mapping[str, str], name: str) -> str:
 def verb_name(verb: str) -> str:
     """Return an action's button label."""
     return VERBS[verb].button if verb in VERBS else verb
+
+
+@register.filter
+def action_label(verb: str) -> str:
+    """Return an action's label for a list of several kinds of actions."""
+    return labels.label(labels.ACTIONS, verb)
+
+
+@register.filter
+def event_label(event: Event) -> str:
+    """Return the label of an event in an item's history."""
+    if event.is_seen and not event.state_before:
+        return "First seen"
+    is_of_restore = event.verb == "sweep" and event.outcome_code == "restored"
+    return labels.label(labels.ENTRIES if is_of_restore else labels.EVENTS, event.verb)
 
 
 @register.filter
@@ -95,6 +112,12 @@ def verb_next(verb: str) -> str:
 def request_status(status: str) -> str:
     """Return the label of an approval request's status."""
     return REQUEST_STATUS.get(status, status)
+
+
+@register.filter
+def run_status(status: str) -> str:
+    """Return the label of a reconcile that has no verdict."""
+    return RUN_STATUS.get(status, status)
 
 
 @register.filter

@@ -149,7 +149,7 @@ def test_a_queued_item_that_no_worker_takes_is_ended_from_its_page(
     page.click("#act-abandon > summary")
     page.fill("#why-abandon", "its code was removed")
     page.click("#act-abandon button[type=submit]")
-    expect(page.locator(".answer")).to_contain_text("Abandoned")
+    expect(page.locator(".answer")).to_contain_text("Cancelled")
     assert row(tenants[0], "orphan")["state"] == "failed_terminal"
 
 

@@ -57,7 +57,7 @@ def follow_runbook(page: Page, address: str, demo: Demo) -> None:
     expect(page.locator("h1")).to_have_text("Many outcomes are unknown")
     names = page.locator("#what-to-do + ol strong").all_inner_texts()
     ask, run = "Ask and run again", "Run again: … items"
-    assert names == ["Hold", "Release hold", ask, run, "Resume"]
+    assert names == ["Pause", "Resume", ask, run, "Resume"]
 
     page.locator("#what-to-do + ol li", has_text=ask).locator("a", has_text="Overview").click()
     line = page.locator(".causes tr.s-unknown", has_text="payout.send").first

@@ -134,7 +134,7 @@ def test_at_b_the_store_refuses_the_late_write_and_the_page_shows_a_late_outcome
         assert item["fencewatch_effect_fence"]["N"] == str(row(tenants[0])["fence"])
         assert ledger.written == ["written"]  # once, by the second worker
     assert late_events(superuser) == [("late_outcome", "host/1/sleeper", "refused_by_target")]
-    assert "late outcome a report without effect" in page_text(ada, tenants[0])
+    assert "Late outcome a report without effect" in page_text(ada, tenants[0])
 
 
 def test_at_c_the_provider_drops_the_late_call_and_the_page_shows_a_late_outcome(
@@ -168,5 +168,5 @@ def test_at_c_the_provider_drops_the_late_call_and_the_page_shows_a_late_outcome
         assert ended is ClaimOutcome.LOST
         assert (len(bank.effects), bank.repeats) == (1, 1)  # one payment; the late call was a repeat of its key
     assert late_events(superuser) == [("late_outcome", "host/1/sleeper", "paid")]
-    assert "late outcome a report without effect" in page_text(ada, tenants[0])
+    assert "Late outcome a report without effect" in page_text(ada, tenants[0])
     assert state_and_outcome(tenants[0]) == ("succeeded", "paid")

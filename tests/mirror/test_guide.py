@@ -171,7 +171,7 @@ def revoke(team: Team, worker: Program, ada: Person) -> tuple[str, Program]:
     ada.page.goto(f"{ada.url}/work/?stalled=yes")
     expect(ada.page.locator("#work a[data-row]")).to_have_count(1, timeout=WAIT_MS)
     shows(ada.find(charge), "Stalled")
-    ada.choose("Revoke")
+    ada.choose("Take from worker")
     expect(ada.offer("Reconcile")).to_have_count(0)
     assert row(team, charge) == ("unknown", 2, 1)
     worker.process.send_signal(signal.SIGCONT)
@@ -218,7 +218,7 @@ def test_web_serves_another_database_and_resumes_after_a_restore(team: Team, new
 
     team.app.execute("UPDATE work_item SET fence = fence - 1")
     open_item(ada, charge, once_it_says="fencewatch restored")
-    assert "are void" in team.start(typed(RESTORED, team)).finish()
+    assert "no longer count" in team.start(typed(RESTORED, team)).finish()
 
     assert "fencewatch restored" not in ada.find(charge).inner_text()
     expect(ada.offer("Run again")).to_have_count(0)

@@ -26,7 +26,7 @@ CALM = {"/": "All clear", "/work/": "No unfinished work", "/inbox/": "Nothing to
 UNTRUE = re.compile(
     r"type D\b|target D\b|[Ii]rreversible effect|(?<!>)[Ss]ervice owner|Workers, automatically|[Ss]tart a worker|\bor a worker"
     r"|No worker is running|fencewatch (?:worker|adopt)|adopted table|\bsweep|will take it over|Alive, no progress|\b0 of 0\b"
-    r"|not due yet|Due in|[Pp]ut them on hold|Replace\b|Unregistered|another program|Go or no-go|What is kept"
+    r"|not due yet|Due in|[Pp]ause them|Replace\b|Unregistered|another program|Go or no-go|What is kept"
 )
 
 
@@ -158,7 +158,7 @@ def test_an_item_whose_row_is_gone_keeps_its_history_and_is_in_no_list(team: Tea
     team.run("DELETE FROM work_item")
     attached.scan()
     text = attached.text(attached.page("unknown-1"))
-    assert re.search("Gone.*How it ended is not known.*seen ?Unknown → Gone.*first seen ?Unknown", text)
+    assert re.search("Gone.*How it ended is not known.*Seen ?Unknown → Gone.*First seen ?Unknown", text)
     assert "Changes between two scans are not recorded" in text
     assert "No unfinished work" in attached.text("/work/")
     assert "unknown-1" in attached.send(attached.form("unknown-1", "reveal"), field="operation_id").text
@@ -250,7 +250,7 @@ def test_an_unconfirmed_change_may_have_been_applied_and_an_undecidable_one_is_r
     team.add("claimed")
     attached = attach()
     answer = lose_the_answer(attached, "claimed-1", "revoke", monkeypatch)
-    assert (answer.status_code, "Revoke: it may have been applied" in words(answer)) == (503, True)
+    assert (answer.status_code, "Take from worker: it may have been applied" in words(answer)) == (503, True)
     assert "nothing was done" not in answer.text.lower()
 
     attached.ours.execute("SELECT fencewatch.settle_intent(item_id, our_xid, 'undecidable') FROM intent")

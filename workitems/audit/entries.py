@@ -16,6 +16,7 @@ from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.queries.cursors import Position, seal, unseal
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.queries.scope import BadFilter, Scope
+from fencewatch.workitems.verbs import labels
 
 OUTCOMES = ("applied", "changed", "refused", "busy", "undecidable")
 COMMAND = "command"  # the `actor` filter's value for entries written by a command instead of a user
@@ -187,7 +188,9 @@ class Entry:
             some = {None: "operations", 1: "1 operation"}.get(number, f"{number} operations")
             return "the whole tenant" if facts.get("whole_tenant") else some
         if facts.get("hold"):
-            return f"hold {facts['hold']}"
+            return f"legal hold {facts['hold']}"
+        if isinstance(facts.get("verb"), str):
+            facts["verb"] = labels.label(labels.PERMISSIONS, facts["verb"])
         return " · ".join([str(facts[name]) for name in _SUMMARY if facts.get(name)][:2])
 
     @property

@@ -13,7 +13,7 @@ from typing import Any
 from fencewatch.workitems.audit.checkpoints import Checkpoint
 from fencewatch.workitems.db.statements import fetch_value
 
-REDO = "permissions granted or revoked, tokens created or revoked, erasures, holds and key rotations"
+REDO = "permissions granted or revoked, tokens created or revoked, erasures, legal holds, pauses and key rotations"
 # A subquery that returns the restore entries as one JSON value, so that the dashboard needs no extra round trip.
 AS_JSON = (
     "(SELECT json_agg(json_build_array(e.entry_id, e.at, e.verb, e.subject, l.seal_id) ORDER BY e.at, e.entry_id)::text"

@@ -23,7 +23,7 @@ CAUSES = _FOR_PERSON | {
     "no_checker": ("No process checks the payloads of {job_type}", _START_WORKER),
     "no_answer": ("An answer about {job_type} is outstanding", "Check the other system. Unanswered items fail."),
     "unregistered": ("{job_type} is not registered", "Deploy the code that defines it."),
-    "held": ("{job_type} is on hold", "Release the hold on the page “Job types”, or wait for its end."),
+    "held": ("{job_type} is paused", "Resume it on the page “Job types”, or wait until the pause ends."),
     "check_failed": ("A failed check has stopped {job_type}", "Fix what the page “Go or no-go” reports."),
     "rate_limited": ("The provider of {job_type} has asked for a pause", "Nothing to do. Workers go on after it."),
     "limited": ("It waits for a limit of {job_type}", "Nothing to do. Workers go on when the limit has room."),

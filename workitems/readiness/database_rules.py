@@ -233,7 +233,9 @@ def attempts_end(using: str) -> Result:
         if ended != State.UNKNOWN:
             return fails(f"An item that may have acted and has no attempt left became {ended}, not unknown.")
         if fetch_value(_UNSWEPT, using=using):
-            return unclear("Items without an attempt left have waited for over 10 minutes. Nothing sweeps them.")
+            return unclear(
+                "Items without an attempt left have waited for over 10 minutes. Maintenance does not end them."
+            )
     return holds("After the last attempt, no worker could claim the item. As it may have acted, it became unknown.")
 
 

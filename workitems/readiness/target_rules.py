@@ -94,7 +94,9 @@ def _is_of_preset(key: KeyRecord, api: object) -> bool:
 
 def _one_attempt(job: JobType) -> Result:
     if job.foreign_claims:
-        return fails("Workers that stamp no effects may claim it, so it can be sent again after a lost lease.")
+        return fails(
+            "Workers that do not record when they act may claim it, so it can be sent again after a lost lease."
+        )
     return holds("Nothing can refuse a late call there. So it gets one attempt, and a person decides about any other.")
 
 

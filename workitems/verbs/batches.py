@@ -53,9 +53,9 @@ ON_BATCHES = (
     ),
     Verb(
         code="cancel_batch",
-        button="Cancel",
+        button="Cancel batch",
         does="ends it; what is done stays done",
-        done="Cancelled",
+        done="Batch cancelled",
         effect="Ends a batch before its last item. What is done stays done.",
         condition="The user started it, or may perform its action on all its items.",
         takes_reason=False,

@@ -6,9 +6,9 @@ from fencewatch.workitems.verbs.row import Choice, LongText, Option, Process, Te
 ON_CALL = (
     Verb(
         code="revoke",
-        button="Revoke",
+        button="Take from worker",
         does="ends the claim, so that its worker can no longer write",
-        done="Revoked",
+        done="Taken from its worker",
         effect="Ends a claim. If the worker did not begin, the item goes back to `queued` and loses no attempt."
         " Otherwise it becomes `unknown`.",
         condition="The item is claimed.",
@@ -54,7 +54,7 @@ ON_CALL = (
     Verb(
         code="redrive",
         button="Run again",
-        does="puts the same operation back in the queue",
+        does="puts the same operation back in the queue (redrive)",
         done="Will run again",
         effect="Puts the item back to `queued`, with the same identity, and grants one more attempt.",
         condition="A valid `did_not_happen`. Attempts are below the ceiling. Type C: the provider still remembers the"
@@ -70,7 +70,7 @@ ON_CALL = (
         command="run an unknown item again, after a valid answer that it did not happen",
         wakes=Process.WORKERS,
         refusals={
-            "ceiling_reached": "It has no attempts left. Abandon it, or enqueue a new operation.",
+            "ceiling_reached": "It has no attempts left. Cancel it, or enqueue a new operation.",
             "key_window_over": "The provider may have forgotten its key, so a retry may send it again. Reconcile"
             " again, then record a verdict.",
         },
@@ -97,7 +97,7 @@ ON_CALL = (
                     Option(
                         value="did_not_happen",
                         text="It did not happen.",
-                        consequence="You can then run it again or abandon it.",
+                        consequence="You can then run it again or cancel it.",
                     ),
                     Option(
                         value="cannot_tell",
@@ -146,9 +146,10 @@ ON_CALL = (
     ),
     Verb(
         code="abandon",
-        button="Abandon",
+        button="Cancel",
+        submit="Cancel this item",
         does="ends it without another attempt",
-        done="Abandoned",
+        done="Cancelled",
         effect="Ends the item as `failed_terminal`. A queued item that may have acted becomes `unknown`.",
         condition="The item is queued, or there is a valid `did_not_happen`. Type C: the answer came after the settle"
         " time.",

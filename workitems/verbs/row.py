@@ -127,6 +127,7 @@ class Verb:
 
     code: str
     button: str
+    submit: str = ""  # the form's own button, where `button` would read as leaving the form
     does: str  # short description beside the button
     done: str  # confirmation after success
     next: str = ""  # what happens next, if the item does not show it yet

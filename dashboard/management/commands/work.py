@@ -26,6 +26,7 @@ from fencewatch.dashboard.management.caller import (
     require_all,
 )
 from fencewatch.dashboard.management.item_output import (
+    fence_option,
     item_as_text,
     mirror_as_lines,
     request_as_line,
@@ -37,7 +38,6 @@ from fencewatch.dashboard.services import actions, items
 from fencewatch.dashboard.services.actions import Acted
 from fencewatch.dashboard.services.caller import Caller, NotAdmitted
 from fencewatch.dashboard.services.shapes import item_as_json, mirror_as_json, request_as_json, row_as_json
-from fencewatch.dashboard.templatetags.digests import fence_number
 from fencewatch.workitems.audit.id_export import Selection
 from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, parse
@@ -194,7 +194,7 @@ class Command(UserCommand):
             "repeated": answer.repeated,
             **about,
         }
-        now = f" Now {answer.state_now}, fence {fence_number(answer.fence_now or 0)}." if answer.state_now else ""
+        now = f" Now {answer.state_now}, fence {fence_option(answer.fence_now or 0)}." if answer.state_now else ""
         sentence = f" {output['sentence']}" if output["sentence"] else ""
         word = "Unconfirmed" if answer.because == "unconfirmed" else answer.outcome.capitalize()
         return self._write(options, exit_code(answer), output, f"{word}.{sentence}{now}")

@@ -118,7 +118,7 @@ class PermissionChangesTable(_SpansTable):
     caption = "Permissions that were granted or removed"
     row_header = "permission"
 
-    permission = Cell("Permission", partial="name", order_by=("name", "role"))
+    permission = Cell("Permission", order_by=("name", "role"))
     role = Cell("Role", order_by=("role", "name"))
 
     class Meta(_SpansTable.Meta):

@@ -28,7 +28,7 @@ def decided_in_main(view: View) -> View:
                 messages.error(
                     request,
                     f"Nothing was done, because this is decided in main. {metadata_sync.about(faults)} Meanwhile you"
-                    " can put the job type on hold.",
+                    " can pause the job type.",
                 )
             return SeeOther(page_of_form(request))
         with shards.watched(shards.MAIN):

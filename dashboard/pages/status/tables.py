@@ -20,7 +20,7 @@ class WorkersTable(Table):
     slots = Cell("Slots", order_by="slots")
     rate = Cell("Ended per second", order_by="rate")
     usage = Cell("In use")
-    holds = Cell("Holds")
+    holds = Cell("Claimed items")
 
     class Meta(Table.Meta):
         row_attrs = {"id": lambda record: f"p-{record.host}-{record.process}"}
@@ -35,7 +35,7 @@ class ForeignWorkersTable(Table):
 
     name = Cell("Lease owner", order_by="name")
     seen = Cell("Last seen", order_by="seen_at")
-    holds = Cell("Holds")
+    holds = Cell("Claimed items")
 
     class Meta(Table.Meta):
         prefix = "foreign_"

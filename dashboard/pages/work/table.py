@@ -18,6 +18,7 @@ from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.templatetags.digests import fence_badge
 from fencewatch.dashboard.templatetags.durations import ago, left, moment, until
 from fencewatch.dashboard.templatetags.figures import shown_state
+from fencewatch.dashboard.templatetags.outcomes import current_outcome_text
 from fencewatch.dashboard.templatetags.people import on_hold
 from fencewatch.dashboard.templatetags.states import state_badge
 from fencewatch.workitems.conf.mirror import is_mirror
@@ -26,6 +27,7 @@ from fencewatch.workitems.states import RATE_LIMITED, State
 
 _NO_ITEM = "0" * 64
 _MAY_BE_ABSENT = {"worker": "lease_owner", "attempts": "attempts", "fence": "fence"}
+_TARGETS = {"A": "database", "B": "store", "C": "API", "D": "external", "E": "harmless", "F": "Celery"}
 _LONG_WORD = 20  # characters
 _quoted = functools.lru_cache(maxsize=256)(quote_plus)
 
@@ -140,11 +142,10 @@ class WorkTable(Table):
         return f'<a class="digest" href="{url}" data-row>{record.short}</a>'
 
     def render_type(self, record: Row) -> str:
-        if record.facts.is_undeclared:
-            return f'{_text(record.job_type)}<abbr class="target" title="target not declared">?</abbr>'
-        target = record.facts.target
-        title = escape(f"target {target or 'unknown'}: {record.facts.target_name}")
-        return f'{_text(record.job_type)}<abbr class="target" title="{title}">{target or "?"}</abbr>'
+        if record.facts.is_undeclared or not record.facts.registered:
+            return _text(record.job_type)
+        title = escape(f"Target: {record.facts.target_words}")
+        return f'{_text(record.job_type)}<abbr class="target" title="{title}">{_TARGETS[record.facts.target]}</abbr>'
 
     def render_situation(self, record: Row) -> str:
         if record.is_pending:
@@ -154,8 +155,8 @@ class WorkTable(Table):
         if record.state is State.QUEUED:
             priority = f' <span class="quiet">· priority {record.priority:d}</span>' if record.priority else ""
             return self._queued(record) + priority
-        if record.state is State.SUCCEEDED:
-            return _text(record.outcome_code or "no outcome on record")
+        if record.state is State.SUCCEEDED or record.went_wrong == record.outcome_code:
+            return _text(current_outcome_text(record) or "no outcome on record")
         return _text(record.went_wrong)
 
     def _pending(self, record: Row) -> str:

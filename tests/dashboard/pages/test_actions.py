@@ -124,13 +124,15 @@ def test_applied_leads_to_the_item_and_says_what_came_back(ada: Any, claim: Clai
     answer = press(client, digest, "revoke")
     assert answer.status_code == 303
     page = client.get(answer["Location"])
-    assert "Revoked. The item is now queued, fence" in text(page)
+    assert "Taken from its worker. The item is now queued, fence" in text(page)
     assert f'hx-get="/work/{digest}/"' in page.content.decode()  # the region asks for itself, not for the answer again
     again = claim_one()
     assert "It has changed since: claimed" in text(client.get(answer["Location"]))
     assert again.fence == row(claim.tenant_id)["fence"]
     bob = signed_in(add_person("bob", claim.tenant_id))
-    assert "Revoked." not in text(bob.get(answer["Location"]))  # somebody else's answer says nothing to them
+    assert "Taken from its worker." not in text(
+        bob.get(answer["Location"])
+    )  # somebody else's answer says nothing to them
 
 
 def test_changed_says_what_is_different_and_who_did_it(ada: Any, claim: Claim, tenants: tuple[str, str]) -> None:
@@ -141,9 +143,9 @@ def test_changed_says_what_is_different_and_who_did_it(ada: Any, claim: Claim, t
     answer = press(client, digest, "revoke", form, reason="my own words")
     assert answer.status_code == 409
     said = text(answer)
-    assert "Revoke: nothing was done." in said
-    assert re.search(r"You saw Claimed, fence 1:1 Now Queued, fence 1:2", said)
-    assert re.search(r"revoke, now queued, by bob", said)
+    assert "Take from worker: nothing was done." in said
+    assert re.search(r"You saw Claimed, fence 1 Now Queued, fence 2", said)
+    assert re.search(r"Take from worker, now queued, by bob", said)
     protocol.complete(claim_one(), outcome_code="done")
     said = text(press(client, digest, "revoke", form, reason="my own words"))
     assert "This form was sent before" in said
@@ -155,7 +157,7 @@ def test_changed_by_a_worker_names_the_worker(ada: Any, claim: Claim) -> None:
     protocol.complete(claim, outcome_code="done")
     answer = press(client, claim.op_digest.hex(), "revoke", form)
     assert answer.status_code == 409
-    assert f"complete, now succeeded, by {claim.worker}" in text(answer)
+    assert f"Completed, now succeeded, by {claim.worker}" in text(answer)
     assert "Now Succeeded" in text(answer)
 
 
@@ -200,9 +202,9 @@ def test_what_is_not_offered_says_why(ada: Any, tenants: tuple[str, str]) -> Non
     add_job_type(settle_seconds=0)
     make_item(State.UNKNOWN, tenants[0])
     said = text(signed_in(ada).get(f"/work/{digest_of(tenants[0])}/"))
-    assert "Run again, Abandon Reconcile first. This needs a valid answer that the effect did not happen." in said
+    assert "Run again, Cancel Reconcile first. This needs a valid answer that the effect did not happen." in said
     assert "Record verdict If the system does not answer, you can record a verdict." in said
-    assert "Revoke No worker has claimed it." in said
+    assert "Take from worker No worker has claimed it." in said
 
 
 def test_under_a_sub_path_a_press_goes_and_leads_below_it(ada: Any, claim: Claim) -> None:
@@ -379,7 +381,7 @@ def test_a_press_whose_answer_got_lost_is_sent_again_and_answered(
     monkeypatch.setattr(caller, "operator_context", real)
     answer = press(client, digest, "revoke", form)
     assert answer.status_code == 303
-    assert "Revoked. The item is now queued" in text(client.get(answer["Location"]))
+    assert "Taken from its worker. The item is now queued" in text(client.get(answer["Location"]))
     assert len(audit_entries(superuser, "revoke")) == 1
 
 

@@ -43,7 +43,8 @@ def test_a_whole_list_is_cleared_with_two_presses_and_one_reason(
     assert 'form="many"' in client.get("/work/?state=unknown").content.decode()
     preview_page = client.post("/batches/new/", UNKNOWN)
     shown = text(client.get(preview_page["Location"]))
-    assert "3 The other system is asked first. Items whose effect happened succeed; the others run again." in shown
+    assert "3 The other system is asked first (reconcile)." in shown
+    assert "happened succeed; the others run again (redrive)." in shown
     answer = start_batch(client, preview_page)
     run(1, superuser=superuser)
     for verdict in ("happened", "did_not_happen", "cannot_tell"):

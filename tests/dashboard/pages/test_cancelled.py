@@ -37,8 +37,11 @@ def words(client: Client, address: str) -> str:
 def test_the_item_and_the_audit_log_name_the_application(client: Client, digest: str, superuser: Any) -> None:
     page = words(client, f"/work/{digest}/")
     assert "The application cancelled it" in page
-    assert re.search(r"cancel Queued → Closed .{1,20} the application", page)
-    assert re.search(r"the application cancel Applied \S+ Queued → Closed", words(client, "/audit/?verb=cancel"))
+    assert re.search(r"Cancelled by the application Queued → Closed .{1,20} the application", page)
+    assert re.search(
+        r"the application Cancelled by the application Applied \S+ Queued → Closed",
+        words(client, "/audit/?verb=cancel"),
+    )
     (entry,) = superuser.execute("SELECT entry_id FROM audit_entry WHERE verb = 'cancel'").fetchone()
     assert "Who The application" in words(client, f"/audit/{entry}/")
 

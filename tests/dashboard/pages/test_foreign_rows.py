@@ -83,7 +83,7 @@ def test_an_answer_is_shown_as_valid_only_while_the_database_takes_it(foreign, s
     act(ada, "reconcile", digest, seen(tenant))
     answer_waiting_run("did_not_happen", job_type="payouts")
     shown = text(item_page(ada, tenant))
-    assert "Run it again or abandon it" in shown
+    assert "Run it again or cancel it" in shown
     assert "The provider drops repeats for 24 h, as the file of job types says" in shown
     assert FROZEN not in shown
     declare(declared | {"settle_seconds": 5})

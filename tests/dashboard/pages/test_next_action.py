@@ -53,7 +53,7 @@ def test_a_running_reconcile_is_one_reason_for_four_actions_also_after_a_refused
     page = client.get(f"/work/{digest}/")
     assert reconciles.take() is not None
     running = client.get(f"/work/{digest}/")
-    assert "Reconcile, Run again, Record verdict, Abandon A reconcile is running." in text(running)
+    assert "Reconcile, Run again, Record verdict, Cancel A reconcile is running." in text(running)
     assert "next-action" not in running.text
     refused = press(client, digest, "verdict", form_on(page.text, "verdict"))
     assert text(running).count("A reconcile is running") == text(refused).count("A reconcile is running") == 1

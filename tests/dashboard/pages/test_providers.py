@@ -230,13 +230,13 @@ def test_a_webhook_and_its_contradiction_show_in_history_and_audit_log(shop: Sho
         shop.job.settle(result, key=key, tenant=shop.tenant)
     page = words(client, address(shop))
     assert page.index("A webhook says that it succeeded, but it had ended without success") < page.index("Next step")
-    assert re.search(r"webhook Queued → Failed .{1,20} the provider refused_by_webhook", page)
+    assert re.search(r"Webhook received Queued → Failed .{1,20} the provider a webhook said that it failed", page)
     assert "To try again" not in page
     assert "A webhook says that it succeeded" in item_as_text(read(shop, noor), ())
     log = words(client, "/audit/?verb=webhook")
-    assert "the provider webhook Refused no item has this key shop.pay" in log
-    assert re.search(r"the provider webhook Refused contradicts how the item has ended \S+ Failed", log)
-    assert re.search(r"the provider webhook Applied \S+ Queued → Failed", log)
+    assert "the provider Webhook received Refused no item has this key shop.pay" in log
+    assert re.search(r"the provider Webhook received Refused contradicts how the item has ended \S+ Failed", log)
+    assert re.search(r"the provider Webhook received Applied \S+ Queued → Failed", log)
     (entry,) = shop.superuser.execute("SELECT min(entry_id) FROM audit_entry WHERE verb = 'webhook'").fetchone()
     assert "The provider, by a webhook" in words(client, f"/audit/{entry}/")
 
@@ -271,7 +271,7 @@ def test_a_webhook_that_overtakes_another_result_is_shown_and_notified_once(
     report()
     page = words(client, address(shop))
     assert says in page
-    assert f"{event} contradicts" in page
+    assert f"{event.capitalize()} contradicts" in page
     assert says in item_as_text(read(shop, noor), ())
     ours = Channel(name="ops", urls=("json://127.0.0.1/",), states=(), trouble=True, quiet_minutes=0)
     others = [replace(ours, name="mail", job_types=("mail.*",)), replace(ours, name="south", tenants=(bytes(32),))]
@@ -288,7 +288,7 @@ def test_a_refusal_that_a_reconcile_finds_is_a_failure_and_not_closed(shop: Shop
     shop.reconcile(answer(200, {"id": "re_1", "status": "failed"}))
     page = words(client, address(shop))
     assert "The provider has refused it" in page
-    assert "reconcile Unknown → Failed" in page
+    assert "Reconcile Unknown → Failed" in page
     assert "Unknown → Failed" in words(client, "/audit/?verb=reconcile")
 
 

@@ -77,7 +77,7 @@ def test_operations_are_erased_after_a_look_at_what_it_reaches(
     record = udo.get(f"{address}record.txt").content.decode()
     assert "Requested by  udo" in record
     assert "grace-1" not in record
-    assert "udo erase Applied 1 operation " in text(udo.get("/audit/"))
+    assert "udo Erase Applied 1 operation " in text(udo.get("/audit/"))
     assert "1  id that no operation of this tenant has: line 3" in record
 
 

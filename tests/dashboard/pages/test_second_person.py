@@ -152,7 +152,7 @@ def test_a_request_of_somebody_who_left_is_void(ada: Any, bob: Any, digest: str,
     client = signed_in(bob)
     assert decision(client, "agree") is None
     shown = text(client.get("/requests/"))
-    assert "Cancelled Run again" in shown
+    assert "No longer valid Run again" in shown
     assert "no longer has the permission" in shown
     assert ask(client, digest, "redrive").status_code == 303
 

@@ -133,7 +133,7 @@ def act_by_hand(team: Team, worker: Program, ada: Person, ben: Person, *, paid: 
     team.app.execute("UPDATE work_item SET max_attempts = 8 WHERE operation_id = %s", [frozen_claimed])
     team.let_pass(frozen_claimed, "1 hour")
     shows(ada.find(frozen_claimed), "Stalled")
-    ada.choose("Revoke")
+    ada.choose("Take from worker")
     worker.process.send_signal(signal.SIGCONT)
 
     for charge in (paid, unpaid, frozen_paid, frozen_claimed):

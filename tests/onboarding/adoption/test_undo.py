@@ -172,7 +172,7 @@ REFUSED = {
     "a hold": (
         "UPDATE job_type SET held_until = now() + interval '1 hour'",
         "UPDATE job_type SET held_until = NULL",
-        "Rows of legacy (6) are on hold",
+        "Rows of legacy (6) are paused",
     ),
     "a suspension": (
         "UPDATE epoch SET suspended_because = 'by_hand', suspended_at = now()",

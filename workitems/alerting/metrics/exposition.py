@@ -97,7 +97,7 @@ METRICS = (
         name="double_effects",
         about="Items that are known to have happened twice and that nobody has closed, counted up to about 10,000.",
     ),
-    Metric(name="held", about="1 while an operator has the job type on hold."),
+    Metric(name="held", about="1 while an operator has paused the job type."),
     Metric(
         name="paused_seconds",
         about="How long the provider's rate limit has paused the job type. It is 0 a minute after the last pause.",

@@ -18,7 +18,7 @@ _SYNC = "Run `fencewatch database sync`."
 _MUST_MATCH = {
     "the tenant": f"SELECT tenant_digest FROM tenant WHERE {BY_ID}",
     "job types": "SELECT name, fingerprint, system FROM job_type",
-    "holds of job types": "SELECT unnest(held_types()) EXCEPT ALL SELECT job_type FROM rate_limit WHERE until > now()",
+    "pauses of job types": "SELECT unnest(held_types()) EXCEPT ALL SELECT job_type FROM rate_limit WHERE until > now()",
     "idempotency keys": "SELECT namespace, unnest(for_types), for_all_types FROM key_namespace"
     " UNION ALL SELECT namespace, '', true FROM key_namespace WHERE for_all_types",
     "rules of retention": "SELECT array_agg((kind, job_type, state, keep_days)::text"

@@ -31,7 +31,7 @@ def resume(
         with audit_context(reason=reason):
             execute("SELECT fencewatch.resume_mirror()", using="owner")
         if (suspension := marks.check_in(using="owner", advance=False, force=True)) is None:
-            say("Actions on the attached table go on. Verdicts, checks and requests from before are void.")
+            say("Actions on the attached table go on. Verdicts, checks and requests from before no longer count.")
             return
     is_mirror = fetch_value("SELECT fencewatch.is_attached()", using="owner")
     if not is_lost and suspension == "awaits_confirmation":
@@ -92,7 +92,7 @@ def _announcement(epoch: Epoch) -> str:
 
 def _of_mirror(epoch: Epoch) -> str:
     return (
-        f"Epoch {epoch.number} has begun. Actions go on, and earlier verdicts are void.\n"
+        f"Epoch {epoch.number} has begun. Actions go on, and earlier verdicts no longer count.\n"
         f"Audit entries from {_shown(epoch.lost_since)} to {_shown(epoch.lost_until)} may be lost. The attached table"
         " keeps the changes that they recorded.\nUsers, permissions and tokens of the lost time must be redone."
     )

@@ -13,7 +13,7 @@ _EXPLANATIONS = {
     "by_hand": f"An administrator has suspended this database. {_NEXT}",
     "table_restored": (
         "The attached table was restored, or its server has failed over: it may lack work that was done. Earlier verdicts"
-        " are void. Check what was lost, then run `fencewatch restored --reason …`."
+        " no longer count. Check what was lost, then run `fencewatch restored --reason …`."
     ),
     "awaits_confirmation": (
         "The database has moved, and two users have yet to record that nothing was lost: `fencewatch failover"

@@ -29,18 +29,18 @@ was sent before now, it gets another key when it is enqueued again, and the prov
 
 class Command(MainShardCommand):
     help = (
-        "Hold or release a job type, record its readiness attestations, cut over from the Celery task that it replaces"
+        "Pause or resume a job type, record its readiness attestations, cut over from the Celery task that it replaces"
         " and back, switch it to UUID idempotency keys, or retire it (as the owner role). Claimed items keep running."
     )
     expected_errors = (FencewatchError,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
-        subparser = verbs.add_parser("hold", help="put a job type on hold for some hours; claimed items keep running")
+        subparser = verbs.add_parser("hold", help="pause a job type for some hours; claimed items keep running")
         subparser.add_argument("name")
         subparser.add_argument("--hours", type=duration_in("hours", example=2, whole=False), required=True)
         subparser.add_argument("--reason", required=True)
-        subparser = verbs.add_parser("release", help="end the hold")
+        subparser = verbs.add_parser("release", help="resume a paused job type")
         subparser.add_argument("name")
         subparser.add_argument("--reason", required=True)
         subparser = verbs.add_parser("confirm", help="record readiness attestations, such as the owner and the runbook")
@@ -100,7 +100,7 @@ class Command(MainShardCommand):
             found = release_hold(options["name"], reason=options["reason"])
         if found is None:
             raise CommandError(NO_SUCH)
-        self.stdout.write("done" if found else "it was not on hold")
+        self.stdout.write("done" if found else "it was not paused")
 
     def _confirm(self, options: dict[str, Any]) -> None:
         of_code = JobType.objects.using("owner").filter(declared_at=None, retired_at=None).exclude(name=LEGACY)

@@ -51,8 +51,8 @@ _BLOCKING_ROWS = (
             "job_type IN (SELECT name FROM fencewatch.job_type WHERE held_until > clock_timestamp())"
             " OR (job_type, tenant_digest) IN (SELECT h.job_type, h.tenant_digest FROM fencewatch.tenant_holds() h)"
         ),
-        "are on hold with their job type",
-        "release the hold",
+        "are paused with their job type",
+        "resume the job type",
     ),
     (
         "job_type = ANY ((SELECT fencewatch.held_types())::text[])",
