@@ -173,10 +173,10 @@ def test_an_action_shows_everywhere_before_the_next_scan(team: Team, attach) -> 
     attached.ours.execute("UPDATE attachment SET scanned_at = scanned_at - interval '90 s'")
     attached.act("quarantined-1", "approve")
     assert re.search(
-        "Queued for your workers.*approve ?Quarantined → Queued", attached.text(attached.page("quarantined-1"))
+        "Queued for your workers.*Approve ?Quarantined → Queued", attached.text(attached.page("quarantined-1"))
     )
     assert "queued for your workers" in attached.text("/work/?state=queued")
-    assert re.search("(ben and ada|ada and ben) ?approve", attached.text("/audit/"))
+    assert re.search("(ben and ada|ada and ben) ?Approve", attached.text("/audit/"))
     assert "ben" in attached.text("/audit/rights/")
 
 
@@ -273,4 +273,4 @@ def test_a_restored_table_suspends_actions_and_says_how_to_resume(team: Team, at
     text = attached.text()
     assert re.search("All actions are suspended.*fencewatch restored --reason.*Your own workers are not stopped", text)
     assert "/runbooks/table-restored/" in attached.ada.get("/").text
-    assert re.search("Fencewatch ?suspend ?Applied ?actions, after a restore", attached.text("/audit/"))
+    assert re.search("Fencewatch ?Suspended ?Applied ?actions, after a restore", attached.text("/audit/"))

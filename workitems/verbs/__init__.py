@@ -30,10 +30,24 @@ TAKES_TWO = tuple(verb.code for verb in ON_ITEMS if verb.for_two)
 FOR_MANY = tuple(verb.code for verb in ON_ITEMS if verb.for_many)
 """The codes of the actions that a batch can apply."""
 
+NOT_ON_MIRROR = (
+    "hold",
+    "release_hold",
+    "replace",
+    "confirm",
+    "prove",
+    "cut_over",
+    "switch_back",
+    "reveal_payload",
+    "erase",
+)
+"""The permissions that allow nothing on an attached table, as in the SQL function `is_not_offered`."""
+
 __all__ = [
     "CLOSE_DOUBLE",
     "FOR_MANY",
     "ITEM_VERBS",
+    "NOT_ON_MIRROR",
     "ON_BATCHES",
     "ON_ITEMS",
     "ON_JOB_TYPES",
