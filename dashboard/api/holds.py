@@ -147,7 +147,7 @@ def _set(request: ApiRequest, body: Release, key: str | None, *, hours: int | No
 
 def _of_tenants(caller: Caller) -> list[holds.TenantHold]:
     """Return the holds for single tenants. Each is kept on its tenant's shard."""
-    return [one for found in caller.query_each(lambda _: holds.tenant_holds()).values() for one in found]
+    return [one for found in caller.query_each(lambda _: holds.in_force().of_tenants).values() for one in found]
 
 
 def _seen(body: Release) -> datetime.datetime | None:

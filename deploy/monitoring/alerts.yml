@@ -42,7 +42,7 @@ groups:
         for: 3m
         labels: {severity: page}
         annotations:
-          summary: No worker is running
+          summary: No worker reports
           description: No worker has reported for more than 3 minutes. New work is accepted, and all of it waits.
           runbook_url: https://fencewatch.example/runbooks/no-worker/
 

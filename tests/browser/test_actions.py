@@ -165,6 +165,7 @@ def test_forms_fit_every_width_in_both_themes_and_have_no_serious_fault(
         f"/work/{digest_of(tenants[0], 'plain')}/": "#act-verdict",
         f"/work/{digest_of(tenants[0], 'held-now')}/": "#act-revoke",
         "/job-types/": "",
+        "/job-types/?type=test.job": "",
     }
     for place, form in opened.items():
         page.goto(pages.url + place)

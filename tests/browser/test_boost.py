@@ -14,18 +14,18 @@ HOLD = re.compile("/hold/")
 
 @pytest.fixture
 def page(new_page, unknown, pages):
-    """The Job types page. `stayed` is lost by any reload."""
+    """The page of a job type. `stayed` is lost by any reload."""
     page = new_page()
     add_person("omar", None)
     give_session(page, pages, "omar")
-    page.goto(f"{pages.url}/job-types/")
+    page.goto(f"{pages.url}/job-types/?type=test.job")
     page.evaluate("window.stayed = true")
     return page
 
 
 def fill_hold(page):
-    entry = page.locator(".type").first
-    entry.locator("summary").first.click()
+    entry = page.locator("#pauses")
+    entry.get_by_label("All tenants", exact=True).check()
     entry.locator("[name=reason]").fill("The provider is down.")
     return entry.locator("button[type=submit]")
 
@@ -34,7 +34,7 @@ def test_an_action_shows_its_answer_in_place_and_focuses_it(page, pages):
     fill_hold(page).click()
     expect(page.locator("[data-applied]")).to_be_focused()
     assert page.evaluate("window.stayed")
-    assert page.url.startswith(f"{pages.url}/job-types/#t-")
+    assert page.url == f"{pages.url}/job-types/?type=test.job"
 
 
 def test_a_second_press_sends_nothing_while_the_first_waits(page):
@@ -69,7 +69,7 @@ def test_an_action_after_the_session_has_ended_leads_to_the_sign_in_page(page, p
     button = fill_hold(page)
     page.context.clear_cookies(name=re.compile("session"))
     button.click()
-    page.wait_for_url(f"{pages.url}/sign-in/?next=/job-types/")
+    page.wait_for_url(f"{pages.url}/sign-in/?next=/job-types/%3Ftype%3Dtest.job")
     complaints.expect("status of 401")
 
 

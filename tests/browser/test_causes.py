@@ -36,7 +36,7 @@ def test_an_outage_is_handed_over_and_cleared_by_keyboard_alone(
     give_session(page, pages, "ada")
     page.goto(f"{pages.url}/")
     page.locator(".causes [data-row]").focus()
-    for key in ("Tab", "Tab", "Enter"):  # the items, then the empty assignee
+    for key in ("Tab", "Tab", "Tab", "Enter"):  # the items, those that may have acted, then the empty assignee
         page.keyboard.press(key)
     expect(page.get_by_label("Colleague", exact=True)).to_be_visible()
     page.wait_for_load_state()
@@ -56,7 +56,7 @@ def test_an_outage_is_handed_over_and_cleared_by_keyboard_alone(
     expect(colleague.locator(".causes q")).to_have_text("The desk answers at eight")
     colleague.locator(".causes a").last.focus()
     colleague.keyboard.press("Tab")
-    expect(colleague.locator("button:focus")).to_have_text("Ask and run again")
+    expect(colleague.locator("button:focus")).to_have_text("Reconcile and redrive")
     colleague.keyboard.press("Enter")
     expect(colleague.locator("h1")).to_have_text("Run again: 3 items")
 

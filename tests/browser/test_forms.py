@@ -162,10 +162,10 @@ def test_a_refused_hold_keeps_its_hours_and_never_offers_to_end_somebody_elses(
     complaints.expect("422|409")
     add_person("eva", None)
     give_session(page, pages, "eva")
-    page.goto(f"{pages.url}/job-types/")
-    card = page.locator("[id='t-test.job']")
+    page.goto(f"{pages.url}/job-types/?type=test.job")
+    card = page.locator("#pauses")
     reason, hours = card.locator("input[name=reason]"), card.locator("select")
-    card.locator("summary").click()
+    card.get_by_label("All tenants", exact=True).check()
     hours.select_option("24")
     reason.fill(" ")
     reason.press("Enter")
@@ -175,9 +175,9 @@ def test_a_refused_hold_keeps_its_hours_and_never_offers_to_end_somebody_elses(
     reason.fill("the target is down")
     superuser.execute("UPDATE job_type SET held_until = clock_timestamp() + interval '1 hour', held_reason = 'other'")
     reason.press("Enter")
-    expect(page.locator(".answer")).to_contain_text("Hold of test.job: nothing was done")
+    expect(page.locator(".answer")).to_contain_text("Pause of test.job: nothing was done")
     expect(page.locator(".typed")).to_contain_text("the target is down")
-    expect(page.locator(".type details[open]")).to_have_count(0)
+    expect(page.locator("#pauses details[open]")).to_have_count(0)
 
 
 def test_a_search_without_a_result_goes_back_into_the_box_and_into_no_page(

@@ -29,8 +29,10 @@ def test_an_outage_takes_few_words_and_one_button_for_each_cause(
     assert [row.locator("button, .button").count() for row in rows.all()] == [1] * 15
     words = page.inner_text("main")
     assert len(words.split()) <= MOST_WORDS, words
-    assert words.count("What to do") == 1
+    assert "What to do" not in words, "it is behind the status line"
+    page.click("#status summary")
+    assert page.inner_text("main").count("What to do") == 1
     assert_fits_and_is_readable(page, impacts=ANY)
     page.set_viewport_size({"width": 390, "height": 800})
-    page.get_by_role("button", name="Ask and run again").click()
+    page.get_by_role("button", name="Reconcile and redrive").click()
     expect(page.locator("h1")).to_have_text("Run again: 4 items")

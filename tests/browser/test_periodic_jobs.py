@@ -20,7 +20,7 @@ def test_schedules_fit_and_are_readable(page: Page, pages: Pages, superuser: Any
     tick(deploy(name="billing.no_tenant"), "billing.no_tenant")
     add_person("noor", None)
     give_session(page, pages, "noor")
-    page.goto(f"{pages.url}/job-types/")
+    page.goto(f"{pages.url}/job-types/?type=billing.daily")
     expect(page.locator('[id="t-billing.daily"]')).to_contain_text("06:00 CE")
     expect(page.locator('[id="t-billing.daily"]')).to_contain_text("Last skipped")
     assert_fits_and_is_readable(page)

@@ -97,7 +97,7 @@ def test_work_of_a_held_job_type_says_until_when_by_whom_and_why(
     expect(page.locator(".answer")).to_contain_text(
         "by omar: “the provider is down”. After that, a worker claims it automatically."
     )
-    page.goto(f"{pages.url}/job-types/")
+    page.goto(f"{pages.url}/job-types/?type=test.job")
     expect(page.locator(".hold-line")).to_contain_text("by omar: the provider is down")
 
 

@@ -130,7 +130,9 @@ def test_a_press_about_a_job_type_counts_everywhere(three: Three) -> None:
     client = signed_in(ada)
 
     def press(page: str, verb: str, **given: Any) -> str:
-        shown = client.get(page).content.decode().partition(f'id="t-{JOB_TYPE}"')[2]
+        shown = client.get(page, {"type": JOB_TYPE} if "job-types" in page else {}).text.partition(
+            f'id="t-{JOB_TYPE}"'
+        )[2]
         form = {**(form_on(shown, verb) or {}), "reason": "pays twice", **given}
         return text(client.post(f"{page}{verb}/", form, follow=True))
 

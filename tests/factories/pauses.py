@@ -7,7 +7,7 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.operations.actions import ActionResult
-from fencewatch.workitems.queries.holds import tenant_holds
+from fencewatch.workitems.queries.holds import in_force
 from tests.factories.actions import WHY
 from tests.factories.items import JOB_TYPE
 
@@ -30,5 +30,7 @@ def resume(user: Any, tenant_id: str, job_type: str = JOB_TYPE, *, seen_until: A
     tenant = digest_of_tenant(tenant_id)
     with operator_context(user.pk, writes=True):
         if seen_until is AS_IT_IS:
-            (seen_until,) = (one.until for one in tenant_holds() if (one.job_type, one.tenant) == (job_type, tenant))
+            (seen_until,) = (
+                one.until for one in in_force().of_tenants if (one.job_type, one.tenant) == (job_type, tenant)
+            )
         return actions.release_hold(job_type, seen_until=seen_until, reason=WHY, token=uuid4(), tenant=tenant)

@@ -22,17 +22,18 @@ from tests.factories.people import add_person
 from tests.factories.task_runs import all_tasks_ran, pass_seconds
 from tests.fixtures.processes import wait_until
 
+EITHER = "a keeper or a worker"
 BY_NAME = {task.name: task for task in TASKS}
 
 
 @pytest.fixture
 def late(tenants: tuple[str, str]) -> Any:
-    """A function that returns the late tasks by cause."""
+    """A function that returns the late tasks by the process that they need, or else by cause."""
     ada = add_person("ada", tenants[0])
 
     def read() -> dict[str, set[str]]:
         with operator_context(ada.pk):
-            return {one.cause: set(one.names) for one in late_tasks(recorded_runs(), at=database_clock())}
+            return {one.needs or one.cause: set(one.names) for one in late_tasks(recorded_runs(), at=database_clock())}
 
     return read
 
@@ -99,10 +100,10 @@ def test_without_any_process_every_task_that_ran_is_late(late: Any, superuser: A
     assert late() == {}
     pass_seconds(superuser, 3600)
     of_workers = {"reconcile", "check", "prove"}
-    assert late() == {"no worker runs": of_workers, "no keeper runs": set(BY_NAME) - of_workers}
+    assert late() == {"a worker": of_workers, EITHER: set(BY_NAME) - of_workers - {"recover"}, "a keeper": {"recover"}}
     pass_seconds(superuser, 86_400)
-    assert late().keys() == {"no keeper runs"}
-    assert {"sweep", "notify"} & late()["no keeper runs"] == {"sweep"}, "notifications may have been switched off"
+    assert late().keys() == {EITHER}
+    assert {"sweep", "notify"} & late()[EITHER] == {"sweep"}, "notifications may have been switched off"
 
 
 def test_a_process_that_has_just_started_gets_time_for_its_first_runs(late: Any, superuser: Any) -> None:
@@ -111,13 +112,13 @@ def test_a_process_that_has_just_started_gets_time_for_its_first_runs(late: Any,
     all_tasks_ran(but=("find_twins", "notify"))
     assert late() == {}
     superuser.execute("UPDATE task_run SET resumed_at = resumed_at - interval '4 minutes'")
-    assert late() == {"no keeper has FENCEWATCH_NOTICES": {"notify"}}
+    assert late() == {f"{EITHER} with FENCEWATCH_NOTICES": {"notify"}}
 
 
 def test_a_task_that_no_process_has_ever_run_is_late(late: Any, superuser: Any) -> None:
     all_tasks_ran(but=("seal", "publish", "notify", "relay", "carry"))  # an earlier release in a host project
     superuser.execute("UPDATE task_run SET resumed_at = resumed_at - interval '2 minutes'")
-    assert late() == {"no keeper runs": {"seal"}}
+    assert late() == {EITHER: {"seal"}}
 
 
 def test_a_frequent_task_does_not_write_at_each_run(superuser: Any) -> None:

@@ -34,6 +34,6 @@ def test_a_runbook_is_printed_by_its_name_or_by_its_alert(name: str) -> None:
 
 
 def test_all_runbooks_are_listed_and_a_wrong_name_says_so() -> None:
-    assert "no-worker               No worker is running\n" in printed("runbook")
+    assert "no-worker               No worker reports\n" in printed("runbook")
     with pytest.raises(CommandError, match="lists all"):
         printed("runbook", "no-such-thing")

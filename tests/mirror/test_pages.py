@@ -25,7 +25,7 @@ POLL = {"HX-Request": "true"}
 CALM = {"/": "All clear", "/work/": "No unfinished work", "/inbox/": "Nothing to decide", "/health/": "OK"}
 UNTRUE = re.compile(
     r"type D\b|target D\b|[Ii]rreversible effect|(?<!>)[Ss]ervice owner|Workers, automatically|[Ss]tart a worker|\bor a worker"
-    r"|No worker is running|fencewatch (?:worker|adopt)|adopted table|\bsweep|will take it over|Alive, no progress|\b0 of 0\b"
+    r"|No worker reports|fencewatch (?:worker|adopt)|adopted table|\bsweep|will take it over|Alive, no progress|\b0 of 0\b"
     r"|not due yet|Due in|[Pp]ause them|Replace\b|Unregistered|another program|Go or no-go|What is kept"
 )
 
@@ -99,7 +99,7 @@ def test_no_page_fails_or_shows_a_real_id_or_states_what_is_not_known(team: Team
     assert "Another row has the same tenant and operation id" in attached.text(attached.page("canary-shared-1"))
     assert forms_in(pages[attached.page("canary-shared-1")].text) == {"reveal"}
     assert "Row is gone" in " ".join(words(page) for path, page in pages.items() if re.fullmatch(r"/batches/.*/", path))
-    assert re.search("Not declared.*mail.*all whose column has this name", attached.text("/job-types/"))
+    assert re.search("mail.*Not declared.*all whose column has this name", attached.text("/job-types/?type=mail"))
 
 
 @pytest.mark.parametrize("shared_seconds", [0, 600])
@@ -221,7 +221,8 @@ def test_only_what_a_file_declares_is_stated(team: Team, attach) -> None:
     attached.declare(f'{FENCED}owner = "payments"\n')
     attached.scan()
     text = attached.text(attached.page("quarantined-1"))
-    assert "Treated as irreversible" in attached.text("/job-types/")
+    names = re.findall(r'id="t-([^"]+)"', attached.client.get("/job-types/").text)
+    assert any("Treated as irreversible" in attached.text(f"/job-types/?type={name}") for name in names)
     assert re.search("type Btreated as irreversible.*Service ownerpayments Producer teamnot declared", text)
 
 

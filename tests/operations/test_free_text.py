@@ -293,5 +293,5 @@ def test_a_holds_reason_is_read_by_users_of_all_tenants_unless_a_check_wrote_it(
         with operator_context(reader.pk):
             rows = (registered_types()[JOB_TYPE], JobType.objects.get(name=JOB_TYPE))
         assert [one.held_reason for one in rows] == [reason if reads else ""] * 2
-        page = signed_in(reader).get("/job-types/").text
-        assert ("On hold" in page, reason in page) == (True, reads)
+        page = signed_in(reader).get("/job-types/", {"type": JOB_TYPE}).text
+        assert ("Paused for all tenants" in page, reason in page) == (True, reads)

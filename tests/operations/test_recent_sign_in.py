@@ -151,7 +151,7 @@ def test_the_page_says_it_first_and_confirming_performs_nothing(
     set_clock(monkeypatch)
     app = set_up(ada)
     client = proved(ada, minutes_ago=6, client=app.client)
-    assert "within the last 5 min" in text(client.get("/job-types/"))
+    assert "within the last 5 min" in text(client.get("/job-types/?type=test.job"))
     shown = client.get(f"/work/{digest}/").text
     assert shown.index(f'href="/sign-in/confirm/?next=/work/{digest}/%23why-abandon"') < shown.index('id="why-abandon"')
     refused = press(client, digest, "abandon")

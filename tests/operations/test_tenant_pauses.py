@@ -12,7 +12,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.alerting.notifications.health import problems_to_notify
 from fencewatch.workitems.jobs import Target
 from fencewatch.workitems.protocol import lease, limits
-from fencewatch.workitems.queries.holds import tenant_holds
+from fencewatch.workitems.queries.holds import in_force
 from fencewatch.workitems.retention.tasks import forget
 from fencewatch.workitems.worker.runner import work_until_idle
 from tests.factories.actions import WHY, audit_entries
@@ -37,7 +37,7 @@ def claimed(job_type=JOB_TYPE, **more):
 
 def holds_of(user):
     with operator_context(user.pk):
-        return tenant_holds()
+        return tuple(in_force().of_tenants)
 
 
 def test_only_that_tenants_items_of_that_job_type_wait_until_it_is_resumed(ada, tenants):

@@ -123,18 +123,15 @@ def active_assignments(
     return tuple(shown), stands_later
 
 
-def open_batches(queries: Iterable[str]) -> Mapping[str, OpenBatch]:
-    """Map item lists to the newest unfinished batch started from each. A list is named by its URL query string."""
-    rows = fetch_all(statements(_SQL)["open_batches"], {"queries": sorted(set(queries))}, using=DASHBOARD)
-    return {query: OpenBatch(batch_id=found, made_by=person, stage=stage) for query, found, person, stage in rows}
-
-
-def last_batches(queries: Iterable[str]) -> Mapping[str, LastBatch]:
-    """Map item lists to the last finished batch started from each. A list is named by its URL query string."""
-    rows = fetch_all(
-        statements(_SQL)["last_times"], {"queries": sorted(set(queries)), "counted": COUNTED}, using=DASHBOARD
-    )
-    return {
-        query: LastBatch(batch_id=batch_id, verb=verb, ended_at=ended_at, items=items, done=done)
-        for query, batch_id, verb, ended_at, items, done in rows
-    }
+def batches_of(queries: Iterable[str]) -> tuple[Mapping[str, OpenBatch], Mapping[str, LastBatch]]:
+    """Map item lists to their newest unfinished batch, and to their last finished one. A list is its query string."""
+    params = {"queries": sorted(set(queries)), "counted": COUNTED}
+    unfinished, finished = {}, {}
+    for query, batch_id, person, stage, verb, ended_at, items, done in fetch_all(
+        statements(_SQL)["batches"], params, using=DASHBOARD
+    ):
+        if stage == "ended":
+            finished[query] = LastBatch(batch_id=batch_id, verb=verb, ended_at=ended_at, items=items, done=done)
+        else:
+            unfinished[query] = OpenBatch(batch_id=batch_id, made_by=person, stage=stage)
+    return unfinished, finished

@@ -25,9 +25,8 @@ from fencewatch.workitems.queries.cause_history import (
     LastBatch,
     OpenBatch,
     active_assignments,
-    last_batches,
+    batches_of,
     marks,
-    open_batches,
 )
 from fencewatch.workitems.queries.cause_labels import went_wrong
 from fencewatch.workitems.queries.item import NextReconcile
@@ -266,6 +265,15 @@ def filters_of(state: str, job_type: str, because: str, fault: str) -> dict[str,
 
 def cause_of(filters: Filters) -> Cause | None:
     """Return the cause (group of items with one problem) whose items are exactly those `filters` select, or None."""
+    cause = named_by(filters)
+    if cause is None:
+        return None
+    name = cause.facts.name
+    return replace(cause, facts=facts_of(name, registered_types([name]).get(name)))
+
+
+def named_by(filters: Filters) -> Cause | None:
+    """Return `cause_of` without a query, and so with only the name of its job type."""
     if len(filters.job_types) != 1 or filters.closed or filters.pending:
         return None
     if filters.stalled:
@@ -275,8 +283,7 @@ def cause_of(filters: Filters) -> Cause | None:
     else:
         return None
     (name,) = filters.job_types
-    facts = facts_of(name, registered_types([name]).get(name))
-    return Cause(facts=facts, state=state, because=because, fault=filters.fault or "")
+    return Cause(facts=facts_of(name, None), state=state, because=because, fault=filters.fault or "")
 
 
 @functools.lru_cache(maxsize=1024)  # one request asks for them many times
@@ -372,8 +379,7 @@ def _scheduled(shown: Sequence[Waiting]) -> list[Waiting]:
 
 def _with_batches(shown: Sequence[Waiting]) -> list[Waiting]:
     """Return the overview's item groups with their unfinished batch and last finished batch filled in."""
-    queries = [one.query for one in shown]
-    ended, begun = last_batches(queries), open_batches(queries)
+    begun, ended = batches_of(one.query for one in shown)
     return [replace(one, last_time=ended.get(one.query), open_batch=begun.get(one.query)) for one in shown]
 
 

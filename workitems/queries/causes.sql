@@ -31,26 +31,16 @@ SELECT fencewatch.may_somewhere('assign'),
        ARRAY(SELECT fencewatch.assignees(%(job_type)s, %(state)s, %(because)s, %(fault)s)),
        EXISTS (SELECT c.channel FROM fencewatch.notice_channel c);
 
--- name: open_batches
--- The newest started, unfinished batch of each item list.
-SELECT DISTINCT ON (b.chosen_by ->> 'query') b.chosen_by ->> 'query', b.batch_id, b.made_by, b.stage
-  FROM fencewatch.batch b
- WHERE b.chosen_by ->> 'query' = ANY (%(queries)s::text[])
-   AND b.started_at IS NOT NULL
-   AND b.stage <> 'ended'
-   AND b.made_at > (SELECT clock_timestamp()) - interval '30 days'
- ORDER BY b.chosen_by ->> 'query', b.made_at DESC;
-
--- name: last_times
--- The last batch of each item list that finished within 30 days, and its number of successes (null if the batch is too
--- large to count).
-SELECT b.query, b.batch_id, b.verb, b.ended_at, b.items,
-       CASE WHEN b.items <= %(counted)s
+-- name: batches
+-- Of each item list, within 30 days: the newest started, unfinished batch, and the last one that finished, with its
+-- number of successes (null if the batch is too large to count).
+SELECT b.query, b.batch_id, b.made_by, b.stage, b.verb, b.ended_at, b.items,
+       CASE WHEN b.stage = 'ended' AND b.items <= %(counted)s
             THEN (SELECT count(*) FROM fencewatch.batch_item i WHERE i.batch_id = b.batch_id AND i.result = 'done') END
-  FROM (SELECT DISTINCT ON (l.chosen_by ->> 'query')
-               l.chosen_by ->> 'query' AS query, l.batch_id, l.verb, l.ended_at, l.items
+  FROM (SELECT DISTINCT ON (l.chosen_by ->> 'query', l.stage = 'ended')
+               l.chosen_by ->> 'query' AS query, l.batch_id, l.made_by, l.stage, l.verb, l.ended_at, l.items
           FROM fencewatch.batch l
          WHERE l.chosen_by ->> 'query' = ANY (%(queries)s::text[])
-           AND l.ended_as = 'finished'
+           AND (l.ended_as = 'finished' OR l.started_at IS NOT NULL AND l.stage <> 'ended')
            AND l.made_at > (SELECT clock_timestamp()) - interval '30 days'
-         ORDER BY l.chosen_by ->> 'query', l.ended_at DESC) b;
+         ORDER BY l.chosen_by ->> 'query', l.stage = 'ended', l.ended_at DESC, l.made_at DESC) b;

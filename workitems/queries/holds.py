@@ -1,24 +1,15 @@
-"""The pauses of job types for single tenants, and the tenants for which a user may pause or resume."""
+"""The pauses of job types by providers and for single tenants, and where a user may pause or resume."""
 
 import datetime
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.identifiers import show
 
-_HOLDS = """
-SELECT h.job_type, h.tenant_digest, t.label, h.held_until, h.held_reason, h.held_by
-  FROM fencewatch.tenant_holds() h
-  JOIN fencewatch.tenant t ON t.tenant_digest = h.tenant_digest
- ORDER BY h.job_type, lower(t.label), h.tenant_digest
-"""
-_OPEN_TO = """
-SELECT t.tenant_digest, t.label FROM fencewatch.tenant t
- WHERE t.tenant_digest IN (SELECT unnest(fencewatch.tenants_open_to(%s))) AND t.lives_in IS NULL
- ORDER BY lower(t.label), t.tenant_digest
-"""
+_SQL = Path(__file__).with_name("holds.sql")
 
 
 @dataclass(frozen=True)
@@ -33,15 +24,50 @@ class TenantHold:
     by: int
 
 
-def tenant_holds() -> tuple[TenantHold, ...]:
-    """Return the pauses in force for the tenants that the user sees on this shard, by job type and tenant."""
-    rows = fetch_all(_HOLDS, using=DASHBOARD)
-    return tuple(TenantHold(name, tenant, _label(tenant, label), *rest) for name, tenant, label, *rest in rows)
+@dataclass(frozen=True, kw_only=True)
+class InForce:
+    """The pauses that a job type's own row does not tell. `by_providers` has each one's start and end by job type."""
+
+    of_tenants: Sequence[TenantHold]
+    by_providers: Mapping[str, tuple[datetime.datetime, datetime.datetime]]
 
 
-def tenants_open_to(verb: str) -> Mapping[bytes, str]:
-    """Return the labels, in their order, of this shard's tenants in which the user may perform an action."""
-    return {tenant: _label(tenant, label) for tenant, label in fetch_all(_OPEN_TO, [verb], using=DASHBOARD)}
+@dataclass(frozen=True, kw_only=True)
+class Standing:
+    """What a user may do about a job type for one tenant, or with `tenant` None for all, and that tenant's pause."""
+
+    tenant: bytes | None
+    label: str
+    may_pause: bool
+    may_resume: bool
+    hold: TenantHold | None
+
+
+def in_force() -> InForce:
+    """Return this shard's pauses by providers, and those of the tenants that the user sees."""
+    of_tenants, by_providers = [], {}
+    for name, tenant, label, until, reason, by, since in fetch_all(statements(_SQL)["in_force"], using=DASHBOARD):
+        if tenant is None:
+            by_providers[name] = (since, until)
+        else:
+            of_tenants.append(TenantHold(name, tenant, _label(tenant, label), until, reason, by))
+    return InForce(of_tenants=of_tenants, by_providers=by_providers)
+
+
+def standings(job_type: str, among: Collection[bytes] | None = None) -> list[Standing]:
+    """Return the user's standing for all tenants, then by label for each that is paused or that the user may pause.
+
+    Tenants without a pause are limited to those `among`, if they are given, and to this shard's.
+    """
+    params = {"job_type": job_type, "among": None if among is None else list(among)}
+    found = []
+    for tenant, label, may_pause, may_resume, until, reason, by in fetch_all(
+        statements(_SQL)["standings"], params, using=DASHBOARD
+    ):
+        name = "all tenants" if tenant is None else _label(tenant, label)
+        hold = TenantHold(job_type, tenant, name, until, reason, by) if until else None
+        found.append(Standing(tenant=tenant, label=name, may_pause=may_pause, may_resume=may_resume, hold=hold))
+    return found
 
 
 def _label(tenant: bytes, label: str) -> str:

@@ -4,6 +4,8 @@ import datetime
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from django.utils.timezone import get_current_timezone
+
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all
@@ -20,6 +22,7 @@ from fencewatch.workitems.states import (
     Target,
     next_owner,
 )
+from fencewatch.workitems.text.zones import abbreviation, in_zone
 
 _NO_CEILING = 2**31 - 1  # stored for a file-declared job type that has no attempts ceiling
 _UNREAD = (
@@ -270,6 +273,7 @@ def registered_targets() -> dict[str, str]:
 
 def held_words(facts: JobFacts) -> str:
     """Return a sentence that says until when a job type is paused, and why."""
-    until = f"{facts.held_until:%H:%M} UTC on {facts.held_until:%d %B}" if facts.held_until else ""
+    end = facts.held_until and in_zone(facts.held_until, get_current_timezone())
+    until = f"{end:%H:%M} {abbreviation(end)} on {end:%d %B}" if end else ""
     because = f": “{facts.held_reason}”" if facts.held_reason else ""
     return f"Its job type is paused{' for this tenant' * facts.is_held_for_tenant} until {until}{because}."

@@ -8,7 +8,6 @@ from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, statements
-from fencewatch.workitems.queries.lists import open_kinds
 from fencewatch.workitems.queries.reading import Parts
 from fencewatch.workitems.queries.scope import CAP, STALLED, Scope, range_of
 from fencewatch.workitems.queries.trends import LATE
@@ -41,8 +40,7 @@ class Load:
 
 def loads(scope: Scope, registered: Sequence[str], *, at: datetime.datetime, parts: Parts) -> dict[str, Load]:
     """Return the load of these job types, and of unregistered ones that have unfinished items, by name."""
-    kinds = parts.read("job types that are not registered", open_kinds) if scope.sees_all else ()
-    names = sorted({*registered, *(kinds or ())})
+    names = list(registered)
     params = scope.params | {"at": at, "names": names, "kinds": names, "cap": CAP}
     params |= {
         "rolled_up_as": [b""] if scope.sees_all else list(scope.tenants),
@@ -59,13 +57,12 @@ def loads(scope: Scope, registered: Sequence[str], *, at: datetime.datetime, par
     )
     queued = read("waiting items", "queued_of_all" if scope.sees_all else "queued_of_tenants")
     claimed = read("running and stalled items", "claimed", claimed=flight)
-    undecided = read("unknown and quarantined items", "undecided", own=scope.condition)
-    finished = read("the rates", "finished") or {}
+    kept = read("unknown and quarantined items, and the rates", "kept", own=scope.condition)
     # For some tenants, one scan covers all job types.
     is_scan_cut = not scope.sees_all and sum(items for items, _ in (claimed or {}).values()) > CAP
 
     found = {}
-    for name in sorted({*names, *(queued or ()), *(claimed or ()), *(undecided or ())}):
+    for name in sorted({*names, *(queued or ()), *(claimed or ()), *(kept or ())}):
         counts: dict[str, Count] = {}
         items, since = (queued or {}).get(name, (0, None))
         if queued is not None:
@@ -74,12 +71,12 @@ def loads(scope: Scope, registered: Sequence[str], *, at: datetime.datetime, par
             items, stalled = claimed.get(name, (0, 0))
             is_cut = is_scan_cut or items > CAP
             counts |= {State.CLAIMED: Count(min(items, CAP), is_cut), "stalled": Count(min(stalled, CAP), is_cut)}
-        if undecided is not None:
-            unknown, quarantined = undecided.get(name, (0, 0))
+        unknown, quarantined, per_minute = (kept or {}).get(name, (0, 0, None))
+        if kept is not None:
             counts |= {State.UNKNOWN: Count(unknown), State.QUARANTINED: Count(quarantined)}
         found[name] = Load(
             counts=counts,
             due_since=since if since and since <= at else None,
-            per_minute=finished[name][0] if name in finished else None,
+            per_minute=per_minute,
         )
     return {name: load for name, load in found.items() if not name.endswith(" (drill)")}

@@ -171,22 +171,6 @@ def job_types() -> tuple[JobFacts, ...]:
     return tuple(facts_of(name, row) for name, row in registered_types().items())
 
 
-def pauses() -> Mapping[str, tuple[datetime.datetime, datetime.datetime]]:
-    """Return, by job type, the start and end of each current pause in claiming caused by a provider's rate limit."""
-    sql = "SELECT job_type, since, until FROM fencewatch.rate_limit WHERE until > fencewatch.page_clock()"
-    return {name: (since, until) for name, since, until in fetch_all(sql, using=DASHBOARD)}
-
-
-def may_hold() -> tuple[datetime.datetime, Mapping[str, bool]]:
-    """Return the database time, and whether this user may pause (`hold`) and resume (`release_hold`) job types."""
-    sql = (
-        "SELECT fencewatch.page_clock(), fencewatch.person_may('hold', NULL),"
-        " fencewatch.person_may('release_hold', NULL)"
-    )
-    at, hold, release = fetch_row(sql, using=DASHBOARD)
-    return at, {"hold": hold, "release_hold": release}
-
-
 def _waiting(scope: Scope, *, at: datetime.datetime) -> _Counted:
     found, totals = tallies(scope, WAITING)
     oldest = {one.condition: one.since for one in reversed(found)}

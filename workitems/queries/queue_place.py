@@ -13,7 +13,7 @@ MOST = 1_000  # counts of items that come first stop here
 _SQL = Path(__file__).with_name("queue_place.sql")
 _OBSTACLES = {
     "suspended": "No worker claims anything while the database is suspended.",
-    "no_worker": "No worker is running.",
+    "no_worker": "No worker reports.",
     "no_code": "No running worker has the code of its job type.",
     "differs": "The workers' code of its job type differs from the job_type table.",
 }

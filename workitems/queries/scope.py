@@ -112,7 +112,7 @@ class Filters:
     ).field(False)
     closed: bool = Filter(
         "closed",
-        "Only items closed as unresolved, rejected, replaced, abandoned or cancelled.",
+        "Only items closed as unresolved, rejected, replaced or cancelled.",
         "switch",
         flag="--closed",
     ).field(False)

@@ -4,11 +4,15 @@ import datetime
 import math
 from typing import Any
 
+from django.utils.timezone import get_current_timezone
+
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
 from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.queries.job_facts import JobFacts, held_words
+from fencewatch.workitems.queries.outcome_labels import outcome_label
 from fencewatch.workitems.states import AWAY, CANCELLED, RATE_LIMITED, RETRY, MirrorState, State, Target
+from fencewatch.workitems.text.zones import abbreviation, in_zone
 from fencewatch.workitems.worker.provider_steps import REPEAT_PENDING_SECONDS
 
 LONG_DUE = 300  # seconds after which an unclaimed due item is shown as overdue
@@ -22,7 +26,7 @@ _NO_LEASE = datetime.timedelta(milliseconds=1)  # the sync dates a missing lease
 _ENDED = {
     "rejected": "A person rejected it",
     "superseded": "A person replaced it with a new operation",
-    "abandoned": "A person abandoned it",
+    "abandoned": "A person cancelled it",
     CANCELLED: "The application cancelled it before it began",
 }
 
@@ -75,8 +79,6 @@ def acted(item: Any) -> str:
     """Return a clause that says whether an item may have had an effect, and since when."""
     if item.state == State.SUCCEEDED:
         return "it is done"
-    if item.is_denied:
-        return "it did not happen, as the latest answer says"
     if item.state == MirrorState.GONE:
         return "its row is gone, so it may have acted"
     if item.pending_since is not None and item.state != State.FAILED_TERMINAL:
@@ -119,11 +121,15 @@ def reason(item: Any, *, state: State | MirrorState, facts: JobFacts, lapsed: bo
         case State.FAILED_TERMINAL if item.closed:
             return f"{_ENDED.get(item.outcome_code, 'A person ended it')}. This is not a failure."
         case State.FAILED_TERMINAL:
-            return f"Failed: {item.outcome_code or 'no outcome on record'}. To try again, enqueue a new operation."
+            return f"Failed: {_outcome(item, facts) or 'no outcome on record'}. To try again, enqueue a new operation."
         case State.SUCCEEDED:
-            return f"Done{f': {item.outcome_code}' if item.outcome_code else ''}."
+            return f"Done{f': {_outcome(item, facts)}' if item.outcome_code else ''}."
         case State.QUEUED:
             return _queued_reason(item, facts=facts)
+
+
+def _outcome(item: Any, facts: JobFacts) -> str:
+    return (outcome_label(item.outcome_code, target=facts.target) or item.outcome_code) if item.outcome_code else ""
 
 
 def _queued_reason(item: Any, *, facts: JobFacts) -> str:
@@ -251,10 +257,11 @@ def _next_ask(item: Any, *, facts: JobFacts) -> str:
 
 
 def _paused(item: Any) -> str:
-    since, until = item.paused_since, item.paused_until
+    since, until = (in_zone(at, get_current_timezone()) for at in (item.paused_since, item.paused_until))
     began = f"{since:%H:%M:%S}" if since.date() == until.date() else _moment(since)
     return f"The provider has asked for a pause, from {began} until {_moment(until)}."
 
 
 def _moment(at: datetime.datetime) -> str:
-    return f"{at:%H:%M:%S} UTC on {at:%d %B}"
+    when = in_zone(at, get_current_timezone())
+    return f"{when:%H:%M:%S} {abbreviation(when)} on {when:%d %B}"

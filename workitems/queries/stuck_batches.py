@@ -28,7 +28,7 @@ CAUSES = _FOR_PERSON | {
     "rate_limited": ("The provider of {job_type} has asked for a pause", "Nothing to do. Workers go on after it."),
     "limited": ("It waits for a limit of {job_type}", "Nothing to do. Workers go on when the limit has room."),
     "key_over": ("The key record of {job_type} has expired", "Check the provider's terms, and renew the record."),
-    "no_worker": ("No worker is running", "Start a worker."),
+    "no_worker": ("No worker reports", "Start a worker."),
     "no_code": ("No running worker has the code of {job_type}", "Start a worker that has its code."),
     "differs": ("The workers' code of {job_type} differs from the table", "Run `fencewatch sync_job_types`."),
     "first_items": ("Its first items have not ended", "Look at the items under way. After 5 minutes they fail."),

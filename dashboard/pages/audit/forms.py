@@ -13,28 +13,13 @@ from fencewatch.dashboard.templating.typed_times import named_time
 from fencewatch.workitems.audit import short_ids
 from fencewatch.workitems.audit.entries import COMMAND
 from fencewatch.workitems.audit.presets import PRESETS
-from fencewatch.workitems.audit.rights_history import RIGHTS_VERBS
 from fencewatch.workitems.text.invisible import plain
-from fencewatch.workitems.verbs import VERBS
+from fencewatch.workitems.verbs import labels
 
 FIELDS = (*(one.parameter for one in FILTERS), "id")
 TIMES = tuple(one.parameter for one in FILTERS if one.kind == "time")
 IN_BAR = ("since", "until", "actor_name", "verb", "outcome", "tenant", "id")
 WITHOUT_FIELD = ("actor", "item", "batch", "request", "entry")  # set by a link, or by an id once it has been looked up
-# Actions that only commands perform, so they have no button label.
-ADMINISTRATION = (
-    *(verb for verb in RIGHTS_VERBS if not verb.endswith("_change")),
-    *("search", "tokens_end", "mark_entry", "sign_off", "double_effect", "export_ids"),
-    *("second_factor_on", "second_factor_off", "second_factor_reset", "recovery_code_use", "recovery_codes_renew"),
-    *("decisions_lost", "rights_limit", "adopt_again", "adopt_undo"),
-    *("suspend", "restored", "seals_lost", "end_resend_period", "attach", "resume"),
-    *("job_type_put", "job_type_retire", "propose_lossless", "confirm_lossless", "withdraw_lossless"),
-    *("move_begin", "move_out", "move_in", "move_undo", "move_erase", "tenant_lost", "tenant_recover"),
-    *("rotate_key", "redigest", "retire_key", "export_audit", "end_export", "drill_record"),
-)
-SUGGESTED = {code: verb.button for code, verb in VERBS.items()} | dict.fromkeys(
-    ("webhook", "cancel", "void", *ADMINISTRATION), ""
-)
 _COMPLETE = {
     "item": DIGEST,
     "tenant": DIGEST,
@@ -54,11 +39,12 @@ class EntryFilterForm(FilterForm):
         for name in data.keys() & {"verb", "item", "batch", "request"}:
             pasted[name] = plain(str(data[name]))
         super().__init__(pasted)
-        hints = {"actor_name": "user name", "verb": "revoke", "id": "op_…, batch, request, entry"}
+        hints = {"actor_name": "user name", "id": "op_…, batch, request, entry"}
         for name, hint in hints.items():
             self.fields[name].widget.attrs |= {"placeholder": hint, "spellcheck": "false", "autocomplete": "off"}
         del self.fields["id"].widget.attrs["maxlength"]
-        self.fields["verb"].widget.attrs["list"] = "verbs"
+        verbs = labels.choices(labels.ENTRIES, {*labels.ENTRIES, str(pasted.get("verb", ""))} - {""})
+        self.fields["verb"].widget = forms.Select(choices=[("", "Any"), *verbs])
         self.tenants = tenants
         choices = [("", "All"), *((tenant.full, tenant.label) for tenant in tenants)]
         chosen = str(data.get("tenant", ""))

@@ -21,11 +21,13 @@ from fencewatch.dashboard.templating import Form
 from fencewatch.dashboard.templating.typed_times import ZONE, MomentField, MomentInput
 from fencewatch.workitems.audit.entries import audit_scope
 from fencewatch.workitems.audit.rights_history import Names, Rights, Span, rights_csv, rights_during
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.tenancy import ROLES
 from fencewatch.workitems.queries.reading import database_clock
 from fencewatch.workitems.queries.scope import BadFilter
 from fencewatch.workitems.text.times import in_utc, without_zone
 from fencewatch.workitems.text.zones import in_zone, zone_named
+from fencewatch.workitems.verbs import NOT_ON_MIRROR, labels
 
 FIELDS = ("on", "through", ZONE, "tenant", "user", "user_name", "permission")
 SORTS = ("sort", "team_sort", "account_sort", "permission_sort")
@@ -104,7 +106,7 @@ class RightsForm(Form):
         )
         found = rights_during(since, until, tenant=bytes.fromhex(asked["tenant"]) or None)
         offered = {span.name for span in found.permissions} | {asked["permission"]} - {""}
-        self.fields["permission"].widget.choices += [(name, name) for name in sorted(offered)]
+        self.fields["permission"].widget.choices += labels.choices(labels.PERMISSIONS, offered)
         return found.only(user_id=user_id_of(asked["user"], name=asked["user_name"]), permission=asked["permission"])
 
     def day_of(self, at: datetime.datetime) -> datetime.date:
@@ -170,6 +172,8 @@ def _permissions_by_role(rights: Rights) -> dict[str, dict[str, bool]]:
     """Return each role's permissions, each with True if the role had it throughout the period."""
     found: dict[str, dict[str, bool]] = {role: {} for role in ROLES}
     for span in rights.permissions:
+        if span.name in NOT_ON_MIRROR and is_mirror():
+            continue
         first, end = span.bounds
         found[span.role][span.name] = first <= rights.since and end >= rights.until
     return {role: permissions for role, permissions in found.items() if permissions}

@@ -15,7 +15,7 @@ from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.audit.export import ExportFile, export_slot
-from fencewatch.dashboard.pages.audit.forms import FIELDS, SUGGESTED, EntryFilterForm, kept, query
+from fencewatch.dashboard.pages.audit.forms import FIELDS, EntryFilterForm, kept, query
 from fencewatch.dashboard.pages.audit.tables import ChangesTable, EntriesTable
 from fencewatch.dashboard.pages.common.action_forms import posted_text
 from fencewatch.dashboard.pages.common.context import PersonRequest, fans_out, operator_view, request_context
@@ -121,7 +121,6 @@ def log(request: PersonRequest, parts: Parts[_Read | None]) -> HttpResponse:
     failed = latest_failures(most=FAILURES_SHOWN) if scope.sees_all else []
     context = {
         "form": form,
-        "verbs": SUGGESTED,
         "presets": [
             (one, query(asked, kind=None if code == asked.get("kind") else code))
             for code, one in PRESETS.items()

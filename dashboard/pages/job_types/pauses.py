@@ -8,8 +8,9 @@ from django.urls import reverse
 
 from fencewatch.dashboard.pages.common.action_forms import ActionForm, token_for
 from fencewatch.dashboard.people.names import names_of
+from fencewatch.dashboard.templatetags.people import named
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import holds, overview
+from fencewatch.workitems.queries import holds
 from fencewatch.workitems.queries.overview import JobFacts
 from fencewatch.workitems.verbs import VERBS
 
@@ -59,15 +60,16 @@ class Pauses:
         return replace(self, in_force=in_force)
 
 
-def pauses_of(facts: JobFacts, user_id: int, *, among: Collection[bytes] | None = None, reason: str = "") -> Pauses:
-    """Return a job type's pauses as this user may see and change them.
+def pauses_of(
+    facts: JobFacts, user_id: int, *, at: datetime.datetime, among: Collection[bytes] | None = None, reason: str = ""
+) -> Pauses:
+    """Return a job type's pauses at the time `at`, as this user may see and change them.
 
     Only the tenants `among` are offered for a new pause, if they are given. `reason` fills in that form's reason.
     """
-    at, may = overview.may_hold()
-    of_tenants = [hold for hold in holds.tenant_holds() if hold.job_type == facts.name]
-    is_held = facts.held_until is not None and facts.held_until > at
-    names = names_of([facts.held_by if is_held else None, *(hold.by for hold in of_tenants)])
+    standings = holds.standings(facts.name, among)
+    whole_until = facts.held_until if facts.held_until and facts.held_until > at else None
+    names = names_of([facts.held_by if whole_until else None, *(one.hold.by for one in standings if one.hold)])
 
     def form(verb: str, seen: datetime.datetime | None, *, is_permitted: bool) -> ActionForm:
         state = seen.isoformat() if seen else ""
@@ -80,40 +82,17 @@ def pauses_of(facts: JobFacts, user_id: int, *, among: Collection[bytes] | None 
             url=reverse(verb),
         )
 
-    def by(user: int) -> str:
-        return f"by {names.get(user, f'user {user}')}"
-
-    in_force = []
-    if is_held and facts.held_until:
-        in_force.append(
-            Pause(
-                tenant="",
-                label="all tenants",
-                until=facts.held_until,
-                by=facts.held_from if facts.held_by is None else by(facts.held_by),
-                reason=facts.held_reason,
-                form=form("release_hold", facts.held_until, is_permitted=may["release_hold"]),
-            )
-        )
-    may_resume = holds.tenants_open_to("release_hold") if of_tenants else {}
-    in_force += [
-        Pause(
-            tenant=hold.tenant.hex(),
-            label=hold.label,
-            until=hold.until,
-            by=by(hold.by),
-            reason=hold.reason,
-            form=form("release_hold", hold.until, is_permitted=hold.tenant in may_resume),
-        )
-        for hold in of_tenants
-    ]
-    choices = {"": "All tenants"} if may["hold"] else {}
-    choices |= {
-        tenant.hex(): label
-        for tenant, label in holds.tenants_open_to("hold").items()
-        if among is None or tenant in among
-    }
-    for pause in in_force:
-        choices.pop(pause.tenant, None)
+    in_force, choices = [], {}
+    for one in standings:
+        tenant = one.tenant.hex() if one.tenant else ""
+        until, by, why = (None if tenant else whole_until), facts.held_by, facts.held_reason
+        if one.hold:
+            until, by, why = one.hold.until, one.hold.by, one.hold.reason
+        if until:
+            by_whom = facts.held_from if by is None else f"by {named(by, names)}"
+            resume = form("release_hold", until, is_permitted=one.may_resume)
+            in_force.append(Pause(tenant=tenant, label=one.label, until=until, by=by_whom, reason=why, form=resume))
+        elif one.may_pause:
+            choices[tenant] = one.label if tenant else "All tenants"
     new = replace(form("hold", facts.held_until, is_permitted=bool(choices)), given={"reason": reason})
     return Pauses(name=facts.name, in_force=in_force, form=new, choices=choices)

@@ -33,6 +33,7 @@ from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.dashboard.templatetags.figures import type_query
 from fencewatch.workitems.cluster.sharding.metadata_sync import not_yet
 from fencewatch.workitems.db import shards
+from fencewatch.workitems.models import Tenant
 from fencewatch.workitems.queries import holds, overview
 from fencewatch.workitems.queries.filter_row import DIGEST
 from fencewatch.workitems.queries.job_facts import facts_of
@@ -105,7 +106,7 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
     own_address = f"{reverse('job-types')}?{type_query(sent.name)}"
     if changed.answer.outcome == "applied":
         with request_context(request):
-            only = f", for {holds.tenants_open_to(verb).get(tenant, 'one tenant')} only" if tenant else ""
+            only = f", for {Tenant.objects.for_tenants([tenant]).get()} only" if tenant else ""
         messages.success(request, f"{VERBS[verb].done}: {sent.name}{only}.")
         if changed.not_reached:
             messages.warning(request, not_yet(changed.not_reached))
@@ -124,7 +125,7 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
 def _listing(request: PersonRequest) -> _Listing:
     at, mirror = items_clock(), mirror_status(request)
     registered = {facts.name: facts for facts in overview.job_types()}
-    of_providers, of_tenants = overview.pauses(), holds.tenant_holds()
+    paused = holds.in_force()
     with in_parts() as parts:
         found = loads(request.person.scope, list(registered), at=at, parts=parts)
     rows = []
@@ -137,8 +138,8 @@ def _listing(request: PersonRequest) -> _Listing:
             JobTypeRow(
                 facts=registered.get(name) or facts_of(name, None),
                 load=replace(load, counts=counts),
-                provider_pause=of_providers.get(name),
-                tenant_holds=[one for one in of_tenants if one.job_type == name],
+                provider_pause=paused.by_providers.get(name),
+                tenant_holds=[one for one in paused.of_tenants if one.job_type == name],
             )
         )
     return _Listing(at=at, rows=rows, left_out=parts.left_out)
@@ -156,8 +157,8 @@ def _details(request: PersonRequest, name: str) -> dict[str, Any]:
         "readiness": entry.readiness,
         "drill": entry.drill,
         "is_held": facts.held_until is not None and facts.held_until > at,
-        "provider_pause": overview.pauses().get(name),
+        "provider_pause": holds.in_force().by_providers.get(name),
         "schedule": schedules([facts], at).get(name),
-        "pauses": pauses_of(facts, request.person.user_id),
+        "pauses": pauses_of(facts, request.person.user_id, at=at),
         "here": "job_types",
     }

@@ -32,7 +32,7 @@ from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.causes import assign, leave, take
 from fencewatch.workitems.queries.cause_history import assignees
-from fencewatch.workitems.queries.causes import Cause, cause_of, for_person
+from fencewatch.workitems.queries.causes import Cause, for_person, named_by
 from fencewatch.workitems.queries.overview import BadFilter
 from fencewatch.workitems.verbs import VERBS
 
@@ -102,7 +102,7 @@ def _named(data: QueryDict) -> Cause | None:
     if any(name in data for name in FIELDS if name not in NAMING):
         return None
     try:
-        return cause_of(parse_filters(data))
+        return named_by(parse_filters(data))
     except BadFilter:
         return None
 
@@ -127,7 +127,9 @@ def _context(request: PersonRequest, named: Cause, found: Snapshot) -> dict[str,
         "nobody_notified": NOBODY_NOTIFIED,
         "pauses": cause.facts.registered
         and not is_mirror()
-        and pauses_of(cause.facts, user_id, among=cause.of_tenants, reason=_PAUSE_REASONS[cause.state]),
+        and pauses_of(
+            cause.facts, user_id, at=found.overview.at, among=cause.of_tenants, reason=_PAUSE_REASONS[cause.state]
+        ),
         "take": VERBS["take"],
         "start": cause.is_mine and start_button(cause, csrf_input(request)),
         "tokens": {verb: token_for(user_id, verb, cause.query) for verb in ("take", "assign", "leave")},

@@ -19,7 +19,6 @@ from fencewatch.workitems.models import NoticeChannel
 from fencewatch.workitems.queries import merging, mirror, trends
 from fencewatch.workitems.queries.cause_history import Key
 from fencewatch.workitems.queries.double_effects import open_doubles
-from fencewatch.workitems.queries.holds import tenant_holds
 from fencewatch.workitems.queries.key_records import ending_keys
 from fencewatch.workitems.queries.late_outcomes import with_open_doubles
 from fencewatch.workitems.queries.overview import Overview, Scope, overview
@@ -108,7 +107,6 @@ def _warnings(scope: Scope, seen: Overview, parts: Parts) -> dict[str, Any]:
         "doubles": doubles or (),
         "silent": parts.read("failing notifications", _failing_channels) or [],
         "late": late,
-        "tenant_holds": parts.read("the pauses of single tenants", tenant_holds) or (),
         "batches": parts.read("batches that do not move", stuck_batches) or (),
         "ending_keys": parts.read("key records", lambda: ending_keys(scope, at=seen.at)) or (),
         "statements": parts.read("expiring attestations", lambda: expiring(at=seen.at)),

@@ -67,7 +67,6 @@ def _headlines(warnings: Mapping[str, Any], at: datetime.datetime) -> Iterator[t
         yield "Outcomes are not sent", True
     if expiring := warnings["statements"]:
         yield "Attestations have expired" if expiring.is_over else "Attestations expire soon", expiring.is_over
-    yield from ((f"{hold.job_type} is paused for {hold.label}", False) for hold in warnings["tenant_holds"])
 
 
 def _of_maintenance(tasks: Sequence[LateTasks], at: datetime.datetime) -> str:

@@ -9,7 +9,7 @@ from typing import Any
 import django_tables2 as tables
 from django.urls import reverse
 from django.utils.safestring import SafeString
-from django.utils.timezone import get_current_timezone_name, localtime
+from django.utils.timezone import localtime
 
 from fencewatch.dashboard.pages.common.tables import Cell, Table
 from fencewatch.dashboard.routing.shards import shard_url
@@ -71,7 +71,6 @@ class CausesTable(Table):
     ) -> None:
         super().__init__(causes)
         self.at, self.charts, self.reader = at, charts or {}, reader
-        self.zone = get_current_timezone_name()  # of the times in its cells
 
     @cached_property
     def urls(self) -> dict[str, dict[str, str]]:
@@ -108,7 +107,9 @@ class CausesTable(Table):
     def render_first(self, value: datetime.datetime) -> str:
         when = localtime(value)
         shown = f"{when:%H:%M}" if self.at - when < TIME_ONLY else f"{when:%d %b %H:%M}"
-        return SafeString(f'<time datetime="{when.isoformat()}" title="{exact(when)}">{shown}</time>')
+        return SafeString(
+            f'<time datetime="{value.astimezone(datetime.UTC).isoformat()}" title="{exact(when)}">{shown}</time>'
+        )
 
     render_last = render_first
 

@@ -254,7 +254,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: shop, severity: page}
             exp_annotations:
-              summary: No worker is running
+              summary: No worker reports
               description: >-
                 No worker has reported for more than 3 minutes. New work is accepted, and all of it waits.
               runbook_url: https://fencewatch.example/runbooks/no-worker/

@@ -90,7 +90,7 @@ def test_a_job_type_that_no_worker_has_is_named_for_a_week(people: tuple[str, st
 
     add_job_type("other.job")
     assert without_worker(4) == []
-    assert without_worker(2) == ["No worker runs other.job"] * 2
+    assert without_worker(2) == ["No worker reports other.job"] * 2
     assert without_worker(7 * 24 * 60) == []
 
 
@@ -100,7 +100,7 @@ def test_job_types_that_lack_a_worker_are_named_together(people: tuple[str, str]
     pass_minutes(superuser, 6, "job_type_presence")
     report()
     (unserved,) = look()
-    assert unserved.title == f"No worker runs {', '.join(f'other.job-{number}' for number in range(5))} and 2 more"
+    assert unserved.title == f"No worker reports {', '.join(f'other.job-{number}' for number in range(5))} and 2 more"
 
 
 def test_a_worker_with_another_definition_does_not_serve_a_job_type(people: tuple[str, str], superuser: Any) -> None:
@@ -214,16 +214,16 @@ def test_a_trouble_is_told_once_then_as_a_reminder_and_then_its_end(
     one = Channel(name="oncall", urls=(hook.url,), states=("unknown",), trouble=True, job_types=("other.*",))
     deaf = Channel(name="deaf", urls=(hook.url,), states=("unknown",))
     assert [notify([one, deaf]) for _ in range(2)] == [1, 0]
-    assert told(hook) == ["Fencewatch: No worker is running"]
+    assert told(hook) == ["Fencewatch: No worker reports"]
     assert "No work is done." in hook.texts[0]
     pass_minutes(superuser, 25 * 60, "notice", "sent_at")
     notify([one])
-    assert told(hook)[1:] == ["Fencewatch reminder: No worker is running"]
+    assert told(hook)[1:] == ["Fencewatch reminder: No worker reports"]
     report()
     assert notify([one]) == 0  # it is told no oftener than anything else
     pass_minutes(superuser, 6, "notice", "sent_at")
     assert [notify([one]) for _ in range(2)] == [1, 0]
-    assert told(hook)[2:] == ["Fencewatch: solved: No worker is running"]
+    assert told(hook)[2:] == ["Fencewatch: solved: No worker reports"]
 
 
 def test_late_work_is_told_once_by_job_type_and_a_hold_is_not(

@@ -157,8 +157,8 @@ def test_unseen_messages_and_holds_stay(replica: Standby, ada: Any, claim: Any, 
     with replica.held_back():
         protocol.reject_intake(b"2", source="orders", reason="operation_id", tenant_id=claim.tenant_id)
         assert send(pia, from_replica(pia, "/inbox/"), "mark-as-seen").status_code == 303
-        assert send(bob, from_replica(bob, "/job-types/"), "hold", hours="24").status_code == 303
-        assert send(ada, from_replica(ada, "/job-types/"), "hold", hours="1").status_code == 409
+        assert send(bob, from_replica(bob, "/job-types/?type=test.job"), "hold", hours="24").status_code == 303
+        assert send(ada, from_replica(ada, "/job-types/?type=test.job"), "hold", hours="1").status_code == 409
     assert superuser.execute("SELECT count(*) FROM intake_rejected WHERE seen_to_at IS NULL").fetchone() == (1,)
 
 

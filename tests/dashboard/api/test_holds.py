@@ -29,12 +29,13 @@ def test_a_hold_is_set_and_released_once_with_the_entries_of_the_page(tenants, s
         "held_until": "",
         "reason": WHY,
         "held_by": user.pk,
+        "tenants": [],
         "schedule": None,
     }
     assert [api.post("holds/release", release(first["hold"]), key="r").status_code for _ in range(2)] == [200, 200]
     assert not hold_of(api)["is_held"]
     for path in ("hold", "release-hold"):
-        page = browser.get("/job-types/").content.decode().partition(f'id="t-{JOB_TYPE}"')[2]
+        page = browser.get("/job-types/", {"type": JOB_TYPE}).content.decode().partition(f'id="t-{JOB_TYPE}"')[2]
         assert browser.post(f"/job-types/{path}/", form_on(page, path) | {"reason": WHY, "hours": 4}).status_code == 303
     for verb in ("hold", "release_hold"):
         by_api, by_page = audit_entries(superuser, verb)

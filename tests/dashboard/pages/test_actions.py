@@ -438,7 +438,7 @@ def test_job_types_are_held_and_released_by_page(tenants: tuple[str, str], super
     client = signed_in(add_person("omar", None))
 
     def form(verb: str) -> dict[str, str]:
-        page = client.get("/job-types/").content.decode()
+        page = client.get("/job-types/?type=test.job").content.decode()
         forms = re.findall(
             r'<form method="post" action="[^"]*/(hold|release-hold)/"[^>]*>(.*?)</form>', page, re.DOTALL
         )
@@ -449,18 +449,19 @@ def test_job_types_are_held_and_released_by_page(tenants: tuple[str, str], super
         ]
         return next(one for one in fields if one["job_type"] == "test.job")
 
-    assert "The desk says so" in client.get("/job-types/").content.decode()
+    assert "The desk says so" in client.get("/job-types/?type=test.job").content.decode()
     stale = form("hold")
     assert client.post("/job-types/hold/", {**form("hold"), "hours": "4", "reason": "down"}).status_code == 303
-    assert "On hold until" in text(client.get("/job-types/"))
+    assert "Paused for all tenants until" in text(client.get("/job-types/?type=test.job"))
     assert protocol.claim(job_type="test.job", worker="w") == []
     assert client.post("/job-types/hold/", {**stale, "hours": "4", "reason": "down"}).status_code == 409
     assert client.post("/job-types/release-hold/", {**form("release-hold"), "reason": "back"}).status_code == 303
     assert claim_one()
     assert client.post("/job-types/hold/", {**form("hold"), "hours": "x", "reason": "down"}).status_code == 422
     ada = signed_in(add_person("ada", tenants[0]))
-    page = ada.get("/job-types/")
-    assert "/job-types/hold/" not in page.content.decode()
+    page = ada.get("/job-types/?type=test.job")
+    assert 'name="tenant" value=""' not in page.text, "all tenants are not on offer"
+    assert 'name="tenant"' in page.text
     assert ada.post("/job-types/hold/", {**form("hold"), "hours": "4", "reason": "down"}).status_code == 403
 
 

@@ -88,7 +88,7 @@ def test_roles_and_teams_are_not_shared(north: str) -> None:
     add_to_team(user_id=vera.pk, team="another team")
     clients = [signed_in(add_person("ada", north)), signed_in(vera)]
     signs = {
-        "/": "Ask and run",
+        "/": "Reconcile and",
         "/work/": "For many",
         "/inbox/": "test.job",
         f"/work/{digest_of(north)}/": "act-reconcile",
@@ -97,7 +97,7 @@ def test_roles_and_teams_are_not_shared(north: str) -> None:
         assert [sign in client.get(address).text for client in clients] == [True, False], address
     poll = {"HX-Request": "true", "If-None-Match": clients[1].get("/")["ETag"]}
     add_membership(user_id=vera.pk, tenant_id=north, role="operator")
-    assert "Ask and run" in clients[1].get("/", headers=poll).text
+    assert "Reconcile and" in clients[1].get("/", headers=poll).text
 
 
 def test_each_person_gets_forms_of_their_own_and_sees_at_once_what_they_did(
@@ -108,11 +108,11 @@ def test_each_person_gets_forms_of_their_own_and_sees_at_once_what_they_did(
     ada, bob = (signed_in(person, enforce_csrf_checks=True) for person in people)
     assert form_to_take(ada)["token"] != form_to_take(ada)["token"]
     assert bob.post("/causes/take/", form_to_take(bob) | {"later": "0"}).status_code == 303
-    assert " You Ask and run again" in text(bob.get("/"))
+    assert " You Reconcile and redrive" in text(bob.get("/"))
     assert "bob" not in text(ada.get("/"))
     clock.now = 600
-    assert " You Ask and run again" in text(signed_in(people[1]).get("/"))
-    assert " bob Ask and run again" in text(ada.get("/"))
+    assert " You Reconcile and redrive" in text(signed_in(people[1]).get("/"))
+    assert " bob Reconcile and redrive" in text(ada.get("/"))
 
 
 def test_who_may_decide_a_request_is_not_shared(north: str) -> None:

@@ -51,7 +51,7 @@ def test_the_overview_says_what_went_wrong_and_leads_to_exactly_these_items(
     otto: Client, work: tuple[str, str]
 ) -> None:
     overview = otto.get("/")
-    assert re.search(r"Unknown payout\.send call timed out \+1 3 3 \d\d:\d\d \d\d:\d\d Ask and run", text(overview))
+    assert re.search(r"Unknown payout\.send call timed out \+1 3 3 \d\d:\d\d \d\d:\d\d Reconcile and", text(overview))
     assert f'href="{html.escape(CAUSE)}" data-row' in overview.text
     body = text(otto.get(CAUSE))
     assert "3 may have acted Errors the call timed out (2) no answer about it (1)" in body
@@ -74,7 +74,7 @@ def test_one_button_begins_with_all_items_of_the_cause(otto: Client) -> None:
     (form,) = forms(otto, "/batches/new/")
     assert form.items() >= {"verb": "redrive", "state": "unknown", "type": "payout.send"}.items()
     assert "because" not in form, "an outage has many faces, and one press is enough for all of them"
-    assert "Ask and run again" in text(otto.get("/"))
+    assert "Reconcile and redrive" in text(otto.get("/"))
 
 
 def test_only_who_may_act_gets_buttons(work: tuple[str, str]) -> None:
@@ -124,7 +124,7 @@ def test_a_poll_hears_that_a_colleague_took_a_cause(otto: Client, work: tuple[st
     otto.post("/causes/take/", {**forms(otto, "/causes/take/")[0], "note": "", "later": "0"})
     poll = ada.get("/", headers=POLL | {"If-None-Match": tag})
     assert poll.status_code == 200
-    assert "otto Ask and run again" in text(poll)
+    assert "otto Reconcile and redrive" in text(poll)
 
 
 def test_a_cause_for_later_stands_at_the_end_with_its_number(otto: Client, work: tuple[str, str]) -> None:
@@ -169,7 +169,7 @@ def test_a_colleague_sees_a_cause_that_was_handed_over_first_and_as_theirs(otto:
     assert "ada from you" in text(hand_over(otto, ada, HOSTILE))
     poll = hers.get("/", headers=POLL | {"If-None-Match": tag})
     assert "&lt;b&gt;x&lt;/b&gt;" in poll.text
-    assert re.search(r"Action Unknown payout.send .* You from otto Ask and run again", text(poll))
+    assert re.search(r"Action Unknown payout.send .* You from otto Reconcile and redrive", text(poll))
     assert "You have it from otto since" in text(hers.get(CAUSE))
     assert not re.search(r"\b(ada|otto)\b|x&lt;", text(signed_in(eve).get("/")) + text(signed_in(eve).get(CAUSE)))
 
@@ -190,7 +190,7 @@ def test_the_pages_say_who_was_notified(otto: Client, work: tuple[str, str]) -> 
     with webhook() as hook:
         notify([Channel(name="team", urls=(hook.url,), states=("stalled",))])
         assert "Nobody was notified: no channel covers this cause" in text(otto.get(CAUSE))
-        assert "ada from you not notified Ask" in text(otto.get("/"))
+        assert "ada from you not notified Reconcile" in text(otto.get("/"))
         assert "not set up" not in text(hand_over(otto, ada))
         assert "Not notified yet" in text(otto.get(CAUSE))
         notify([Channel(name="team", urls=(hook.url,), states=("unknown",))])

@@ -168,7 +168,7 @@ def test_an_approval_takes_two_persons_exactly_if_the_page_says_may_have_acted(
 def test_overview_and_doctor_say_when_no_keeper_runs_the_file(superuser, ada):
     declare({"reconciles": True}, {"name": "by hand", "operation_prefix": "x"})
     pass_minutes(superuser, 3, "job_type_presence", "seen_at")
-    assert "No keeper runs the file of job types" in text(signed_in(ada).get(reverse("overview")))
+    assert "No keeper reports the file of job types" in text(signed_in(ada).get(reverse("overview")))
     assert [one.mark for one in workers()] == ["note", "WRONG"]
     fingerprint = json.dumps({"reconciles": True})
     Runner([SimpleNamespace(name="payouts", row={"fingerprint": fingerprint}, look_up=None, payloads=None)]).step()
@@ -193,7 +193,8 @@ def test_replace_says_what_the_workers_need_or_is_not_offered(foreign, tenant, p
 
 def test_the_page_of_job_types_says_which_rows_each_one_has(tenant, ada):
     declare({"operation_prefix": "<b>pay-"}, {"name": "mails", "payload_ref_prefix": "mail/", "attempts_ceiling": 9})
-    shown = text(signed_in(ada).get(reverse("job-types")))
+    names = re.findall(r'id="t-([^"]+)"', signed_in(ada).get(reverse("job-types")).text)
+    shown = " ".join(text(signed_in(ada).get(reverse("job-types"), {"type": name})) for name in names)
     for words in ("operation id &lt;b&gt;pay-…", "payload reference mail/…", "operators can allow up to 9"):
         assert words in shown
     assert "2147483647" not in shown

@@ -1,5 +1,6 @@
 """The overview lists health problems first, and says "All clear" only without any. Monitors use `/health/`."""
 
+import re
 from typing import Any
 
 import pytest
@@ -31,8 +32,8 @@ def test_the_overview_is_calm_only_where_workers_run_and_take_what_is_due(
 ) -> None:
     body = shown(client)
     assert "All clear" not in body
-    assert "<strong>No worker is running</strong> (none has run yet)" in body
-    assert "No work is done." in body
+    assert "<strong>No worker reports</strong> (none has run yet)" in body
+    assert "no work is done." in body
     report()
     assert "All clear" in shown(client)
     enqueue(tenants[0])
@@ -40,7 +41,7 @@ def test_the_overview_is_calm_only_where_workers_run_and_take_what_is_due(
     body = shown(client)
     assert "All clear" not in body
     assert "<strong>Work of test.job waits too long</strong>" in body
-    assert "1 due</a>, the oldest for" in body
+    assert re.search("1 due in <a[^>]+>its queue</a>, the oldest for", body)
 
 
 def test_a_hold_is_shown_with_its_end_and_reason(client: Client, tenants: tuple[str, str], superuser: Any) -> None:
@@ -49,10 +50,10 @@ def test_a_hold_is_shown_with_its_end_and_reason(client: Client, tenants: tuple[
     (until,) = superuser.execute("SELECT clock_timestamp() + interval '4 hours'").fetchone()
     hold("test.job", until=until, reason="the bank is moving")
     body = shown(client)
-    assert "<strong>test.job is on hold</strong> until" in body
+    assert "<strong>test.job is paused</strong> until" in body
     assert "the bank is moving" not in body, "it is about all tenants"
     assert f"{until:%H:%M} UTC</time>: the bank is moving" in shown(signed_in(add_person("omar", None)))
-    assert "1 due</a>" in body
+    assert "1 due in" in body
     assert "All clear" not in body
 
 
@@ -62,7 +63,7 @@ def test_a_poll_hears_that_the_last_worker_left(client: Client, superuser: Any) 
     superuser.execute("UPDATE worker_presence SET seen_at = seen_at - interval '2 minutes'")
     poll = client.get(reverse("overview"), headers=POLL | {"If-None-Match": tag})
     assert poll.status_code == 200
-    assert "No worker is running" in poll.content.decode()
+    assert "No worker reports" in poll.content.decode()
 
 
 def test_a_monitor_gets_200_or_503_with_what_is_wrong_and_nothing_of_anybodys_work(
@@ -75,7 +76,7 @@ def test_a_monitor_gets_200_or_503_with_what_is_wrong_and_nothing_of_anybodys_wo
         answer = Client().get(reverse("health"))
         return answer.status_code, answer.content.decode()
 
-    assert asked() == (503, "No worker is running\n")
+    assert asked() == (503, "No worker reports\n")
     report()
     assert asked() == (200, "OK\n")
     report(silent=90, answers=False)

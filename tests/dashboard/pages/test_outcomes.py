@@ -82,6 +82,6 @@ def test_more_than_ten_thousand_are_said_as_such(client: Client, tenants: tuple[
 
 def test_the_page_of_job_types_says_which_of_them_tell_their_outcomes(client: Client) -> None:
     add_job_type("silent.job")
-    loud, silent = client.get(reverse("job-types")).content.decode().split('id="t-test.job"')[::-1]
+    loud, silent = (client.get(reverse("job-types"), {"type": name}).text for name in ("test.job", "silent.job"))
     assert "sent to other systems" in loud
     assert "sent to other systems" not in silent

@@ -49,7 +49,8 @@ def test_pages_name_the_risk_of_an_items_own_target_and_promise_no_more(ada: Cli
         page = unescape(text(ada.get(f"/work/{digest}/")))
         assert [of for of, risk in risks.items() if risk in page] == [target]
         assert PROMISE.findall(page) == [], target
-    for address in ("/", "/work/", "/job-types/", "/job-types/job-types.csv", "/readiness/"):
+    details = (f"/job-types/?type=test.{target.lower()}" for target in risks)
+    for address in ("/", "/work/", "/job-types/", *details, "/job-types/job-types.csv", "/readiness/"):
         answer = ada.get(address)
         assert answer.status_code == 200
         assert PROMISE.findall(text(answer)) == [], address
@@ -78,5 +79,5 @@ def test_the_overview_shows_stalled_work_the_age_of_unknown_work_and_both_rates(
     page = text(ada.get("/"))
     assert "Stalled 1 oldest" in page
     assert "Oldest unknown 20 min 1 item, over limit 15 min" in page
-    assert "Takeover rate 25 % 1 of 4" in page
-    assert "Quarantine rate 50 % 1 of 2" in page
+    assert "Takeover rate 1 of 4 in 1 h" in page
+    assert "Quarantine rate 1 of 2 in 1 h" in page

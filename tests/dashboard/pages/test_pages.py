@@ -105,9 +105,8 @@ def test_every_job_type_says_what_may_be_claimed_and_on_what_it_rests(tenants: t
         add_job_type(f"test.{target.lower()}", target=target, max_attempts=attempts, ceiling=attempts)
         enqueue(tenants[0], target, job_type=f"test.{target.lower()}")
     client = signed_in(add_person("ada", tenants[0]))
-    panels = client.get("/job-types/").content.decode().split('<section class="panel type')[1:]
     for target, said in claims.items():
-        (panel,) = [panel for panel in panels if f'id="t-test.{target.lower()}"' in panel]
+        panel = client.get("/job-types/", {"type": f"test.{target.lower()}"}).text
         page = client.get(f"/work/{digest_of(tenants[0], target)}/").content.decode()
         for words in said:
             assert words in panel, f"{target}: {words}"
@@ -122,7 +121,7 @@ def test_a_key_record_that_has_to_be_read_again_says_so(tenants: tuple[str, str]
     enqueue(tenants[0])
     superuser.execute("UPDATE job_type SET key_expires_on = '2026-01-02' WHERE name = 'test.job'")
     client = signed_in(add_person("ada", tenants[0]))
-    for address in ("/job-types/", f"/work/{digest_of(tenants[0])}/"):
+    for address in ("/job-types/?type=test.job", f"/work/{digest_of(tenants[0])}/"):
         assert "expired on 2026-01-02: check it again" in client.get(address).content.decode()
 
 

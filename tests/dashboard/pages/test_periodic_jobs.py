@@ -23,7 +23,7 @@ def ada(tenants: tuple[str, str]) -> Any:
 
 
 def card(user: Any, name: str = NAME) -> str:
-    page = signed_in(user).get("/job-types/").content.decode()
+    page = signed_in(user).get("/job-types/", {"type": name}).content.decode()
     section = page.partition(f'id="t-{name}"')[2].partition("</section>")[0]
     assert section
     return " ".join(unescape(re.sub("<[^>]*>", "", re.sub("</d[td]>|<small>", " ", section))).split())
@@ -71,7 +71,7 @@ def test_a_hold_explains_a_missed_time(ada: Any, superuser: Any) -> None:
     deploy(**ALL)
     years_go_by(superuser)
     job_type_table.hold(NAME, until=datetime.now(UTC) + timedelta(hours=1), reason="the bank is closed")
-    assert "nothing is enqueued during the hold" in card(ada)
+    assert "nothing is enqueued during the pause" in card(ada)
     assert "was not enqueued" not in card(ada)
 
 

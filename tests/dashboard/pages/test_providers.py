@@ -193,9 +193,9 @@ def test_a_pause_is_shown_as_the_providers_and_the_withdrawn_stamp_as_no_act(sho
     (until,) = shop.superuser.execute("SELECT until FROM rate_limit").fetchone()
     overview = words(client, "/")
     assert re.search(
-        rf"provider of shop.pay has asked for a pause since .+ until .*{until:%H:%M} UTC 1 due\.", overview
+        rf"provider of shop.pay has asked for a pause since .+ until .*{until:%H:%M} UTC 1 due in", overview
     )
-    assert "Paused at the provider’s request since" in words(client, "/job-types/")
+    assert "Paused at the provider’s request since" in words(client, "/job-types/?type=shop.pay")
     assert words(client, "/work/").count("the provider has asked for a pause until") == 2
     page = words(client, address(shop))
     assert f"until {until:%H:%M:%S} UTC" in page
@@ -204,7 +204,7 @@ def test_a_pause_is_shown_as_the_providers_and_the_withdrawn_stamp_as_no_act(sho
     assert "on hold" not in (overview + page).lower()
     assert [shop.run(), shop.run()][-1][0] == "succeeded"
     assert words(client, address(shop)).count("taken back, nothing was done") == 2
-    assert not re.search("for a pause|Paused at", words(client, "/") + words(client, "/job-types/"))
+    assert not re.search("for a pause|Paused at", words(client, "/") + words(client, "/job-types/?type=shop.pay"))
 
 
 def test_a_stamp_that_stays_in_a_pause_is_not_called_withdrawn(shop: Shop, noor: Any) -> None:
@@ -306,7 +306,7 @@ def test_the_item_and_its_cause_show_the_option_that_would_settle_an_undeclared_
 def test_no_page_promises_dropped_repeats_that_nobody_has_declared(shop: Shop, client: Client) -> None:
     shop.define()
     assert shop.run(act_and_hang_up)[0] == "unknown"
-    for page in (words(client, address(shop)), words(client, "/job-types/")):
+    for page in (words(client, address(shop)), words(client, "/job-types/?type=shop.pay")):
         assert "not known to deduplicate" in page
         assert not re.search(r"drops repeats for|Key window|Key 1 h|idempotent API", page, re.IGNORECASE)
 

@@ -137,8 +137,11 @@ def test_the_inventory_names_risk_drill_and_verdict_and_can_be_handed_in(omar: C
         "INSERT INTO drill (drill_id, fault, job_type, fingerprint, passed, says, place, ended_at)"
         " VALUES (gen_random_uuid(), 'kill', 'ledger.post', 'old', true, 'x', 'staging', clock_timestamp())"
     )
-    page = text(omar.get("/job-types/"))
-    assert page.index("Irreversible Nobody can undo a duplicate") < page.index("Reversible Somebody can undo")
+    names = ("billing.refund", "ledger.post", "mail.send")
+    page = " ".join(text(omar.get("/job-types/", {"type": name})) for name in names)
+    assert "Irreversible. Nobody can undo a duplicate" in page
+    assert "Reversible. Somebody can undo" in page
+    assert re.search(r"No-go it ", page)
     assert re.search(r"Last drill passed 0 s ago|Last drill passed \d+ s ago, in staging", page)
     answer = omar.get("/job-types/job-types.csv")
     assert re.search(r'filename="job-types-\d{4}-\d\d-\d\d\.csv"', answer["Content-Disposition"])

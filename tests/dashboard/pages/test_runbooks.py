@@ -85,7 +85,7 @@ def test_what_went_wrong_links_to_the_runbook_of_the_job_type_or_to_ours(
     add_job_type(runbook=OWN)
     for address in pages:
         assert "What to do for test.job</a>" in body_of(client, address)
-    assert 'rel="noreferrer">its own</a>' in body_of(client, reverse("job-types"))
+    assert 'rel="noreferrer">its own</a>' in body_of(client, f"{reverse('job-types')}?type=test.job")
 
 
 def test_a_refusal_links_to_the_runbook_if_the_next_step_is_outside(tenants: tuple[str, str]) -> None:

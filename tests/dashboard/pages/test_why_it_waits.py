@@ -66,7 +66,7 @@ def test_the_pages_name_the_limit_that_is_full(people: tuple[str, str], superuse
     listed = text(client.get("/work/"))
     assert listed.count("waiting for a limit: 1 running at once for each tenant") == 1
     assert listed.count("waiting for a worker") == 1
-    types = text(client.get("/job-types/"))
+    types = text(client.get("/job-types/", {"type": JOB_TYPE}))
     assert "Priority 3 Limits 5 running at once; 1 running at once for each tenant" in types
     assert [row_as_json(seen())[name] for name in ("condition", "priority")] == ["limited", 3]  # type: ignore[literal-required]
 
@@ -159,7 +159,7 @@ def test_an_item_counts_only_its_own_tenants_due_items_that_come_first(
 
 def test_an_item_says_why_no_worker_can_claim_it(people: tuple[str, str], superuser: Any) -> None:
     enqueue(NORTH_ID)
-    assert seen().reason.endswith("No worker is running.")
+    assert seen().reason.endswith("No worker reports.")
     report(types={})
     assert seen().reason.endswith("No running worker has the code of its job type.")
     report(types={"test.job": "newer"})

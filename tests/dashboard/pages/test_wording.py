@@ -38,6 +38,7 @@ LISTS = (
         "/requests/",
         "/batches/",
     ),
+    *("/", "/causes/?state=unknown&type=pay.out", "/job-types/", "/job-types/?type=pay.out"),
     *("/workers/", "/readiness/", "/readiness/?type=pay.out", "/data/", "/reports/", "/audit/", "/audit/rights/"),
 )
 

@@ -46,7 +46,9 @@ def test_every_page_has_the_banner_and_an_item_offers_no_verb(ada: Client, tenan
     assert "No item can be changed while the database is suspended" in text(ada.get(item))
     assert f"{item}reconcile/" not in ada.get(item).text
     for address in ("/", item):
-        assert not any(words in ada.get(address).text for words in ("Ask and run again", "Fencewatch asks the system"))
+        assert not any(
+            words in ada.get(address).text for words in ("Reconcile and redrive", "Fencewatch asks the system")
+        )
 
 
 def test_an_open_page_gets_the_banner_and_loses_it(ada: Client, superuser: Any) -> None:

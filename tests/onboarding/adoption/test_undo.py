@@ -127,7 +127,7 @@ def test_a_second_adoption_continues_an_audit_log_that_is_still_in_the_database(
         assert any(b"adopt_undo" in files.read(name) for name in files.namelist())
         overview = browser.get(reverse("overview")).content.decode()
         assert "The adoption of the work table is undone" in overview
-        assert "No worker is running" not in overview
+        assert "No worker reports" not in overview
         call_command("migrate", verbosity=0)
         findings = dict(run_checks())
         assert "adoption was undone" in findings["tables"].says

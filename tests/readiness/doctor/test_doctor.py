@@ -67,7 +67,7 @@ def test_the_next_step_has_a_line_of_its_own(superuser: Any) -> None:
     superuser.execute("DELETE FROM worker_presence")
     code, text = told()
     assert code == 1
-    assert "WRONG  workers: No worker is running" in text
+    assert "WRONG  workers: No worker reports" in text
     assert "\n         fencewatch worker\n" in text
 
 

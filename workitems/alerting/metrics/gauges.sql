@@ -18,7 +18,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
                                        LIMIT 10000) due)
         UNION ALL
         SELECT 'queue_age_seconds',
-               fencewatch.seconds_waited(h.kind, least(fencewatch.unpaused_head(h.kind, h.since), clock), clock)) m (metric, number)
+               fencewatch.seconds_waited(h.kind, least(fencewatch.unpaused_head(h.kind, h.since), clock), clock)
+        ) m (metric, number)
      WHERE h.since <= clock
     UNION ALL
     SELECT 'pending_items', p.job_type, '', count(*)

@@ -178,6 +178,12 @@ RESEND = Description(
     " `fencewatch restored --end-resend`.",
     runbook="database-restored",
 )
+# Shown only by the overview and the doctor.
+TENANT_HELD = replace(
+    ONE_JOB_TYPE["held"],
+    title="{job_type} is paused for {holder}",
+    meanwhile="That tenant's queued items wait until then. Other tenants are not affected.",
+)
 # Shown only by the overview.
 UNDONE = Description(
     title="The adoption of the work table is undone",

@@ -27,6 +27,7 @@ _OVERVIEW_ONLY = {
     "old_snapshot": descriptions.OLD_SNAPSHOT,
     "no_file_keeper": descriptions.NO_FILE_KEEPER,
     "resend": descriptions.RESEND,
+    "tenant_held": descriptions.TENANT_HELD,
     "undone": descriptions.UNDONE,
 }
 _NOTHING_WAKES = {"no_worker", "no_broker", "no_beat"}  # each of these explains late work
@@ -59,13 +60,13 @@ class HealthProblem:
     held_until: datetime.datetime | None = None  # the end of a hold, of a pause, or of the resend period
     held_reason: str = ""
     because: str = ""  # the cause of a suspension
-    holder: str = ""  # of an old snapshot; empty unless the user sees all tenants
+    holder: str = ""  # a paused tenant, or who has an old snapshot (empty unless the user sees all tenants)
     foreign_workers: int | None = None  # the number of active foreign workers; None unless only they run the job type
 
     @property
     def is_intended(self) -> bool:
-        """True if this is no failure: an operator has paused the job type by putting it on hold."""
-        return self.kind == "held"
+        """True if this is no failure: an operator has paused the job type, for all tenants or for one."""
+        return self.kind in {"held", "tenant_held"}
 
     @property
     def is_pause(self) -> bool:
@@ -75,12 +76,12 @@ class HealthProblem:
     @property
     def stops_work(self) -> bool:
         """True if this kind of problem blocks work by accident. A hold or a provider's pause, for example, does not."""
-        return self.kind not in {"held", "paused", "unserved", "old_snapshot", "undone", "resend", "first_scan"}
+        return self.needs_action and self.kind not in {"unserved", "old_snapshot", "resend"}
 
     @property
     def needs_action(self) -> bool:
         """True unless the problem ends by itself, or is only a fact to know."""
-        return self.kind not in {"held", "paused", "undone", "first_scan"}
+        return not self.is_intended and self.kind not in {"paused", "undone", "first_scan"}
 
     @property
     def is_silence(self) -> bool:
@@ -156,6 +157,10 @@ def health_problems(scope: Scope, *, using: str = DASHBOARD) -> tuple[HealthProb
         " FROM fencewatch.pauses() p"
         " UNION ALL SELECT problem, NULL, job, 0, NULL, '', '' FROM fencewatch.periodic_jobs()"
         " WHERE problem = 'tenant_needed' AND job_type = job"
+        " UNION ALL (SELECT 'tenant_held', NULL, h.job_type, 0, h.held_until, h.held_reason,"
+        " coalesce(nullif(t.label, ''), 'one tenant')"
+        " FROM fencewatch.tenant_holds() h JOIN fencewatch.tenant t ON t.tenant_digest = h.tenant_digest"
+        " ORDER BY h.held_until DESC LIMIT 20)"
         " UNION ALL SELECT 'old_snapshot', since, '', 0, NULL, '', holder FROM fencewatch.old_snapshot()"
         " UNION ALL SELECT 'no_file_keeper', since, '', 0, NULL, '', '' FROM fencewatch.without_keeper_since() since"
         " UNION ALL SELECT 'undone', since, '', 0, NULL, '', '' FROM fencewatch.undone_at() since"
