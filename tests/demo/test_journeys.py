@@ -241,3 +241,33 @@ def check(folder, name):
         zipfile.ZipFile(folder / name).extractall(folder / "unpacked")
     arguments = [sys.executable, "-I", "unpacked/check_audit.py", name, "--keys", "trusted.txt"]
     return subprocess.run(arguments, cwd=folder, env={}, stdout=subprocess.PIPE, text=True, check=False)
+
+
+def test_during_an_outage_the_first_cause_is_on_the_first_screen(demo, new_page):
+    user = User(new_page(), demo, has_mouse=True)
+    page, url = user.page, demo.exports["FENCEWATCH_URL"]
+    user.sign_in("omar")
+    page.goto(f"{url.rstrip('/')}/job-types/?type=voucher.send")
+    user.use("#pauses input[name=tenant][value='']")
+    user.write("#pauses [name=reason]", "The gateway is moving")
+    user.use("button:text-is('Pause voucher.send')")
+    user.sees("[data-applied]", "Paused")
+    outage = [sys.executable, "-m", "fencewatch.demo.outage"]  # as `make outage`
+    subprocess.run(outage, env=demo.exports | {"FENCEWATCH_DEMO": "1"}, check=True, capture_output=True)
+
+    def shows_late_maintenance():
+        """The demo's processes go on reporting, so the reports are back-dated for each look."""
+        ask(demo, "UPDATE fencewatch.task_run SET resumed_at = now() - interval '1 day' RETURNING 1")
+        ask(
+            demo,
+            "UPDATE fencewatch.task_run SET seen_at = now() - interval '1 hour' WHERE task = 'archive' RETURNING 1",
+        )
+        page.goto(url)
+        return "Some maintenance last ran" in page.inner_text("#status summary")
+
+    for size in ({"width": 1440, "height": 900}, {"width": 390, "height": 844}):
+        page.set_viewport_size(size)
+        wait_until(shows_late_maintenance, what="maintenance was late")
+        assert "voucher.send is paused" in page.text_content("#status")
+        expect(page.locator(".causes tbody tr").first).to_be_in_viewport(ratio=1)
+        expect(page.locator(".causes tr:has-text('payout.send'):has-text('Unknown')")).to_have_count(1)

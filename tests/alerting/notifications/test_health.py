@@ -215,7 +215,7 @@ def test_a_trouble_is_told_once_then_as_a_reminder_and_then_its_end(
     deaf = Channel(name="deaf", urls=(hook.url,), states=("unknown",))
     assert [notify([one, deaf]) for _ in range(2)] == [1, 0]
     assert told(hook) == ["Fencewatch: No worker reports"]
-    assert "No work is done." in hook.texts[0]
+    assert "no work is done." in hook.texts[0]
     pass_minutes(superuser, 25 * 60, "notice", "sent_at")
     notify([one])
     assert told(hook)[1:] == ["Fencewatch reminder: No worker reports"]

@@ -77,7 +77,7 @@ def test_the_status_line_shows_what_needs_action_and_counts_the_rest(omar, tenan
     pause(omar, None)
     assert status_line(omar) == "test.job is paused"
     pause(omar, tenants[0], "other.job")
-    assert status_line(omar) == "test.job is paused and 1 note"
+    assert status_line(omar) == "other.job is paused for North and 1 note"
     assert status_line(add_person("sam", tenants[1])) == "test.job is paused"
     all_tasks_ran()
     pass_seconds(superuser, 4 * 60)

@@ -58,7 +58,7 @@ def test_the_overview_says_what_went_wrong_and_leads_to_exactly_these_items(
     assert "Next On-call, with payments" in body
     assert "Fencewatch asks the system by itself" in body
     links = re.findall(r'href="(/work/\?state=unknown&amp;type=[^"]+)"', otto.get(CAUSE).content.decode())
-    everything, timed_out, _ = [html.unescape(link) for link in links]
+    everything, _, timed_out, _ = [html.unescape(link) for link in links]
     whole = text(otto.get(everything))
     assert "3 items" in whole
     assert "no answer about it" in whole

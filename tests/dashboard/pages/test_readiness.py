@@ -141,7 +141,7 @@ def test_the_inventory_names_risk_drill_and_verdict_and_can_be_handed_in(omar: C
     page = " ".join(text(omar.get("/job-types/", {"type": name})) for name in names)
     assert "Irreversible. Nobody can undo a duplicate" in page
     assert "Reversible. Somebody can undo" in page
-    assert re.search(r"No-go it ", page)
+    assert re.search(r"No-go [^.]*it needs a drill", page)
     assert re.search(r"Last drill passed 0 s ago|Last drill passed \d+ s ago, in staging", page)
     answer = omar.get("/job-types/job-types.csv")
     assert re.search(r'filename="job-types-\d{4}-\d\d-\d\d\.csv"', answer["Content-Disposition"])

@@ -66,7 +66,7 @@ def test_the_pages_name_the_limit_that_is_full(people: tuple[str, str], superuse
     listed = text(client.get("/work/"))
     assert listed.count("waiting for a limit: 1 running at once for each tenant") == 1
     assert listed.count("waiting for a worker") == 1
-    types = text(client.get("/job-types/", {"type": JOB_TYPE}))
+    types = text(client.get("/job-types/", {"type": "test.job"}))
     assert "Priority 3 Limits 5 running at once; 1 running at once for each tenant" in types
     assert [row_as_json(seen())[name] for name in ("condition", "priority")] == ["limited", 3]  # type: ignore[literal-required]
 
