@@ -68,6 +68,11 @@ document.addEventListener("keydown", (event) => {
 // No draft keeps the text, so the browser asks before it is lost. A sent text has arrived if the answer leads away.
 window.addEventListener("beforeunload", (event) => byId("editor")?.hasAttribute("data-edited") && event.preventDefault());
 
+document.addEventListener("click", (event) => {
+  const isSkip = event.target.matches?.("#editor[data-edited] button[value=skip]");
+  if (isSkip && !confirm("Discard your changes to this payload?")) event.preventDefault();
+});
+
 document.addEventListener("htmx:after:request", (event) => {
   if (event.detail.ctx.response.status === 200) byId("editor")?.removeAttribute("data-edited");
 });

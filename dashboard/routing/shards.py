@@ -18,6 +18,7 @@ from fencewatch.workitems.conf.options import is_own_project
 SHARD_PATH = re.compile(rf"/in/({NAME_PATTERN})(/.*)")
 CROSS_SHARD_ROUTES = frozenset(
     {"overview", "trends", "work", "find", "export-ids", "inbox", "requests", "batches", "batch-new", "audit", "health"}
+    | {"job-types"}
 )
 UNSHARDED_ROUTES = frozenset(
     {"alive", "sign-in", "confirm-sign-in", "sign-out", "runbooks", "runbook"}

@@ -3,6 +3,7 @@
 import contextlib
 import datetime
 import json
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -10,7 +11,7 @@ from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
-from fencewatch.dashboard.templatetags.durations import to_minute
+from fencewatch.dashboard.templatetags.durations import exact, to_minute
 from fencewatch.dashboard.templatetags.states import shape_svg, state_word
 from fencewatch.dashboard.templatetags.verbs import field_name, verdict_word
 from fencewatch.workitems.audit.entries import Entry
@@ -19,10 +20,14 @@ from fencewatch.workitems.verbs import labels
 
 register = template.Library()
 
+# A timestamptz as PostgreSQL writes it into JSON, in the details whose names end like this.
+_OF_TIMES = ("_at", "until", "since")
+_TIME = re.compile(r"[12]\d{3}-\d\d-\d\dT[\d:.]+[+-]\d\d:\d\d")
+
 # outcome -> the state whose colour and shape it shares, and what it means
 OUTCOMES = {
     "applied": ("succeeded", "succeeded", "Done"),
-    "changed": ("stalled", "without_progress", "Not done: the item had changed"),
+    "changed": ("stalled", "without_progress", "Not done: it had changed"),
     "refused": ("failed_terminal", "failed_terminal", "Not done: not allowed"),
     "busy": ("queued", "queued", "Not done: another change was running"),
     "undecidable": ("unknown", "unknown", "Sent to the table, but nobody can tell whether it was applied"),
@@ -177,6 +182,8 @@ def value(content: Any, name: str = "") -> str:
     match name, content:
         case _, None:
             return ""
+        case _, str() if name.endswith(_OF_TIMES) and _TIME.fullmatch(content):
+            return exact(datetime.datetime.fromisoformat(content))
         case "verb" | "for", str():
             return permission_label(content)
         case "second_person", [str(), *_]:

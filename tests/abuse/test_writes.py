@@ -131,7 +131,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("confirmation_of", "accounts_to_confirm", "own_confirmations", "account_marks", "correct_email"),
         *("change_second_factor", "reset_second_factor", "own_rights"),
         *("holder_at", "was_active", "assignments", "hold_reason"),
-        *("tenant_holds", "held_tenants", "unpaused_head", "denied_items"),
+        *("tenant_holds", "held_tenants", "unpaused_partitions", "unpaused_head", "denied_items"),
         *("review_figures", "sign_off_fault", "sign_off", "mark_entries", "is_of_kind", "may_read_note"),
         *("export_ids", "export_ids_refusal", "exported_ids", "exports_of"),
         *("confirm_lossless", "propose_lossless", "withdraw_lossless", "search"),

@@ -149,3 +149,18 @@ def test_without_script_the_difference_is_a_step_of_its_own(
         page.click("#send")
     expect(page.locator("#group")).to_contain_text("No items left")
     assert new_amounts(superuser) == [5, 6]
+
+
+def test_skipping_an_edited_payload_asks_first(page: Page, pages: Pages, tenants: tuple[str, str]) -> None:
+    open_group(page, pages, tenants[0], count=2)
+    page.click("#act .primary")
+    expect(page.locator(EDITOR)).to_be_focused()
+    page.wait_for_load_state()
+    page.fill(EDITOR, edited := '{"version": 1, "amount": 42}')
+    page.once("dialog", lambda dialog: dialog.dismiss())
+    page.click("button[value=skip]")
+    expect(page.locator("#verdict")).to_contain_text("Valid")
+    expect(page.locator(EDITOR)).to_have_value(edited)
+    page.once("dialog", lambda dialog: dialog.accept())
+    page.click("button[value=skip]")
+    expect(page.locator(EDITOR)).to_contain_text(str(FIRST + 1))

@@ -1,14 +1,19 @@
 """Links and forms that people had before North moved from main to east."""
 
+import html
+import re
+
 import pytest
 
 from fencewatch.dashboard.services import fan_out
+from fencewatch.workitems import protocol
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.states import State
 from tests.cluster.moving import NORTH, SOUTH, move, unknown
 from tests.factories.actions import WHY, act_on
-from tests.factories.items import add_job_type, make_item
+from tests.factories.items import JOB_TYPE, add_job_type, claim_one, enqueue, make_item
 from tests.factories.page_forms import form_on, press, text
+from tests.factories.pauses import pause
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.second_person import ending_of, request_verb
 from tests.fixtures.several import Three
@@ -54,3 +59,26 @@ def test_a_second_person_still_sees_on_whose_verdict_a_request_rests(three: Thre
     assert text(bob.get("/requests/")).count("ada recorded It did not happen") == 1
     move()
     assert "ada recorded It did not happen: the evidence is only in the audit log" in text(bob.get("/requests/"))
+
+
+def test_a_tenants_pause_moves_with_it_and_job_types_add_up_all_databases(three: Three) -> None:
+    add_job_type()
+    for tenant in (NORTH, SOUTH):
+        enqueue(tenant)
+    ada, omar = add_person("ada", NORTH), signed_in(add_person("omar", None))
+    pause(ada, NORTH)
+    move()
+    holds = {name: one.execute("SELECT FROM tenant_hold").rowcount for name, one in three.superusers.items()}
+    assert (holds["main"], holds["east"]) == (0, 1)
+    with shards.on_shard("east"):
+        assert protocol.claim(job_type=JOB_TYPE, worker="host/1/aaaa") == []
+    for page, count in (("/job-types/", 2), ("/in/east/job-types/", 1)):
+        found = re.search(rf'href="([^"]*state=queued&amp;type={JOB_TYPE}[^"]*)">(\d+)<', omar.get(page).text)
+        assert found is not None
+        assert (int(found[2]), f" {count} item" in text(omar.get(html.unescape(found[1])))) == (count, True)
+    browser = signed_in(ada)
+    details = browser.get("/job-types/", {"type": JOB_TYPE}).text
+    action = re.findall(r'action="([^"]*release-hold/)"', details)[0]
+    assert browser.post(action, {**(form_on(details, "release-hold") or {}), "reason": WHY}).status_code == 303
+    with shards.on_shard("east"):
+        assert claim_one().tenant_id == NORTH

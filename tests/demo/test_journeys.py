@@ -248,7 +248,7 @@ def test_during_an_outage_the_first_cause_is_on_the_first_screen(demo, new_page)
     page, url = user.page, demo.exports["FENCEWATCH_URL"]
     user.sign_in("omar")
     page.goto(f"{url.rstrip('/')}/job-types/?type=voucher.send")
-    user.use("#pauses input[name=tenant][value='']")
+    user.use("#pauses input[name=tenant][value=all]")
     user.write("#pauses [name=reason]", "The gateway is moving")
     user.use("button:text-is('Pause voucher.send')")
     user.sees("[data-applied]", "Paused")

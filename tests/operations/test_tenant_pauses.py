@@ -16,7 +16,7 @@ from fencewatch.workitems.queries.holds import in_force
 from fencewatch.workitems.retention.tasks import forget
 from fencewatch.workitems.worker.runner import work_until_idle
 from tests.factories.actions import WHY, audit_entries
-from tests.factories.items import JOB_TYPE, add_job_type, claim_one, enqueue, guard_off, let_leases_run_out, row
+from tests.factories.items import JOB_TYPE, add_job_type, claim_one, enqueue, guard_off, let_leases_run_out
 from tests.factories.limits import NAME, add, limited
 from tests.factories.pauses import digest_of_tenant, pause, resume
 from tests.factories.people import add_person
@@ -125,12 +125,13 @@ def test_a_paused_tenants_expired_claim_keeps_no_place_under_a_limit(ada, tenant
     assert claimed(NAME, alone=True) == {tenants[1]}
 
 
-def test_it_needs_the_role_in_that_tenant(ada, tenants):
+def test_it_needs_the_role_in_that_tenant(ada, tenants, superuser):
     north, south = tenants
     viewer, omar = add_person("vera", north, role="viewer"), add_person("omar", None)
     refused = [pause(ada, south), pause(ada, None), pause(viewer, north), pause(ada, north, tenant=b"")]
     assert {one.because for one in refused} == {"not_permitted"}
     assert pause(omar, north, tenant=bytes(32)).because == "no_such_tenant"
+    assert superuser.execute("SELECT FROM audit_entry WHERE tenant_digest = %s", [bytes(32)]).rowcount == 0
     assert [pause(omar, north, "absent").because, pause(omar, north, hours=721).because] == [
         "no_such_job_type",
         "no_such_time",
@@ -226,4 +227,4 @@ def test_its_backlog_raises_no_alarm_and_hides_no_other_tenants(ada, tenants, su
     enqueue(tenants[1])
     wait_minutes(superuser, 10)
     assert alarms() == ([["late"], ["late"]], {"queue_age_seconds"})
-    assert row(tenants[0])["state"] == "queued"
+    assert [one.waiting for one in problems_to_notify([], using="keeper")] == [1]

@@ -72,12 +72,12 @@ def cause_of_delay(runs: Mapping[str, Run], *, at: datetime.datetime) -> str:
     """Return why the figures that the periodic task COUNT maintains are out of date."""
     run = runs.get(COUNT)
     if run is None:
-        return "counting has not run yet"
+        return "maintenance has not run yet"
     if not run.is_recent(at):
-        return f"counting {NOT_RUN} {spell((at - run.seen_at).total_seconds())} ago"
+        return f"maintenance {NOT_RUN} {spell((at - run.seen_at).total_seconds())} ago"
     if run.running_since:
-        return "counting is still under way"
-    return f"counting fails with {run.error}" if run.error else "counting is behind"
+        return "maintenance is still under way"
+    return f"maintenance fails with {run.error}" if run.error else "maintenance is behind"
 
 
 def _late(task: PeriodicTask, runs: Mapping[str, Run], *, at: datetime.datetime) -> LateTasks | None:

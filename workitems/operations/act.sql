@@ -120,8 +120,11 @@ BEGIN
         press.job_type := press.subject;
     ELSIF press.verb IN ('hold', 'release_hold') AND press.given ? 'tenant' THEN
         named := decode(press.given ->> 'tenant', 'hex');
-        press.tenant := CASE WHEN fencewatch.context_sees(named) THEN named END;
-        press.because := CASE WHEN press.tenant IS NULL THEN 'not_permitted' END;
+        press.tenant := CASE WHEN named = ANY (fencewatch.context_tenants() || fencewatch.tenants_open_to(press.verb))
+                             THEN named END;
+        press.because := CASE WHEN press.tenant IS NOT NULL THEN NULL
+                              WHEN fencewatch.person_may(press.verb, NULL) THEN 'no_such_tenant'
+                              ELSE 'not_permitted' END;
     ELSIF press.verb IN ('take', 'assign', 'leave') THEN
         press := fencewatch.with_cause(press);
     END IF;

@@ -55,10 +55,7 @@ DECLARE
     names CONSTANT text[] := ARRAY(SELECT t.name FROM fencewatch.job_type t WHERE job IN (t.name, t.renamed_to));
     ended timestamptz;
 BEGIN
-    IF press.tenant <> ALL (fencewatch.tenants_open_to(press.verb)) THEN
-        press.because := 'no_such_tenant';
-        RETURN;
-    ELSIF fencewatch.lives_elsewhere(press.tenant) THEN
+    IF fencewatch.lives_elsewhere(press.tenant) THEN
         press.because := 'locked';
         RETURN;
     END IF;

@@ -43,27 +43,34 @@ BEGIN
                      WHERE coalesce(t.tenant_id = ANY ((SELECT fencewatch.worker_tenants())::text[]), true));
 END $$;
 
+-- Return the partitions of a job type's queue apart from those of paused tenants, each with its first due time. It
+-- reads one item of each partition, and so no tenant's backlog.
+CREATE OR REPLACE FUNCTION fencewatch.unpaused_partitions(of_type text)
+RETURNS TABLE (tenant bytea, priority smallint, head timestamptz)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+    WITH RECURSIVE walk (tenant, priority, head) AS (
+        SELECT ''::bytea, 0::smallint, NULL::timestamptz
+        UNION ALL
+        SELECT n.* FROM walk w
+         CROSS JOIN LATERAL (SELECT i.tenant_digest::bytea, i.claim_priority, i.available_at
+                               FROM fencewatch.work_item i
+                              WHERE nullif(i.state, 'queued') IS NULL AND i.job_type = of_type
+                                AND (i.tenant_digest, i.claim_priority) > (w.tenant, w.priority)
+                              ORDER BY i.tenant_digest, i.claim_priority, i.available_at
+                              LIMIT 1) n)
+    SELECT * FROM walk w
+     WHERE w.head IS NOT NULL AND w.tenant <> ALL ((SELECT fencewatch.held_tenants(of_type))::bytea[])
+$$;
+
 -- Return when the first queued item of a job type is due, apart from paused tenants. `head` is that time for all
--- tenants. Null: only paused tenants have any. It reads one item of each partition, and so no tenant's backlog.
+-- tenants. Null: only paused tenants have any.
 CREATE OR REPLACE FUNCTION fencewatch.unpaused_head(of_type text, head timestamptz) RETURNS timestamptz
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
-DECLARE
-    paused CONSTANT bytea[] := fencewatch.held_tenants(of_type);
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    IF paused = '{}' THEN
+    IF fencewatch.held_tenants(of_type) = '{}' THEN
         RETURN head;
     END IF;
-    RETURN (WITH RECURSIVE walk (tenant, priority, due) AS (
-                SELECT ''::bytea, 0::smallint, NULL::timestamptz
-                UNION ALL
-                SELECT n.* FROM walk w
-                 CROSS JOIN LATERAL (SELECT i.tenant_digest::bytea, i.claim_priority, i.available_at
-                                       FROM fencewatch.work_item i
-                                      WHERE nullif(i.state, 'queued') IS NULL AND i.job_type = of_type
-                                        AND (i.tenant_digest, i.claim_priority) > (w.tenant, w.priority)
-                                      ORDER BY i.tenant_digest, i.claim_priority, i.available_at
-                                      LIMIT 1) n)
-            SELECT min(w.due) FROM walk w WHERE w.tenant <> ALL (paused));
+    RETURN (SELECT min(p.head) FROM fencewatch.unpaused_partitions(of_type) p);
 END $$;
 
 ALTER TABLE tenant_hold ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
@@ -77,5 +84,6 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON tenant_hold TO fencewatch_actions;
 GRANT SELECT, DELETE ON tenant_hold TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.hold_key, fencewatch.held_work TO fencewatch_worker;
 GRANT EXECUTE ON FUNCTION fencewatch.tenant_holds, fencewatch.held_tenants TO fencewatch_actions;
-GRANT EXECUTE ON FUNCTION fencewatch.tenant_holds, fencewatch.held_tenants, fencewatch.unpaused_head
+GRANT EXECUTE ON FUNCTION
+    fencewatch.tenant_holds, fencewatch.held_tenants, fencewatch.unpaused_partitions, fencewatch.unpaused_head
     TO fencewatch_web, fencewatch_keeping;

@@ -2,8 +2,9 @@
 
 -- Return the unknown items of the signed context that have a valid answer "did not happen" at the time `at`: those
 -- among `of_items`, or with null those of the newest 10,000 answers. `is_begun`: it would count as begun otherwise.
+-- `is_final`, only for `of_items`: no earlier call can still arrive, as in fencewatch.denial_refusal.
 CREATE OR REPLACE FUNCTION fencewatch.denied_items(at timestamptz, of_items bigint[] DEFAULT NULL)
-RETURNS TABLE (item_id bigint, job_type text, is_begun boolean)
+RETURNS TABLE (item_id bigint, job_type text, is_begun boolean, is_final boolean)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 SET enable_hashjoin = off SET enable_mergejoin = off AS $$
 DECLARE
@@ -13,7 +14,10 @@ DECLARE
                                                  (SELECT max(fencewatch.answer_valid(t)) FROM fencewatch.job_type t));
 BEGIN
     RETURN QUERY
-    SELECT DISTINCT w.item_id, w.job_type::text, w.effect_fence IS NOT NULL OR fencewatch.is_begun(w)
+    SELECT DISTINCT w.item_id, w.job_type::text, w.effect_fence IS NOT NULL OR fencewatch.is_begun(w),
+           CASE WHEN of_items IS NULL THEN NULL
+                WHEN t.target = 'C' THEN (a.run).asked_at >= fencewatch.settles_at(w, t.settle_seconds)
+                ELSE true END
       FROM ((SELECT r FROM fencewatch.reconcile_run r
               WHERE of_items IS NULL AND r.verdict = 'did_not_happen' AND r.asked_at > oldest
                 AND (tenants IS NULL OR r.tenant_digest = ANY (tenants))

@@ -70,5 +70,10 @@ def standings(job_type: str, among: Collection[bytes] | None = None) -> list[Sta
     return found
 
 
+def merged(found: Sequence[Sequence[Standing]]) -> list[Standing]:
+    """Join the shards' `standings`. Each has the same first one, and then its own tenants."""
+    return [found[0][0], *sorted((one for of in found for one in of[1:]), key=lambda one: one.label.casefold())]
+
+
 def _label(tenant: bytes, label: str) -> str:
     return label or show(tenant, prefix="tn")

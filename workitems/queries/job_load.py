@@ -80,3 +80,18 @@ def loads(scope: Scope, registered: Sequence[str], *, at: datetime.datetime, par
             per_minute=per_minute,
         )
     return {name: load for name, load in found.items() if not name.endswith(" (drill)")}
+
+
+def summed(found: Sequence[Load]) -> Load:
+    """Add up one job type's loads on several shards. What one of them lacks is unknown for the whole."""
+    counts = {
+        state: Count(sum(one.counts[state].items for one in found), any(one.counts[state].is_cut for one in found))
+        for state in found[0].counts
+        if all(state in one.counts for one in found)
+    }
+    rates = [one.per_minute for one in found if one.per_minute is not None]
+    return Load(
+        counts=counts,
+        due_since=min((one.due_since for one in found if one.due_since), default=None),
+        per_minute=sum(rates) if len(rates) == len(found) else None,
+    )

@@ -144,7 +144,7 @@ def open_kinds() -> list[str]:
 def _without_clock(row: Row) -> tuple[object, ...]:
     held = (row.condition, row.fence, row.attempts, row.progress, row.lease_owner, row.lease_expires_at)
     times = (row.facts.held_until, row.stored.paused_until, row.since, row.effect_at)
-    return row.digest, row.state, row.may_have_acted, row.next_owner, *times, row.outcome_code, held
+    return row.digest, row.state, row.begun, row.stored.is_denial_final, row.next_owner, *times, row.outcome_code, held
 
 
 def _ranges(scope: Scope, filters: Filters, *, at: datetime.datetime) -> tuple[list[IndexRange], dict[str, Any]]:

@@ -201,7 +201,10 @@ def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
 
     def tile(key: str, of: Sequence[Tally]) -> Tile:
         count, begun = min(sum(one.count for one in of), CAP), min(sum(one.begun for one in of), CAP)
-        return _tile(key, count, min((one.since for one in of), default=None), begun, at=params["at"], capped=is_cut)
+        whole = _tile(key, count, min((one.since for one in of), default=None), begun, at=params["at"], capped=is_cut)
+        unpaused = [one.since for one in of if one.condition != "lapsed" or one.paused < one.count]
+        is_late = _tile(key, count, min(unpaused, default=None), begun, at=params["at"]).over_threshold
+        return replace(whole, waits_for_limits=whole.over_threshold and not is_late)
 
     oldest = flight.each("i.claimed_at AS since", (), "ORDER BY i.claimed_at LIMIT 1")
     sql = statements(_SQL)["claimed"].format(claimed=count_arm(flight, ()), oldest=oldest)

@@ -177,8 +177,8 @@ class Row:
 
     @property
     def may_have_acted(self) -> bool:
-        """True if the item has `begun`, and no valid answer says that it did not happen."""
-        return self.begun and not self.stored.is_denied
+        """True if the item has `begun`, unless a valid answer rules its effect out, also by a call that is under way."""
+        return self.begun and not self.stored.is_denial_final
 
     @property
     def started(self) -> bool:

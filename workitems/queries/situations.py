@@ -113,7 +113,8 @@ def reason(item: Any, *, state: State | MirrorState, facts: JobFacts, lapsed: bo
         case State.UNKNOWN if item.closed:
             return f"Closed as unresolved. Nobody knows whether the effect happened; {acted(item)}."
         case State.UNKNOWN if item.is_denied:
-            return "It did not happen, as the latest answer says. It waits for a decision."
+            late = "" if item.is_denial_final else " An earlier call may still arrive."
+            return f"It did not happen, as the latest answer says.{late}"
         case State.UNKNOWN:
             return f"Nobody knows whether the effect happened; {acted(item)}."
         case State.QUARANTINED:

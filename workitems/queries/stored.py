@@ -32,7 +32,7 @@ _NAMES = (
     ),
     "is_fence_old",  # for an unknown item: a later failover or restore may have lost a newer claim
     *("tenant_held_until", "tenant_held_reason", "tenant_held_by"),
-    "is_denied",  # a valid answer says that it did not happen
+    "is_denial_final",  # None unless a valid answer says that it did not happen; False if a call may still arrive
 )
 _ROWS = f"""
 SELECT i.*, (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = i.tenant_digest),
@@ -40,9 +40,9 @@ SELECT i.*, (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = i.t
        i.state = 'unknown'
        AND (i.fence >> 32) - i.timeline_shift <> ALL ((SELECT fencewatch.safe_timelines())::bigint[]),
        h.held_until, h.held_reason, h.held_by,
-       i.state = 'unknown' AND EXISTS (SELECT FROM fencewatch.reconcile_run r WHERE r.item_id = i.item_id
-                                          AND r.fence = i.fence AND r.verdict = 'did_not_happen')
-       AND (SELECT count(*) > 0 FROM fencewatch.denied_items(%(at)s, ARRAY[i.item_id]))
+       CASE WHEN i.state = 'unknown' AND EXISTS (SELECT FROM fencewatch.reconcile_run r WHERE r.item_id = i.item_id
+                                                    AND r.fence = i.fence AND r.verdict = 'did_not_happen')
+            THEN (SELECT bool_or(d.is_final) FROM fencewatch.denied_items(%(at)s, ARRAY[i.item_id]) d) END
   FROM (SELECT {_COLUMNS}, i.claim_priority, NULL::timestamptz FROM fencewatch.work_item i
          WHERE i.ctid = ANY ((SELECT fencewatch.places_of(%(digests)b::bytea[]))::tid[])
         UNION ALL
@@ -85,6 +85,7 @@ def _stored(values: Sequence[Any], *, at: datetime.datetime) -> SimpleNamespace:
     first pending response if pending.
     """
     item = SimpleNamespace(**dict(zip(_NAMES, values, strict=True)), clock=at, lease_left=None, silent_for=None)
+    item.is_denied = item.is_denial_final is not None
     item.since = item.updated_at
     if item.start_when_approved is not None:
         item.since = item.enqueued_at

@@ -33,7 +33,7 @@ ON_JOB_TYPES = (
         done="Resumed",
         effect="Ends a pause.",
         condition="The user has the role for the paused tenant, or for all tenants if the whole job type is paused.",
-        consequences=("Workers claim its items again at once.",),
+        consequences=("Its items run again within a minute, unless another pause is in force.",),
         reasons=("The other system works again", "The cause is fixed"),
         roles=("operator",),
     ),

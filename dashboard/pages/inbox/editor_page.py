@@ -102,6 +102,7 @@ def editor_context(request: PersonRequest, item: Item, editing: Editing) -> dict
     if editing.seen and not editing.refused:  # nothing was sent, so the form stays bound to what the user first saw
         kept = {"token": request.POST.get("token", ""), "state": editing.seen.state, "fence": editing.seen.fence}
         form = replace(form, url=request.path, **kept)  # type: ignore[arg-type]
+        context["original"] = request.POST.get("original", "")  # signed for that address, even after a key rotation
     schemas = schemas_of(item.job_type)
     return context | _comparison(item, editing, schemas) | {"form": form, "versions": sorted(schemas)}
 

@@ -8,7 +8,7 @@ from django.http import QueryDict
 from fencewatch.dashboard.pages.common.action_forms import SECOND_PERSON_NEEDED
 from fencewatch.dashboard.pages.inbox.views import group_in, group_url
 from fencewatch.workitems.operations import actions
-from fencewatch.workitems.queries import inbox
+from fencewatch.workitems.queries import find, inbox
 from fencewatch.workitems.queries.inbox import GroupName
 from fencewatch.workitems.queries.reading import items_clock
 from fencewatch.workitems.queries.rows import rows_of
@@ -55,9 +55,11 @@ def new_series(scope: Scope, data: QueryDict) -> Series:
 
 def advance(series: Series) -> tuple[bytes, Series] | None:
     """Return the next item that is still quarantined and that the user may replace, with the series after it."""
-    waiting = {row.digest for row in rows_of(series.rest, at=items_clock()) if row.state is State.QUARANTINED}
-    for place, digest in enumerate(series.rest, start=1):
+    current = find.current_digests(series.rest)  # the tenant's key may have been rotated since the series began
+    rest = tuple(current.get(digest, digest) for digest in series.rest)
+    waiting = {row.digest for row in rows_of(rest, at=items_clock()) if row.state is State.QUARANTINED}
+    for place, digest in enumerate(rest, start=1):
         offers = actions.offers(digest) if digest in waiting else ()
         if any(offer.verb == "replace" and offer.because in (None, SECOND_PERSON_NEEDED) for offer in offers):
-            return digest, replace(series, rest=series.rest[place:])
+            return digest, replace(series, rest=rest[place:])
     return None

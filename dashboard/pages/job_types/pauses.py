@@ -1,19 +1,20 @@
 """The forms that pause a job type and resume it, for all tenants or for one. A cause's page has them too."""
 
 import datetime
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-
-from django.urls import reverse
 
 from fencewatch.dashboard.pages.common.action_forms import ActionForm, token_for
 from fencewatch.dashboard.people.names import names_of
+from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.templatetags.people import named
+from fencewatch.workitems.db import shards
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import holds
+from fencewatch.workitems.queries.holds import Standing
 from fencewatch.workitems.queries.overview import JobFacts
 from fencewatch.workitems.verbs import VERBS
 
+ALL = "all"  # the choice of all tenants. A form without a tenant means the same
 RADIO_BUTTONS = 8  # more choices than this go into a list
 
 
@@ -44,6 +45,11 @@ class Pauses:
         return len(self.choices) <= RADIO_BUTTONS
 
     @property
+    def only_tenant(self) -> str | None:
+        """The tenant to choose beforehand, if there is no other choice. All tenants are never paused by default."""
+        return next(iter(self.choices)) if len(self.choices) == 1 and ALL not in self.choices else None
+
+    @property
     def forms(self) -> list[ActionForm]:
         """The forms that the page shows."""
         return [one for one in (self.form, *(pause.form for pause in self.in_force)) if one.offered]
@@ -51,8 +57,8 @@ class Pauses:
     def refused(self, verb: str, tenant: str, because: str | None, texts: Mapping[str, str]) -> "Pauses":
         """Return a copy whose submitted form shows its refusal and keeps `texts`, if that form is still offered."""
         if verb == "hold":
-            is_offered = tenant in self.choices
-            return replace(self, form=self.form.refused(because, {**texts, "tenant": tenant})) if is_offered else self
+            given = {**texts, "tenant": tenant or ALL}
+            return replace(self, form=self.form.refused(because, given)) if given["tenant"] in self.choices else self
         in_force = [
             replace(one, form=one.form.refused(because, texts)) if one.tenant == tenant else one
             for one in self.in_force
@@ -61,13 +67,9 @@ class Pauses:
 
 
 def pauses_of(
-    facts: JobFacts, user_id: int, *, at: datetime.datetime, among: Collection[bytes] | None = None, reason: str = ""
+    facts: JobFacts, standings: Sequence[Standing], user_id: int, *, at: datetime.datetime, reason: str = ""
 ) -> Pauses:
-    """Return a job type's pauses at the time `at`, as this user may see and change them.
-
-    Only the tenants `among` are offered for a new pause, if they are given. `reason` fills in that form's reason.
-    """
-    standings = holds.standings(facts.name, among)
+    """Return a job type's pauses at the time `at`, as this user may change them. `reason` fills in a new pause's."""
     whole_until = facts.held_until if facts.held_until and facts.held_until > at else None
     names = names_of([facts.held_by if whole_until else None, *(one.hold.by for one in standings if one.hold)])
 
@@ -79,7 +81,7 @@ def pauses_of(
             token=token_for(user_id, verb, facts.name, state),
             state=state,
             reasons=(*facts.reasons, *VERBS[verb].reasons),
-            url=reverse(verb),
+            url=shard_url(shards.shown_name(), verb),  # a tenant's pause goes on to that tenant's shard
         )
 
     in_force, choices = [], {}
@@ -93,6 +95,6 @@ def pauses_of(
             resume = form("release_hold", until, is_permitted=one.may_resume)
             in_force.append(Pause(tenant=tenant, label=one.label, until=until, by=by_whom, reason=why, form=resume))
         elif one.may_pause:
-            choices[tenant] = one.label if tenant else "All tenants"
+            choices[tenant or ALL] = one.label if tenant else "All tenants"
     new = replace(form("hold", facts.held_until, is_permitted=bool(choices)), given={"reason": reason})
     return Pauses(name=facts.name, in_force=in_force, form=new, choices=choices)

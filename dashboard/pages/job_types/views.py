@@ -1,9 +1,7 @@
 """The Job types page: a table of all, the details of one, and the actions that pause and resume."""
 
-import datetime
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
 from typing import Any
 
 from django.contrib import messages
@@ -20,48 +18,49 @@ from fencewatch.dashboard.pages.common.action_forms import (
     texts_of,
 )
 from fencewatch.dashboard.pages.common.cache import cached
-from fencewatch.dashboard.pages.common.context import PersonRequest, caller_of, operator_view, request_context
+from fencewatch.dashboard.pages.common.context import PersonRequest, caller_of, fans_out, operator_view, request_context
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, live, mirror_status, missing, page
 from fencewatch.dashboard.pages.common.tables import SORT
-from fencewatch.dashboard.pages.job_types.pauses import pauses_of
-from fencewatch.dashboard.pages.job_types.tables import JobTypeRow, JobTypesTable
+from fencewatch.dashboard.pages.job_types.listing import Listing, listing, merged
+from fencewatch.dashboard.pages.job_types.pauses import ALL, pauses_of
+from fencewatch.dashboard.pages.job_types.tables import JobTypesTable
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.services import actions
+from fencewatch.dashboard.services.fan_out import Parts
 from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.dashboard.templatetags.figures import type_query
 from fencewatch.workitems.cluster.sharding.metadata_sync import not_yet
 from fencewatch.workitems.db import shards
 from fencewatch.workitems.models import Tenant
-from fencewatch.workitems.queries import holds, overview
+from fencewatch.workitems.queries import holds
 from fencewatch.workitems.queries.filter_row import DIGEST
-from fencewatch.workitems.queries.job_facts import facts_of
-from fencewatch.workitems.queries.job_load import loads
+from fencewatch.workitems.queries.holds import Standing
 from fencewatch.workitems.queries.periodic_jobs import schedules
-from fencewatch.workitems.queries.reading import database_clock, in_parts, items_clock, stamp_of
+from fencewatch.workitems.queries.reading import database_clock, stamp_of
 from fencewatch.workitems.readiness.inventory import as_csv, inventory
 from fencewatch.workitems.verbs import VERBS
 
 _NO_TENANT = bytes(32)  # stands for an invalid digest, so that the database refuses the action and audits that
 
 
-@dataclass(frozen=True, kw_only=True)
-class _Listing:
-    at: datetime.datetime
-    rows: Sequence[JobTypeRow]
-    left_out: Sequence[str]
+def _read(request: PersonRequest) -> Listing | list[Standing]:
+    """Read what differs between shards: the table's rows, or one job type's pauses."""
+    if name := posted_text(request.GET, "type"):
+        return holds.standings(name)
+    return cached(request, "job types", lambda: listing(request.person.scope, mirror_status(request)))
 
 
 @require_safe
-@operator_view
+@fans_out(_read)
 @accepts_filters("type", SORT)
-def job_types(request: PersonRequest) -> HttpResponse:
+def job_types(request: PersonRequest, parts: Parts[Any]) -> HttpResponse:
     """Show the table of all job types, or with `type` the details of one."""
     if name := request.GET.get("type"):
-        context = _details(request, name)
+        context = _details(request, name, holds.merged(list(parts.values())))
         return page(request, "job_type", context) if context else missing(request)
-    found = cached(request, "job types", lambda: _listing(request))
+    found = merged(list(parts.values()))
     table = JobTypesTable(found.rows, at=found.at).sorted_for(request)
     context = {"at": found.at, "table": table, "left_out": found.left_out}
     return live(request, "job_types", context, stamp=stamp_of(found.at, found.rows, found.left_out, bucket_seconds=60))
@@ -92,6 +91,7 @@ def release_hold(request: HttpRequest) -> HttpResponse:
 
 def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
     sent, chosen = job_type_submission(request, verb), posted_text(request.POST, "tenant")
+    chosen = "" if chosen == ALL else chosen
     tenant = bytes.fromhex(chosen) if re.fullmatch(DIGEST, chosen) else _NO_TENANT if chosen else None
     changed = actions.set_hold(
         caller_of(request),
@@ -113,7 +113,11 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
         cause = QueryDict(posted_text(request.POST, "cause")).urlencode()
         return SeeOther(f"{shard_url(shards.shown_name(), 'cause')}?{cause}" if cause else own_address)
     with request_context(request):
-        context = _details(request, sent.name) | refusal_context(verb, changed.answer) | {"about": sent.name}
+        context = (
+            _details(request, sent.name, holds.standings(sent.name))
+            | refusal_context(verb, changed.answer)
+            | {"about": sent.name}
+        )
         forms = []
         if "pauses" in context:
             context["pauses"] = context["pauses"].refused(verb, chosen, changed.answer.because, sent.texts)
@@ -122,30 +126,7 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
         return page(request, "job_type", context, status=status_of(changed.answer))
 
 
-def _listing(request: PersonRequest) -> _Listing:
-    at, mirror = items_clock(), mirror_status(request)
-    registered = {facts.name: facts for facts in overview.job_types()}
-    paused = holds.in_force()
-    with in_parts() as parts:
-        found = loads(request.person.scope, list(registered), at=at, parts=parts)
-    rows = []
-    for name, load in found.items():
-        counts = {
-            key: replace(count, is_cut=True) if mirror and mirror.misses(key) else count
-            for key, count in load.counts.items()
-        }
-        rows.append(
-            JobTypeRow(
-                facts=registered.get(name) or facts_of(name, None),
-                load=replace(load, counts=counts),
-                provider_pause=paused.by_providers.get(name),
-                tenant_holds=[one for one in paused.of_tenants if one.job_type == name],
-            )
-        )
-    return _Listing(at=at, rows=rows, left_out=parts.left_out)
-
-
-def _details(request: PersonRequest, name: str) -> dict[str, Any]:
+def _details(request: PersonRequest, name: str, standings: Sequence[Standing]) -> dict[str, Any]:
     """Return the context of one job type's page. It is empty if no job type has this name."""
     entry = next((one for one in inventory() if one.facts.name == name), None)
     if entry is None:
@@ -159,6 +140,6 @@ def _details(request: PersonRequest, name: str) -> dict[str, Any]:
         "is_held": facts.held_until is not None and facts.held_until > at,
         "provider_pause": holds.in_force().by_providers.get(name),
         "schedule": schedules([facts], at).get(name),
-        "pauses": pauses_of(facts, request.person.user_id, at=at),
+        "pauses": pauses_of(facts, standings, request.person.user_id, at=at),
         "here": "job_types",
     }

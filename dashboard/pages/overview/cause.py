@@ -1,5 +1,6 @@
 """The page of one cause (a group of items with the same failure), and the actions that assign it to a user."""
 
+import datetime
 from collections.abc import Callable
 from typing import Any
 
@@ -21,7 +22,7 @@ from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.context import PersonRequest, operator_view
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
-from fencewatch.dashboard.pages.job_types.pauses import pauses_of
+from fencewatch.dashboard.pages.job_types.pauses import Pauses, pauses_of
 from fencewatch.dashboard.pages.overview.snapshot import Snapshot, snapshot
 from fencewatch.dashboard.pages.overview.tables import start_button
 from fencewatch.dashboard.people.names import names_of
@@ -32,7 +33,8 @@ from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.causes import assign, leave, take
 from fencewatch.workitems.queries.cause_history import assignees
-from fencewatch.workitems.queries.causes import Cause, for_person, named_by
+from fencewatch.workitems.queries.causes import Cause, Waiting, for_person, named_by
+from fencewatch.workitems.queries.holds import standings
 from fencewatch.workitems.queries.overview import BadFilter
 from fencewatch.workitems.verbs import VERBS
 
@@ -125,12 +127,16 @@ def _context(request: PersonRequest, named: Cause, found: Snapshot) -> dict[str,
         "offered": offered,
         "colleagues": sorted(names_of(offered.people).items(), key=lambda one: one[1].casefold()),
         "nobody_notified": NOBODY_NOTIFIED,
-        "pauses": cause.facts.registered
-        and not is_mirror()
-        and pauses_of(
-            cause.facts, user_id, at=found.overview.at, among=cause.of_tenants, reason=_PAUSE_REASONS[cause.state]
-        ),
+        "pauses": _pauses(cause, user_id, at=found.overview.at),
         "take": VERBS["take"],
         "start": cause.is_mine and start_button(cause, csrf_input(request)),
         "tokens": {verb: token_for(user_id, verb, cause.query) for verb in ("take", "assign", "leave")},
     }
+
+
+def _pauses(cause: Waiting, user_id: int, *, at: datetime.datetime) -> Pauses | None:
+    """Return the pauses of a cause's job type, with the offer to pause the cause's tenants. None if it cannot be paused."""
+    if not cause.facts.registered or is_mirror():
+        return None
+    found = standings(cause.facts.name, among=cause.of_tenants)
+    return pauses_of(cause.facts, found, user_id, at=at, reason=_PAUSE_REASONS[cause.state])

@@ -206,7 +206,7 @@ class WorkTable(Table):
         if record.is_pending:
             return '<span class="quiet">Sent, not finished</span>'
         if record.stored.is_denied:
-            return '<span class="quiet">Did not happen</span>'
+            return f'<span class="quiet">Did not happen{"" if record.stored.is_denial_final else " so far"}</span>'
         if record.effect_at is not None:
             return f'<span class="acted">May have acted</span> {moment(record.effect_at, self.at)}'
         if record.begun:

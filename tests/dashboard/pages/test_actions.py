@@ -460,7 +460,7 @@ def test_job_types_are_held_and_released_by_page(tenants: tuple[str, str], super
     assert client.post("/job-types/hold/", {**form("hold"), "hours": "x", "reason": "down"}).status_code == 422
     ada = signed_in(add_person("ada", tenants[0]))
     page = ada.get("/job-types/?type=test.job")
-    assert 'name="tenant" value=""' not in page.text, "all tenants are not on offer"
+    assert 'name="tenant" value="all"' not in page.text, "all tenants are not on offer"
     assert 'name="tenant"' in page.text
     assert ada.post("/job-types/hold/", {**form("hold"), "hours": "4", "reason": "down"}).status_code == 403
 

@@ -115,3 +115,29 @@ def test_a_rate_of_few_items_is_shown_as_a_count(omar, tenants):
     tile = re.search(r'<li id="signal-quarantine_rate".*?</a>', signed_in(omar).get("/").text, re.DOTALL)[0]
     assert "<strong>1 of 1</strong>" in tile
     assert " over" not in tile
+
+
+@pytest.mark.parametrize("settle_seconds", [0, 600])
+def test_an_answer_from_before_the_settle_time_rules_no_late_call_out(omar, tenants, settle_seconds):
+    add_job_type(settle_seconds=settle_seconds)
+    claim = begun(tenants[0])
+    protocol.park(claim, outcome_code="timeout")
+    reconcile_with(omar, claim, "did_not_happen")
+    is_early, browser, path = settle_seconds > 0, signed_in(omar), claim.op_digest.hex()
+    assert api_of(omar).get(f"items/{path}").json()["may_have_acted"] is is_early
+    assert ("Did not happen so far" in text(browser.get("/work/"))) is is_early
+    assert ("Run it again or cancel it" in text(browser.get(f"/work/{path}/"))) is not is_early
+
+
+def test_expired_claims_that_a_pause_keeps_are_no_alarm(omar, tenants, superuser):
+    def is_alarm():
+        return 'class="tile s-stalled over"' in signed_in(omar).get("/").text
+
+    for tenant in tenants:
+        begun(tenant)
+    with guard_off(superuser):
+        superuser.execute("UPDATE work_item SET lease_expires_at = clock_timestamp() - interval '20 minutes'")
+    pause(omar, tenants[0])
+    assert is_alarm()
+    pause(omar, tenants[1])
+    assert not is_alarm()

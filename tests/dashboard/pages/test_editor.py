@@ -11,6 +11,7 @@ from fencewatch.dashboard.services import actions as action_service
 from fencewatch.workitems.jobs import registry
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.stores import StoreUnreachable
+from fencewatch.workitems.operations.rotation import redigest, rotate_tenant_key
 from fencewatch.workitems.states import Target
 from tests.factories.actions import act, audit_entries, seen
 from tests.factories.invalid_payloads import refuse
@@ -177,3 +178,14 @@ def test_an_items_page_opens_the_editor_with_or_without_a_reveal(pia: Any, tenan
 def test_schema_errors_name_their_paths_and_unknown_keys(pia: Any) -> None:
     compared = text(step(pia, start(pia), "compare", payload='{"version": 1, "amount": 0, "a/b": 1}'))
     assert "/amount must be 1 or more Not in the schema: /a~1b" in compared
+
+
+def test_a_series_and_its_comparison_outlast_a_key_rotation(pia: Any, tenants: tuple[str, str]) -> None:
+    editor = step(pia, start(pia), "compare", payload=GOOD)
+    rotate_tenant_key(tenant_id=tenants[0], reason="yearly")
+    list(redigest(tenant_id=tenants[0], reason="yearly"))
+    again = step(pia, step(pia, editor, "compare"), "compare")
+    assert "no old payload" not in again.text
+    following = step(pia, again, "next")
+    assert (following.status_code, states(tenants[0]).count("failed_terminal")) == (200, 1)
+    assert payload_in(following)

@@ -2,9 +2,12 @@
 
 import html
 import re
+from zoneinfo import ZoneInfo
 
 import pytest
 
+from fencewatch.dashboard.people.zone_cookie import COOKIE
+from fencewatch.workitems.db.tenancy import add_tenant
 from fencewatch.workitems.states import State
 from tests.factories.actions import WHY
 from tests.factories.api_client import api_of, problem
@@ -132,3 +135,30 @@ def test_the_api_pauses_and_resumes_one_tenant(ada, tenants):
     assert problem(api.post("holds/release", body)) == (409, "changed_meanwhile")
     released = api.post("holds/release", body | {"held_until": hold["tenants"][0]["held_until"]})
     assert released.json()["hold"]["tenants"] == []
+
+
+@pytest.mark.parametrize("others", [0, 10])
+def test_all_tenants_are_never_chosen_beforehand(ada, tenants, others):
+    make_item(State.UNKNOWN, tenants[0])
+    for number in range(others):
+        add_tenant(tenant_id=f"tenant-{number}")
+        make_item(State.UNKNOWN, f"tenant-{number}")
+    assert "required checked" in signed_in(ada).get(CAUSE).text, "her only tenant"
+    pause(ada, tenants[0])
+    omar = signed_in(add_person("omar", None))
+    form = omar.get(CAUSE).text.partition('aria-label="Pause test.job"')[2].partition('<label for="hours')[0]
+    assert ('value="all"' in form, "checked" in form, "selected" in form) == (True, False, False)
+    assert ('required><option value="">' in form) is bool(others)
+    assert send(omar, CAUSE, "hold", tenant="all").status_code == 303
+    assert cells(ada)["paused"].startswith("All tenants")
+
+
+def test_the_audit_entry_of_a_pause_has_its_end_in_the_viewers_zone(ada, tenants, superuser):
+    pause(ada, tenants[0])
+    entry, until = superuser.execute(
+        "SELECT entry_id, held_until FROM audit_entry, tenant_hold WHERE verb = 'hold'"
+    ).fetchone()
+    auditor = signed_in(add_person("udo", tenants[0], role="auditor"))
+    auditor.cookies[COOKIE] = "Asia/Tokyo"
+    shown = f"{until.astimezone(ZoneInfo('Asia/Tokyo')):%Y-%m-%d %H:%M:%S}"
+    assert re.search(rf"{shown}\.\d+ JST", auditor.get(f"/audit/{entry}/").text)

@@ -77,19 +77,19 @@ def test_charts_are_kept_by_tenant_set_until_the_next_minute_is_rolled_up(
 
 
 def test_a_stale_figure_is_marked_with_its_age_and_the_cause(ada: Client, superuser: Any) -> None:
-    assert signal(ada, "takeover_rate").endswith("Not counted yet: counting has not run yet")
+    assert signal(ada, "takeover_rate").endswith("Not counted yet: maintenance has not run yet")
     count()
     all_tasks_ran()
     assert 'class="stale"' not in ada.get("/").text
     superuser.execute("UPDATE counted SET up_to = up_to - interval '12 minutes'")
     task_ran("count", error="DiskFull")
-    assert signal(ada, "takeover_rate").endswith("12 min old: counting fails with DiskFull")
+    assert signal(ada, "takeover_rate").endswith("12 min old: maintenance fails with DiskFull")
     assert "old:" not in signal(ada, "stalled"), "it is counted by the page"
     superuser.execute(
         "UPDATE rolled_up SET sampled = tstzmultirange(tstzrange(now() - interval '1 hour', now() - interval '12 minutes'))"
     )
     pass_seconds(superuser, 720)
-    assert signal(ada, "stalled").endswith("Chart 12 min old: counting last ran 12 min ago")
+    assert signal(ada, "stalled").endswith("Chart 12 min old: maintenance last ran 12 min ago")
 
 
 def test_a_failing_task_is_named_and_reaches_a_poll(ada: Client, superuser: Any) -> None:

@@ -37,7 +37,7 @@ def test_a_page_about_work_says_no_role_and_leads_only_to_the_account(claim, url
     assert signed_in(add_person("vic", claim.tenant_id, role="viewer")).get(url).status_code == 200
     answer = signed_in(add_person("eve")).get(url)
     assert (answer.status_code, "You have no role" in answer.text) == (403, True)
-    assert links_on(answer) == {"/", "/account/", "/sign-out/"}
+    assert links_on(answer) == {"/", "/account/", "/account/#time-zone", "/sign-out/"}
     assert [name for name in (claim.job_type, claim.worker) if name in answer.text] == []
 
 

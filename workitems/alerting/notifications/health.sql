@@ -242,13 +242,24 @@ BEGIN
              ORDER BY w.kind = ANY (held) DESC, a.since
              LIMIT 20 + cardinality(held))
         SELECT l.kind,
+               CASE WHEN l.kind = ANY (held) OR fencewatch.held_tenants(l.kind) = '{}' THEN
                (SELECT count(*)::int
                   FROM (SELECT FROM fencewatch.work_item i
                          WHERE i.state = 'queued'
                            AND i.job_type = l.kind
                            AND i.available_at <= clock
                          ORDER BY i.available_at   -- so that it reads no more of the index than it counts
-                         LIMIT most) c),
+                         LIMIT most) c)
+               ELSE
+               (SELECT count(*)::int
+                  FROM (SELECT FROM fencewatch.unpaused_partitions(l.kind) p
+                         CROSS JOIN LATERAL (SELECT FROM fencewatch.work_item i
+                                              WHERE nullif(i.state, 'queued') IS NULL AND i.job_type = l.kind
+                                                AND i.tenant_digest = p.tenant AND i.claim_priority = p.priority
+                                                AND i.available_at <= clock
+                                              ORDER BY i.available_at
+                                              LIMIT most) i
+                         LIMIT most) c) END,
                l.since
           FROM late l;
     ELSE
