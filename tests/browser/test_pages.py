@@ -138,6 +138,7 @@ def test_the_overview_leads_from_a_key_record_that_ran_out_to_the_work_that_wait
     expire_key_records(superuser, days_ago=-12)
     superuser.execute("UPDATE job_type SET key_expires_on = '2026-01-01' WHERE name = 'test.job'")
     enter(page)
+    page.click("#status summary")
     assert page.get_by_text("its key record expires on").count() == 1
     assert_fits_and_is_readable(page)
     page.click("a:has-text('2 items')")

@@ -18,6 +18,7 @@ from fencewatch.workitems.states import State
 from tests.factories.actions import act_on, check_payload_now, reconcile_with
 from tests.factories.archive import archive_items
 from tests.factories.items import JOB_TYPE, add_job_type, claim_one, enqueue, make_item, row
+from tests.factories.pauses import pause
 from tests.factories.people import add_person
 from tests.factories.second_person import request_verb
 from tests.fixtures.cluster import TENANTS
@@ -106,6 +107,7 @@ def fill_every_table(superuser: Any) -> None:
         protocol.note_rejected(failed, tried="complete", outcome_code="paid")
         enqueue(tenant, "first", job_type="test.twins")
         enqueue(tenant, "twin", job_type="test.twins")
+        pause(ada, tenant, "test.twins")
         protocol.reject_intake(b"?", source="queue", reason="unreadable", tenant_id=tenant)
         with connections["owner"].cursor() as cursor:
             cursor.execute(

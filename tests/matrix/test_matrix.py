@@ -171,7 +171,9 @@ def without_names(text, it):
     for name in subjects.NAMES:
         if value := str(it.get(name, "")):
             text = text.replace(show(bytes.fromhex(value)), "…") if len(value) == 64 else text
-            text = re.sub(rf"(?<=[/=\"]){value}(?=[/\"&])" if value.isdecimal() else value, "…", text)
+            text = re.sub(
+                rf"(?<=[/=\"]){value}(?=[/\"&])|(?<=entry ){value}\b" if value.isdecimal() else value, "…", text
+            )
     return text
 
 

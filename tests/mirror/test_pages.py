@@ -221,7 +221,7 @@ def test_only_what_a_file_declares_is_stated(team: Team, attach) -> None:
     attached.declare(f'{FENCED}owner = "payments"\n')
     attached.scan()
     text = attached.text(attached.page("quarantined-1"))
-    names = re.findall(r'id="t-([^"]+)"', attached.client.get("/job-types/").text)
+    names = re.findall(r'id="t-([^"]+)"', attached.ada.get("/job-types/").text)
     assert any("Treated as irreversible" in attached.text(f"/job-types/?type={name}") for name in names)
     assert re.search("type Btreated as irreversible.*Service ownerpayments Producer teamnot declared", text)
 

@@ -51,7 +51,7 @@ def test_a_begin_that_the_replica_lacked_stops_a_revoke(replica: Standby, ada: A
         answer = send(ada, page, "revoke")
         assert_refused(answer)
         assert "May have acted" in text(answer)
-        assert ": begin, by host/1/aaaa" in text(answer)
+        assert ": Began to act, by host/1/aaaa" in text(answer)
         assert WHY in answer.content.decode()
         assert row(claim.tenant_id)["state"] == "claimed"
         assert send(ada, answer, "revoke").status_code == 303

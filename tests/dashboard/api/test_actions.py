@@ -63,7 +63,10 @@ def test_the_api_and_the_page_answer_and_audit_alike(
             continue
         assert problem(answer) == refusal
         assert page.status_code == answer.status_code
-        assert refusal[0] == 409 or answer.json()["detail"] in html.unescape(page.content.decode())
+        said = answer.json()["detail"]
+        if refusal[1] == "payload_unfit":  # the editor lists the faults below the text, without the frame around them
+            said = said.removeprefix("Invalid payload. ").removesuffix(". Correct it and send it again.")
+        assert refusal[0] == 409 or said in html.unescape(page.content.decode())
     entries = [superuser.execute(_ENTRIES, [bytes.fromhex(digest)]).fetchall() for digest in (on_page, by_api)]
     assert entries[0] == entries[1]
     assert len([entry for entry in entries[1] if entry[1] == verb]) >= len(trials)

@@ -46,7 +46,7 @@ CREATE POLICY worker_enqueue ON work_item FOR INSERT TO fencewatch_worker
 CREATE POLICY worker_write ON work_item FOR UPDATE TO fencewatch_worker
     USING ((state <> 'queued'
             OR (available_at <= (SELECT clock_timestamp())
-                AND NOT ARRAY[job_type::text, fencewatch.hold_key(job_type, tenant_digest)]
+                AND NOT array_append(ARRAY[job_type::text], fencewatch.hold_key(job_type, tenant_digest))
                         && (SELECT fencewatch.held_work())))
            AND ((SELECT coalesce(current_setting('fencewatch.worker', true), '') = 'stamps')
                 OR job_type = ANY ((SELECT fencewatch.foreign_types())::text[])
