@@ -30,7 +30,7 @@ class LateTasks:
 
     @property
     def labels(self) -> list[str]:
-        """What these tasks do, in an operator's words."""
+        """The display labels of these periodic tasks."""
         return [task.label for task in TASKS if task.name in self.names]
 
     @property

@@ -34,7 +34,7 @@ class InForce:
 
 @dataclass(frozen=True, kw_only=True)
 class Standing:
-    """What a user may do about a job type for one tenant, or with `tenant` None for all, and that tenant's pause."""
+    """A user's permissions to pause and resume a job type for one tenant (None: all), and that tenant's pause."""
 
     tenant: bytes | None
     label: str

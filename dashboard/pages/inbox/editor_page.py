@@ -34,7 +34,7 @@ _AROUND = 30  # characters on each side of a syntax error
 
 @dataclass(frozen=True, kw_only=True)
 class Editing:
-    """What the editor holds, and what the last press came to."""
+    """The payload editor's form state, and the result of its last submission."""
 
     texts: Mapping[str, str]
     original: Original = field(default_factory=Original)

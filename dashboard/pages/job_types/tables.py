@@ -58,7 +58,7 @@ class JobTypeRow:
 
 
 class JobTypesTable(Table):
-    """What waits, runs and is stuck in each job type. Each count leads to its items."""
+    """The table of queued, claimed and stuck items by job type. Each count links to the work list."""
 
     caption = "Job types"
     cells = "dashboard/tables/job_types.html"

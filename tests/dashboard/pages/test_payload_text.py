@@ -1,4 +1,4 @@
-"""What the payload editor starts with, and how it tells the difference between two payloads."""
+"""The payload editor's initial text, and the diff of two payloads."""
 
 import hashlib
 import json
