@@ -181,6 +181,23 @@ def test_a_claim_reads_only_its_partition(busy: list[protocol.Claim], priority: 
 
 
 @pytest.mark.usefixtures("busy")
+def test_a_claim_does_not_read_a_partition_that_was_paused_since_the_poll(shared: Busy) -> None:
+    one = protocol.due({"test.job": None})["test.job"].partitions[-1]
+    share = {"digests": [one.tenant_digest], "priorities": [0], "heads": [one.head], "shares": [5]}
+    superuser = shared.database.superuser
+    superuser.execute(
+        "INSERT INTO tenant_hold (tenant_digest, job_type, held_until, held_reason, held_by)"
+        " VALUES (%s, 'test.job', clock_timestamp() + interval '1 hour', 'a test', 1)",
+        [one.tenant_digest],
+    )
+    try:
+        plan = explain("claim", {**CLAIM, "by_partition": True, **share}, "ANALYZE, TIMING OFF, COSTS OFF")
+    finally:
+        superuser.execute("DELETE FROM tenant_hold")
+    assert re.search(r"using work_item_partition .*never executed", plan), plan
+
+
+@pytest.mark.usefixtures("busy")
 def test_a_poll_does_not_read_a_long_backlog() -> None:
     asked = {"job_types": ["test.job"], "since": [None], "seconds_ago": 0, "most": 20}
     plan = explain("due", asked, "ANALYZE, TIMING OFF, COSTS OFF")

@@ -89,6 +89,9 @@ UPDATE fencewatch.work_item w
                                    LIMIT p.share
                                      FOR UPDATE SKIP LOCKED) mine (at)
                             WHERE p.tenant_digest <> ALL ((SELECT fencewatch.resting_tenants())::bytea[])
+                              -- or the policy would reject a paused tenant's whole backlog, row by row
+                              AND fencewatch.hold_key(%(job_type)s, p.tenant_digest)
+                                  <> ALL ((SELECT fencewatch.held_work())::text[])
                             LIMIT (SELECT %(limit)s::bigint))
                      ELSE
                      ARRAY(SELECT q.ctid FROM fencewatch.work_item q
