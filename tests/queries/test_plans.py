@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from fencewatch.dashboard.pages.job_types.listing import listing
 from fencewatch.workitems.queries.inbox import GroupName, inbox, members
 from fencewatch.workitems.queries.overview import Filters, item, items, overview
 from fencewatch.workitems.queries.scope import UNREGISTERED
@@ -139,6 +140,16 @@ def test_the_overview_and_an_item_use_indexes(user_id: int) -> None:
         IN_FLIGHT,
         PENDING,
     }
+
+
+@pytest.mark.parametrize("user_id", [EVERYBODY, BOTH])
+def test_the_job_types_are_counted_along_indexes_of_open_items(user_id: int) -> None:
+    found: list[dict[str, Any]] = []
+    with reading_as(user_id) as person, plans(found):
+        rows = listing(person.scope, None).rows
+    assert [row.facts.name for row in rows if row.waiting.items] == ["other.job", "strange.job", JOB_TYPE]
+    wanted = {QUEUED, IN_FLIGHT} if user_id == EVERYBODY else {BACKLOG, "work_item_partition", IN_FLIGHT}
+    assert indexes_of(found) == wanted
 
 
 @pytest.mark.parametrize("user_id", [EVERYBODY, BOTH])

@@ -12,6 +12,7 @@ from fencewatch.demo import servers
 from fencewatch.workitems.db.guards import drift, install, versions
 from fencewatch.workitems.jobs.producer import Call, submit
 from tests.factories.items import let_leases_run_out
+from tests.factories.pauses import pause, resume
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.fixtures.cluster import TENANTS, Cluster, Database
 from tests.fixtures.processes import _answers, wait_until
@@ -80,6 +81,23 @@ def test_old_processes_start_again_with_the_new_schema_and_a_new_worker_takes_ov
     for name in ("old worker again", "old keeper", "old pages"):
         assert '"level": "error"' not in hosts.log(name)
     assert install.is_current()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("hosts", [FORMATS[2], LAST_FORMAT, SCHEMAS[17]], indirect=True)
+def test_an_old_worker_obeys_the_pause_of_one_tenant_and_serves_the_other(hosts: Hosts) -> None:
+    call_command("migrate", verbosity=0)
+    hosts.stop("old producer")
+    hosts.see_all_done()
+    ada, south = add_person("ada", NORTH), list(TENANTS)[1]
+    assert pause(ada, NORTH, "both.b").outcome == "applied"
+    left = "SELECT operation_id, state, attempts FROM work_item WHERE state <> 'succeeded'"
+    for tenant, operation in ((NORTH, "paused"), (south, "first"), (south, "second")):
+        submit([Call(operation_id=operation, job_type="both.b", body=b'{"version": 1}')], tenant=tenant, using="worker")
+        wait_until(lambda: hosts.ask(left) == [("paused", "queued", 0)], what="only the paused item is left")
+    assert resume(ada, NORTH, "both.b").outcome == "applied"
+    hosts.see_all_done()
+    hosts.require_each_effect_once(more=3)
 
 
 @pytest.mark.long
