@@ -41,7 +41,7 @@ class Cause(TypedDict):
     summary: str
     count: int
     count_capped: bool
-    may_have_acted: Annotated[int, Field(description="The number of its items that may have acted.")]
+    may_have_acted: Annotated[int, Field(description="The number of its items that the filter `begun=yes` lists.")]
     since: Time
     latest: Time
     tenants: list[Digest]

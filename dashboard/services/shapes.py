@@ -73,7 +73,7 @@ class ItemSummary(TypedDict):
     max_attempts: int
     since: Time
     age_seconds: float
-    may_have_acted: bool
+    may_have_acted: Annotated[bool, Field(description="Also true if it did not happen, but a call may still arrive.")]
     outcome_code: str | None
     pending_since: Time | None
     next_ask_at: Time | None

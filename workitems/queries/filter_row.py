@@ -31,6 +31,7 @@ class Filter:
     help: str = ""  # of the flag, if `about` does not do
     # SQL on the item `i`, with the parameter `%(value)s`. Filters without one choose the index ranges in lists.py.
     condition: str = ""
+    condition_if_no: str = ""  # takes its place for the value `no`
     in_counters: bool = False  # the condition also works on the table `waiting_count`
     searches: bool = False  # the list may read many more items than it shows
     looks_back: bool = False  # it asks about the items' past

@@ -40,8 +40,11 @@ _PROGRESS_DUE = (
 WITHOUT_PROGRESS = f"i.lease_expires_at >= %(at)s AND NOT i.waiting_in_worker AND {_PROGRESS_DUE} < %(at)s"
 STALLED_SINCE = f"CASE WHEN {LAPSED} THEN i.lease_expires_at ELSE {_PROGRESS_DUE} END"
 STALLED = f"({LAPSED} OR {WITHOUT_PROGRESS})"
-_DENIED = "i.item_id IN (SELECT d.item_id FROM fencewatch.denied_items(%(at)s) d)"
-MAY_HAVE_ACTED = f"({BEGUN} AND NOT (i.state = 'unknown' AND {_DENIED}))"
+_DENIED = "SELECT d.item_id FROM fencewatch.denied_items(%(at)s) d"
+_RULED_OUT = f"SELECT f.item_id FROM fencewatch.denied_items(%(at)s, ARRAY({_DENIED})) f WHERE f.is_final"  # noqa: S608
+# An item that did not happen so far, but whose call may still arrive, meets neither of these.
+MAY_HAVE_ACTED = f"({BEGUN} AND NOT (i.state = 'unknown' AND i.item_id IN ({_DENIED})))"
+_HAS_NOT_ACTED = f"NOT ({BEGUN}) OR i.state = 'unknown' AND i.item_id IN ({_RULED_OUT})"
 BECAUSE = f"CASE WHEN i.outcome_code IS NULL THEN '{NO_CODE}' ELSE i.outcome_code END"  # as in the indexes
 # As lists show them: without claims that spent no attempt, such as one that only polls the provider.
 ATTEMPTS = f"(i.attempts - i.unspent_attempts - (i.state = 'claimed' AND {_PENDING} AND {STALLED} IS NOT TRUE)::int)"
@@ -118,11 +121,13 @@ class Filters:
     ).field(False)
     begun: bool | None = Filter(
         "begun",
-        "Only items that may have acted, or only those that have not.",
+        "Only items that may have acted, or only those that have not. Neither has an item that did not happen so far,"
+        " while its call may still arrive.",
         "yes_no",
         choices={"yes": "May have acted", "no": "Has not acted"},
         label="Effect",
         condition=MAY_HAVE_ACTED,
+        condition_if_no=_HAS_NOT_ACTED,
     ).field()
     job_types: tuple[str, ...] = Filter(
         "type", "Any of these job types.", max_length=100, several=True, label="Job type", flag="--job-type"
@@ -307,8 +312,8 @@ class Filters:
         """Return the filters as SQL conditions for items in `state`. They refer to the item table as `i`."""
         found = ["i.updated_at > %(window_start)s"] if state is State.SUCCEEDED else []
         for one, value in self.given:
-            if condition := one.condition.replace("%(value)s", f"%(filter_{one.name})s"):
-                found.append(f"NOT ({condition})" if value is False else f"({condition})")
+            if condition := one.condition_if_no if value is False else one.condition:
+                found.append(f"({condition.replace('%(value)s', f'%(filter_{one.name})s')})")
         return found
 
     def params(self, at: datetime.datetime) -> dict[str, Any]:
