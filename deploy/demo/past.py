@@ -36,6 +36,10 @@ SELECT s.minutes, date_bin(make_interval(mins => s.minutes), f.bucket, 'epoch') 
          GROUP BY bucket, minutes, CUBE (tenant_digest, job_type)) f
   JOIN fencewatch.rollup_steps() s ON s.minutes >= f.minutes
  GROUP BY s.minutes, start, f.whose, f.kind"""  # noqa: S608
+_RATES = """
+INSERT INTO fencewatch.minute_total (tenant_digest, minute, claims, takeovers, results, quarantines)
+SELECT tenant_digest, bucket, claims, takeovers, results, quarantines FROM fencewatch.rollup
+ WHERE minutes = 1 AND job_type = ''"""
 _CAUSE = """
 INSERT INTO fencewatch.cause_rollup (minutes, bucket, tenant_digest, cause, items)
 SELECT %(minutes)s, b.bucket, coalesce(w.tenant_digest, ''), fencewatch.cause_hash('unknown', w.job_type, '', ''), count(*)
@@ -90,6 +94,7 @@ class Past:
             for minutes, start, tenant_id, job_type, totals in self.figures():
                 copy.write_row((minutes, start, digests[tenant_id], job_type, *astuple(totals)))
         superuser.execute(_ROLLUP.encode())
+        superuser.execute(_RATES)
         for period in (NEW_CAUSE, OLD_CAUSE):
             superuser.execute(_CAUSE, {"minutes": period.minutes, "buckets": period.starts(self._now)})
         superuser.execute(
@@ -146,6 +151,8 @@ class Past:
         takeovers, quarantines = (
             int(items * share * chance.uniform(0.5, 1.5) + chance.random()) for share in (0.003, 0.002)
         )
+        if end - start == _MINUTE:  # the overview counts these minutes, and links to the items of their events
+            takeovers = quarantines = 0
         return Totals(
             stalled=int(chance.random() < min(0.08, minutes / 400)),
             backlog=backlog,

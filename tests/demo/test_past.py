@@ -14,8 +14,9 @@ from fencewatch.demo.company import RELEASE, TENANTS
 from fencewatch.demo.effects import Record, Tally
 from fencewatch.demo.world.payments import make_server
 from fencewatch.workitems.db.tenancy import add_membership, add_tenant
+from fencewatch.workitems.queries.rates import rates
 from fencewatch.workitems.queries.reading import database_clock
-from fencewatch.workitems.queries.trends import DAY, PERIODS, trends
+from fencewatch.workitems.queries.trends import DAY, HOUR, PERIODS, trends
 from tests.factories.items import add_job_type
 from tests.factories.readers import EVERYBODY, reading_as
 
@@ -41,6 +42,11 @@ def test_takeovers_rise_with_a_release_and_their_items_exist(superuser: Any, pay
     with reading_as(EVERYBODY) as person:
         assert database_clock() >= at
         found = {period: trends(person.scope, period, at=at) for period in PERIODS.values()}
+        on_overview = rates(person.scope, at=at - datetime.timedelta(seconds=1))
+    last_hour = found[HOUR].totals.values()
+    assert on_overview.takeovers.whole == sum(minute.claims for minute in last_hour) > 0
+    assert on_overview.quarantines.whole == sum(minute.results for minute in last_hour) > 0
+    assert not any(minute.takeovers or minute.quarantines for minute in last_hour), "no list would have their items"
     for one in found.values():
         assert all(point.value for point in one.series("throughput"))
         assert ["generated" in note for note in one.notes] == [True]
