@@ -170,8 +170,9 @@ def test_five_commands_lead_to_a_whole_installation(platform: Platform, hosted: 
             "password": "ada's own",
             "csrfmiddlewaretoken": client.cookies["csrftoken"],
         }
-        page = follow(client, client.post(sign_in.url, data=given))
-        assert follow(client, submit(client, page, "/job-types/hold/", hours="1")).status_code == 200
+        table = follow(client, client.post(sign_in.url, data=given))
+        page = client.get(re.findall(r'href="(/ops/job-types/\?type=[^"]+)"', table.text)[0])
+        assert follow(client, submit(client, page, "/job-types/hold/", tenant="all", hours="1")).status_code == 200
         entries = hosted.ask("SELECT verb, outcome, entry_id FROM fencewatch.audit_entry ORDER BY entry_id")
         assert entries[-1][:2] == ("hold", "applied"), entries
         sealed = f"SELECT seal_id FROM fencewatch.audit_leaf WHERE entry_id = {entries[-1][2]}"
