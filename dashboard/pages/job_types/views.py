@@ -107,7 +107,10 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
     if changed.answer.outcome == "applied":
         with request_context(request):
             only = f", for {Tenant.objects.for_tenants([tenant]).get()} only" if tenant else ""
+            others = _still_paused(request, sent.name, is_for_one=bool(tenant)) if verb == "release_hold" else []
         messages.success(request, f"{VERBS[verb].done}: {sent.name}{only}.")
+        if others:
+            messages.warning(request, f"It is still paused for {', '.join(others)}.")
         if changed.not_reached:
             messages.warning(request, not_yet(changed.not_reached))
         cause = QueryDict(posted_text(request.POST, "cause")).urlencode()
@@ -124,6 +127,12 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
             context["own_address"], forms = own_address, context["pauses"].forms
         context["typed"] = orphaned_texts(sent.texts, forms)
         return page(request, "job_type", context, status=status_of(changed.answer))
+
+
+def _still_paused(request: PersonRequest, name: str, *, is_for_one: bool) -> list[str]:
+    """Return for whom other pauses still stop the work that was just resumed, for one tenant or for all."""
+    pauses = _details(request, name, holds.standings(name))["pauses"]
+    return [one.label for one in pauses.in_force if bool(one.tenant) != is_for_one]
 
 
 def _details(request: PersonRequest, name: str, standings: Sequence[Standing]) -> dict[str, Any]:

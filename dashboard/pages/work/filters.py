@@ -38,8 +38,9 @@ class FilterBar:
     This class builds their HTML itself, because Django's widgets would render two templates for each option.
     """
 
-    def __init__(self, query: QueryDict, *, person: Person) -> None:
-        self.query, self.targets = query, registered_targets()
+    def __init__(self, query: QueryDict, *, person: Person, cause: str = "") -> None:
+        """`cause` has the words for the cause that the filters select, if they select one."""
+        self.query, self.targets, self._cause = query, registered_targets(), cause
         self.many_tenants = len(person.tenants) > 1
         hours = [(str(hours), spell_window(hours)) for hours in WINDOWS]
         default = hours[-1 if any(query.get(one.name) for one in FILTERS.values() if one.looks_back) else 0]
@@ -72,13 +73,13 @@ class FilterBar:
         conditions = [key for key in CONDITIONS if self.query.get(key)]
         found = [state_word(key) for key in CHIPS if key in (*conditions, *self.query.getlist("state"))]
         for one in FILTERS.values():
-            if one.label or one.name in CAUSE:
+            if one.label or (one.name in CAUSE and not self._cause):
                 label, texts = one.label or "Cause", dict(self._choices.get(one.name) or one.options)
                 found += [
                     f"{label}: {named_time(value) if one.kind == 'time' else texts.get(value, value)}"
                     for value in filter(None, self.query.getlist(one.name))
                 ]
-        return found
+        return found + [f"Cause: {self._cause}"] * bool(self._cause and any(map(self.query.get, CAUSE)))
 
     @property
     def readings(self) -> list[tuple[str, str]]:

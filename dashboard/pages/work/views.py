@@ -51,14 +51,15 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
         return page(request, "work", _filter_bar(request) | {"too_slow": _how_to_narrow(request)}, status=503)
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.at)
-    context = _filter_bar(request)
+    cause = cause_of(found.filters)
+    context = _filter_bar(request, cause=cause.words if cause else "")
     form = context["form"]
     able, mirror = batch_actions(found.filters.wanted), mirror_status(request)
     context |= {
         "able": able,
         "chosen": pairs_in(request.GET),
         "page": found,
-        "cause": None if found.filters.searches else cause_of(found.filters),
+        "cause": None if found.filters.searches else cause,
         "narrowed": next((one.label for one in request.person.tenants if one.digest == found.filters.tenant), ""),
         "at": found.at,
         "file_for": file_for(found.filters, form.targets),
@@ -90,8 +91,8 @@ def _how_to_narrow(request: PersonRequest) -> dict[str, str]:
     }
 
 
-def _filter_bar(request: PersonRequest) -> dict[str, Any]:
-    bar = FilterBar(request.GET, person=request.person)
+def _filter_bar(request: PersonRequest, *, cause: str = "") -> dict[str, Any]:
+    bar = FilterBar(request.GET, person=request.person, cause=cause)
     return {"form": bar, "chips": chips(request.GET), "filtered": bool(pairs_in(request.GET))}
 
 

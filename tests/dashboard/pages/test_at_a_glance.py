@@ -125,6 +125,7 @@ def test_an_answer_from_before_the_settle_time_rules_no_late_call_out(omar, tena
     reconcile_with(omar, claim, "did_not_happen")
     is_early, browser, path = settle_seconds > 0, signed_in(omar), claim.op_digest.hex()
     assert api_of(omar).get(f"items/{path}").json()["may_have_acted"] is is_early
+    assert api_of(omar).get("items", begun="no").json()["count"] == (0 if is_early else 1)
     assert ("Did not happen so far" in text(browser.get("/work/"))) is is_early
     assert ("Run it again or cancel it" in text(browser.get(f"/work/{path}/"))) is not is_early
 
@@ -139,5 +140,13 @@ def test_expired_claims_that_a_pause_keeps_are_no_alarm(omar, tenants, superuser
         superuser.execute("UPDATE work_item SET lease_expires_at = clock_timestamp() - interval '20 minutes'")
     pause(omar, tenants[0])
     assert is_alarm()
+    assert "waits for a pause" not in text(signed_in(omar).get("/"))
     pause(omar, tenants[1])
     assert not is_alarm()
+    assert re.search("oldest 20 min +waits for a pause", text(signed_in(omar).get("/")))
+
+
+def test_the_folded_filters_name_a_cause_once_and_in_words(omar, tenants):
+    protocol.park(begun(tenants[0]), outcome_code="ambiguous:http_503")
+    page = signed_in(omar).get(f"/work/?state=unknown&type={JOB_TYPE}&because=ambiguous:http_503").text
+    assert re.findall("Cause: ([^<·]*)", page) == ["the API answered 503"]

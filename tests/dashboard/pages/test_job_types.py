@@ -104,6 +104,22 @@ def test_a_tenants_operator_pauses_from_the_cause_and_resumes(ada, tenants):
     assert cells(ada)["paused"] == ""
 
 
+@pytest.mark.parametrize("ends", ["of all", "of one"])
+def test_a_resume_names_the_other_pause_that_still_stops_the_same_work(tenants, ends):
+    add_job_type()
+    omar = add_person("omar", None)
+    for whom in (None, *tenants):
+        pause(omar, whom)
+    browser = signed_in(omar)
+    panel = "all" if ends == "of all" else digest_of_tenant(tenants[0]).hex()
+    form = form_on(browser.get(DETAILS).text.partition(f'id="pause-{panel}"')[2], "release-hold")
+    form = {name: html.unescape(value) for name, value in form.items()} | {"reason": WHY}
+    said = text(browser.post("/job-types/release-hold/", form, follow=True))
+    assert re.findall(r"It is still paused for (.*?)\.", said) == [
+        "North, South" if ends == "of all" else "all tenants"
+    ]
+
+
 def test_an_ended_pause_of_all_tenants_is_not_in_the_way_of_one_tenants(ada, tenants, superuser):
     superuser.execute("UPDATE job_type SET held_until = now() - interval '1 day'")
     assert send(signed_in(ada), DETAILS, "hold", tenant=digest_of_tenant(tenants[0]).hex()).status_code == 303

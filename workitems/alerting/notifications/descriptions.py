@@ -182,7 +182,7 @@ RESEND = Description(
 TENANT_HELD = replace(
     ONE_JOB_TYPE["held"],
     title="{job_type} is paused for {holder}",
-    meanwhile="That tenant's queued items wait until then. Other tenants are not affected.",
+    meanwhile="That tenant's queued items wait at least until then. This pause stops no other tenant.",
 )
 # Shown only by the overview.
 UNDONE = Description(
