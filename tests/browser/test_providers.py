@@ -29,7 +29,7 @@ def test_the_overview_leads_to_a_pending_item_whose_webhooks_then_disagree(
     add_person("noor", tenants[0])
     give_session(page, pages, "noor")
     page.goto(f"{pages.url}/")
-    expect(page.locator(".problems")).to_contain_text("has asked for a pause")
+    expect(page.locator("#status")).to_contain_text("has asked for a pause")
     assert_fits_and_is_readable(page)
     page.click(".flow a.s-pending")
     expect(page.locator(".chip[aria-current]")).to_contain_text("Pending")

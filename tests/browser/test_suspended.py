@@ -21,4 +21,4 @@ def test_the_banner_comes_and_goes_without_a_reload(page: Page, enter: Enter, su
     restore()
     page.evaluate("update()")
     expect(banner).to_be_hidden()
-    expect(page.get_by_text("new operations are in doubt")).to_be_visible()
+    expect(page.locator("#status summary").get_by_text("new operations are in doubt")).to_be_visible()
