@@ -10,6 +10,8 @@ from fencewatch import Limit
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.alerting.notifications.health import problems_to_notify
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.jobs import Target
 from fencewatch.workitems.protocol import lease, limits
 from fencewatch.workitems.queries.holds import in_force
@@ -51,6 +53,17 @@ def test_only_that_tenants_items_of_that_job_type_wait_until_it_is_resumed(ada, 
     assert (claimed(), claimed("other.job"), claimed()) == ({south}, {north, south}, set())
     assert resume(ada, north).outcome == "applied"
     assert claimed() == {north}
+
+
+def test_a_resume_ends_no_pause_of_another_tenant_or_job_type(ada, tenants, superuser):
+    north, south = tenants
+    add_job_type("other.job")
+    omar = add_person("omar", None)
+    for whose, job_type in ((south, JOB_TYPE), (north, "other.job"), (north, JOB_TYPE)):  # the last one ends last
+        pause(omar, whose, job_type)
+    assert resume(omar, north).outcome == "applied"
+    left = {JOB_TYPE: [digest_of_tenant(south)], "other.job": [digest_of_tenant(north)]}
+    assert {name: superuser.execute("SELECT held_tenants(%s)", [name]).fetchone()[0] for name in left} == left
 
 
 def test_a_pause_ends_by_itself_and_is_then_forgotten(ada, tenants, superuser):
@@ -139,7 +152,8 @@ def test_it_needs_the_role_in_that_tenant(ada, tenants, superuser):
     assert holds_of(omar) == ()
     assert pause(omar, south).outcome == "applied"
     (hold,) = holds_of(omar)
-    assert holds_of(ada) == ()
+    with operator_context(ada.pk):
+        assert fetch_all("SELECT held_reason FROM fencewatch.tenant_hold", using=DASHBOARD) == []
     assert resume(ada, south, seen_until=hold.until).because == "not_permitted"
 
 
@@ -162,6 +176,15 @@ def test_it_applies_only_to_the_pause_that_the_user_saw(ada, tenants):
     assert [resume(ada, north, seen_until=seen).outcome for seen in (first.until, None)] == ["changed"] * 2
     assert holds_of(ada) == (shorter,)
     assert shorter.until < first.until
+    resume(ada, north)
+    assert pause(ada, north, seen_until=shorter.until).outcome == "changed", "it was resumed meanwhile"
+
+
+def test_it_is_not_stored_for_a_tenant_that_has_moved_to_another_shard(ada, tenants, superuser):
+    with guard_off(superuser):
+        superuser.execute("UPDATE tenant SET lives_in = 'east' WHERE tenant_id = %s", tenants[:1])
+    assert pause(ada, tenants[0]).because == "locked"
+    assert superuser.execute("SELECT FROM tenant_hold").rowcount == 0
 
 
 def test_of_several_who_pause_at_once_one_succeeds(ada, tenants):

@@ -18,6 +18,8 @@ from fencewatch.workitems.db.tenancy import allow_worker, withdraw_worker
 from tests.factories import periodic
 from tests.factories.items import HASH, add_job_type, enqueue, row
 from tests.factories.limit_waits import limit
+from tests.factories.pauses import digest_of_tenant, pause
+from tests.factories.people import add_person
 from tests.fixtures.cluster import ADDRESS, Cluster, Database
 
 CLAIM = (
@@ -68,6 +70,15 @@ def test_a_role_without_tenants_sees_nothing(group: tuple[str, str], work: tuple
     with psycopg.connect(group[1], autocommit=True) as connection:
         assert visible_tenants(connection) == [set(), set()]
         assert connection.execute(CLAIM).fetchall() == []
+
+
+def test_a_role_learns_only_of_its_own_tenants_pauses(group: tuple[str, str], work: tuple[str, str]) -> None:
+    allow_worker(role=group[0], tenant_id=work[0])
+    omar = add_person("omar", None)
+    for tenant in work:
+        pause(omar, tenant)
+    with psycopg.connect(group[1], autocommit=True) as connection:
+        assert connection.execute("SELECT held_work()").fetchone() == ([f"test.job/{digest_of_tenant(work[0]).hex()}"],)
 
 
 def test_a_role_sees_its_tenants_only(group: tuple[str, str], work: tuple[str, str]) -> None:

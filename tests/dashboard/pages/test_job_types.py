@@ -133,6 +133,11 @@ def test_a_form_for_a_tenant_that_is_not_the_users_pauses_nothing(ada, tenants, 
     assert superuser.execute("SELECT count(*), held_types() FROM tenant_hold").fetchone() == (0, [])
 
 
+def test_a_garbled_tenant_does_not_stand_for_all_tenants(ada, superuser):
+    assert send(signed_in(add_person("omar", None)), DETAILS, "hold", tenant="nonsense").status_code >= 400
+    assert superuser.execute("SELECT held_work()").fetchone() == ([],)
+
+
 def test_a_refused_form_keeps_its_tenant_and_reason(ada, tenants):
     omar, south = signed_in(add_person("omar", None)), digest_of_tenant(tenants[1]).hex()
     refused = send(omar, DETAILS, "hold", tenant=south, hours=0)

@@ -13,8 +13,9 @@ from django.utils import timezone
 from fencewatch.dashboard.pages.audit.rights import RightsForm
 from fencewatch.dashboard.people.zone_cookie import COOKIE
 from fencewatch.dashboard.services.caller import Caller
+from fencewatch.workitems.states import State
 from tests.factories.api_client import api_of
-from tests.factories.items import add_job_type, enqueue
+from tests.factories.items import add_job_type, enqueue, make_item
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.reviews import NORTH, past_entry
@@ -60,6 +61,7 @@ def test_a_zone_is_chosen_by_its_name_or_its_city(noor: Any) -> None:
 def test_kept_html_and_etags_do_not_mix_zones(noor: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(settings, "SHARED_SECONDS", 60)
     add_job_type()
+    make_item(State.UNKNOWN, NORTH, "two")
     enqueue(NORTH, "one")
     address, tokyo, usual = f"/work/{digest_of(NORTH, 'one')}/", signed_in(noor), signed_in(noor)
     tokyo.cookies[COOKIE] = "Asia/Tokyo"
@@ -72,6 +74,7 @@ def test_kept_html_and_etags_do_not_mix_zones(noor: Any, monkeypatch: pytest.Mon
     ]
     assert [poll.status_code for poll in polls] == [304, 200]
     assert " JST (" in polls[0]["Fencewatch-Time"]
+    assert [re.findall(r"times in (\S+)</p>", one.get("/").text) for one in (tokyo, usual)] == [["Asia/Tokyo"], ["UTC"]]
 
 
 def test_a_filter_means_the_same_instants_for_everybody(noor: Any) -> None:
