@@ -286,5 +286,6 @@ def _next_owner(item: Any, *, state: State | MirrorState, facts: JobFacts, lapse
         return facts.next_owner(State.FAILED_TERMINAL)  # no worker takes it before the owner renews the key record
     if item.is_pending:
         return "The provider"
-    is_paused = situations.is_held(item) or item.paused_until is not None
-    return AFTER_PAUSE if is_paused and (lapsed or state is State.QUEUED) else facts.next_owner(state)
+    if (lapsed or state is State.QUEUED) and (situations.is_held(item) or item.paused_until is not None):
+        return AFTER_PAUSE
+    return facts.next_owner(state)

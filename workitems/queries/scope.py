@@ -8,6 +8,7 @@ equivalents, and a test compares the two.
 """
 
 import datetime
+import functools
 import hashlib
 import json
 from collections.abc import Sequence
@@ -236,7 +237,7 @@ class Filters:
         if self.closed and (self.stalled or self.without_progress or set(self.states) - set(CLOSED)):
             raise BadFilter("only unknown and failed items can be closed. Remove the other filters.")
 
-    @property
+    @functools.cached_property
     def given(self) -> list[tuple[Filter, Any]]:
         """The filters that are set, with their values."""
         return [(one, value) for name, one in FILTERS.items() if (value := getattr(self, name)) != _UNSET[name]]

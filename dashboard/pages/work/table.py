@@ -86,6 +86,7 @@ class WorkTable(Table):
         self._has_limit = "max_attempts" not in absent
         self.at, self._workers, self._sorted_by = page.at, page.workers, page.filters.sorted_by
         self.names = names_of(row.facts.held_by for row in page.rows if row.held)
+        self._fence_badge = functools.cache(fence_badge)  # most rows have the same fence
         self._url = reverse("item", args=[_NO_ITEM])
         self._of_worker = escape(f"{reverse('work')}?{query}{'&' if query else ''}worker=")
         hidden = {"tenant": not many_tenants, "pick": not can_pick}
@@ -227,7 +228,7 @@ class WorkTable(Table):
         return f"{record.attempts}{limit}"
 
     def render_fence(self, record: Row) -> str:
-        return fence_badge(record.fence)
+        return self._fence_badge(record.fence)
 
     def render_tenant(self, record: Row) -> str:
         return _text(record.tenant_label)
