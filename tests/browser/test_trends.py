@@ -12,6 +12,7 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from tests.browser.sign_in import Enter, Shown, give_session
+from tests.factories.items import guard_off
 from tests.factories.rollups import MINUTE, add_marker, add_minute, add_sampled
 from tests.fixtures.processes import Pages
 from tests.fixtures.readability import ANY, assert_fits_and_is_readable
@@ -84,6 +85,10 @@ def test_the_keyboard_leads_from_a_chart_to_its_items(page: Page, enter: Enter, 
     superuser.execute("ALTER TABLE work_event DISABLE TRIGGER append_only")
     superuser.execute("UPDATE work_event SET at = at - interval '2 min'")  # a chart may end before the current minute
     superuser.execute("ALTER TABLE work_event ENABLE ALWAYS TRIGGER append_only")
+    with guard_off(superuser):
+        superuser.execute(
+            "UPDATE work_item SET enqueued_at = enqueued_at - interval '2 min', claimed_at = claimed_at - interval '2 min'"
+        )
     enter(page)
     page.keyboard.press("g")
     page.keyboard.press("c")
