@@ -3,6 +3,7 @@ Faults that this product once had. Each led to a second effect or a wrong end, a
 back.
 
 A fault is a missing condition in a function or policy of the database, or in a function of the worker.
+Faults that need a long, exact sequence of steps are left to the model, in tests/model/variants.py.
 """
 
 import inspect

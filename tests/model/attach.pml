@@ -16,6 +16,12 @@
  *   FAILOVER=1   a standby or a backup that may lack the last commits takes its place at some moment
  *   LEFT_OUT     the one rule that this run does without
  *   FIND         the one fault that this run looks for
+ *
+ * An xid is the id of a transaction in theirs. A crash keeps what was committed, but the xids of open transactions can be reused.
+ * Each action makes its own reading in step 1, beside READINGS, and returns to that step at most once. It may not notice a cut connection.
+ * A keeper reads the identity, the xid's status and the row from one server. A redrive ignores its form's revision, since one in a batch
+ * has no form. The table has no `updated_at`, which would only tell more versions apart. The code also limits its waits for locks. The
+ * model needs no such rule, because no action waits for their row while it holds the mirror row.
  */
 
 /* The rules. Each is left out once, to see what it is there for. */

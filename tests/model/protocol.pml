@@ -24,6 +24,16 @@
  *   WEBHOOKS=1   it tells how an operation ended: at any later moment, and any number of times
  *   LEFT_OUT     the one rule that this run does without
  *   FIND         the one fault that this run looks for
+ *
+ * The "old worker" is the manual's foreign worker. The model differs from the product in these ways:
+ * - A webhook that arrives before the worker has saved the provider's reference is stored and applied later. Here it just arrives late.
+ * - A webhook that ends an item also raises its fence. No property depends on that, because every other write checks the state too.
+ * - A worker commits the writes of many items together. Each has its own fence check, so a separate commit is equivalent.
+ * - A suspended database allows no writes here. The real one still lets a worker end its claim, and stores late outcomes.
+ * - If a failover loses the commit that replaced an item, the new operation counts as never enqueued.
+ * - Target type E is left out. It follows the rules of type A, except that its effect may happen twice.
+ *
+ * Spin looks for a stuck item wherever a run stops. That is enough, because no run goes on for ever.
  */
 
 /* The rules. Each is left out once, to see what it is there for. */

@@ -32,30 +32,63 @@ DESIGN: dict[str, dict[str, object]] = {
     "a failover": {"FAILOVER": 1, "MOVES": 1},
     "a crash and a failover": {"CRASH": 1, "FAILOVER": 1, "READINGS": 0},
 }
+# Above each variant: a counterexample without its rule. The step numbers are those of docs/internals/mirror.md.
 VARIANTS = (
+    # An action commits theirs and dies. The log has no entry.
     Variant(rule="INTENT", finds="NO_ENTRY", where={}),
+    # The action dies between their commit and its intent. The log has no entry.
     Variant(rule="INTENT_FIRST", finds="NO_ENTRY", where={}),
+    # A crash ends an action after step 3, and its connection to ours is cut. A second action makes the same change, and
+    # its xid is reused. The first then commits its intent, which recovery finds applied.
     Variant(rule="INTENT_OF_LIVE_ACTION", finds="FALSE_APPLIED", where={"CRASH": 1}),
+    # The log says "applied", and then their connection is cut.
     Variant(rule="THEIRS_FIRST", finds="FALSE_APPLIED", where={}),
+    # A second action completes. Recovery of the first puts the older row into the mirror.
     Variant(rule="INTENT_BLOCKS", finds="MIRROR_GOES_BACK", where={}),
+    # A reading copies a worker's later claim. Recovery overwrites it.
     Variant(rule="READING_HEEDS_INTENT", finds="MIRROR_GOES_BACK", where={"MOVES": 1}),
+    # The team changes the payload. An open intent blocks the refresh of step 1, and is then settled. A redrive commits
+    # on the earlier verdict.
     Variant(rule="SAME_VERSION", finds="STALE_VERDICT", where={"MOVES": 1}),
+    # The payload changes while the form is open, and the mirror is refreshed. State and fence still match, so the
+    # verdict counts for a row that nobody saw.
     Variant(rule="REVISION_COUNTS_MOVES", finds="STALE_VERDICT", where={"MOVES": 1}),
+    # A form is opened before a failover and sent after the resume. Its verdict allows a redrive.
     Variant(rule="REVISION_COUNTS_RESUMES", finds="STALE_VERDICT", where={"FAILOVER": 1}),
+    # The revision matches before step 1. The payload changes and a reading copies it, so the action's own refresh finds
+    # nothing new. The verdict counts for a row that nobody saw.
     Variant(rule="REVISION_UNDER_LOCK", finds="STALE_VERDICT", where={"MOVES": 1}),
+    # A reading from before an action finds a lower fence than the mirror's, and suspends.
     Variant(rule="READING_IS_NEWER", finds="FALSE_SUSPENSION", where={}),
+    # The action reads the row and loses its lock. A reading copies a later claim. The action notes the time, writes the
+    # older row over it, and suspends.
     Variant(rule="CLOCK_UNDER_LOCK", finds="FALSE_SUSPENSION", where={"MOVES": 1}),
+    # A reading begins between steps 2 and 5, and overwrites the action.
     Variant(rule="WRITTEN_AFTER_COMMIT", finds="MIRROR_GOES_BACK", where={}),
+    # The mirror takes a changed payload, and the verdict still allows a redrive.
     Variant(rule="READING_VOIDS", finds="STALE_VERDICT", where={"MOVES": 1}),
+    # A keeper closes the intent between steps 5 and 6. The log has two entries.
     Variant(rule="RECOVERY_LOCKS", finds="TWO_ENTRIES", where={}),
+    # A keeper reads "committed" and pauses. The action completes. The keeper closes the next action's intent as
+    # applied.
     Variant(rule="RECOVERY_OF_ITS_INTENT", finds="FALSE_APPLIED", where={}),
+    # A reading from before the action is written after the recovery, and suspends.
     Variant(rule="RECOVERY_SETS_TIME", finds="FALSE_SUSPENSION", where={}),
+    # A failover loses a commit that a worker may have seen. The new server says "aborted" of its xid, and the log says
+    # that nothing was sent.
     Variant(rule="STATUS_OF_THIS_SERVER", finds="FALSE_NOT_APPLIED", where={"FAILOVER": 1}),
+    # After a crash, another transaction commits under the xid of an update that never did.
     Variant(rule="STATUS_OF_THIS_RUN", finds="FALSE_APPLIED", where={"CRASH": 1}),
+    # No scan has noticed a failover yet. A redrive commits on a verdict about the former server.
     Variant(rule="CHECK_IDENTITY", finds="STALE_VERDICT", where={"FAILOVER": 1}),
+    # A verdict commits in theirs. A failover suspends actions and voids all verdicts. Step 6 or recovery then stores
+    # this one, and a redrive uses it.
     Variant(rule="SUSPENSION_REFUSES", finds="STALE_VERDICT", where={"FAILOVER": 1}),
+    # The same, but the verdict is stored after the resume, which voids all verdicts again.
     Variant(rule="VERDICT_AFTER_RESUME", finds="STALE_VERDICT", where={"FAILOVER": 1}),
+    # The xid of a vanished process stays in progress, and its intent stays open.
     Variant(rule="THEIR_IDLE_TIMEOUT", finds="STUCK", where={}),
+    # A vanished process keeps the mirror row locked, and recovery skips it for ever.
     Variant(rule="OUR_IDLE_TIMEOUT", finds="STUCK", where={}),
 )
 

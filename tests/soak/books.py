@@ -20,7 +20,12 @@ class Effect(NamedTuple):
 
 
 class Entry(StrEnum):
-    """The lines of the books."""
+    """The lines of the books.
+
+    Each effect counts as exactly one of FIRST, HARMLESS (a repeat at type E), DECIDED, LOST_ENQUEUE and UNEXPLAINED.
+    LOST is an operation without an effect, or whose item is missing or failed. STUCK is an item that is still open
+    after the drain. The other three compare the duplicates on an item's page with the records of workers and targets.
+    """
 
     FIRST = "first effects"
     HARMLESS = "harmless repeats"
