@@ -126,7 +126,7 @@ def test_the_examples_for_handlers_and_payloads_run() -> None:
 
 
 def test_the_example_of_a_backfill_names_the_conflicts(database: Any, tenants: tuple[str, str]) -> None:
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/job-types.md").read_text(), re.DOTALL)
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/enqueueing.md").read_text(), re.DOTALL)
     (block,) = (block for block in blocks if "backfill(" in block)
     names: dict[str, Any] = {}
     exec(block, names)  # noqa: S102 our own page

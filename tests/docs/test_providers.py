@@ -55,7 +55,7 @@ def old_statuses() -> Iterator[str]:
 
 @pytest.mark.parametrize(
     ("page", "marker", "lines"),
-    [("guides/providers.md", "operations", operations), ("reference/old-spellings.md", "statuses", old_statuses)],
+    [("reference/providers.md", "operations", operations), ("reference/old-spellings.md", "statuses", old_statuses)],
 )
 def test_the_documents_have_the_generated_table(page, marker, lines):
     path, generated = ROOT / "docs" / page, "\n".join(lines())

@@ -19,6 +19,7 @@ from django.test import override_settings
 from fencewatch import providers
 
 GUIDE = Path(__file__).parents[2] / "docs/guides/providers.md"
+REFERENCE = Path(__file__).parents[2] / "docs/reference/providers.md"  # its code continues that of the guide
 SETTINGS = {
     **dict.fromkeys(("STRIPE_KEY", "ADYEN_KEY", "MOLLIE_KEY", "PAYPAL_SECRET", "STRIPE_WEBHOOK_SECRET"), "open-sesame"),
     **dict.fromkeys(("SQUARE_TOKEN", "GOCARDLESS_TOKEN", "WISE_TOKEN", "TWILIO_TOKEN"), "open-sesame"),
@@ -119,7 +120,7 @@ def serving() -> Iterator[Server]:
 
 
 def blocks_of_guide() -> list[str]:
-    return re.findall(r"```python\n(.*?)```", GUIDE.read_text(), re.DOTALL)
+    return re.findall(r"```python\n(.*?)```", GUIDE.read_text() + REFERENCE.read_text(), re.DOTALL)
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""The code of docs/guides/providers.md runs as it stands there. test_replies.py gives its recipes every reply."""
+"""The code of docs/guides/providers.md and its reference runs unchanged. test_replies.py tries every reply."""
 
 import base64
 import hmac
@@ -23,7 +23,7 @@ from fencewatch.workitems.jobs.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import make_due
-from tests.factories.replies_server import GUIDE, SETTINGS, Reply, Seen, Server, guide, serving
+from tests.factories.replies_server import GUIDE, REFERENCE, SETTINGS, Reply, Seen, Server, guide, serving
 from tests.jobs.providers.replies import (
     ADYEN,
     CONFLICT,
@@ -268,7 +268,7 @@ def test_another_provider_gets_a_new_token_and_has_its_own_classifier(page: Page
 
 
 def test_the_tables_say_what_the_code_has() -> None:
-    text = GUIDE.read_text()
+    text = GUIDE.read_text() + REFERENCE.read_text()
     (refused,) = re.findall(r"^\| refused \| [^;]+; ([\d, ]+) \|", text, re.MULTILINE)
     assert set(map(int, refused.split(","))) == REFUSALS
     for api in (Stripe(""), Adyen(""), PayPal("", "")):

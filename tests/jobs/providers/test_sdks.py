@@ -21,7 +21,7 @@ import urllib3
 from fencewatch.workitems.jobs.classification.classifier import classify
 from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.classification.sdk import http_reply, reply_of_error, reply_of_result
-from tests.factories.replies_server import GUIDE, Reply, Server, serving
+from tests.factories.replies_server import REFERENCE, Reply, Server, serving
 from tests.fixtures.processes import ROOT
 from tests.jobs.providers.replies import CONFLICT, GOCARDLESS, OF_ANY_PROXY, PROVIDERS, Means
 
@@ -249,7 +249,7 @@ def test_what_only_looks_like_an_sdks_result_or_error_is_no_reply() -> None:
 
 
 def test_the_guides_table_of_sdks_says_what_these_tests_do() -> None:
-    table = GUIDE.read_text().partition("| package | pass the key | no retries |")[2].partition("\n\n")[0]
+    table = REFERENCE.read_text().partition("| package | pass the key | no retries |")[2].partition("\n\n")[0]
     source = Path(__file__).read_text()
     packages = re.findall(r"^\| `([\w-]+)` ([\d.]+) ", table, re.MULTILINE)
     assert {f"{name}=={version}.*" for name, version in packages if name not in ("stripe", "boto3")} == set(PACKAGES)

@@ -1,4 +1,4 @@
-"""The recipe for SMTP in docs/guides/providers.md, word by word: Django's `send_mail` at a real SMTP server."""
+"""The recipe for SMTP in docs/reference/providers.md, word by word: Django's `send_mail` at a real SMTP server."""
 
 import re
 from collections.abc import Iterator
@@ -64,7 +64,7 @@ def mailbox() -> Iterator[Mailbox]:
 
 @pytest.fixture
 def send_receipt(database: Any, own_job_types: None) -> Job:
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/providers.md").read_text(), re.DOTALL)
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/reference/providers.md").read_text(), re.DOTALL)
     (recipe,) = (block for block in blocks if "send_mail(" in block)
     names: dict[str, Any] = {"__name__": "billing.jobs"}
     exec(recipe, names)  # noqa: S102 our own page
