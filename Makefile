@@ -33,7 +33,7 @@ outage: ## let the payment API of the running demo fail for some seconds, so tha
 test: $(if $(ARGS),venv,lint) ## the linters, the core's tests and the smoke tests; ARGS=tests/protocol runs only that folder's
 	@exec $(PYTEST) --tier core $(ARGS)
 
-test-system: system-packages .venv-fuzzer/installed .venv-procrastinate/installed ## the tests of optional features, and those that start programs; ARGS=tests/cluster
+test-system: system-packages .venv-fuzzer/installed .venv-procrastinate/installed ## the tests of optional features, and those that start programs; ARGS=tests/features/cluster
 	@exec $(PYTEST) --tier system $(ARGS)
 
 test-long: system-packages .venv-fuzzer/installed .venv-procrastinate/installed ## the long tests; SLICE=3 runs one slice of them, and SLICE=HEAD the one that this commit chooses

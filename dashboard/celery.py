@@ -17,8 +17,8 @@ from celery import Celery, signals
 from django.conf import settings
 
 from fencewatch.workitems.conf import databases, environment, wake_ups
-from fencewatch.workitems.conf.brokers import AMQP
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.brokers import AMQP
+from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.maintenance.periodic_tasks import TASKS
 
 os.environ.setdefault("DJANGO_SETTINGS_MODULE", "fencewatch.dashboard.settings")
@@ -109,7 +109,7 @@ def require_beat_settings(**_: Any) -> None:
 def load_job_types(**_: Any) -> None:
     """Import the job modules at start-up, and exit if a job type is invalid."""
     from fencewatch.workitems.errors import BadJobType
-    from fencewatch.workitems.jobs import registry
+    from fencewatch.workitems.jobs.registration import registry
     from fencewatch.workitems.worker import tasks
 
     tasks.shutting_down = lambda: bool(_shutting_down.value)
@@ -129,7 +129,7 @@ def count_ended(items: int) -> None:
 def start_presence(instance: Any, **_: Any) -> None:
     """Start the thread that reports this worker to the database."""
     from fencewatch.dashboard.processes.presence import CeleryWorkerReporter
-    from fencewatch.workitems.jobs import registry
+    from fencewatch.workitems.jobs.registration import registry
 
     CeleryWorkerReporter(
         app=app,
@@ -142,8 +142,8 @@ def start_presence(instance: Any, **_: Any) -> None:
 @signals.celeryd_after_setup.connect
 def start_timer(**_: Any) -> None:
     """Start the thread that enqueues this worker's periodic jobs, if it has any. Beat lacks their code."""
-    from fencewatch.workitems.jobs import registry
-    from fencewatch.workitems.worker.periodic_jobs import Timer
+    from fencewatch.workitems.features.periodic.periodic_jobs import Timer
+    from fencewatch.workitems.jobs.registration import registry
 
     Timer(registry.job_types().values()).start(in_forking_process=True)
 
@@ -151,7 +151,7 @@ def start_timer(**_: Any) -> None:
 @signals.celeryd_after_setup.connect
 def start_rescuers(**_: Any) -> None:
     """Let this process start the children that run takeovers, for its whole pool. They shut down as the pool does."""
-    from fencewatch.workitems.jobs import registry
+    from fencewatch.workitems.jobs.registration import registry
     from fencewatch.workitems.worker.rescuers import rescuers
 
     rescuers.serve_pool(registry.job_types().values(), concurrency=settings.WORKER_CONCURRENCY)
@@ -164,7 +164,7 @@ def start_process(**_: Any) -> None:
     """Start the trace export and the watchdog, which interrupts overdue handlers, in a process of Celery's pool."""
     # The watchdog can interrupt a handler only if Celery's pool consists of processes.
     from fencewatch.workitems.jobs.runtime import cycle
-    from fencewatch.workitems.jobs.watchdog import watchdog
+    from fencewatch.workitems.jobs.runtime.watchdog import watchdog
     from fencewatch.workitems.telemetry import export as trace_export
 
     watchdog.start()

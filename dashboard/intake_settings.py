@@ -27,11 +27,11 @@ DEBUG = False
 INSTALLED_APPS = ["django_structlog", "fencewatch.workitems", "fencewatch.dashboard"]
 MIDDLEWARE = [
     "django.middleware.security.SecurityMiddleware",
-    "fencewatch.workitems.messages.http.views.NeverStored",
+    "fencewatch.workitems.features.messages.http.views.NeverStored",
     "django_structlog.middlewares.RequestMiddleware",
     "django.middleware.common.CommonMiddleware",  # refuses other host names
 ]
-ROOT_URLCONF = "fencewatch.workitems.messages.http.urls"
+ROOT_URLCONF = "fencewatch.workitems.features.messages.http.urls"
 WSGI_APPLICATION = "fencewatch.dashboard.intake_wsgi.application"
 TEMPLATES = []
 APPEND_SLASH = False

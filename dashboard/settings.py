@@ -133,7 +133,7 @@ LOGIN_REDIRECT_URL = "overview"
 LOGOUT_REDIRECT_URL = "sign-in"
 CSRF_FAILURE_VIEW = "fencewatch.dashboard.pages.status.errors.csrf_failure"
 AUTHENTICATION_BACKENDS = ["fencewatch.dashboard.people.sign_in.LimitedTries"]
-PASSWORD_HASHERS = ["fencewatch.workitems.accounts.passwords.OneAtATime"]
+PASSWORD_HASHERS = ["fencewatch.workitems.features.accounts.passwords.OneAtATime"]
 _PEOPLE_HASHERS = environment.classes(
     "FENCEWATCH_PEOPLE_HASHERS",
     "dashboard: `PASSWORD_HASHERS` of your project, comma separated, unless they are Django's",

@@ -1,4 +1,8 @@
-"""The job queue itself: its tables, protocol, job types and operator queries, without the dashboard's views."""
+"""The work table, its protocol, job types and operator actions, without the dashboard's views.
+
+Everything optional is in features/, which the core never imports. maintenance/ and management/ start processes and
+commands from both. All other packages are the core: docs/internals/architecture.md leads through it.
+"""
 
 if __name__ == "workitems":  # format 1's name, in a checkout
     import sys
@@ -9,6 +13,7 @@ if __name__ == "workitems":  # format 1's name, in a checkout
 
     alias(__name__)
 else:
-    from fencewatch.compat import moved
+    from fencewatch.compat import moved, names
 
     moved.install()
+    names.install()

@@ -21,7 +21,7 @@ INSTALLED_APPS = [
     "django.contrib.sessions",
     "fencewatch.workitems",
 ]
-PASSWORD_HASHERS = ["fencewatch.workitems.accounts.passwords.OneAtATime"]
+PASSWORD_HASHERS = ["fencewatch.workitems.features.accounts.passwords.OneAtATime"]
 LANGUAGE_CODE = "en-gb"
 USE_TZ = True
 TIME_ZONE = "UTC"

@@ -15,7 +15,7 @@ from fencewatch.dashboard.services import actions
 from fencewatch.dashboard.services.json_types import Time
 from fencewatch.dashboard.services.ownership import of_request
 from fencewatch.dashboard.services.shapes import ApprovalRequest, request_as_json
-from fencewatch.workitems.queries import approval_requests
+from fencewatch.workitems.queries.approvals import approval_requests
 from fencewatch.workitems.verbs import ON_REQUESTS, REQUEST, TAKES_TWO, VERBS, Verb
 
 

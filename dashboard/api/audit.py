@@ -12,11 +12,10 @@ from fencewatch.dashboard.api.fields import Listing, Omitted, Paging, one_of
 from fencewatch.dashboard.api.problems import Problem, shard_down
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.people.names import names_of
-from fencewatch.dashboard.services import audit_filters
+from fencewatch.dashboard.services import audit_filters, merging
 from fencewatch.dashboard.services.json_types import Digest, Fence, Time
-from fencewatch.workitems.audit import entries
-from fencewatch.workitems.db import shards
-from fencewatch.workitems.queries import merging
+from fencewatch.workitems.features.audit import entries
+from fencewatch.workitems.features.cluster import shards
 
 _LARGEST_SAFE = 2**53 - 1
 EntryId = Annotated[int, WithJsonSchema({"type": "integer", "minimum": 1, "maximum": 10**18 - 1})]

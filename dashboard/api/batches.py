@@ -22,7 +22,8 @@ from fencewatch.dashboard.services.batch_shapes import (
     progress_as_json,
 )
 from fencewatch.workitems.models import Batch
-from fencewatch.workitems.queries import batches, cursors
+from fencewatch.workitems.queries.batches import batches
+from fencewatch.workitems.queries.common import cursors
 from fencewatch.workitems.verbs import ON_BATCHES, VERBS, Verb
 
 _OF_VERDICT = {"verdict", "evidence", "outcome_code"}

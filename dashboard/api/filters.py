@@ -8,8 +8,8 @@ from pydantic import ConfigDict, Field, create_model
 from fencewatch.dashboard.api.fields import Omitted, one_of
 from fencewatch.dashboard.services.filters import FIELDS, given_filters
 from fencewatch.dashboard.services.json_types import Time
-from fencewatch.workitems.queries.filter_row import COUNTS, DIGEST, Filter
-from fencewatch.workitems.queries.scope import FILTERS, Filters
+from fencewatch.workitems.queries.common.filter_row import COUNTS, DIGEST, Filter
+from fencewatch.workitems.queries.common.scope import FILTERS, Filters
 
 
 def _member(one: Filter) -> Any:

@@ -9,14 +9,14 @@ from pydantic import AwareDatetime, Field
 from fencewatch.dashboard.api.actions import KEY, action_token, applied
 from fencewatch.dashboard.api.endpoints import ApiRequest, endpoint
 from fencewatch.dashboard.api.fields import Body
-from fencewatch.dashboard.services import actions
 from fencewatch.dashboard.services.caller import Caller
+from fencewatch.dashboard.services.holds import set_hold
 from fencewatch.dashboard.services.json_types import Digest, Time
-from fencewatch.workitems.queries import holds, overview
-from fencewatch.workitems.queries.filter_row import DIGEST
-from fencewatch.workitems.queries.overview import JobFacts
-from fencewatch.workitems.queries.periodic_jobs import ScheduleFacts, schedules
-from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.features.periodic.schedule_facts import ScheduleFacts, schedules
+from fencewatch.workitems.queries.common.filter_row import DIGEST
+from fencewatch.workitems.queries.common.job_facts import JobFacts, all_job_facts
+from fencewatch.workitems.queries.common.reading import database_clock
+from fencewatch.workitems.queries.job_types import holds
 from fencewatch.workitems.verbs import VERBS
 
 
@@ -93,7 +93,7 @@ def list_holds(request: ApiRequest) -> Holds:
     of_tenants = _of_tenants(request.caller)
     with request.caller.context():
         at = database_clock()
-        listed = overview.job_types()
+        listed = all_job_facts()
         periodic = schedules(listed, at)
     return Holds(
         holds=[_as_json(one, at, periodic.get(one.name), of_tenants) for one in listed],
@@ -125,7 +125,7 @@ def release_hold(request: ApiRequest, body: Release, key: str | None = KEY) -> H
 def _set(request: ApiRequest, body: Release, key: str | None, *, hours: int | None) -> HoldResult:
     caller, name = request.caller, body.job_type
     token = action_token(caller, key)
-    changed = actions.set_hold(
+    changed = set_hold(
         caller,
         name,
         hours=hours,
@@ -137,7 +137,7 @@ def _set(request: ApiRequest, body: Release, key: str | None, *, hours: int | No
     result = applied(changed.answer)
     of_tenants = _of_tenants(caller)
     with caller.context():
-        facts = next((one for one in overview.job_types() if one.name == name), JobFacts(name=name, registered=False))
+        facts = next((one for one in all_job_facts() if one.name == name), JobFacts(name=name, registered=False))
         at = database_clock()
         hold = _as_json(facts, at, schedules([facts], at).get(name), of_tenants)
     return HoldResult(

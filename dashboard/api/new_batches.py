@@ -18,7 +18,7 @@ from fencewatch.dashboard.services.batches import NotMade, Once
 from fencewatch.dashboard.services.filters import pairs_in
 from fencewatch.workitems.operations import batches as operations
 from fencewatch.workitems.operations.actions import ActionResult
-from fencewatch.workitems.queries.overview import CAP, BadFilter
+from fencewatch.workitems.queries.common.scope import CAP, BadFilter
 from fencewatch.workitems.verbs import FOR_MANY
 
 CHANGES_SHOWN = 100

@@ -6,7 +6,7 @@ from uuid import UUID
 
 from fencewatch.dashboard.api.endpoints import ApiRequest
 from fencewatch.dashboard.api.fields import Listing, Paging
-from fencewatch.workitems.queries import cursors
+from fencewatch.workitems.queries.common import cursors
 
 type Place = tuple[datetime.datetime, UUID]
 

@@ -4,7 +4,7 @@ import datetime
 from collections.abc import Callable, Iterable
 
 from fencewatch.dashboard.api.fields import Paging
-from fencewatch.workitems.queries.cursors import Position, seal, unseal
+from fencewatch.workitems.queries.common.cursors import Position, seal, unseal
 
 NO_TIME = datetime.datetime(1970, 1, 1, tzinfo=datetime.UTC)  # for positions in a list that is not sorted by time
 

@@ -13,7 +13,8 @@ from ninja.errors import ValidationError
 from fencewatch.dashboard.people.access import Busy, TooSlow
 from fencewatch.dashboard.services import database_errors
 from fencewatch.dashboard.services.caller import NotAdmitted, ShardsMissing
-from fencewatch.workitems.queries.overview import BadCursor, BadFilter
+from fencewatch.workitems.queries.common.cursors import BadCursor
+from fencewatch.workitems.queries.common.scope import BadFilter
 
 log = logging.getLogger(__name__)
 

@@ -12,7 +12,7 @@ from fencewatch.dashboard.services.json_types import Digest
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.queries.cursors import Position
+from fencewatch.workitems.queries.common.cursors import Position
 
 
 class Tenant(TypedDict):

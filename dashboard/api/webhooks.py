@@ -20,12 +20,12 @@ from fencewatch.dashboard.services import fan_out
 from fencewatch.dashboard.services.fan_out import shard_state_of
 from fencewatch.version import __version__
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db import availability, shards
 from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.errors import BadIdentifier, BadItem, LivesElsewhere, RightsExpired, UnknownTenant
-from fencewatch.workitems.jobs import webhook_tokens
+from fencewatch.workitems.features.cluster import availability, shards
+from fencewatch.workitems.jobs.http import webhook_tokens
+from fencewatch.workitems.jobs.http.webhooks import Settled
 from fencewatch.workitems.jobs.references import CHARS
-from fencewatch.workitems.jobs.webhooks import Settled
 from fencewatch.workitems.operations.messages import refusal_message
 
 PER_MINUTE = 6_000  # for each token; a provider sends its backlog at once after an outage

@@ -25,17 +25,17 @@ from fencewatch.dashboard.embedded.processes import ServerFailed, port_is_taken,
 from fencewatch.dashboard.embedded.serving import Say, become_supervisor, supervised, until_signal
 from fencewatch.dashboard.embedded.their_table import Given, Unreadable
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.foreign import job_types
+from fencewatch.workitems.features.mirror import attachment
+from fencewatch.workitems.features.mirror.names import Names
+from fencewatch.workitems.features.mirror.source import parse_url
+from fencewatch.workitems.features.mirror.table import Table
+from fencewatch.workitems.features.project import database_setup, environment_file, setup_checks, urls
+from fencewatch.workitems.features.project.urls import OWNER
+from fencewatch.workitems.features.setup.setup_mirror import DATA, MirrorSetup, require_empty, user_names
+from fencewatch.workitems.features.setup.setup_steps import ATTACHED, ON_THIS_MACHINE, place_of
 from fencewatch.workitems.maintenance.config_files import bad_files
 from fencewatch.workitems.maintenance.supervisor import Program
-from fencewatch.workitems.mirror import attachment
-from fencewatch.workitems.mirror.names import Names
-from fencewatch.workitems.mirror.source import parse_url
-from fencewatch.workitems.mirror.table import Table
-from fencewatch.workitems.onboarding.foreign import job_types
-from fencewatch.workitems.onboarding.project import database_setup, environment_file, setup_checks, urls
-from fencewatch.workitems.onboarding.project.urls import OWNER
-from fencewatch.workitems.onboarding.setup_mirror import DATA, MirrorSetup, require_empty, user_names
-from fencewatch.workitems.onboarding.setup_steps import ATTACHED, ON_THIS_MACHINE, place_of
 
 BIND, URL, JOB_TYPES = "FENCEWATCH_BIND", "FENCEWATCH_URL", "FENCEWATCH_JOB_TYPES"
 POSTGRES = {

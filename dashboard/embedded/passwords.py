@@ -1,6 +1,6 @@
 """Password hashing for an installation with an embedded database, which must fit into a small machine."""
 
-from fencewatch.workitems.accounts.passwords import OneAtATime
+from fencewatch.workitems.features.accounts.passwords import OneAtATime
 
 
 class InLittleMemory(OneAtATime):

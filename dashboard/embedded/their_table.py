@@ -15,11 +15,11 @@ import psycopg
 from psycopg.conninfo import make_conninfo
 
 from fencewatch.dashboard.embedded.serving import Say
-from fencewatch.workitems.mirror import proposal
-from fencewatch.workitems.mirror.names import USUAL_TABLE, Names, names_of
-from fencewatch.workitems.mirror.reader import Reader, Scan
-from fencewatch.workitems.mirror.source import CannotWatch, Source, cause_of, parse_url
-from fencewatch.workitems.mirror.table import Table
+from fencewatch.workitems.features.mirror import proposal
+from fencewatch.workitems.features.mirror.names import USUAL_TABLE, Names, names_of
+from fencewatch.workitems.features.mirror.reader import Reader, Scan
+from fencewatch.workitems.features.mirror.source import CannotWatch, Source, cause_of, parse_url
+from fencewatch.workitems.features.mirror.table import Table
 from fencewatch.workitems.text.times import duration_in
 
 LONGEST_CLAIM_SECONDS = 300

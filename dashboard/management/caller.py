@@ -18,14 +18,15 @@ from fencewatch.dashboard.services.caller import Caller, NotAdmitted, ShardsMiss
 from fencewatch.dashboard.services.fan_out import ShardState
 from fencewatch.dashboard.services.search import SearchRefused
 from fencewatch.dashboard.services.statuses import ABSENT
-from fencewatch.workitems.audit.id_export import ExportRefused
-from fencewatch.workitems.cluster.sharding import metadata_sync
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.errors import FencewatchError, RightsExpired
+from fencewatch.workitems.features.audit.id_export import ExportRefused
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
 from fencewatch.workitems.maintenance.per_shard import selected
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.operations.actions import ActionResult
-from fencewatch.workitems.queries.overview import BadCursor, BadFilter
+from fencewatch.workitems.queries.common.cursors import BadCursor
+from fencewatch.workitems.queries.common.scope import BadFilter
 from fencewatch.workitems.text.files import BadText, read_text
 from fencewatch.workitems.text.invisible import plain
 

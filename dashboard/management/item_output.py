@@ -3,13 +3,13 @@
 from collections.abc import Sequence
 
 from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.features.mirror.status import DOUBTS, UNLISTED, Status
 from fencewatch.workitems.identifiers import show, show_fence
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries.approval_requests import Request
-from fencewatch.workitems.queries.mirror import DOUBTS, UNLISTED, Status
-from fencewatch.workitems.queries.overview import Item, Row
-from fencewatch.workitems.queries.rows import spell
+from fencewatch.workitems.queries.approvals.approval_requests import Request
+from fencewatch.workitems.queries.common.rows import Row, spell
+from fencewatch.workitems.queries.work.item import Item
 from fencewatch.workitems.text.control_characters import one_line
 
 

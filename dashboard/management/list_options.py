@@ -7,7 +7,7 @@ from typing import Any
 from django.http import QueryDict
 
 from fencewatch.dashboard.services.filters import given_filters
-from fencewatch.workitems.queries.scope import FILTERS, Filters
+from fencewatch.workitems.queries.common.scope import FILTERS, Filters
 
 _FLAGGED = {one.flag.split()[0][2:].replace("-", "_"): one for one in FILTERS.values() if one.flag}
 

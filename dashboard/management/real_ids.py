@@ -9,10 +9,10 @@ from django.core.management.base import CommandError
 
 from fencewatch.dashboard.services import items, search
 from fencewatch.dashboard.services.caller import Caller
-from fencewatch.workitems.audit.id_export import Selection
-from fencewatch.workitems.audit.id_files import FORMATS
 from fencewatch.workitems.errors import BadIdentifier
-from fencewatch.workitems.queries import find
+from fencewatch.workitems.features.audit.id_export import Selection
+from fencewatch.workitems.features.audit.id_files import FORMATS
+from fencewatch.workitems.queries.work import find
 from fencewatch.workitems.text.files import BadText, read_text
 
 MAX_TEXT_BYTES = 16 * 1024

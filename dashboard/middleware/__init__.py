@@ -74,7 +74,9 @@ class MethodNotAllowed(Middleware):
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
         response = self.get_response(request)
         if isinstance(response, HttpResponseNotAllowed) and not response.content:
-            response.content = render_to_string("dashboard/method_not_allowed.html", {"version": __version__}, request)
+            response.content = render_to_string(
+                "dashboard/common/method_not_allowed.html", {"version": __version__}, request
+            )
         return response
 
 
@@ -84,6 +86,6 @@ class SlowQueries(Middleware):
     def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponse | None:
         if not isinstance(exception, TooSlow):
             return None
-        template = "dashboard/_too_slow.html" if is_poll(request) else "dashboard/too_slow.html"
+        template = "dashboard/common/_too_slow.html" if is_poll(request) else "dashboard/common/too_slow.html"
         body = render_to_string(template, {"message": str(exception)}, request)
         return HttpResponse(body, status=503, headers={FAULT_HEADER: TOO_SLOW.title})

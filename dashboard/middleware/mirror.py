@@ -29,7 +29,7 @@ NOT_OFFERED = {route: why for why, routes in _ROUTES.items() for route in routes
 @operator_view
 def not_offered(request: PersonRequest, why: str) -> HttpResponse:
     """Explain that a page or a form does not exist for an attached table."""
-    return page(request, "not_offered", {"why": why, "own_address": ""}, status=404)
+    return page(request, "common/not_offered", {"why": why, "own_address": ""}, status=404)
 
 
 class NotOnMirror(Middleware):

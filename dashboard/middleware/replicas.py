@@ -14,8 +14,8 @@ from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.people.sessions import ACTED_AT
 from fencewatch.dashboard.people.sources import ReadPolicy, Source, StaleForm, using_policy
 from fencewatch.dashboard.templatetags.sources import read_from
-from fencewatch.workitems.cluster.replicas.positions import with_replica
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.features.cluster.replicas.positions import with_replica
 from fencewatch.workitems.operations.messages import refusal_message
 
 CLOCKS_DIFFER_SECONDS = 10  # tolerated clock skew between web hosts
@@ -57,7 +57,7 @@ class ReplicaPositions(Middleware):
         if not isinstance(exception, StaleForm):
             return None
         context = {"why": refusal_message(str(exception)), "typed": orphaned_texts(texts_of(request.POST), ())}
-        return page(request, "old_form", context, status=409)
+        return page(request, "common/old_form", context, status=409)
 
 
 def _signer(request: HttpRequest) -> Signer:

@@ -37,7 +37,7 @@ from fencewatch.dashboard.routing.shards import (
 from fencewatch.dashboard.services import fan_out, ownership
 from fencewatch.dashboard.services.database_errors import DOWN, FAULT_HEADER, PERMISSIONS_EXPIRED, RELOAD_SECONDS
 from fencewatch.dashboard.services.fan_out import ShardState, shard_state_of
-from fencewatch.workitems.db import availability, shards
+from fencewatch.workitems.features.cluster import availability, shards
 from fencewatch.workitems.models import Batch, Erasure, Report
 
 _MODELS: dict[str, Any] = {"batch_id": Batch, "report": Report, "erasure_id": Erasure}
@@ -162,7 +162,7 @@ def _shard_unavailable(request: PersonRequest) -> HttpResponse:
     sharding = shard_state_of(request)
     causes = {why for name, why in sharding.missing.items() if sharding.only in ("", name)} if sharding else set()
     is_expired = causes == {"expired"}
-    response = page(request, "away", {"posted": request.method == "POST", "is_expired": is_expired}, status=503)
+    response = page(request, "common/away", {"posted": request.method == "POST", "is_expired": is_expired}, status=503)
     response[FAULT_HEADER] = PERMISSIONS_EXPIRED.title if is_expired else "The database of this page does not answer"
     if request.method != "POST":
         response["Refresh"] = str(RELOAD_SECONDS)

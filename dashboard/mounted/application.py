@@ -31,9 +31,9 @@ from fencewatch.dashboard.pages.common.uploads import AnonymousFileUploadHandler
 from fencewatch.dashboard.people.sign_in_flow import PROOF
 from fencewatch.dashboard.routing.shards import root_urlconf
 from fencewatch.dashboard.templating import static
-from fencewatch.workitems.accounts.host_users import HostUser
 from fencewatch.workitems.conf.mount import Mount
 from fencewatch.workitems.db import own_connections
+from fencewatch.workitems.features.accounts.host_users import HostUser
 
 SESSION_PART = "fencewatch"  # the key in the host's session
 HEADERS = {

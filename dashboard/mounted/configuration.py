@@ -11,7 +11,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from fencewatch.workitems.conf import databases, environment, mount
 from fencewatch.workitems.conf.mount import Mount
-from fencewatch.workitems.onboarding.project import environment_file
+from fencewatch.workitems.features.project import environment_file
 
 REQUIRED = (
     "FENCEWATCH_WEB_DATABASE_URL",

@@ -11,7 +11,7 @@ from django.db.utils import ConnectionHandler
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.guards import safe_roles, versions
-from fencewatch.workitems.onboarding.project import pairing
+from fencewatch.workitems.features.project import pairing
 
 
 class Connection(base.DatabaseWrapper):

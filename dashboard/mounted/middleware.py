@@ -19,11 +19,11 @@ from fencewatch.dashboard.pages.reports.views import is_too_large, refuse_large
 from fencewatch.dashboard.pages.status.errors import csrf_failure
 from fencewatch.dashboard.people.sessions import ACTED_AT
 from fencewatch.dashboard.routing.shards import SHARD_PATH
-from fencewatch.workitems.accounts import host_users
-from fencewatch.workitems.accounts.host_users import HostUser
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_row
+from fencewatch.workitems.features.accounts import host_users
+from fencewatch.workitems.features.accounts.host_users import HostUser
+from fencewatch.workitems.features.cluster import shards
 
 _COPY = "SELECT id, username, password, is_active FROM fencewatch.auth_user WHERE host_table = %s AND host_id = %s"
 

@@ -17,7 +17,7 @@ def sign_out(request: HttpRequest, back: str = "") -> HttpResponse:
     """End the host project's session, and offer its sign-in page. With `back`, go there at once."""
     request.ends_host_session = True  # type: ignore[attr-defined]
     url = sign_in_url(request, back=back or reverse("overview"))
-    response = render(request, "dashboard/signed_out.html", {"version": __version__, "url": url})
+    response = render(request, "dashboard/sign_in/signed_out.html", {"version": __version__, "url": url})
     if back:
         response["Refresh"] = f"0; url={url}"
     return response
@@ -29,4 +29,4 @@ def confirm(request: HttpRequest) -> HttpResponse:
     back = local_url(request, request.POST.get("next") or request.GET.get("next", ""))
     if request.method == "POST":
         return sign_out(request, back)
-    return render(request, "dashboard/sign_in_again.html", {"version": __version__, "next": back})
+    return render(request, "dashboard/sign_in/sign_in_again.html", {"version": __version__, "next": back})

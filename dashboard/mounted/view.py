@@ -18,7 +18,7 @@ from django.views.decorators.csrf import csrf_exempt
 from django.views.decorators.debug import sensitive_post_parameters, sensitive_variables
 
 from fencewatch.dashboard.mounted import checks, configuration
-from fencewatch.workitems.onboarding.project import pairing
+from fencewatch.workitems.features.project import pairing
 
 log = logging.getLogger(__name__)
 _loading = threading.Lock()

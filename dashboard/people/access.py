@@ -22,17 +22,17 @@ from structlog.contextvars import get_contextvars
 from fencewatch.dashboard.people import high_water, sources
 from fencewatch.dashboard.people.tokens import Token
 from fencewatch.version import __version__
-from fencewatch.workitems.accounts import host_users
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
 from fencewatch.workitems.db.tenancy import ADMINISTRATOR
 from fencewatch.workitems.errors import FencewatchError, RightsExpired
+from fencewatch.workitems.features.accounts import host_users
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Tenant as TenantRow
-from fencewatch.workitems.queries.approval_requests import requests_to_decide
-from fencewatch.workitems.queries.reading import in_parts
-from fencewatch.workitems.queries.scope import Scope
+from fencewatch.workitems.queries.approvals.approval_requests import requests_to_decide
+from fencewatch.workitems.queries.common.reading import in_parts
+from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.text.invisible import plain
 
 CONTEXT_SECONDS = 30

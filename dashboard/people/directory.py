@@ -1,4 +1,4 @@
-"""The accounts that an administrator sees, and changes to them. The rules are in workitems/accounts/people.sql.
+"""The accounts that an administrator sees, and changes to them. The rules are in workitems/features/accounts/people.sql.
 
 Call these functions inside the administrator's `operator_context`, on the shard `main`.
 """

@@ -1,4 +1,4 @@
-"""Authentication against the user table of the host project (see workitems/accounts/host_users.py)."""
+"""Authentication against the user table of the host project (see workitems/features/accounts/host_users.py)."""
 
 from typing import Any
 
@@ -8,10 +8,10 @@ from django.http import HttpRequest
 from django.views.decorators.debug import sensitive_variables
 
 from fencewatch.dashboard.people.sign_in import BUSY_SECONDS, LimitedTries, RetryLater
-from fencewatch.workitems.accounts import host_users
-from fencewatch.workitems.accounts.passwords import HASHING
-from fencewatch.workitems.cluster.sharding import metadata_sync
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.accounts import host_users
+from fencewatch.workitems.features.accounts.passwords import HASHING
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
 
 
 class HostAccounts(LimitedTries):

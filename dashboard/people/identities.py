@@ -1,4 +1,4 @@
-"""Identities at the OpenID provider, and the accounts that they belong to (workitems/accounts/oidc.sql)."""
+"""Identities at the OpenID provider, and the accounts that they belong to (workitems/features/accounts/oidc.sql)."""
 
 import datetime
 import hmac

@@ -1,4 +1,4 @@
-"""One-time links: make, list, find and use them. They exist only on the shard `main` (accounts/links.sql).
+"""One-time links: make, list, find and use them. They exist only on the shard `main` (features/accounts/links.sql).
 
 A browser that has opened a link keeps the link's hash in a signed cookie, so that it survives a sign-in on the way.
 """
@@ -14,11 +14,11 @@ from django.views.decorators.debug import sensitive_variables
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.dashboard.people.signed_calls import signed_call
-from fencewatch.workitems.accounts.links import hash_of, new_secret
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.features.accounts.links import hash_of, new_secret
+from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.identifiers import show
 
 NOBODY = 0  # the user id in the context of a visitor who is not signed in

@@ -1,6 +1,6 @@
 """A user's second factor: check a code, set it up, renew its recovery codes, remove it.
 
-Codes are counted and used up only on the shard `main` (accounts/second_factor.sql), so none is accepted without it.
+Codes are counted and used up only on the shard `main` (features/accounts/second_factor.sql), so none is accepted without it.
 """
 
 import contextlib
@@ -16,11 +16,11 @@ from django.views.decorators.debug import sensitive_variables
 from fencewatch.dashboard.people import sign_in_limits, totp
 from fencewatch.dashboard.people.sign_in_limits import Limit
 from fencewatch.dashboard.people.signed_calls import signed_call
-from fencewatch.workitems.cluster.sharding import metadata_sync
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.queries.overview import spell
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
+from fencewatch.workitems.queries.common.rows import spell
 
 SECONDS = 5
 WRONG = "Wrong code. Enter the 6 digits that your app shows now, or an unused recovery code."

@@ -17,9 +17,9 @@ from django.utils import timezone
 
 from fencewatch.compat.sessions import with_new_backend
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import execute, fetch_all
-from fencewatch.workitems.queries.reading import select
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.queries.common.reading import select
 
 ACTED_AT = "fencewatch_acted_at"  # session key: the time of the user's last POST
 SIGNED_IN_AT = "fencewatch_signed_in_at"

@@ -32,8 +32,8 @@ from fencewatch.dashboard.people.sign_in_limits import Limit
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.queries.overview import spell
-from fencewatch.workitems.queries.reading import columns_of
+from fencewatch.workitems.queries.common.reading import columns_of
+from fencewatch.workitems.queries.common.rows import spell
 
 COMMAND_LINE = "the command line"  # replaces the IP address for commands
 BROWSER_SECONDS = 365 * 24 * 60 * 60

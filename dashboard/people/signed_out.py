@@ -27,7 +27,7 @@ def signed_out(request: HttpRequest) -> HttpResponse:
     the page.
     """
     if getattr(request, "host_user", None):  # signed in to the host project, and unknown to Fencewatch
-        return render(request, "dashboard/no_role.html", {"version": __version__}, status=403)
+        return render(request, "dashboard/common/no_role.html", {"version": __version__}, status=403)
     if not HtmxDetails(request):
         back = request.get_full_path() if request.method == "GET" else page_of_form(request)
         return HttpResponseRedirect(sign_in_url(request, back=back))

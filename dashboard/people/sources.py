@@ -14,13 +14,13 @@ from typing import Any
 from django.db import Error, connections
 from psycopg.errors import LockNotAvailable, QueryCanceled
 
-from fencewatch.workitems.cluster.replicas import positions
-from fencewatch.workitems.cluster.replicas.monitor import monitor_of
-from fencewatch.workitems.cluster.replicas.positions import Position, Primary, Unfit
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD, REPLICA
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import execute, fetch_value
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.replicas import positions
+from fencewatch.workitems.features.cluster.replicas.monitor import monitor_of
+from fencewatch.workitems.features.cluster.replicas.positions import Position, Primary, Unfit
 
 log = logging.getLogger(__name__)
 

@@ -1,4 +1,4 @@
-"""An account's invitations, resets and confirmations, for administrators and auditors (accounts/confirmations.sql).
+"""An account's invitations, resets and confirmations, for administrators and auditors (features/accounts/confirmations.sql).
 
 Call these functions inside the reader's `operator_context`, on the shard `main`.
 """

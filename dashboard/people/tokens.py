@@ -1,7 +1,7 @@
 """Personal access tokens for the command line and the HTTP API. A token is shown once, and only its hash is stored.
 
 The database revokes a token when the password changes, the account is closed or a role is removed
-(operations/administration.sql). It also enforces a token's scope (accounts/tokens.sql).
+(operations/administration.sql). It also enforces a token's scope (features/accounts/tokens.sql).
 """
 
 import datetime
@@ -17,9 +17,9 @@ from django.contrib.auth import get_backends
 from django.db import DatabaseError, transaction
 from django.views.decorators.debug import sensitive_variables
 
-from fencewatch.workitems.accounts import host_users
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row
+from fencewatch.workitems.features.accounts import host_users
 from fencewatch.workitems.text.invisible import hidden_in
 
 PREFIX = "fwt_"

@@ -8,7 +8,7 @@ from celery.beat import Scheduler
 from django.db import connections
 
 from fencewatch.dashboard.celery_settings import queue_of
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.maintenance.leader_election import LeaderElection
 from fencewatch.workitems.maintenance.per_shard import served
 

@@ -13,7 +13,7 @@ from django.urls import Resolver404, get_script_prefix, resolve
 from structlog.typing import EventDict, WrappedLogger
 
 from fencewatch.dashboard.routing.shards import SHARD_PATH
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
 
 FRAMES = 12
 NOT_OURS = "(unknown address)"

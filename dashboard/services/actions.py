@@ -1,29 +1,28 @@
-"""Operator actions on one item, on a request for a second approver, and on a job type's hold."""
+"""Operator actions on one item, and on a request for a second approver."""
 
-import datetime
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from uuid import UUID
 
 from django.core.exceptions import ImproperlyConfigured
 
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.services.caller import Caller
-from fencewatch.dashboard.services.ownership import of_item, of_request, of_tenant
-from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.dashboard.services.ownership import of_item, of_request
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.jobs.stores import PostgresPayloads, StoreUnreachable, payload_store
 from fencewatch.workitems.operations import actions, approvals
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, RevealedPayload
 from fencewatch.workitems.operations.messages import locked_by_worker
 from fencewatch.workitems.operations.perform import NOTHING, Given, because_of, perform_action, request_agreement
-from fencewatch.workitems.queries import approval_requests, find, overview
+from fencewatch.workitems.queries.approvals import approval_requests
+from fencewatch.workitems.queries.work import find
+from fencewatch.workitems.queries.work.item import read_item
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.verbs import VERBS
 from fencewatch.workitems.verbs.row import Process
-from fencewatch.workitems.worker.tasks import ask_on_commit, check_on_commit, wake_on_commit
+from fencewatch.workitems.worker.on_commit import ask_on_commit, check_on_commit, wake_on_commit
 
-SYNC_SECONDS = 2.0  # per step; a slower shard gets the change from the keeper later
 UNCHECKED_PAYLOAD = "A worker checks the new payload before it runs."
 
 
@@ -45,14 +44,6 @@ class Revealed:
     is_absent: bool = False  # the payload is not stored
     is_unreachable: bool = False  # the store of payloads does not answer
     misconfigured: str = ""  # why this process cannot use the store of payloads
-
-
-@dataclass(frozen=True, kw_only=True)
-class HoldChanged:
-    """The result of setting or releasing a hold."""
-
-    answer: ActionResult
-    not_reached: Mapping[str, str] = field(default_factory=dict)  # the shards that lack the change, with the cause
 
 
 def perform(caller: Caller, verb: str, digest: bytes, seen: ExpectedState, given: Given = NOTHING) -> Acted:
@@ -111,39 +102,13 @@ def reveal(caller: Caller, digest: bytes, *, field: str, reason: str, token: UUI
         return _with_payload(answer, found)  # outside the transaction, because this may call object storage
 
 
-def set_hold(
-    caller: Caller,
-    job_type: str,
-    *,
-    hours: int | None,
-    seen_until: datetime.datetime | None,
-    reason: str,
-    token: UUID | None,
-    tenant: bytes | None = None,
-) -> HoldChanged:
-    """Pause a job type for `hours`, or resume it with None: for one `tenant`, or else on all shards.
-
-    `seen_until` is the end of that pause as the user saw it.
-    """
-    with caller.acting(None if tenant is None else of_tenant(tenant)):
-        if hours is None:
-            answer = actions.release_hold(job_type, seen_until=seen_until, reason=reason, token=token, tenant=tenant)
-        else:
-            answer = actions.hold(
-                job_type, seen_until=seen_until, hours=hours, reason=reason, token=token, tenant=tenant
-            )
-    if answer.outcome != "applied" or tenant is not None:
-        return HoldChanged(answer=answer)
-    return HoldChanged(answer=answer, not_reached=metadata_sync.sync(role="accounts", seconds=SYNC_SECONDS))
-
-
 def _current(person: Person, digest: bytes) -> bytes:
     """Return an item's digest after any key rotation. An unknown one stays, for the database to refuse and audit."""
     return find.current(person.scope, digest) or digest
 
 
 def _not_applied(person: Person, digest: bytes, answer: ActionResult, given: Given) -> Acted:
-    item = overview.item(person.scope, digest) if answer.because == "locked" else None
+    item = read_item(person.scope, digest) if answer.because == "locked" else None
     if item and item.state is State.CLAIMED and item.facts.target == Target.A:
         return Acted(answer=answer, message=locked_by_worker(is_stalled=item.stalled))
     return Acted(answer=answer, message=because_of(answer, digest, given))

@@ -8,9 +8,9 @@ from django import forms
 from fencewatch.dashboard.people.names import id_of
 from fencewatch.dashboard.templating import Form
 from fencewatch.dashboard.templating.typed_times import MomentField
-from fencewatch.workitems.audit.entries import COMMAND, OUTCOMES, EntryFilters
-from fencewatch.workitems.audit.presets import PRESETS
-from fencewatch.workitems.queries.scope import BadFilter
+from fencewatch.workitems.features.audit.entries import COMMAND, OUTCOMES, EntryFilters
+from fencewatch.workitems.features.audit.presets import PRESETS
+from fencewatch.workitems.queries.common.scope import BadFilter
 from fencewatch.workitems.text.invisible import plain
 
 NOBODY = -1  # a user id that matches no entry

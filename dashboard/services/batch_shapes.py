@@ -8,7 +8,7 @@ from pydantic import Field
 from fencewatch.dashboard.services.json_types import Digest, Fence, Time
 from fencewatch.dashboard.templatetags.batches import STAGES, stage_of
 from fencewatch.workitems.models import Batch
-from fencewatch.workitems.queries.batches import KINDS, Member, Progress, kind_of
+from fencewatch.workitems.queries.batches.batches import KINDS, Member, Progress, kind_of
 
 
 class BatchSummary(TypedDict):

@@ -15,8 +15,10 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.models import Batch, BatchItem
 from fencewatch.workitems.operations import batches as operations
 from fencewatch.workitems.operations.actions import ActionResult
-from fencewatch.workitems.queries import batches, inbox, lists
-from fencewatch.workitems.queries.overview import BadFilter, Filters
+from fencewatch.workitems.queries.batches import batches
+from fencewatch.workitems.queries.common.scope import BadFilter, Filters
+from fencewatch.workitems.queries.inbox import inbox
+from fencewatch.workitems.queries.work import lists
 from fencewatch.workitems.verbs import VERBS
 
 type Seen = tuple[str, int]  # an item's state and fence

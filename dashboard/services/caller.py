@@ -15,8 +15,8 @@ from fencewatch.dashboard.routing.access import Access
 from fencewatch.dashboard.services import fan_out
 from fencewatch.dashboard.services.fan_out import Parts, ShardState
 from fencewatch.dashboard.services.ownership import Holds, Locator
-from fencewatch.workitems.db import availability, shards
 from fencewatch.workitems.errors import RightsExpired
+from fencewatch.workitems.features.cluster import availability, shards
 
 NO_ROLE = "You have no role that sees work. Ask an administrator for one."
 

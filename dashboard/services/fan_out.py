@@ -11,9 +11,9 @@ from django.urls import get_script_prefix, set_script_prefix
 
 from fencewatch.dashboard.people import high_water
 from fencewatch.dashboard.people.access import TooSlow
-from fencewatch.workitems.cluster.sharding import metadata_sync
-from fencewatch.workitems.db import availability, shards
 from fencewatch.workitems.errors import RightsExpired
+from fencewatch.workitems.features.cluster import availability, shards
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
 
 log = logging.getLogger(__name__)
 

@@ -5,8 +5,8 @@ from typing import Any
 
 from django.http import QueryDict
 
-from fencewatch.workitems.queries.filter_row import Filter
-from fencewatch.workitems.queries.scope import FILTERS, SORTS, BadFilter, Filters
+from fencewatch.workitems.queries.common.filter_row import Filter
+from fencewatch.workitems.queries.common.scope import FILTERS, SORTS, BadFilter, Filters
 from fencewatch.workitems.text.times import EXAMPLE, UnclearTime
 
 ORDER = Filter("order", "`oldest` is the same as `sort=-age`.", choices={"newest": "", "oldest": ""})

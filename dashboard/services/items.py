@@ -7,14 +7,18 @@ from uuid import UUID
 
 from fencewatch.dashboard.people.access import STATEMENT_MILLISECONDS, Person, TooSlow
 from fencewatch.dashboard.routing.access import Access
+from fencewatch.dashboard.services import merging
 from fencewatch.dashboard.services.caller import Caller, ShardsMissing
 from fencewatch.dashboard.services.ownership import of_item
-from fencewatch.workitems.audit import id_export
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.audit import id_export
+from fencewatch.workitems.features.mirror import status as mirror
 from fencewatch.workitems.operations import actions
-from fencewatch.workitems.queries import find, lists, merging, mirror, overview
-from fencewatch.workitems.queries.reading import in_parts
-from fencewatch.workitems.queries.scope import Scope
+from fencewatch.workitems.queries.common.reading import in_parts
+from fencewatch.workitems.queries.common.scope import Filters, Scope
+from fencewatch.workitems.queries.work import find, lists
+from fencewatch.workitems.queries.work.item import Item, read_item
+from fencewatch.workitems.queries.work.lists import Page, read_items
 
 SEARCH_MILLISECONDS = 2_000  # for a filter or an order that may have to read many items
 
@@ -30,10 +34,10 @@ class SeveralShards(FencewatchError):
 
 def read(
     caller: Caller, digest: bytes, *, before_event: int | None = None
-) -> tuple[overview.Item, tuple[actions.Offer, ...], mirror.Status | None] | None:
+) -> tuple[Item, tuple[actions.Offer, ...], mirror.Status | None] | None:
     """Return an item whole, with the actions that the user may perform, or None if the user sees no such item."""
     with caller.on_shard_of(of_item(digest)), caller.context() as person:
-        item = overview.item(person.scope, find.current(person.scope, digest) or digest, before_event=before_event)
+        item = read_item(person.scope, find.current(person.scope, digest) or digest, before_event=before_event)
         if item is None:
             return None
         if item.left_out:
@@ -41,12 +45,10 @@ def read(
         return item, actions.offers(item.digest), mirror.status_if_any()
 
 
-def listing(
-    caller: Caller, filters: overview.Filters, cursor: str | None, *, size: int
-) -> tuple[overview.Page, mirror.Status | None]:
+def listing(caller: Caller, filters: Filters, cursor: str | None, *, size: int) -> tuple[Page, mirror.Status | None]:
     """Return one page of the items of all shards that answer."""
 
-    def of_shard(person: Person) -> tuple[overview.Page, mirror.Status | None]:
+    def of_shard(person: Person) -> tuple[Page, mirror.Status | None]:
         if found := page_in_time(person.scope, filters, cursor, size):
             return found, mirror.status_if_any()
         raise TooSlow
@@ -55,17 +57,15 @@ def listing(
     return merging.pages(list(pages), cursor, size=size), statuses[0]  # a mirror has no shards
 
 
-def page_in_time(
-    scope: Scope, filters: overview.Filters, cursor: str | None, size: int = lists.SIZE
-) -> overview.Page | None:
+def page_in_time(scope: Scope, filters: Filters, cursor: str | None, size: int = lists.SIZE) -> Page | None:
     """Return one page of the current shard's items, or None if its query times out."""
     limit = SEARCH_MILLISECONDS if filters.searches or filters.sort else STATEMENT_MILLISECONDS
     with in_parts(limit, generic_plans=filters.looks_back or filters.sort is not None) as parts:
-        return parts.read("the items", lambda: overview.items(scope, filters, cursor, size))
+        return parts.read("the items", lambda: read_items(scope, filters, cursor, size))
 
 
 @contextmanager
-def on_shard_of_matches(caller: Caller, filters: overview.Filters) -> Iterator[None]:
+def on_shard_of_matches(caller: Caller, filters: Filters) -> Iterator[None]:
     """Within the block, work only on the shard whose items match `filters`. Raise ShardsMissing or SeveralShards."""
     if caller.shard_count == 1:
         yield

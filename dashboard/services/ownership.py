@@ -8,7 +8,8 @@ from django.db.models import Model
 
 from fencewatch.dashboard.people.access import Person
 from fencewatch.workitems.models import ItemKey, Tenant
-from fencewatch.workitems.queries import approval_requests, find
+from fencewatch.workitems.queries.approvals import approval_requests
+from fencewatch.workitems.queries.work import find
 
 
 class Holds(enum.IntEnum):

@@ -5,8 +5,8 @@ from dataclasses import dataclass, replace
 from uuid import UUID
 
 from fencewatch.dashboard.services.caller import Caller
+from fencewatch.workitems.features.reports import comparison
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.operations.reports import comparison
 from fencewatch.workitems.text.spreadsheets import as_text, csv_lines
 
 ITEMS_AT_A_TIME = 5_000

@@ -3,11 +3,11 @@
 import math
 from dataclasses import dataclass, replace
 
+from fencewatch.workitems.features.reports.amounts import MINUS, ZERO
+from fencewatch.workitems.features.reports.columns import Columns, hash_of_value, kind_in, lines_of
+from fencewatch.workitems.features.reports.provider_file import Described
+from fencewatch.workitems.features.reports.timestamps import DAY, in_time
 from fencewatch.workitems.models import Report
-from fencewatch.workitems.operations.reports.amounts import MINUS, ZERO
-from fencewatch.workitems.operations.reports.columns import Columns, hash_of_value, kind_in, lines_of
-from fencewatch.workitems.operations.reports.provider_file import Described
-from fencewatch.workitems.operations.reports.timestamps import DAY, in_time
 
 MEANING_WORDS = {
     "happened": "It happened",

@@ -3,11 +3,12 @@
 from dataclasses import dataclass, replace
 
 from fencewatch.dashboard.people.access import Person
+from fencewatch.dashboard.services import merging
 from fencewatch.dashboard.services.caller import Caller
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.operations.search import Searched, search
-from fencewatch.workitems.queries import find, merging
+from fencewatch.workitems.queries.work import find
 
 # The HTTP status and message for each refusal code.
 _REFUSALS = {

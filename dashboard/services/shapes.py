@@ -10,10 +10,12 @@ from pydantic import Field
 
 from fencewatch.compat.commands import condition
 from fencewatch.dashboard.services.json_types import Digest, Fence, Time
+from fencewatch.workitems.features.mirror import status as mirror
 from fencewatch.workitems.operations.actions import Offer
-from fencewatch.workitems.queries import mirror, overview
-from fencewatch.workitems.queries.approval_requests import Request
-from fencewatch.workitems.queries.history import EVENTS_SHOWN
+from fencewatch.workitems.queries.approvals.approval_requests import Request
+from fencewatch.workitems.queries.common.rows import Row
+from fencewatch.workitems.queries.work.history import EVENTS_SHOWN
+from fencewatch.workitems.queries.work.item import Item as StoredItem
 
 PayloadHash = Annotated[
     str,
@@ -174,7 +176,7 @@ class Item(ItemSummary, OfMirror):
     ]
 
 
-def row_as_json(row: overview.Row) -> ItemSummary:
+def row_as_json(row: Row) -> ItemSummary:
     """Return one row of an item list as a JSON object."""
     return {
         "digest": row.full,
@@ -220,7 +222,7 @@ def request_as_json(request: Request) -> ApprovalRequest:
     }
 
 
-def item_as_json(item: overview.Item, offers: Sequence[Offer], status: mirror.Status | None = None) -> Item:
+def item_as_json(item: StoredItem, offers: Sequence[Offer], status: mirror.Status | None = None) -> Item:
     """Return an item as a JSON object, with its history and the actions that the user may perform."""
     found: Item = {
         **row_as_json(item),

@@ -10,9 +10,9 @@ from django.utils.safestring import SafeString
 from fencewatch.dashboard.templatetags.states import state_word
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries.batches import ELIGIBLE, Part, Progress, kind_of
-from fencewatch.workitems.queries.outcome_labels import outcome_label
-from fencewatch.workitems.queries.scope import FILTERS
+from fencewatch.workitems.queries.batches.batches import ELIGIBLE, Part, Progress, kind_of
+from fencewatch.workitems.queries.common.outcome_labels import outcome_label
+from fencewatch.workitems.queries.common.scope import FILTERS
 from fencewatch.workitems.verbs import VERBS
 
 register = template.Library()

@@ -9,7 +9,8 @@ from django.urls import reverse
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
-from fencewatch.workitems.queries.overview import ClaimEpisode, Item
+from fencewatch.workitems.queries.work.history import ClaimEpisode
+from fencewatch.workitems.queries.work.item import Item
 from fencewatch.workitems.states import PENDING, RATE_LIMITED, RETRY
 from fencewatch.workitems.verbs import labels
 

@@ -10,8 +10,8 @@ from django.utils.safestring import SafeString
 from django.utils.timezone import get_current_timezone, get_current_timezone_name
 
 from fencewatch.dashboard.templating.typed_times import ZONE, shown_time
-from fencewatch.workitems.onboarding.shadow.facts import format_duration as spell_briefly
-from fencewatch.workitems.queries.overview import spell
+from fencewatch.workitems.features.shadow.facts import format_duration as spell_briefly
+from fencewatch.workitems.queries.common.rows import spell
 from fencewatch.workitems.text.zones import abbreviation, in_zone
 
 register = template.Library()

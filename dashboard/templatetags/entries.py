@@ -14,7 +14,7 @@ from django.utils.safestring import SafeString
 from fencewatch.dashboard.templatetags.durations import exact, to_minute
 from fencewatch.dashboard.templatetags.states import shape_svg, state_word
 from fencewatch.dashboard.templatetags.verbs import field_name, verdict_word
-from fencewatch.workitems.audit.entries import Entry
+from fencewatch.workitems.features.audit.entries import Entry
 from fencewatch.workitems.states import TARGET_NAME, State, Target
 from fencewatch.workitems.verbs import labels
 

@@ -7,9 +7,10 @@ from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
-from fencewatch.workitems.queries.cause_labels import NO_CODE
-from fencewatch.workitems.queries.causes import STALLED, Cause, Waiting
-from fencewatch.workitems.queries.overview import UNREGISTERED, Row
+from fencewatch.workitems.queries.common.cause_labels import NO_CODE
+from fencewatch.workitems.queries.common.rows import Row
+from fencewatch.workitems.queries.common.scope import UNREGISTERED
+from fencewatch.workitems.queries.overview.causes import STALLED, Cause, Waiting
 from fencewatch.workitems.states import State
 
 register = template.Library()

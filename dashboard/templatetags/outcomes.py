@@ -4,9 +4,9 @@ from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
-from fencewatch.workitems.queries.history import Event
-from fencewatch.workitems.queries.outcome_labels import outcome_label
-from fencewatch.workitems.queries.rows import Row
+from fencewatch.workitems.queries.common.outcome_labels import outcome_label
+from fencewatch.workitems.queries.common.rows import Row
+from fencewatch.workitems.queries.work.history import Event
 from fencewatch.workitems.states import State
 
 register = template.Library()

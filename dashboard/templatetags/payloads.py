@@ -13,9 +13,9 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.jobs.payloads.differences import MASK
 from fencewatch.workitems.jobs.payloads.explanations import broken_rule, quarantined_because
-from fencewatch.workitems.queries.diagnosis import Diagnosis, problems_of
-from fencewatch.workitems.queries.inbox import Group
-from fencewatch.workitems.queries.payload_checks import CheckRun
+from fencewatch.workitems.queries.common.payload_checks import CheckRun
+from fencewatch.workitems.queries.inbox.diagnosis import Diagnosis, problems_of
+from fencewatch.workitems.queries.inbox.inbox import Group
 
 register = template.Library()
 

@@ -9,7 +9,7 @@ from django.utils.safestring import SafeString
 from django.utils.text import Truncator
 
 from fencewatch.dashboard.templatetags.durations import moment
-from fencewatch.workitems.queries.overview import JobFacts
+from fencewatch.workitems.queries.common.job_facts import JobFacts
 
 register = template.Library()
 

@@ -5,8 +5,8 @@ from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.templatetags.states import shape_svg
-from fencewatch.workitems.readiness.board import Readiness, Standing
-from fencewatch.workitems.readiness.controls import Control
+from fencewatch.workitems.features.readiness.board import Readiness, Standing
+from fencewatch.workitems.features.readiness.controls import Control
 from fencewatch.workitems.states import SideEffect
 
 register = template.Library()

@@ -8,8 +8,8 @@ from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.people import access
 from fencewatch.dashboard.people.access import Tenant
+from fencewatch.workitems.features.retention.record import MAX_COUNTED, STAGES
 from fencewatch.workitems.models import Erasure, LegalHold
-from fencewatch.workitems.retention.record import MAX_COUNTED, STAGES
 
 register = template.Library()
 

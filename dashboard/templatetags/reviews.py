@@ -4,11 +4,11 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from django import template
 
-from fencewatch.workitems.audit.entries import Entry
-from fencewatch.workitems.audit.kinds import KINDS
-from fencewatch.workitems.audit.periods import Period
-from fencewatch.workitems.audit.reviews import Mark
-from fencewatch.workitems.audit.sign_offs import ALL_TENANTS, Draft, Missing, SignOff, Standing
+from fencewatch.workitems.features.audit.entries import Entry
+from fencewatch.workitems.features.audit.kinds import KINDS
+from fencewatch.workitems.features.audit.periods import Period
+from fencewatch.workitems.features.audit.reviews import Mark
+from fencewatch.workitems.features.audit.sign_offs import ALL_TENANTS, Draft, Missing, SignOff, Standing
 
 register = template.Library()
 _NAMED = 3  # tenants in one line

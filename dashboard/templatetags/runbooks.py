@@ -7,8 +7,8 @@ from django.urls import reverse
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
-from fencewatch.workitems.alerting.runbooks import for_refusal, for_waiting
-from fencewatch.workitems.queries.job_facts import JobFacts
+from fencewatch.workitems.features.alerting.runbooks import for_refusal, for_waiting
+from fencewatch.workitems.queries.common.job_facts import JobFacts
 
 register = template.Library()
 register.filter("refusal_runbook", for_refusal)

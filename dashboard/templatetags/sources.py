@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from django import template
 
 from fencewatch.dashboard.people.sources import Source
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
 
 register = template.Library()
 

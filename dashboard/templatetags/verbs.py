@@ -7,9 +7,9 @@ from django import template
 from django.utils.safestring import mark_safe
 
 from fencewatch.workitems.operations.actions import ActionResult
-from fencewatch.workitems.queries.approval_requests import Request, RequestDecision
-from fencewatch.workitems.queries.history import Event
-from fencewatch.workitems.queries.rows import Row
+from fencewatch.workitems.queries.approvals.approval_requests import Request, RequestDecision
+from fencewatch.workitems.queries.common.rows import Row
+from fencewatch.workitems.queries.work.history import Event
 from fencewatch.workitems.verbs import VERBS, labels
 from fencewatch.workitems.verbs.row import Choice
 

@@ -52,7 +52,7 @@ def _engine(mirrors: bool, watches: bool) -> Engine:
 
 
 def get_template(name: str) -> Template:
-    """Return a template of the dashboard, or a partial such as `dashboard/tables/work.html#state`."""
+    """Return a template of the dashboard, or a partial such as `dashboard/work/work_cells.html#state`."""
     return _engine(is_mirror(), is_watching()).get_template(name)
 
 

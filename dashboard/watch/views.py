@@ -17,10 +17,10 @@ from fencewatch.dashboard.pages.common.tables import SORT
 from fencewatch.dashboard.pages.overview.signals import signals
 from fencewatch.dashboard.pages.overview.tables import WatchedCausesTable
 from fencewatch.dashboard.templating import render_to_string
-from fencewatch.workitems.queries import overview
-from fencewatch.workitems.queries.cause_labels import NO_CODE
-from fencewatch.workitems.queries.causes import SHOWN
-from fencewatch.workitems.queries.mirror import status
+from fencewatch.workitems.features.mirror.status import status
+from fencewatch.workitems.queries.common.cause_labels import NO_CODE
+from fencewatch.workitems.queries.overview import overview
+from fencewatch.workitems.queries.overview.causes import SHOWN
 
 # An allow-list, so that a new route stays blocked until it is added here.
 READ_ONLY_ROUTES = {"overview", "work", "item", "find", "inbox", "group", "sign-in", "sign-out", "health", "alive"}
@@ -40,15 +40,16 @@ def overview_page(request: PersonRequest) -> HttpResponse:
         "overview": seen,
         "at": seen.at,
         "scope": scope,
-        "warnings": [render_to_string("dashboard/_left_out.html", {"left_out": seen.left_out})] * bool(seen.left_out),
+        "warnings": [render_to_string("dashboard/common/_left_out.html", {"left_out": seen.left_out})]
+        * bool(seen.left_out),
         "is_partial": mirror.is_uncertain or seen.left_out,
         "request": request,
         "signals": signals(seen, None, {}),
         "table": WatchedCausesTable(seen.causes[:SHOWN], at=seen.at).sorted_for(request),
         "more": len(seen.causes[SHOWN:]),
     }
-    drawn = render_to_string("dashboard/_figures.html", context)
-    return live(request, "overview", {"at": seen.at, "figures": drawn}, stamp=seen.stamp)
+    drawn = render_to_string("dashboard/overview/_figures.html", context)
+    return live(request, "overview/overview", {"at": seen.at, "figures": drawn}, stamp=seen.stamp)
 
 
 @require_safe
@@ -62,7 +63,7 @@ def group(request: HttpRequest) -> HttpResponse:
 def how_to_act(request: PersonRequest) -> HttpResponse:
     """Explain that the requested action or page needs an attached table."""
     is_refused = request.method not in ("GET", "HEAD")
-    return page(request, "how_to_act", {"is_refused": is_refused}, status=403 if is_refused else 200)
+    return page(request, "work/how_to_act", {"is_refused": is_refused}, status=403 if is_refused else 200)
 
 
 @require_safe

@@ -19,9 +19,9 @@ from django.conf import settings
 from fencewatch.dashboard.people.access import mint
 from fencewatch.demo.company import PEOPLE, TENANTS
 from fencewatch.version import __version__
-from fencewatch.workitems.audit import checkpoints, publication
-from fencewatch.workitems.audit.periods import Period
-from fencewatch.workitems.audit.signing_keys import read_key
+from fencewatch.workitems.features.audit import checkpoints, publication
+from fencewatch.workitems.features.audit.periods import Period
+from fencewatch.workitems.features.audit.signing_keys import read_key
 
 MONTHS = 3
 GENERATED = "Generated: "  # begins every reason

@@ -12,10 +12,10 @@ from fencewatch.demo import end_with_parent  # noqa: F401  # connects its signal
 from fencewatch.demo.company import ANY_KEY, LEDGER_TABLE, REGION, url_of
 from fencewatch.demo.schemas import MONEY, SPLITS, TEXT, schema
 from fencewatch.workitems.errors import Terminal
-from fencewatch.workitems.jobs.function_job import job
+from fencewatch.workitems.jobs.functions.function_job import job
 from fencewatch.workitems.jobs.limits import Limit
 from fencewatch.workitems.jobs.reconcile import Answer, did_not_happen, happened
-from fencewatch.workitems.jobs.registry import job_type
+from fencewatch.workitems.jobs.registration.registry import job_type
 from fencewatch.workitems.jobs.targets.conditional_store import Key, conditional_put, dynamodb, raise_fence
 from fencewatch.workitems.jobs.targets.idempotent_api import http
 from fencewatch.workitems.jobs.targets.plain_external import single_attempt

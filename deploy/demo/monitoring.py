@@ -4,7 +4,7 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from fencewatch.demo.keys import write_private
-from fencewatch.workitems.alerting.monitoring import monitoring_file
+from fencewatch.workitems.features.alerting.monitoring import monitoring_file
 
 CONFIG = """\
 # Watches the demo. The demo writes this file at each start.

@@ -12,7 +12,7 @@ import psycopg
 
 from fencewatch.demo import incident
 from fencewatch.demo.company import RELEASE, TENANTS
-from fencewatch.workitems.queries.trends import MONTH, NEW_CAUSE, OLD_CAUSE, PERIODS, Totals
+from fencewatch.workitems.queries.trends.trends import MONTH, NEW_CAUSE, OLD_CAUSE, PERIODS, Totals
 
 HOURS_AGO = 4  # the incident fills the clock hour that began so many hours before the present one
 FAULTY_RELEASE = "shop-4.13.0"

@@ -11,7 +11,7 @@ from fencewatch.demo.company import url_of
 from fencewatch.demo.schemas import MONEY, TEXT, schema
 from fencewatch.workitems.jobs.definition import KeyRecord
 from fencewatch.workitems.jobs.reconcile import Answer, did_not_happen, happened
-from fencewatch.workitems.jobs.registry import job_type
+from fencewatch.workitems.jobs.registration.registry import job_type
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call, look_up
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.states import SideEffect, Target, Verdict

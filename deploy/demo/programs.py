@@ -12,8 +12,8 @@ from fencewatch.demo.company import RELEASE, SHELL_NAMES
 from fencewatch.demo.keys import Keys, write_private
 from fencewatch.demo.supervisor import Program
 from fencewatch.demo.world.records import Records
-from fencewatch.workitems.audit.signing_keys import make_key, read_key, write_key
-from fencewatch.workitems.onboarding.project.database_setup import VARIABLES
+from fencewatch.workitems.features.audit.signing_keys import make_key, read_key, write_key
+from fencewatch.workitems.features.project.database_setup import VARIABLES
 
 OLD_WORKER_RESTART_SECONDS = 30.0  # long enough for the items that it held to be stalled
 ONCE = float("inf")

@@ -114,7 +114,7 @@ def _add_company(demo_keys: keys.Keys) -> dict[Person, int]:
 
 def _add_rights(users: dict[Person, int]) -> None:
     from fencewatch.workitems.db.tenancy import add_membership
-    from fencewatch.workitems.retention.rules import name_owner
+    from fencewatch.workitems.features.retention.rules import name_owner
 
     name_owner("udo", reason="added by the demo")
     for person, user_id in users.items():
@@ -153,9 +153,9 @@ def _email(person: Person) -> str:
 
 
 def _add_attestations() -> None:
-    from fencewatch.workitems.alerting.runbooks import site
+    from fencewatch.workitems.features.alerting.runbooks import site
+    from fencewatch.workitems.features.readiness.attestations import Attestation, confirm_by_command
     from fencewatch.workitems.models import JobType, Statement
-    from fencewatch.workitems.readiness.attestations import Attestation, confirm_by_command
     from fencewatch.workitems.states import LEGACY
 
     if Statement.objects.using("owner").exists():

@@ -15,7 +15,7 @@ python() { "$(realpath /opt/fencewatch)/bin/python" -P -X utf8 -c "$@"; }
 read_lines() {
     python '
 import pathlib, sys
-from fencewatch.workitems.onboarding.project.environment_lines import MAX_BYTES, spelled, variables_of
+from fencewatch.workitems.features.project.environment_lines import MAX_BYTES, spelled, variables_of
 from fencewatch.workitems.text.files import BadText, read_path
 try:
     for name, value in variables_of(read_path(pathlib.Path(sys.argv[1]), most_bytes=MAX_BYTES)).items():
@@ -46,7 +46,7 @@ through_pgbouncer() {
 users_of_pgbouncer() {
     python '
 import sys, urllib.parse
-from fencewatch.workitems.onboarding.project.environment_lines import variables_of
+from fencewatch.workitems.features.project.environment_lines import variables_of
 for name, url in variables_of(sys.stdin.read()).items():
     if name.endswith("DATABASE_URL"):
         pair = url.partition("://")[2].partition("@")[0].split(":", 1)

@@ -31,14 +31,14 @@ What somebody with a database role, a form or a page may try, and the tests that
     tests/operations/test_revoke.py::test_a_reason_is_required_and_cannot_name_the_item
     tests/operations/test_revoke.py::test_the_guard_stops_the_role_of_peoples_verbs_from_changing_an_unknown_item
 30  an edited entry of the audit log
-    tests/audit/test_seals.py::test_an_altered_entry_is_named_with_its_seal
+    tests/features/audit/test_seals.py::test_an_altered_entry_is_named_with_its_seal
 31  the log's tail cut, or rewritten to its length
-    tests/audit/test_seals.py::test_only_a_published_checkpoint_shows_that_the_end_was_cut
-    tests/audit/test_seals.py::test_a_published_checkpoint_shows_that_the_end_was_rewritten
+    tests/features/audit/test_seals.py::test_only_a_published_checkpoint_shows_that_the_end_was_cut
+    tests/features/audit/test_seals.py::test_a_published_checkpoint_shows_that_the_end_was_rewritten
 32  a slow transaction commits its entry behind the cut of a seal
-    tests/audit/test_seals.py::test_entries_of_a_slow_transaction_are_in_the_next_seal
+    tests/features/audit/test_seals.py::test_entries_of_a_slow_transaction_are_in_the_next_seal
 33  the owner lifts the triggers
-    tests/audit/test_seals.py::test_a_change_by_the_owner_without_triggers_is_found
+    tests/features/audit/test_seals.py::test_a_change_by_the_owner_without_triggers_is_found
     tests/db/guards/test_drift.py::test_a_changed_rule_is_named
 34  temporary tables, another search path, functions and operators with the same names as ours
     tests/abuse/test_shadowing.py::test_a_context_with_another_key_does_not_count

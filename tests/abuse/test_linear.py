@@ -21,15 +21,16 @@ from django.http import QueryDict
 from fencewatch.dashboard.pages.audit.forms import EntryFilterForm
 from fencewatch.dashboard.pages.common.action_forms import expected_state, texts_of
 from fencewatch.dashboard.processes.request_buffer import Incoming
-from fencewatch.workitems.audit.checkpoints import read_published
+from fencewatch.workitems.features.audit.checkpoints import read_published
+from fencewatch.workitems.features.messages import message
+from fencewatch.workitems.features.messages.http import signatures
+from fencewatch.workitems.features.messages.sources.redis_list import _unwrapped
 from fencewatch.workitems.jobs import handler_errors
 from fencewatch.workitems.jobs.payloads import canonical, check, masked
 from fencewatch.workitems.jobs.payloads.structure import preview
 from fencewatch.workitems.jobs.payloads.validator import FORMATS
-from fencewatch.workitems.messages import message
-from fencewatch.workitems.messages.http import signatures
-from fencewatch.workitems.messages.sources.redis_list import _unwrapped
-from fencewatch.workitems.queries import cursors, find
+from fencewatch.workitems.queries.common import cursors
+from fencewatch.workitems.queries.work import find
 from tests.fixtures.processes import ROOT
 
 pytestmark = pytest.mark.system

@@ -28,8 +28,8 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.db.tenancy import add_membership, add_tenant
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.jobs import JobType
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import isolated
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import isolated
 from fencewatch.workitems.jobs.stores import store
 from tests.factories.database_dump import rows
 from tests.factories.notice_receivers import SECRET, webhook

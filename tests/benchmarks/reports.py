@@ -16,7 +16,7 @@ from itertools import chain, islice, repeat
 from pathlib import Path
 from typing import IO, Any
 
-from fencewatch.workitems.operations.reports.table import MAX_BYTES, MAX_LINES, BadFile
+from fencewatch.workitems.features.reports.table import MAX_BYTES, MAX_LINES, BadFile
 from tests.factories.report_formats import entry, statement, transaction, write_workbook, zipped
 
 SECONDS, MEGABYTES = 10, 400
@@ -112,8 +112,8 @@ def beyond_limits() -> dict[str, Writer]:
 def read(path: str) -> None:
     """Runs in a process of its own, and prints what the file cost."""
     resource.setrlimit(resource.RLIMIT_AS, (ADDRESS_SPACE, ADDRESS_SPACE))
-    from fencewatch.workitems.operations.reports import columns
-    from fencewatch.workitems.operations.reports.provider_file import describe, spooled
+    from fencewatch.workitems.features.reports import columns
+    from fencewatch.workitems.features.reports.provider_file import describe, spooled
 
     start, result = time.monotonic(), {}
     try:

@@ -13,7 +13,7 @@ import pytest
 from fencewatch.workitems.db.tenancy import add_tenant
 from fencewatch.workitems.jobs import AsyncWork, JobType, Target
 from fencewatch.workitems.jobs.backfill import NewWork, backfill
-from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor
 from fencewatch.workitems.worker.runner import work_until_idle
 from tests.factories.history import old_snapshot

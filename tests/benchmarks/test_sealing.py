@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from django.db import connections
 
-from fencewatch.workitems.audit import seals
+from fencewatch.workitems.features.audit import seals
 
 ENTRIES = 100_000
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from fencewatch.workitems.audit import seals
+from fencewatch.workitems.features.audit import seals
 from tests.browser.sign_in import Shown, give_session
 from tests.factories.people import add_person
 from tests.fixtures.chromium import Complaints

@@ -7,8 +7,8 @@ from celery import Celery
 from playwright.sync_api import Page, expect
 
 from fencewatch import job
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types
 from tests.browser.sign_in import give_session
 from tests.factories.people import add_person
 from tests.fixtures.processes import Pages

@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import Page, expect
 
-from fencewatch.workitems.jobs import registry
+from fencewatch.workitems.jobs.registration import registry
 from fencewatch.workitems.states import Target
 from tests.browser.sign_in import give_session
 from tests.factories.invalid_payloads import VERSION_7, refuse, run_checks

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from fencewatch.workitems.audit import seals
+from fencewatch.workitems.features.audit import seals
 from tests.browser.sign_in import give_session
 from tests.factories.audit_log import verdict_of
 from tests.factories.people import add_person

@@ -12,7 +12,7 @@ from django.core.management import call_command
 from fencewatch import compat
 from fencewatch.compat import OldSpellingWarning, variables
 from fencewatch.dashboard.people import tokens
-from fencewatch.workitems.messages.http.producers import add_producer
+from fencewatch.workitems.features.messages.http.producers import add_producer
 from fencewatch.workitems.tenancy import add_membership
 from tests.compat.format_1 import shell
 from tests.factories.actions import check_payload_now, reconcile_with

@@ -16,7 +16,7 @@ from psycopg.conninfo import make_conninfo
 
 from fencewatch.compat.variables import RENAMED
 from fencewatch.demo import servers
-from fencewatch.workitems.messages import configuration
+from fencewatch.workitems.features.messages import configuration
 from fencewatch.workitems.notices import channels
 from tests.compat.format_1 import examples, old_file, old_variables, shell
 from tests.factories.items import add_job_type, parked, row

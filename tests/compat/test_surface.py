@@ -93,7 +93,7 @@ def test_every_variable_is_still_known(old_checkout: Path) -> None:
         *[(f"workitems/management/commands/{name}.py",) * 2 for name in ("intake", "notices", "outcomes", "producer")],
         ("dashboard/management/commands/work.py", "dashboard/management/commands/work.py"),
         ("dashboard/printed.py", "dashboard/services/shapes.py"),
-        ("workitems/messages/relay.py", "workitems/messages/relay.py"),
+        ("workitems/messages/relay.py", "workitems/features/messages/relay.py"),
     ],
 )
 def test_every_key_of_json_is_still_written(old: str, new: str) -> None:

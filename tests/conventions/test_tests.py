@@ -10,7 +10,7 @@ ROOT = Path(__file__).parents[2]
 TESTS = ROOT / "tests"
 # These folders contain a kind of test that concerns many packages.
 KINDS_OF_TESTS = {
-    *("abuse", "benchmarks", "browser", "compat", "conventions", "cutover", "docs", "faults", "histories", "model"),
+    *("abuse", "benchmarks", "browser", "compat", "conventions", "docs", "faults", "histories", "model"),
     *("in_project", "matrix", "mutants", "soak", "upgrades"),
 }
 SHARED = {"factories", "fixtures"}
@@ -67,5 +67,6 @@ def _imported(path: Path) -> Iterator[str]:
 
 
 def _is_shared_with(name: str, path: Path) -> bool:
-    folder = name.split(".")[1]
-    return folder in SHARED or folder == path.relative_to(TESTS).parts[0]
+    theirs, own = name.split(".")[1:], path.relative_to(TESTS).parts
+    depth = 2 if theirs[0] == "features" else 1
+    return theirs[0] in SHARED or tuple(theirs[:depth]) == own[:depth]

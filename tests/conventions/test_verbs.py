@@ -26,8 +26,8 @@ WITHOUT_BUTTON = {
 
 def test_every_verb_and_every_state_has_its_template() -> None:
     named = {verb.template for verb in ON_ITEMS if verb.template}
-    assert {path.name for path in (TEMPLATES / "verbs").iterdir()} == named
-    assert {path.stem for path in (TEMPLATES / "actions").iterdir()} == set(State)
+    assert {path.name for path in (TEMPLATES / "work/actions").iterdir()} == named
+    assert {path.stem for path in (TEMPLATES / "work/states").iterdir()} == set(State)
 
 
 def test_every_verb_with_a_form_explains_its_consequences() -> None:

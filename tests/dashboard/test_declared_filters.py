@@ -12,8 +12,8 @@ from django.http import QueryDict
 
 from fencewatch.dashboard.services.filters import filters_in
 from fencewatch.workitems import protocol
-from fencewatch.workitems.queries.filter_row import Filter
-from fencewatch.workitems.queries.scope import FILTERS
+from fencewatch.workitems.queries.common.filter_row import Filter
+from fencewatch.workitems.queries.common.scope import FILTERS
 from fencewatch.workitems.states import State
 from tests.factories.api_client import api_of
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, make_item, quarantine

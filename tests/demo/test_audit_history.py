@@ -11,13 +11,13 @@ from django.test import override_settings
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.demo import audit_history
 from fencewatch.demo.company import PEOPLE, TENANTS
-from fencewatch.workitems.audit import sign_offs
-from fencewatch.workitems.audit.entries import audit_scope
-from fencewatch.workitems.audit.kinds import KIND_OF, KINDS
-from fencewatch.workitems.audit.periods import Period
-from fencewatch.workitems.audit.rights_history import rights_during
-from fencewatch.workitems.audit.signing_keys import make_key, write_key
 from fencewatch.workitems.db.tenancy import add_tenant
+from fencewatch.workitems.features.audit import sign_offs
+from fencewatch.workitems.features.audit.entries import audit_scope
+from fencewatch.workitems.features.audit.kinds import KIND_OF, KINDS
+from fencewatch.workitems.features.audit.periods import Period
+from fencewatch.workitems.features.audit.rights_history import rights_during
+from fencewatch.workitems.features.audit.signing_keys import make_key, write_key
 from tests.factories.audit_log import run_command
 
 DEFAULTS = "SELECT adrelid, adnum, pg_get_expr(adbin, adrelid) FROM pg_attrdef ORDER BY 1, 2"

@@ -14,9 +14,9 @@ from fencewatch.demo.company import RELEASE, TENANTS
 from fencewatch.demo.effects import Record, Tally
 from fencewatch.demo.world.payments import make_server
 from fencewatch.workitems.db.tenancy import add_membership, add_tenant
-from fencewatch.workitems.queries.rates import rates
-from fencewatch.workitems.queries.reading import database_clock
-from fencewatch.workitems.queries.trends import DAY, HOUR, PERIODS, trends
+from fencewatch.workitems.queries.common.reading import database_clock
+from fencewatch.workitems.queries.overview.rates import rates
+from fencewatch.workitems.queries.trends.trends import DAY, HOUR, PERIODS, trends
 from tests.factories.items import add_job_type
 from tests.factories.readers import EVERYBODY, reading_as
 

@@ -1,6 +1,6 @@
 """Parts of the suite on the oldest that Fencewatch declares: packages, Python and PostgreSQL.
 
-The core on Django 5.2 with its lowest packages is in tests/onboarding/project/test_your_project.py.
+The core on Django 5.2 with its lowest packages is in tests/features/project/test_your_project.py.
 """
 
 import os
@@ -37,32 +37,40 @@ TOOLS = (
 )
 # Together these use each package of the extras.
 WITH_LOWEST_PACKAGES = (
-    *("tests/audit/test_checkpoints.py", "tests/demo/test_demo.py", "tests/jobs/test_real_payloads.py"),
-    *("tests/jobs/test_stores.py", "tests/jobs/test_validator.py", "tests/messages/test_sources.py"),
     *(
-        "tests/alerting/notifications/test_channels.py",
-        "tests/dashboard/pages/test_pages.py",
-        "tests/dashboard/pages/test_runbooks.py",
+        "tests/features/audit/test_checkpoints.py",
+        "tests/demo/test_demo.py",
+        "tests/jobs/payloads/test_real_payloads.py",
     ),
     *(
-        "tests/dashboard/pages/test_reports.py",
+        "tests/jobs/payloads/test_stores.py",
+        "tests/jobs/payloads/test_validator.py",
+        "tests/features/messages/test_sources.py",
+    ),
+    *(
+        "tests/features/alerting/notifications/test_channels.py",
+        "tests/dashboard/pages/test_pages.py",
+        "tests/dashboard/pages/status/test_runbooks.py",
+    ),
+    *(
+        "tests/dashboard/pages/reports/test_reports.py",
         "tests/dashboard/people/test_host_people.py",
         "tests/dashboard/processes",
     ),
     *(
-        "tests/operations/reports/test_camt_file.py",
-        "tests/operations/reports/test_provider_file.py",
-        "tests/operations/reports/test_xlsx_file.py",
+        "tests/features/reports/test_camt_file.py",
+        "tests/features/reports/test_provider_file.py",
+        "tests/features/reports/test_xlsx_file.py",
     ),
     "tests/telemetry/test_export.py",
 )
 # In parts, because together they would take longer than a slice.
 ON_POSTGRESQL_16 = {
-    "adoption": ("tests/onboarding/adoption",),
+    "adoption": ("tests/features/adoption",),
     "operations": ("tests/operations",),
-    "pages": ("tests/queries", "tests/audit", "tests/dashboard/pages/test_pages.py"),
+    "pages": ("tests/queries", "tests/features/audit", "tests/dashboard/pages/test_pages.py"),
     "protocol": ("tests/protocol", "tests/worker/test_engine.py"),
-    "retention": ("tests/retention",),
+    "retention": ("tests/features/retention",),
     "schema": (
         *("tests/db/guards/test_install.py", "tests/db/guards/test_drift.py"),
         *("tests/upgrades/test_later_migration.py", "tests/upgrades/test_migration_operations.py"),

@@ -13,8 +13,8 @@ from django.db import connections
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import OwnershipLost
-from fencewatch.workitems.jobs import job_type_table, registry
-from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.jobs.registration import job_type_table, registry
+from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.worker import tasks
 from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.docs.pages import ROOT
@@ -110,7 +110,7 @@ def test_the_example_reconciles_after_a_worker_died_between_effect_and_completio
 
 
 def test_the_readme_shows_the_same_jobs_as_the_page_that_a_shop_follows() -> None:
-    """tests/onboarding/project runs that page. There, comments and docstrings say more."""
+    """tests/features/project runs that page. There, comments and docstrings say more."""
 
     def statements(page: str) -> list[str]:
         (jobs,) = re.findall(r"```python\n(# billing/jobs.py\n.*?)```", (ROOT / page).read_text(), re.DOTALL)

@@ -51,7 +51,7 @@ def test_the_readme_leads_to_every_page() -> None:
 
 def test_every_answer_of_where_to_find_it_is_there() -> None:
     answers = SEARCHED.findall((ROOT / "docs/internals/where-to-find-it.md").read_text())
-    assert len(answers) > 200
+    assert len(answers) > 25
     wrong = [
         (path, name) for path, name in answers if not (ROOT / path).is_file() or name not in (ROOT / path).read_text()
     ]

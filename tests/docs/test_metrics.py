@@ -2,7 +2,7 @@
 
 import os
 
-from fencewatch.workitems.alerting.metrics.exposition import METRICS
+from fencewatch.workitems.features.alerting.metrics.exposition import METRICS
 from tests.docs.pages import ROOT, put_between
 
 PAGE = ROOT / "docs/reference/metrics.md"

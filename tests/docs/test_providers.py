@@ -8,8 +8,8 @@ import pytest
 
 from fencewatch.compat import statuses
 from fencewatch.providers import Adyen, PayPal, Stripe
-from fencewatch.workitems.jobs.providers.operations import UNRECORDED, UNSEEN, Operation
-from fencewatch.workitems.jobs.providers.preset import Preset
+from fencewatch.workitems.features.presets.operations import UNRECORDED, UNSEEN, Operation
+from fencewatch.workitems.features.presets.preset import Preset
 from tests.docs.pages import ROOT, put_between
 
 

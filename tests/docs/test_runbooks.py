@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import yaml
 
-from fencewatch.workitems.alerting.runbooks import INDEX, runbooks
+from fencewatch.workitems.features.alerting.runbooks import INDEX, runbooks
 from tests.docs.pages import ROOT, headings_of, prose_of
 
 FOLDER = ROOT / "docs/runbooks"
@@ -20,7 +20,7 @@ def name_of(alert: dict[str, Any]) -> str:
 
 
 def test_each_alert_has_a_test_of_what_people_read() -> None:
-    tests = yaml.safe_load((ROOT / "tests/alerting/monitoring/alerts.yml").read_text())["tests"]
+    tests = yaml.safe_load((ROOT / "tests/features/alerting/monitoring/alerts.yml").read_text())["tests"]
     tested = [case["alertname"] for test in tests for case in test.get("alert_rule_test", [])]
     assert tested == [alert["alert"] for alert in ALERTS]
 

@@ -5,8 +5,8 @@ from datetime import timedelta
 from typing import Any
 
 from fencewatch import Api, Job, job
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker import reconciler
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import guard_off, let_leases_run_out, row

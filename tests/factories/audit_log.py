@@ -11,8 +11,9 @@ from unittest.mock import patch
 from django.core.management import call_command
 from django.db import connections
 
-from fencewatch.workitems.audit import check_audit, seals, tasks
+from fencewatch.workitems.audit import check_audit
 from fencewatch.workitems.db.tenancy import give_right, take_right
+from fencewatch.workitems.features.audit import seals, tasks
 from tests.fixtures.processes import ROOT
 
 TABLES = ("audit_entry", "audit_text", "audit_seal", "audit_leaf")

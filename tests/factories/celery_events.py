@@ -5,8 +5,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any
 
-from fencewatch.workitems.onboarding.shadow.findings import Finding
-from fencewatch.workitems.onboarding.shadow.ledger import Count, Ledger
+from fencewatch.workitems.features.shadow.findings import Finding
+from fencewatch.workitems.features.shadow.ledger import Count, Ledger
 
 type Event = tuple[dict[str, Any], str, float]
 

@@ -4,7 +4,8 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from fencewatch import job
-from fencewatch.workitems.jobs import JobType, job_type_table, registry
+from fencewatch.workitems.jobs import JobType
+from fencewatch.workitems.jobs.registration import job_type_table, registry
 from fencewatch.workitems.worker.presence import Presence
 
 type Release = Mapping[str, JobType]

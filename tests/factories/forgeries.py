@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Any
 
 from fencewatch.workitems.audit import check_audit
-from fencewatch.workitems.audit.checkpoints import Seal
-from fencewatch.workitems.audit.seals import Tree
-from fencewatch.workitems.audit.signing_keys import SigningKey
+from fencewatch.workitems.features.audit.checkpoints import Seal
+from fencewatch.workitems.features.audit.seals import Tree
+from fencewatch.workitems.features.audit.signing_keys import SigningKey
 
 
 class Forgery:

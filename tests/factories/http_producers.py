@@ -11,7 +11,7 @@ from django.db import connections
 from django.test import Client
 from standardwebhooks import Webhook
 
-from fencewatch.workitems.messages.http.producers import add_producer
+from fencewatch.workitems.features.messages.http.producers import add_producer
 from tests.factories.items import JOB_TYPE
 
 MESSAGE_ID = "msg_2KWPBgLlAfxdpx2AI54pPJ85f4W"

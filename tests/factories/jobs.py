@@ -8,8 +8,8 @@ from typing import Any
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import JobType, KeyRecord, SideEffect, Target, Work, did_not_happen, job_type
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.jobs.stores import store
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.worker.runner import ClaimOutcome, run_one

@@ -4,7 +4,8 @@ import json
 from typing import Any
 
 from fencewatch import Limit
-from fencewatch.workitems.jobs import JobType, Target, registry
+from fencewatch.workitems.jobs import JobType, Target
+from fencewatch.workitems.jobs.registration import registry
 from tests.factories.jobs import define_and_sync, do_nothing, enqueue
 
 NAME = "billing.sync"

@@ -3,7 +3,7 @@
 import json
 from typing import Any
 
-from fencewatch.workitems.messages.intake import Received, Result, store_messages
+from fencewatch.workitems.features.messages.intake import Received, Result, store_messages
 from tests.factories.items import add_job_type
 
 JOB = "test.job"

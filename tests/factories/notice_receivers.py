@@ -11,7 +11,7 @@ from itertools import chain, repeat
 from typing import Any
 from unittest.mock import Mock, patch
 
-from fencewatch.workitems.alerting.notifications import channels
+from fencewatch.workitems.features.alerting.notifications import channels
 
 SECRET = "canary-secret-0123456789"
 

@@ -14,7 +14,7 @@ from django.db import connections
 from psycopg import sql
 
 from fencewatch.workitems.db.guards.role_script import script
-from fencewatch.workitems.onboarding import adoption
+from fencewatch.workitems.features import adoption
 from tests.fixtures.cluster import ADDRESS, PASSWORDS, ROLES, RUN, Cluster, point_aliases_at, url
 
 ROLE, PASSWORD = f"app_{RUN}", secrets.token_hex(12)  # of the workers of every old database

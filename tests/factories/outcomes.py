@@ -8,8 +8,8 @@ import pytest
 from amqp.exceptions import NotFound
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.messages.configuration import Destination
-from fencewatch.workitems.messages.relay import relay
+from fencewatch.workitems.features.messages.configuration import Destination
+from fencewatch.workitems.features.messages.relay import relay
 from fencewatch.workitems.protocol import Verb
 from tests.factories.items import HASH, JOB_TYPE, write_all
 from tests.fixtures.brokers import Broker, RabbitMQ

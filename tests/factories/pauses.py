@@ -7,7 +7,7 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.operations.actions import ActionResult
-from fencewatch.workitems.queries.holds import in_force
+from fencewatch.workitems.queries.job_types.holds import in_force
 from tests.factories.actions import WHY
 from tests.factories.items import JOB_TYPE
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Any
 
-from fencewatch.workitems.worker.periodic_jobs import PeriodicJob
+from fencewatch.workitems.features.periodic.periodic_jobs import PeriodicJob
 from tests.factories.deploys import Release, release, start
 
 NAME = "billing.close_year"

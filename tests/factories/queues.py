@@ -3,8 +3,8 @@
 from typing import Any
 from uuid import uuid4
 
-from fencewatch.workitems.messages.configuration import Source
-from fencewatch.workitems.messages.sources import Delivery, Queue
+from fencewatch.workitems.features.messages.configuration import Source
+from fencewatch.workitems.features.messages.sources import Delivery, Queue
 
 TRACE = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 

@@ -6,9 +6,9 @@ from typing import Any
 from django.db import connections
 
 from fencewatch import Conflict, job
-from fencewatch.workitems.jobs.job_type_table import sync
 from fencewatch.workitems.jobs.payloads import canonical
-from fencewatch.workitems.jobs.registry import isolated, job_types
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import isolated, job_types
 from fencewatch.workitems.jobs.stores import digest_of
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.archive import archive_items

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from fencewatch.workitems.db.restore import epochs
+from fencewatch.workitems.features.restores import epochs
 
 
 def suspend(dba: Any, because: str = "went_back") -> None:

@@ -11,7 +11,7 @@ from django.test import Client
 from django.urls import reverse
 
 from fencewatch.dashboard.pages.reviews import bundle
-from fencewatch.workitems.audit import seals, tasks
+from fencewatch.workitems.features.audit import seals, tasks
 
 MONTH = "2025-03"
 NORTH, SOUTH = "tenant-north", "tenant-south"

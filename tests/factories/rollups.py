@@ -4,8 +4,8 @@ import datetime
 from dataclasses import asdict
 from typing import Any
 
-from fencewatch.workitems.alerting.metrics.tasks import count
-from fencewatch.workitems.queries.trends import Totals
+from fencewatch.workitems.features.alerting.metrics.tasks import count
+from fencewatch.workitems.queries.trends.trends import Totals
 
 MINUTE = datetime.timedelta(minutes=1)
 _ADD = """

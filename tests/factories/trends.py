@@ -3,7 +3,7 @@
 import datetime
 from typing import Any
 
-from fencewatch.workitems.queries.trends import Marker, Period, Totals, Trends
+from fencewatch.workitems.queries.trends.trends import Marker, Period, Totals, Trends
 
 
 def rise(period: Period, at: datetime.datetime, **changes: Any) -> Trends:

@@ -6,7 +6,7 @@ import django
 
 if __name__ == "__main__":
     django.setup()
-    from fencewatch.workitems.operations.tasks import carry_out
+    from fencewatch.workitems.maintenance.batch_task import carry_out
 
     carry_out(seconds=3600)
     print("KiB:", resource.getrusage(resource.RUSAGE_SELF).ru_maxrss)

@@ -51,7 +51,7 @@ def main(source: str, moment: str) -> None:
     django.setup()
     from django.core.management import call_command
 
-    from fencewatch.workitems.messages import intake, loop
+    from fencewatch.workitems.features.messages import intake, loop
 
     match moment:
         case "received":  # before anything is committed

@@ -12,7 +12,7 @@ def main(moment: str) -> None:
     import django
 
     django.setup()
-    from fencewatch.workitems.messages import relay, tasks
+    from fencewatch.workitems.features.messages import relay, tasks
 
     match moment:
         case "taken":  # before anything is sent

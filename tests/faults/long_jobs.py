@@ -7,7 +7,8 @@ from threading import Event
 
 from django.db import connections
 
-from fencewatch.workitems.jobs import Target, Work, happened, job_type, watchdog
+from fencewatch.workitems.jobs import Target, Work, happened, job_type
+from fencewatch.workitems.jobs.runtime import watchdog
 from tests.factories.jobs import SHORT_LEASE, arguments
 
 watchdog.GRACE_SECONDS = SHORT_LEASE  # in the worker that imports this

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import isolated
-from fencewatch.workitems.messages.configuration import Destination
-from fencewatch.workitems.messages.destinations import Message, open_destination
+from fencewatch.workitems.features.messages.configuration import Destination
+from fencewatch.workitems.features.messages.destinations import Message, open_destination
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import isolated
 from tests.factories.messages import message
 from tests.fixtures.brokers import RabbitMQ
 from tests.fixtures.processes import StartProcess, wait_until

@@ -16,8 +16,8 @@ from django.db import transaction
 from fencewatch.dashboard.celery import app, send_wake_up
 from fencewatch.workitems.conf import wake_ups
 from fencewatch.workitems.jobs import JobType
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import isolated
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import isolated
 from fencewatch.workitems.worker import tasks
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import enqueue

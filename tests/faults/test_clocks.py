@@ -17,7 +17,7 @@ import pytest
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import JobType
-from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.operations.actions import ActionResult
 from tests.factories.actions import EVIDENCE, act, age_items, seen
 from tests.factories.items import let_leases_run_out, row

@@ -11,9 +11,9 @@ import pytest
 from psycopg import sql
 
 from fencewatch.demo import servers
-from fencewatch.workitems.messages import destinations
-from fencewatch.workitems.messages.configuration import Destination, Source
-from fencewatch.workitems.messages.sources import open_queue
+from fencewatch.workitems.features.messages import destinations
+from fencewatch.workitems.features.messages.configuration import Destination, Source
+from fencewatch.workitems.features.messages.sources import open_queue
 from tests.factories.messages import items, message, register_job_type, rejected
 from tests.factories.queues import TRACE, receive_until, source_of
 from tests.faults.dying_intake import POISON

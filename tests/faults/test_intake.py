@@ -15,7 +15,7 @@ import pytest
 from kombu.exceptions import KombuError
 from psycopg import sql
 
-from fencewatch.workitems.messages.sources import sqs as sqs_source
+from fencewatch.workitems.features.messages.sources import sqs as sqs_source
 from tests.factories.messages import message, register_job_type, rejected
 from tests.faults.dying_intake import POISON
 from tests.fixtures.brokers import Broker, RabbitMQ

@@ -11,7 +11,7 @@ import pytest
 from django.db import connections
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.operations.tasks import carry_out
+from fencewatch.workitems.maintenance.batch_task import carry_out
 from fencewatch.workitems.protocol import Verb
 from fencewatch.workitems.protocol.enqueue import NewItem
 from tests.factories.batches import preview, standing, start

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from django.db import transaction
 
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import isolated
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import isolated
 from tests.factories.jobs import enqueue
 from tests.fixtures.processes import StartProcess, wait_until
 

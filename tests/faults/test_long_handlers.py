@@ -7,8 +7,8 @@ from unittest.mock import ANY
 
 import pytest
 
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import isolated
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import isolated
 from tests.factories.items import row
 from tests.factories.jobs import enqueue
 from tests.fixtures.processes import StartProcess, wait_until
@@ -19,7 +19,7 @@ def test_a_worker_ends_handlers_that_stand_still_and_no_others(
     tenants: tuple[str, str], superuser: Any, start_celery: StartProcess, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Importing long_jobs changes this value; monkeypatch restores it after the test.
-    monkeypatch.setattr("fencewatch.workitems.jobs.watchdog.GRACE_SECONDS", 1.0)
+    monkeypatch.setattr("fencewatch.workitems.jobs.runtime.watchdog.GRACE_SECONDS", 1.0)
     with isolated():
         from tests.faults import long_jobs
 

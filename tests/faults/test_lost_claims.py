@@ -10,7 +10,7 @@ from django.db import OperationalError, connections
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import JobType, Work
-from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.jobs.targets.conditional_store import ACTED
 from fencewatch.workitems.worker import reconciler

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems.jobs import JobType, Target
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import isolated
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import isolated
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import enqueue
 from tests.factories.payment_provider import provider

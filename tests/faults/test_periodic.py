@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import isolated
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import isolated
 from fencewatch.workitems.jobs.schedule import key_of
 from tests.faults.worker_programs import is_stopped
 from tests.fixtures.cluster import TENANTS

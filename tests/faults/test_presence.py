@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 from django.conf import settings
 
-from fencewatch.workitems.alerting.notifications.health import common_problems
+from fencewatch.workitems.features.alerting.notifications.health import common_problems
 from tests.factories.notice_receivers import webhook
 from tests.fixtures.brokers import Broker
 from tests.fixtures.processes import StartProcess, wait_until

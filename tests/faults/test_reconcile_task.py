@@ -14,8 +14,8 @@ import pytest
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.jobs import JobType
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import isolated
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import isolated
 from fencewatch.workitems.states import QuarantineReason
 from tests.factories.items import row
 from tests.factories.jobs import enqueue

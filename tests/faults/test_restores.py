@@ -12,7 +12,7 @@ from django.urls import reverse
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.restore import marks, status
 from fencewatch.workitems.jobs import JobType, Work
-from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.worker.attempt import carry_out
 from fencewatch.workitems.worker.presence import Presence

@@ -9,7 +9,8 @@ from typing import Any
 import pytest
 from django.db import connections
 
-from fencewatch.workitems.jobs import Answer, JobType, Target, Work, did_not_happen, happened, registry
+from fencewatch.workitems.jobs import Answer, JobType, Target, Work, did_not_happen, happened
+from fencewatch.workitems.jobs.registration import registry
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call, look_up
 from fencewatch.workitems.worker import reconciler
 from fencewatch.workitems.worker.runner import ClaimOutcome, Ran, run_one

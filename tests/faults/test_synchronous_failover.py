@@ -13,7 +13,8 @@ from typing import Any
 import pytest
 from django.db import OperationalError, connections
 
-from fencewatch.workitems.jobs import JobType, Target, Work, happened, registry
+from fencewatch.workitems.jobs import JobType, Target, Work, happened
+from fencewatch.workitems.jobs.registration import registry
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call, look_up_by_key
 from fencewatch.workitems.jobs.targets.plain_external import single_attempt
 from fencewatch.workitems.worker import reconciler

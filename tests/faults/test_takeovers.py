@@ -9,8 +9,8 @@ import pytest
 
 from fencewatch.demo.descendants import all_processes
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import isolated
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import isolated
 from fencewatch.workitems.worker import rescuers
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import enqueue

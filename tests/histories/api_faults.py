@@ -3,7 +3,8 @@
 from dataclasses import dataclass
 from typing import Any
 
-from fencewatch.workitems.jobs import http_request, reconcile
+from fencewatch.workitems.jobs import reconcile
+from fencewatch.workitems.jobs.http import http_request
 from fencewatch.workitems.worker import provider_steps
 from tests.histories.api_machine import DAY, Step
 from tests.histories.former_faults import Fault

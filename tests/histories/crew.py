@@ -14,7 +14,8 @@ from typing import Any
 from django.db import InterfaceError, OperationalError, connections
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import JobType, job_type_table
+from fencewatch.workitems.jobs import JobType
+from fencewatch.workitems.jobs.registration import job_type_table
 from fencewatch.workitems.jobs.stores import payload_store
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Write

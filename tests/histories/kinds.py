@@ -8,8 +8,9 @@ from django.db import connections
 
 from fencewatch import Api, job
 from fencewatch.workitems.errors import InputRefused, Terminal
-from fencewatch.workitems.jobs import Answer, JobType, Target, Work, happened, job_type, registry
-from fencewatch.workitems.jobs.function_job import Job
+from fencewatch.workitems.jobs import Answer, JobType, Target, Work, happened, job_type
+from fencewatch.workitems.jobs.functions.function_job import Job
+from fencewatch.workitems.jobs.registration import registry
 from fencewatch.workitems.jobs.targets.conditional_store import conditional_put, fence_then_look
 from fencewatch.workitems.jobs.targets.idempotent_api import http, idempotent_call, look_up_by_key
 from fencewatch.workitems.jobs.targets.plain_external import single_attempt

@@ -11,8 +11,8 @@ from botocore.exceptions import ClientError
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import JobType, Target
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.webhooks import Settled
+from fencewatch.workitems.jobs.http.webhooks import Settled
+from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
 from fencewatch.workitems.worker import reconciler
 from tests.factories.actions import EVIDENCE, WHY, act, answer_check

@@ -43,7 +43,7 @@ import django, os
 os.environ["DJANGO_SETTINGS_MODULE"] = "fencewatch.dashboard.settings"
 django.setup()
 import fencewatch.dashboard.urls, fencewatch.dashboard.processes.tasks, fencewatch.dashboard.processes.gunicorn_worker
-import fencewatch.workitems.management.commands.worker, fencewatch.workitems.messages.sources.rabbitmq
+import fencewatch.workitems.management.commands.worker, fencewatch.workitems.features.messages.sources.rabbitmq
 import fencewatch.workitems.management.command_line, gunicorn.app.wsgiapp, tests.hosts.jobs
 """
 

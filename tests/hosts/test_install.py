@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from fencewatch.workitems.onboarding.project import environment_lines
-from fencewatch.workitems.onboarding.project.environment_file import needed_by
+from fencewatch.workitems.features.project import environment_lines
+from fencewatch.workitems.features.project.environment_file import needed_by
 from tests.fixtures.cluster import ROLES
 from tests.hosts.network import SHIPPED, Host, network, until
 

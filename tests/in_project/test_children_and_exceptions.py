@@ -247,7 +247,7 @@ def take_over(host: Host, *names: str) -> str:
     host.fencewatch("sync_job_types")
     host.as_view(f"[globals()[name].enqueue(key=name) for name in {names}]")
     claim = f"""
-from fencewatch.workitems.onboarding.project import environment_file, host
+from fencewatch.workitems.features.project import environment_file, host
 environment_file.load(process="worker"), host.join("shop.settings")
 from fencewatch.workitems import protocol
 for name in {names}:

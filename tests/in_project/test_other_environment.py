@@ -10,8 +10,8 @@ import psycopg
 import pytest
 
 from fencewatch.dashboard.embedded.postgres import _data_folder, _unprivileged_user
-from fencewatch.workitems.onboarding.project import pairing
-from fencewatch.workitems.onboarding.project.pairing import NOT_OF_INSTALLATION
+from fencewatch.workitems.features.project import pairing
+from fencewatch.workitems.features.project.pairing import NOT_OF_INSTALLATION
 from tests.fixtures.host import Host, pgbouncer
 
 JOBS = """

@@ -19,7 +19,7 @@ def pay(work):
     record("paid")
 """
 SETTINGS = """
-from fencewatch.workitems.onboarding.project import environment_file, host
+from fencewatch.workitems.features.project import environment_file, host
 environment_file.load(process="worker")
 host.join("shop.settings")
 from fencewatch.workitems.db.statements import fetch_row

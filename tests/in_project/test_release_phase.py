@@ -3,8 +3,8 @@
 import pytest
 
 from fencewatch.workitems.db.guards import install, versions
-from fencewatch.workitems.onboarding.project.pairing import NOT_OF_INSTALLATION
-from fencewatch.workitems.onboarding.project.upgrade import OWNER, SET_UP_NEXT
+from fencewatch.workitems.features.project.pairing import NOT_OF_INSTALLATION
+from fencewatch.workitems.features.project.upgrade import OWNER, SET_UP_NEXT
 from tests.fixtures.host import WATCH_PROCESSES, Host
 
 NO_FILE = {"FENCEWATCH_ENV_FILE": "missing.env"}
@@ -30,7 +30,7 @@ def set_schema(host: Host, number: int) -> None:
 def test_with_nothing_to_do_it_starts_no_process_and_loads_no_worker(shop: Host) -> None:
     said = shop.as_view(LOADED).split()
     assert shop.records("process") == []
-    assert "fencewatch.workitems.onboarding.project.upgrade" in said
+    assert "fencewatch.workitems.features.project.upgrade" in said
     heavy = ("worker", "cluster.sharding", "maintenance", "readiness", "onboarding.project.database_setup")
     assert [name for name in said if name.startswith(tuple(f"fencewatch.workitems.{one}" for one in heavy))] == []
 

@@ -18,7 +18,7 @@ JOBS = """
     record("loaded", settings=settings.SETTINGS_MODULE)
 """
 CLAIM_AND_DIE = """
-from fencewatch.workitems.onboarding.project import environment_file, host
+from fencewatch.workitems.features.project import environment_file, host
 environment_file.load(process="worker"), host.join("shop.settings")
 from fencewatch.workitems import protocol
 assert protocol.claim(job_type="billing.mail", worker="died/1/aaaa")

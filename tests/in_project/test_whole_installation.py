@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from fencewatch.workitems.audit.signing_keys import make_key, write_key
-from fencewatch.workitems.onboarding.project.environment_lines import variables_of
+from fencewatch.workitems.features.audit.signing_keys import make_key, write_key
+from fencewatch.workitems.features.project.environment_lines import variables_of
 from tests.factories.notice_receivers import webhook
 from tests.fixtures.host import Host
 

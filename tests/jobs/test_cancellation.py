@@ -14,8 +14,8 @@ from django.db import OperationalError, connections, transaction
 from fencewatch import Cancellation, Conflict, Terminal, job
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import BadIdentifier, BadItem, TenantNeeded, UnknownTenant
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.protocol import Verb
 from fencewatch.workitems.states import CANCELLED, QuarantineReason
 from fencewatch.workitems.worker.runner import run_one

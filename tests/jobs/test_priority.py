@@ -12,8 +12,8 @@ from fencewatch import Job, Target, Work, job
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import BadItem, BadJobType
 from fencewatch.workitems.jobs.backfill import NewWork, backfill
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import job_types, remove
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types, remove
 from tests.factories.actions import act_on, reconcile_with
 from tests.factories.items import JOB_TYPE, add_job_type, claim_one, enqueue, row
 from tests.factories.jobs import define, define_and_sync, make_due

@@ -5,7 +5,8 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import AsyncWork, Target, Work, happened, registry
+from fencewatch.workitems.jobs import AsyncWork, Target, Work, happened
+from fencewatch.workitems.jobs.registration import registry
 from fencewatch.workitems.worker import reconciler
 from fencewatch.workitems.worker.runner import ClaimOutcome, work_until_idle
 from tests.factories.items import claim_one, let_leases_run_out

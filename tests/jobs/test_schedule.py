@@ -5,8 +5,8 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
+from fencewatch.workitems.features.periodic.schedule_history import ScheduleHistory
 from fencewatch.workitems.jobs.schedule import Schedule, key_of, time_of
-from fencewatch.workitems.jobs.schedule_history import ScheduleHistory
 
 BERLIN, NEW_YORK, LORD_HOWE, SANTIAGO = "Europe/Berlin", "America/New_York", "Australia/Lord_Howe", "America/Santiago"
 CHANGES = [  # each in UTC

@@ -17,7 +17,7 @@ from fencewatch.workitems.maintenance import periodic_tasks, task_runs
 from fencewatch.workitems.maintenance.late_tasks import late_tasks, recorded_runs
 from fencewatch.workitems.maintenance.periodic_tasks import TASKS
 from fencewatch.workitems.maintenance.task_runs import RecordedTask
-from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.queries.common.reading import database_clock
 from tests.factories.people import add_person
 from tests.factories.task_runs import all_tasks_ran, pass_seconds
 from tests.fixtures.processes import wait_until

@@ -9,7 +9,7 @@ import pytest
 import redis
 
 from fencewatch.demo import servers
-from fencewatch.workitems.audit.signing_keys import make_key, write_key
+from fencewatch.workitems.features.audit.signing_keys import make_key, write_key
 from fencewatch.workitems.maintenance.leader_election import IS_FOLLOWER, IS_LEADER
 from tests.factories.audit_log import add_entries
 from tests.fixtures.brokers import Valkey

@@ -11,8 +11,8 @@ import pytest
 from django.core.management import CommandError, call_command, load_command_class
 
 from fencewatch.dashboard.people import tokens
+from fencewatch.workitems.features.project.logs import WithoutMessages
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.project.logs import WithoutMessages
 from tests.factories.items import enqueue
 from tests.factories.people import add_person
 from tests.fixtures.processes import ROOT

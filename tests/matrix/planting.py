@@ -8,8 +8,8 @@ from uuid import uuid4
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
+from fencewatch.workitems.features.readiness.attestations import Attestation, confirm
 from fencewatch.workitems.operations import actions, causes
-from fencewatch.workitems.readiness.attestations import Attestation, confirm
 from tests.factories import batches, items, late_outcomes, messages, reviews
 from tests.factories.audit_log import seal_and_publish
 from tests.factories.people import add_person

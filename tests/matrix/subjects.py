@@ -17,7 +17,7 @@ from fencewatch.dashboard.people import tokens
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.dashboard.people.user_sessions import UserSession
 from fencewatch.workitems import protocol
-from fencewatch.workitems.retention import erasures, id_list
+from fencewatch.workitems.features.retention import erasures, id_list
 from tests.factories import batches, items, provider_files, report_pages, reviews, second_person
 from tests.factories.account_page import key_of
 from tests.factories.api_client import api_of

@@ -24,9 +24,9 @@ from django.core.management import CommandError, call_command
 from django.urls import resolve
 
 from fencewatch.dashboard.people import tokens
-from fencewatch.workitems.alerting.metrics.tasks import count
 from fencewatch.workitems.db.tenancy import add_membership
-from fencewatch.workitems.queries.trends import Totals
+from fencewatch.workitems.features.alerting.metrics.tasks import count
+from fencewatch.workitems.queries.trends.trends import Totals
 from tests.factories import batches, items, provider_files, rollups, worker_reports
 from tests.factories.audit_log import seal_and_publish
 from tests.matrix import planting

@@ -8,7 +8,7 @@ from django.test import override_settings
 from fencewatch.dashboard.people import tokens
 from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs import webhook_tokens
+from fencewatch.workitems.jobs.http import webhook_tokens
 from tests.factories.audit_log import seal_and_publish
 from tests.factories.items import JOB_TYPE, add_job_type
 from tests.factories.people import add_person

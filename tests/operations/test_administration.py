@@ -12,7 +12,7 @@ from django.db import DatabaseError, connections
 from fencewatch.dashboard.people import tokens
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db import tenancy
-from fencewatch.workitems.jobs import job_type_table
+from fencewatch.workitems.jobs.registration import job_type_table
 from fencewatch.workitems.states import State
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, make_item, row
 from tests.factories.people import add_person
@@ -31,7 +31,7 @@ FUNCTIONS = (
 )
 
 
-# The columns that let the owner lock a row (retention/erasing.sql).
+# The columns that let the owner lock a row (features/retention/erasing.sql).
 LOCKED_BY = {"membership": "created_at", "fencewatch.worker_scope": "tenant_digest"}
 
 

@@ -9,9 +9,9 @@ from django.db import connections
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
+from fencewatch.workitems.maintenance.batch_task import carry_out
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations import batches
-from fencewatch.workitems.operations.tasks import carry_out
 from fencewatch.workitems.states import State
 from tests.factories import reconciles
 from tests.factories.actions import WHY, act, answer_check, answer_waiting_run, seen

@@ -11,8 +11,8 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.causes import leave, take
-from fencewatch.workitems.queries.causes import Waiting
-from fencewatch.workitems.queries.overview import overview
+from fencewatch.workitems.queries.overview.causes import Waiting
+from fencewatch.workitems.queries.overview.overview import overview
 from fencewatch.workitems.states import State
 from tests.factories.actions import audit_entries
 from tests.factories.items import JOB_TYPE, add_job_type, guard_off, make_item

@@ -8,15 +8,15 @@ import pytest
 from django.db import ProgrammingError
 
 from fencewatch.dashboard.people.access import operator_context
-from fencewatch.workitems.alerting.notifications.channels import Channel, send
-from fencewatch.workitems.alerting.notifications.hand_overs import notify_assignees
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value
 from fencewatch.workitems.db.tenancy import add_membership
+from fencewatch.workitems.features.alerting.notifications.channels import Channel, send
+from fencewatch.workitems.features.alerting.notifications.hand_overs import notify_assignees
+from fencewatch.workitems.features.readiness.attestations import Attestation, confirm
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.operations import actions, causes
-from fencewatch.workitems.queries.cause_history import marks
-from fencewatch.workitems.queries.job_facts import registered_types
-from fencewatch.workitems.readiness.attestations import Attestation, confirm
+from fencewatch.workitems.queries.common.job_facts import registered_types
+from fencewatch.workitems.queries.overview.cause_history import marks
 from fencewatch.workitems.states import State
 from tests.factories import batches
 from tests.factories.actions import act, seen

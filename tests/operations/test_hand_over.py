@@ -10,14 +10,14 @@ import pytest
 from django.test import override_settings
 
 from fencewatch.dashboard.people.access import operator_context
-from fencewatch.workitems.alerting.notifications.channels import Channel, send
-from fencewatch.workitems.alerting.notifications.hand_overs import notify_assignees
-from fencewatch.workitems.alerting.notifications.notifier import notify
 from fencewatch.workitems.db.tenancy import add_membership
+from fencewatch.workitems.features.alerting.notifications.channels import Channel, send
+from fencewatch.workitems.features.alerting.notifications.hand_overs import notify_assignees
+from fencewatch.workitems.features.alerting.notifications.notifier import notify
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.causes import assign, leave, take
-from fencewatch.workitems.queries.cause_history import Assignment, assignees
-from fencewatch.workitems.queries.overview import overview
+from fencewatch.workitems.queries.overview.cause_history import Assignment, assignees
+from fencewatch.workitems.queries.overview.overview import overview
 from fencewatch.workitems.states import State
 from tests.factories.items import JOB_TYPE, add_job_type, guard_off, make_item, quarantine, row
 from tests.factories.notice_receivers import Mailbox, mail_server, webhook

@@ -19,8 +19,8 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import execute, fetch_row, fetch_value
 from fencewatch.workitems.errors import BadJobType
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.onboarding.foreign import job_types as declared
+from fencewatch.workitems.features.foreign import job_types as declared
+from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.verbs import ITEM_VERBS
 from tests.factories import batches

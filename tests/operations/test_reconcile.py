@@ -10,7 +10,7 @@ from fencewatch import __version__
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.protocol import Claim
-from fencewatch.workitems.queries import overview
+from fencewatch.workitems.queries.work.item import read_item
 from fencewatch.workitems.states import State
 from fencewatch.workitems.worker import reconciler
 from tests.factories.actions import act, age_answers, age_items, answer_waiting_run, audit_entries, reconcile_with, seen
@@ -278,7 +278,7 @@ def test_an_item_that_never_began_can_be_redriven_after_an_answer(ada: Any, tena
 def test_the_page_shows_when_the_schedule_will_reconcile(ada: Any, claim: Claim, superuser: Any) -> None:
     def shown() -> Any:
         with operator_context(ada.pk) as person:
-            found = overview.item(person.scope, claim.op_digest)
+            found = read_item(person.scope, claim.op_digest)
         assert found is not None
         return found
 
@@ -307,6 +307,6 @@ def test_the_page_shows_no_reconcile_that_will_not_come(ada: Any, claim: Claim, 
         assert cursor.fetchall() == [], "another tenant's item"
     assert reconcile_with(ada, claim, "did_not_happen") == "unknown"
     with operator_context(ada.pk) as person:
-        found = overview.item(person.scope, claim.op_digest)
+        found = read_item(person.scope, claim.op_digest)
     assert found is not None
     assert found.next_ask is None, "after this answer a person decides"

@@ -12,7 +12,7 @@ from django.urls import reverse
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.db.tenancy import add_tenant, take_right
 from fencewatch.workitems.identifiers import full, item_digest, show
-from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.operations.search import MOST, Searched, mask, search
 from tests.factories.audit_log import as_superuser_without_guards
 from tests.factories.items import add_job_type, enqueue, guard_off

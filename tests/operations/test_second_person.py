@@ -16,7 +16,7 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.tenancy import add_membership, add_to_team, remove_from_team, remove_membership
 from fencewatch.workitems.operations import approvals
-from fencewatch.workitems.queries.approval_requests import requests
+from fencewatch.workitems.queries.approvals.approval_requests import requests
 from fencewatch.workitems.states import State
 from fencewatch.workitems.worker import reconciler
 from tests.factories.actions import (

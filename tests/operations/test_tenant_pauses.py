@@ -9,13 +9,13 @@ from django.db import connections
 from fencewatch import Limit
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
-from fencewatch.workitems.alerting.notifications.health import problems_to_notify
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.features.alerting.notifications.health import problems_to_notify
+from fencewatch.workitems.features.retention.tasks import forget
 from fencewatch.workitems.jobs import Target
 from fencewatch.workitems.protocol import lease, limits
-from fencewatch.workitems.queries.holds import in_force
-from fencewatch.workitems.retention.tasks import forget
+from fencewatch.workitems.queries.job_types.holds import in_force
 from fencewatch.workitems.worker.runner import work_until_idle
 from tests.factories.actions import WHY, audit_entries
 from tests.factories.items import JOB_TYPE, add_job_type, claim_one, enqueue, guard_off, let_leases_run_out

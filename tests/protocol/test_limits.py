@@ -12,7 +12,8 @@ from django.db import connections, transaction
 from fencewatch import Limit
 from fencewatch.compat.batches import run_batch
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import Target, registry
+from fencewatch.workitems.jobs import Target
+from fencewatch.workitems.jobs.registration import registry
 from fencewatch.workitems.jobs.stores import StoreUnreachable
 from fencewatch.workitems.protocol import lease, limits
 from fencewatch.workitems.worker.runner import ClaimOutcome, run_one

@@ -14,7 +14,7 @@ from django.db import connections
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.jobs import Target
-from fencewatch.workitems.jobs.watchdog import StoodStill
+from fencewatch.workitems.jobs.runtime.watchdog import StoodStill
 from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.protocol.locks import FunctionLock
 from fencewatch.workitems.protocol.writes import send

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.messages.intake import Received, store_messages
+from fencewatch.workitems.features.messages.intake import Received, store_messages
 from tests.factories.actions import act, seen
 from tests.factories.items import HASH, add_job_type, claim_one, enqueue, row
 from tests.factories.messages import message, take_in

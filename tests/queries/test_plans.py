@@ -6,10 +6,12 @@ from typing import Any
 import pytest
 
 from fencewatch.dashboard.pages.job_types.listing import listing
-from fencewatch.workitems.queries.inbox import GroupName, inbox, members
-from fencewatch.workitems.queries.overview import Filters, item, items, overview
-from fencewatch.workitems.queries.scope import UNREGISTERED
-from fencewatch.workitems.queries.workers import workers
+from fencewatch.workitems.queries.common.scope import UNREGISTERED, Filters
+from fencewatch.workitems.queries.inbox.inbox import GroupName, inbox, members
+from fencewatch.workitems.queries.overview.overview import overview
+from fencewatch.workitems.queries.status.workers import workers
+from fencewatch.workitems.queries.work.item import read_item
+from fencewatch.workitems.queries.work.lists import read_items
 from fencewatch.workitems.states import State
 from tests.factories.items import JOB_TYPE, add_job_type, guard_off
 from tests.factories.many_items import FILL
@@ -112,9 +114,9 @@ def test_every_filter_uses_an_index() -> None:
         for name, filters, of_all, of_some in CASES:
             found: list[dict[str, Any]] = []
             with reading_as(user_id) as person, plans(found):
-                page = items(person.scope, filters)
+                page = read_items(person.scope, filters)
                 assert page.next_cursor is not None
-                items(person.scope, filters, page.next_cursor)
+                read_items(person.scope, filters, page.next_cursor)
             assert page.rows, name
             # A count needs no order, and one job type may have few open items. Other indexes are right for these queries.
             wanted, served = (of_all, {OF_TENANT}) if user_id == EVERYBODY else (of_some, {QUEUED, IN_FLIGHT})
@@ -133,7 +135,7 @@ def test_the_overview_and_an_item_use_indexes(user_id: int) -> None:
     with reading_as(user_id) as person, plans(found):
         seen = overview(person.scope)
         assert seen.causes
-        assert item(person.scope, items(person.scope, Filters()).rows[0].digest) is not None
+        assert read_item(person.scope, read_items(person.scope, Filters()).rows[0].digest) is not None
     assert indexes_of(found) >= {
         CAUSE if user_id == EVERYBODY else CAUSE_OF_TENANT,
         QUEUED if user_id == EVERYBODY else BACKLOG,

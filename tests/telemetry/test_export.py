@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import isolated
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import isolated
 from fencewatch.workitems.telemetry import export as trace_export
 from fencewatch.workitems.telemetry import traces
 from tests.factories.collector import Collector, attributes, collector

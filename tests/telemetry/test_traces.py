@@ -19,8 +19,8 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.jobs import AsyncWork, Target, Work, cannot_tell
 from fencewatch.workitems.jobs.backfill import NewWork, backfill
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.worker import reconciler

@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from fencewatch.workitems.alerting.notifications import channels
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.messages import configuration
-from fencewatch.workitems.onboarding.foreign import job_types
+from fencewatch.workitems.features.alerting.notifications import channels
+from fencewatch.workitems.features.foreign import job_types
+from fencewatch.workitems.features.messages import configuration
 from fencewatch.workitems.text import files as text_file
 from fencewatch.workitems.text import toml as toml_text
 

@@ -8,7 +8,7 @@ import django
 from django.core.management import call_command
 from django.test import Client
 
-from fencewatch.workitems.onboarding.project import environment_file
+from fencewatch.workitems.features.project import environment_file
 
 environment_file.load()
 django.setup()

@@ -23,7 +23,7 @@ execute_from_command_line(["manage.py", "test", "billing.earlier", "--settings",
 @pytest.mark.long
 def test_a_suite_that_relies_on_the_real_schema(host: Host) -> None:
     host.write_jobs(JOBS)
-    shutil.copy(ROOT / "tests/testing/shop/earlier.py", host.folder / "billing")
+    shutil.copy(ROOT / "tests/features/testing/shop/earlier.py", host.folder / "billing")
     host.sql("GRANT pg_read_all_data TO shop; ALTER ROLE shop BYPASSRLS")  # to read the table of items
     package = str(code_of(SCHEMAS[6]) / "deploy/package")
     before = host.run("-c", RUN % package, PYTHONPATH=package)

@@ -9,8 +9,8 @@ from unittest.mock import ANY
 import psycopg
 import pytest
 
+from fencewatch.workitems.features.upgrades import names
 from fencewatch.workitems.identifiers import identity_key
-from fencewatch.workitems.onboarding.upgrades import names
 from tests.factories.provider_files import key_of
 from tests.fixtures.processes import ROOT, wait_until
 from tests.upgrades.format_1 import HERE, Installation, filled_installation

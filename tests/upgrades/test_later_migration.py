@@ -14,8 +14,8 @@ from django.core.management import CommandError, call_command
 from django.db import connections
 
 from fencewatch.workitems.db.guards import drift, install, locks, versions
+from fencewatch.workitems.features import adoption
 from fencewatch.workitems.migrating import AddIndex, backfill
-from fencewatch.workitems.onboarding import adoption
 from fencewatch.workitems.states import State
 from tests.factories.archive import archive_items
 from tests.factories.items import add_job_type, make_item

@@ -10,8 +10,8 @@ from django.core.management import CommandError, call_command
 from django.db import connections
 
 from fencewatch.workitems.db.guards import drift, install, locks
+from fencewatch.workitems.features.readiness import board
 from fencewatch.workitems.migrating import AddColumn, AddIndex, AlterTable, Backfill
-from fencewatch.workitems.readiness import board
 from fencewatch.workitems.states import State
 from tests.factories.archive import archive_items
 from tests.factories.items import JOB_TYPE, add_job_type, enqueue, make_item

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from fencewatch.workitems.cluster.moving import tables as move_tables
 from fencewatch.workitems.db.guards import drift, versions
+from fencewatch.workitems.features.cluster.moving import tables as move_tables
 from tests.fixtures.processes import ROOT
 from tests.upgrades.catalogs import breaches, catalog_of
 from tests.upgrades.releases import HARMLESS, SCHEMAS, code_of
@@ -83,7 +83,7 @@ def test_each_table_is_named_in_the_plan_of_a_tenants_move() -> None:
     tables = {name[6:] for name in objects if name.startswith("table ") and "a partition" not in objects[name]}
     lists = (move_tables.DERIVED, move_tables.IN_EVERY_DATABASE, move_tables.STAYING, move_tables.OF_NO_TENANT)
     named = [*(table.name for table in move_tables.MOVED), *(name for names in lists for name in names)]
-    assert sorted(named) == sorted(tables), "say in cluster/moving/tables.py what becomes of it"
+    assert sorted(named) == sorted(tables), "say in features/cluster/moving/tables.py what becomes of it"
 
 
 def test_the_archive_has_each_column_of_the_work_table() -> None:

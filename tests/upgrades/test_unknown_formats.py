@@ -11,8 +11,8 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from fencewatch.workitems.db.guards import formats
-from fencewatch.workitems.onboarding.upgrades import conversion, names
-from fencewatch.workitems.onboarding.upgrades.variables import of_environment
+from fencewatch.workitems.features.upgrades import conversion, names
+from fencewatch.workitems.features.upgrades.variables import of_environment
 from tests.fixtures.cluster import Cluster, Database
 from tests.fixtures.several import Three
 from tests.upgrades.releases import FORMATS, code_of

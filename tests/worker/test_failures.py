@@ -6,11 +6,11 @@ import pytest
 
 from fencewatch import InputRefused, Terminal, job
 from fencewatch.workitems import protocol
+from fencewatch.workitems.features.project.logs import ToProject
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import Target
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import job_types
-from fencewatch.workitems.onboarding.project.logs import ToProject
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker import tasks
 from fencewatch.workitems.worker.runner import work_until_idle
 from tests.factories.api_jobs import DAY, Shop

@@ -11,7 +11,8 @@ import pytest
 from fencewatch import Limit
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.tenancy import add_tenant
-from fencewatch.workitems.jobs import Target, job_type_table
+from fencewatch.workitems.jobs import Target
+from fencewatch.workitems.jobs.registration import job_type_table
 from fencewatch.workitems.protocol import lease
 from fencewatch.workitems.worker import backlog, engine, limited_backlog
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor

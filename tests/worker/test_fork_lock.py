@@ -8,7 +8,7 @@ FORKS_TWICE = """
 import os, signal
 import django
 django.setup()
-from fencewatch.workitems.worker.periodic_jobs import Timer
+from fencewatch.workitems.features.periodic.periodic_jobs import Timer
 
 class Idle(Timer):
     is_needed = True

@@ -13,8 +13,8 @@ from django.db import connections, transaction
 from fencewatch.workitems.jobs import AsyncWork, Target, Work
 from fencewatch.workitems.jobs.producer import present_tenant
 from fencewatch.workitems.jobs.runtime import cycle
+from fencewatch.workitems.jobs.runtime.watchdog import Watchdog
 from fencewatch.workitems.jobs.stores import payload_store
-from fencewatch.workitems.jobs.watchdog import Watchdog
 from fencewatch.workitems.protocol import claim
 from fencewatch.workitems.worker.runner import ClaimOutcome, work_until_idle
 from tests.factories.jobs import define_and_sync, enqueue, run_once, state_and_outcome

@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import Target, cannot_tell, job_type_table
-from fencewatch.workitems.task_backend.payload import schema_of
+from fencewatch.workitems.features.task_backend.payload import schema_of
+from fencewatch.workitems.jobs import Target, cannot_tell
+from fencewatch.workitems.jobs.registration import job_type_table
 from fencewatch.workitems.worker import other_release
 from fencewatch.workitems.worker.runner import ClaimOutcome, run_one, work_until_idle
 from tests.factories.deploys import Release, in_force, release, report, start

@@ -11,8 +11,8 @@ import pytest
 from django.db import OperationalError, connections
 
 from fencewatch.workitems.jobs import Target, Work
+from fencewatch.workitems.jobs.runtime.watchdog import StoodStill
 from fencewatch.workitems.jobs.stores import StoreUnreachable, payload_store
-from fencewatch.workitems.jobs.watchdog import StoodStill
 from fencewatch.workitems.worker import final_write
 from fencewatch.workitems.worker.attempt import ClaimOutcome
 from fencewatch.workitems.worker.runner import run_one, work_until_idle

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import job_type_table, registry
+from fencewatch.workitems.jobs.registration import job_type_table, registry
 from fencewatch.workitems.jobs.stores import StoreUnreachable, store
 from fencewatch.workitems.states import QuarantineReason, Target
 from fencewatch.workitems.worker import payload_checker, tasks

@@ -9,11 +9,12 @@ import pytest
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.statements import execute, fetch_value
-from fencewatch.workitems.jobs import Target, job_type_table
+from fencewatch.workitems.features.duplicates.tasks import find_twins
+from fencewatch.workitems.features.periodic import periodic_jobs
+from fencewatch.workitems.features.periodic.periodic_jobs import PeriodicJob, Timer
+from fencewatch.workitems.jobs import Target
 from fencewatch.workitems.jobs.producer import Call, submit
-from fencewatch.workitems.operations.duplicates.tasks import find_twins
-from fencewatch.workitems.worker import periodic_jobs
-from fencewatch.workitems.worker.periodic_jobs import PeriodicJob, Timer
+from fencewatch.workitems.jobs.registration import job_type_table
 from tests.factories.deploys import release
 from tests.factories.jobs import define_and_sync, run_once
 from tests.factories.periodic import NAME, YEARLY, deploy, new_year, nothing, tick, years_go_by

@@ -8,7 +8,7 @@ from django.db import OperationalError
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.jobs import Target, Work
-from fencewatch.workitems.jobs.function_handler import handler_of
+from fencewatch.workitems.jobs.functions.function_handler import handler_of
 from fencewatch.workitems.jobs.stores import payload_store
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import State

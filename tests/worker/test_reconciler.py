@@ -6,7 +6,8 @@ import pytest
 from django.db import connections, transaction
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import Target, Work, cannot_tell, did_not_happen, happened, job_type_table, registry
+from fencewatch.workitems.jobs import Target, Work, cannot_tell, did_not_happen, happened
+from fencewatch.workitems.jobs.registration import job_type_table, registry
 from fencewatch.workitems.worker import reconciler, tasks
 from fencewatch.workitems.worker.reconciler import Landed
 from fencewatch.workitems.worker.runner import run_one

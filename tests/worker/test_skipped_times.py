@@ -6,9 +6,9 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems.db.statements import fetch_value
-from fencewatch.workitems.jobs import job_type_table
+from fencewatch.workitems.features.periodic.periodic_jobs import PeriodicJob
 from fencewatch.workitems.jobs.producer import Call, submit
-from fencewatch.workitems.worker.periodic_jobs import PeriodicJob
+from fencewatch.workitems.jobs.registration import job_type_table
 from tests.factories.periodic import NAME, deploy, new_year, tick, years_go_by
 from tests.fixtures.cluster import TENANTS
 

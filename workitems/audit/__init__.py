@@ -1,5 +1,1 @@
-"""The tamper-evident audit log: entries, the Merkle checkpoints (seals) over them, and their publication.
-
-Start with entries.sql, which writes and seals entries, and seals.py, which verifies them. publication.py signs seals
-and stores them outside the database. check_audit.py is a standalone verifier for auditors.
-"""
+"""The append-only audit log (start with entries.sql), and its offline checker. features/audit/ reads and publishes it."""

@@ -143,7 +143,7 @@ ALTER TABLE audit_leaf ENABLE ALWAYS TRIGGER append_only, ENABLE ALWAYS TRIGGER 
 ALTER TABLE audit_unsealed ENABLE ALWAYS TRIGGER never_truncated;
 
 -- A seal is the Merkle root (RFC 6962) of a batch of entries, chained to the previous seal. Sealing is asynchronous,
--- because doing it on write would serialise all decisions. audit/seals.py recomputes the same hashes from the rows.
+-- because doing it on write would serialise all decisions. features/audit/seals.py recomputes the same hashes from the rows.
 
 -- Encode one column of an entry for hashing.
 CREATE OR REPLACE FUNCTION fencewatch.sealed_field(field text) RETURNS bytea
@@ -207,7 +207,7 @@ END $$;
 -- count as ended. Concurrent calls run one after the other, and never block writers of entries.
 --
 -- A suspended database seals nothing. The seal of a `seals_lost` entry skips the seal numbers that were published
--- before the restore (audit/restores.sql).
+-- before the restore (features/audit/restores.sql).
 CREATE OR REPLACE FUNCTION fencewatch.seal(max_entries int, OUT sealed bigint)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

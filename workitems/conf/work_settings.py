@@ -85,7 +85,7 @@ MARK_FILE = environment.text(
     "all: file of high-water marks, or `none`; by default `fencewatch.mark` beside `fencewatch.env`",
 )
 
-# Files with secrets, parsed by alerting/notifications/channels.py and messages/configuration.py.
+# Files with secrets, parsed by features/alerting/notifications/channels.py and features/messages/configuration.py.
 NOTICES = environment.text("FENCEWATCH_NOTICES", "keeper, workers: TOML file of notification channels, mode 600")
 MESSAGES = environment.text("FENCEWATCH_MESSAGES", "intakes, keeper, workers: TOML file of message queues, mode 600")
 
@@ -97,7 +97,7 @@ ATTACHED_URL = environment.text(
 
 SHADOW_URL = environment.text("FENCEWATCH_SHADOW_URL", "`fencewatch shadow`: broker URL of the Celery application")
 
-# Sign-in with a host project's user table (workitems/accounts/host_users.py).
+# Sign-in with a host project's user table (workitems/features/accounts/host_users.py).
 PEOPLE_TABLE = environment.table(
     "FENCEWATCH_PEOPLE_TABLE", "dashboard, administration: your project's user table, such as `public.auth_user`"
 )

@@ -1,5 +1,5 @@
 """Database access that all other packages share.
 
-Start with statements.py, the SQL runner. shards.py routes connections to shards, and tenancy.py administers tenants and
-roles. guards/ has the triggers, policies and privileges that PostgreSQL enforces. restore/ detects restores.
+Start with statements.py, the SQL runner. tenancy.py administers tenants and roles. guards/ has the triggers,
+policies and privileges that PostgreSQL enforces. restore/ detects restores.
 """

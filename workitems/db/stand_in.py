@@ -1,4 +1,4 @@
-"""The switch that sends a project's enqueues to a stand-in queue while its tests run. See workitems/testing."""
+"""The switch that sends a project's enqueues to a stand-in queue while its tests run. See workitems/features/testing."""
 
 import sys
 from collections.abc import Callable
@@ -73,7 +73,7 @@ def has_schema() -> bool:
 
 
 def current() -> Any:
-    """Return the stand-in queue (testing/queue.py) if it takes the enqueues of this process, and otherwise None.
+    """Return the stand-in queue (features/testing/queue.py) if it takes the enqueues of this process, and otherwise None.
 
     In tests that have not asked for the stand-in, the first call installs the real schema if it can.
     """
@@ -89,7 +89,7 @@ def in_use() -> Any:
     """Return what `current` does, for the test database as it is now. This installs nothing."""
     if not in_test_database() or options.TEST_SCHEMA or (not is_wanted() and has_schema()):
         return None
-    return import_string("fencewatch.workitems.testing.queue.queue")  # only tests pay for this import
+    return import_string("fencewatch.workitems.features.testing.queue.queue")  # only tests pay for this import
 
 
 def require_test_database() -> None:

@@ -10,9 +10,9 @@ from inspect import iscoroutinefunction
 from typing import Any
 
 from fencewatch.workitems.jobs.analysis.call_graph import Reach, reach_of
-from fencewatch.workitems.jobs.arguments import defaults_of
 from fencewatch.workitems.jobs.limits import Limits
 from fencewatch.workitems.jobs.payloads import JsonSchema
+from fencewatch.workitems.jobs.payloads.arguments import defaults_of
 from fencewatch.workitems.jobs.schedule import Schedule
 from fencewatch.workitems.states import SideEffect, Target
 

@@ -22,7 +22,7 @@ from django.db import DatabaseError, InterfaceError
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs.argument_types import other_texts
+from fencewatch.workitems.jobs.payloads.argument_types import other_texts
 from fencewatch.workitems.jobs.work import Work, kind_of
 from fencewatch.workitems.text.control_characters import escaped
 

@@ -21,8 +21,8 @@ from fencewatch.workitems.db.statements import array_text
 from fencewatch.workitems.errors import BadItem, FencewatchError, LivesElsewhere, NotSetUp, TenantNeeded, UnknownTenant
 from fencewatch.workitems.identifiers import check_operation_id, check_tenant_id
 from fencewatch.workitems.jobs import routes
+from fencewatch.workitems.jobs.payloads.repeats import spellings
 from fencewatch.workitems.jobs.payloads.storage import OTHER_BYTES
-from fencewatch.workitems.jobs.repeats import spellings
 from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, digest_of, payload_store
 from fencewatch.workitems.protocol import Answer, Enqueued
 from fencewatch.workitems.protocol.enqueue import check_priority, check_time

@@ -12,8 +12,8 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.jobs import handler_errors
-from fencewatch.workitems.jobs.raised import is_from_signal, ordinary
 from fencewatch.workitems.jobs.runtime import cycle
+from fencewatch.workitems.jobs.runtime.raised import is_from_signal, ordinary
 from fencewatch.workitems.jobs.sql import SQL
 from fencewatch.workitems.jobs.work import Work, is_code, kind_of
 from fencewatch.workitems.protocol import providers

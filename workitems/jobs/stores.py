@@ -5,7 +5,6 @@ from urllib.parse import urlsplit
 
 from django.core.exceptions import ImproperlyConfigured
 
-from fencewatch.compat.names import restore
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db import stand_in
 from fencewatch.workitems.jobs.payloads.storage import (
@@ -48,6 +47,3 @@ def store(*, tenant_id: str, payload_ref: str, body: bytes, using: str = "worker
     Raises: the errors of `PayloadStore.put`.
     """
     return payload_store(using).put(tenant_id=tenant_id, payload_ref=payload_ref, body=body)
-
-
-restore(__name__)  # the names of format 1

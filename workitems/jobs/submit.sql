@@ -26,7 +26,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        FOR KEY SHARE
 $$;
 
--- Return the named tenant, or the only one if none is named. Drill tenants do not count (readiness/drill/drills.sql).
+-- Return the named tenant, or the only one if none is named. Drill tenants do not count (features/readiness/drill/drills.sql).
 CREATE OR REPLACE FUNCTION fencewatch.tenant_of(named text) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

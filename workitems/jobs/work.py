@@ -10,7 +10,6 @@ from typing import Any, Protocol
 
 from django.db import connections
 
-from fencewatch.compat.names import restore
 from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import BadHandler as BadHandler
 from fencewatch.workitems.errors import FencewatchError, InputRefused, OwnershipLost, Terminal
@@ -22,8 +21,8 @@ from fencewatch.workitems.jobs.codes import kind_of as kind_of
 from fencewatch.workitems.jobs.codes import refusal_of, secrets_in
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.payloads import NotUnderstood
+from fencewatch.workitems.jobs.payloads.repeats import with_defaults
 from fencewatch.workitems.jobs.references import References
-from fencewatch.workitems.jobs.repeats import with_defaults
 from fencewatch.workitems.jobs.schedule import time_of
 from fencewatch.workitems.jobs.stores import PayloadStore
 from fencewatch.workitems.protocol import Claim, Verb, Write
@@ -352,6 +351,3 @@ def meaning_of(error: Exception, work: Work) -> Exception:
     if isinstance(error, Terminal | InDoubt | InputRefused | OwnershipLost):
         return error
     return InDoubt(kind_of(error))
-
-
-restore(__name__)  # the names of format 1

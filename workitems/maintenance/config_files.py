@@ -3,10 +3,10 @@
 from importlib import import_module
 from pathlib import Path
 
-from fencewatch.workitems.audit.tasks import check_publishing
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.messages import configuration
+from fencewatch.workitems.features.audit.tasks import check_publishing
+from fencewatch.workitems.features.messages import configuration
 
 
 def bad_files() -> list[str]:
@@ -33,7 +33,7 @@ def obstacle(setting: str | None) -> str:
 
 def _bad_notices() -> str:
     if options.NOTICES:
-        from fencewatch.workitems.alerting.notifications import channels  # slow: it imports apprise
+        from fencewatch.workitems.features.alerting.notifications import channels  # slow: it imports apprise
 
         try:
             channels.read(Path(options.NOTICES))
@@ -49,5 +49,5 @@ def _bad_messages(*, loads_clients: bool = False) -> str:
         except configuration.BadConfiguration as error:
             return str(error)
         if outcomes is not None and loads_clients:
-            import_module("fencewatch.workitems.messages.relay")
+            import_module("fencewatch.workitems.features.messages.relay")
     return ""

@@ -8,7 +8,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.maintenance.periodic_tasks import TASKS, PeriodicTask
-from fencewatch.workitems.queries.situations import spell
+from fencewatch.workitems.queries.common.situations import spell
 
 NOT_RUN = "last ran"  # all that is known: its process may be gone, or only slow
 COUNT = "count"  # the task that maintains the rates and the charts

@@ -8,7 +8,7 @@ from django.core.management.base import BaseCommand, CommandError
 from django.db import OperationalError
 
 from fencewatch.workitems.conf import environment
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.maintenance.supervisor import Program, run
 
 

@@ -15,8 +15,8 @@ from django.db import connections
 from django.utils.module_loading import import_string
 
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.jobs.runtime.job_connections import close_if_ended
 from fencewatch.workitems.maintenance.task_runs import RecordedTask
 
@@ -113,14 +113,14 @@ TASKS = (
     ),
     PeriodicTask(
         "seal",
-        "audit.tasks.seal",
+        "features.audit.tasks.seal",
         lambda: options.SEAL_EVERY_SECONDS,
         label="sealing the audit log",
         while_suspended=True,
     ),
     PeriodicTask(
         "publish",
-        "audit.tasks.publish",
+        "features.audit.tasks.publish",
         lambda: options.PUBLISH_EVERY_SECONDS,
         label="publishing the audit log’s seals",
         setting="AUDIT_PUBLISH",
@@ -128,7 +128,7 @@ TASKS = (
     ),
     PeriodicTask(
         "notify",
-        "alerting.notifications.tasks.notify",
+        "features.alerting.notifications.tasks.notify",
         lambda: options.NOTIFY_EVERY_SECONDS,
         label="sending notifications",
         setting="NOTICES",
@@ -136,39 +136,41 @@ TASKS = (
     ),
     PeriodicTask(
         "relay",
-        "messages.tasks.relay",
+        "features.messages.tasks.relay",
         lambda: options.RELAY_EVERY_SECONDS,
         label="sending outcomes",
         setting="MESSAGES",
     ),
     PeriodicTask(
-        "forget", "retention.tasks.forget", lambda: options.FORGET_EVERY_SECONDS, label="deleting old records"
+        "forget", "features.retention.tasks.forget", lambda: options.FORGET_EVERY_SECONDS, label="deleting old records"
     ),
     PeriodicTask(
         "retain",
-        "retention.tasks.retain",
+        "features.retention.tasks.retain",
         lambda: options.RETAIN_EVERY_SECONDS,
         label="deleting old items",
         on_mirror=False,
     ),
     PeriodicTask(
         "archive",
-        "retention.tasks.archive",
+        "features.retention.tasks.archive",
         lambda: options.ARCHIVE_EVERY_SECONDS,
         label="archiving finished items",
         on_mirror=False,
     ),
     PeriodicTask(
         "erase",
-        "retention.tasks.erase",
+        "features.retention.tasks.erase",
         lambda: options.ERASE_EVERY_SECONDS,
         label="erasing on request",
         on_mirror=False,
     ),
-    PeriodicTask("batches", "operations.tasks.batches", lambda: options.BATCHES_EVERY_SECONDS, label="running batches"),
+    PeriodicTask(
+        "batches", "maintenance.batch_task.batches", lambda: options.BATCHES_EVERY_SECONDS, label="running batches"
+    ),
     PeriodicTask(
         "recover",
-        "mirror.recovery.recover",
+        "features.mirror.recovery.recover",
         lambda: options.BATCHES_EVERY_SECONDS,
         label="confirming changes of the attached table",
         processes=("keeper",),
@@ -177,14 +179,14 @@ TASKS = (
     ),
     PeriodicTask(
         "count",
-        "alerting.metrics.tasks.count",
+        "features.alerting.metrics.tasks.count",
         lambda: options.COUNT_EVERY_SECONDS,
         label="counting for rates and charts",
         while_suspended=True,
     ),
     PeriodicTask(
         "prove",
-        "readiness.tasks.prove",
+        "features.readiness.tasks.prove",
         lambda: options.PROVE_EVERY_SECONDS,
         label="checking readiness",
         role="worker",
@@ -192,14 +194,14 @@ TASKS = (
     ),
     PeriodicTask(
         "find_twins",
-        "operations.duplicates.tasks.find_twins",
+        "features.duplicates.tasks.find_twins",
         lambda: options.FIND_TWINS_EVERY_SECONDS,
         label="finding suspected duplicates",
         on_mirror=False,
     ),
     PeriodicTask(
         "carry",
-        "cluster.sharding.tasks.carry",
+        "features.cluster.sharding.tasks.carry",
         lambda: options.CARRY_EVERY_SECONDS,
         label="syncing the shards",
         while_suspended=True,

@@ -11,14 +11,14 @@ from functools import partial
 from django.db import connections
 
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.jobs import registry
+from fencewatch.workitems.features.periodic.periodic_jobs import Timer
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.registration import registry
 from fencewatch.workitems.jobs.runtime import own_statements
 from fencewatch.workitems.maintenance.config_files import obstacle
 from fencewatch.workitems.maintenance.periodic_tasks import PeriodicTask, tasks_of
 from fencewatch.workitems.maintenance.scheduler import Scheduler
 from fencewatch.workitems.worker.engine import Engine
-from fencewatch.workitems.worker.periodic_jobs import Timer
 from fencewatch.workitems.worker.presence import Presence
 from fencewatch.workitems.worker.rescuers import rescuers
 from fencewatch.workitems.worker.runner import worker_name

@@ -16,10 +16,10 @@ from fencewatch.version import __version__
 from fencewatch.workitems.db import poolers
 from fencewatch.workitems.db.guards.versions import SCHEMA
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.project import environment_file, host
 from fencewatch.workitems.management import extras
 from fencewatch.workitems.management.arguments import hidden_characters
 from fencewatch.workitems.management.cross_shard import decided
-from fencewatch.workitems.onboarding.project import environment_file, host
 
 # Commands that import the host project in the current directory.
 OF_PROJECT = ("worker", "sync_job_types", "readiness", "drill")

@@ -7,8 +7,8 @@ from typing import Any
 from django.db import connections
 
 from fencewatch.compat import variables
-from fencewatch.workitems.cluster.sharding import metadata_sync
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
 from fencewatch.workitems.maintenance.per_shard import selected
 from fencewatch.workitems.management.terminal import PlainCommand
 

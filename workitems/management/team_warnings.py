@@ -6,7 +6,7 @@ from typing import Any
 
 from django.db import transaction
 
-from fencewatch.workitems.accounts import teams
+from fencewatch.workitems.features.accounts import teams
 
 
 @contextlib.contextmanager

@@ -3,10 +3,10 @@
 from dataclasses import dataclass
 from datetime import datetime
 
-from fencewatch.workitems.accounts.same_person import ONE_PERSON
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
 from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.operations.same_person import ONE_PERSON
 
 
 @dataclass(frozen=True, kw_only=True, slots=True)

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from fencewatch.workitems.accounts.same_person import ONE_PERSON
+from fencewatch.workitems.operations.same_person import ONE_PERSON
 from fencewatch.workitems.verbs import VERBS
 
 _FAULTS_SHOWN = 5

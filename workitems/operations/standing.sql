@@ -200,7 +200,7 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
 $$;
 
 -- The code that bars this user from an action on an item in any state, or null. In a tenant that is reserved to a job
--- type's producer team (accounts/teams.sql), only its members decide about its payloads. A null tenant asks for all.
+-- type's producer team (features/accounts/teams.sql), only its members decide about its payloads. A null tenant asks for all.
 CREATE OR REPLACE FUNCTION fencewatch.not_theirs(
     of_verb text, of_tenant bytea, of_type text, person bigint DEFAULT fencewatch.context_user())
 RETURNS text

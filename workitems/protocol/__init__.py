@@ -3,7 +3,6 @@
 Read enqueue.py, lease.py (claiming) and fence.py (writes under a fencing token), with their SQL in protocol.sql.
 """
 
-from fencewatch.compat.names import restore
 from fencewatch.workitems.protocol.enqueue import Answer, Enqueued, NewItem, enqueue, enqueue_many
 from fencewatch.workitems.protocol.fence import (
     begin,
@@ -56,5 +55,3 @@ __all__ = [
     "sweep",
     "write",
 ]
-
-restore(__name__)  # the names of format 1

@@ -102,7 +102,7 @@ END $$;
 
 -- Allow a DELETE only if the row's tombstone has the same content and is too old for any enqueue to have missed it, if
 -- its tenant is being erased and so accepts no work, or if its tenant has moved to another shard. In an adopted table,
--- any other DELETE of a finished row writes the tombstone itself (retention/deletes.sql).
+-- any other DELETE of a finished row writes the tombstone itself (features/retention/deletes.sql).
 CREATE OR REPLACE FUNCTION fencewatch.require_tombstone() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -1,5 +1,4 @@
-"""The read side: the queries behind the dashboard and the read-only commands.
+"""The read side: the queries behind the dashboard and the read-only commands, grouped like dashboard/pages/.
 
-Start with scope.py (tenants, filters and index ranges), then lists.py, item.py and overview.py. reading.py has the
-shared helpers, and merging.py combines the results of several shards.
+Start with common/scope.py (tenants, filters and index ranges), then work/lists.py and work/item.py.
 """

@@ -140,7 +140,7 @@ class Verb:
     before_first_run: bool = False  # also for queued items whose first run needs approval
     inputs: tuple[Input, ...] = ()
     consequences: tuple[str, ...] = ()  # listed in the form
-    template: str = ""  # in templates/dashboard/verbs/; replaces `consequences` if they depend on the item
+    template: str = ""  # in templates/dashboard/work/actions/; replaces `consequences` if they depend on the item
     template_has_inputs: bool = False  # the template also contains the inputs
     reasons: tuple[str, ...] = ()  # reasons that the form suggests
     roles: tuple[str, ...] = ()  # roles permitted by default; `fencewatch right` changes this

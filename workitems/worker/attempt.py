@@ -15,14 +15,13 @@ from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import async_work, handler_errors, pauses
 from fencewatch.workitems.jobs.api_call import ApiCall
 from fencewatch.workitems.jobs.payloads import NotUnderstood
-from fencewatch.workitems.jobs.raised import ordinary, unwrapped
 from fencewatch.workitems.jobs.reconcile import ask, clearance_holds, earlier_effect_possible, may_send_again
 from fencewatch.workitems.jobs.runtime import children, cycle, fresh_thread, job_connections
 from fencewatch.workitems.jobs.runtime.cycle import in_empty_context
+from fencewatch.workitems.jobs.runtime.raised import NotSent, ordinary, unwrapped
+from fencewatch.workitems.jobs.runtime.watchdog import StoodStill, watchdog
 from fencewatch.workitems.jobs.stores import StoreUnreachable
-from fencewatch.workitems.jobs.targets.celery_task import BrokerAway
 from fencewatch.workitems.jobs.targets.same_database import run_and_complete
-from fencewatch.workitems.jobs.watchdog import StoodStill, watchdog
 from fencewatch.workitems.jobs.work import BadHandler, PayloadRefused, Work, is_code, kind_of
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import Target, Verdict
@@ -261,7 +260,7 @@ def _after(error: Exception, work: Work) -> ClaimOutcome:
     is_final = isinstance(error, Terminal) and is_code(error.outcome_code)
     if isinstance(error, pauses.Paused) or provider_steps.is_asked_to_wait(work):
         log.info("%s of %s waits for its provider", show(work.claim.op_digest), work.job.name)
-    elif not work.has_started or isinstance(error, BrokerAway):
+    elif not work.has_started or isinstance(error, NotSent):
         log.warning("%s of %s raised", show(work.claim.op_digest), work.job.name, exc_info=error)
     elif not is_final or (error.__cause__ or error.__context__) is not None:  # otherwise the outcome code says it all
         handler_errors.keep(error, work, work.job.handler)
@@ -347,8 +346,8 @@ def _outage(error: Exception, work: Work) -> str | None:
     """Return the kind of outage that `error` indicates: "code", "broker", "payloads", "database", or None if none."""
     if isinstance(error, ImportError):  # a module is missing in this release
         return "code"
-    if isinstance(error, BrokerAway):
-        return "broker"
+    if isinstance(error, NotSent):
+        return error.outage
     if work.has_started:
         return None
     # Before the handler starts, only the payload store can be so slow that the watchdog raises StoodStill.

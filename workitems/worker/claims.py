@@ -15,7 +15,7 @@ from fencewatch.workitems.db.statements import is_cut_off
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.runtime import cycle, job_connections
-from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS, StoodStill
+from fencewatch.workitems.jobs.runtime.watchdog import GRACE_SECONDS, StoodStill
 from fencewatch.workitems.jobs.work import SlotUse, Work
 from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.states import State, Target

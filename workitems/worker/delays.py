@@ -15,7 +15,7 @@ from threading import Event, Thread
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.async_work import event_loop
 from fencewatch.workitems.jobs.runtime import cycle
-from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS
+from fencewatch.workitems.jobs.runtime.watchdog import GRACE_SECONDS
 from fencewatch.workitems.jobs.work import SlotUse, Work
 from fencewatch.workitems.protocol import Verb, Write
 from fencewatch.workitems.states import State, Target

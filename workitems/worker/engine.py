@@ -16,8 +16,8 @@ from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.runtime import job_connections
 from fencewatch.workitems.jobs.runtime.sessions import pool
+from fencewatch.workitems.jobs.runtime.watchdog import GRACE_SECONDS, watchdog
 from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
-from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS, watchdog
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.worker.attempt import ClaimOutcome
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor

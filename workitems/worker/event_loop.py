@@ -14,7 +14,7 @@ from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.async_work import AsyncWork, event_loop
 from fencewatch.workitems.jobs.runtime import cycle
 from fencewatch.workitems.jobs.runtime.run import Run
-from fencewatch.workitems.jobs.watchdog import StoodStill
+from fencewatch.workitems.jobs.runtime.watchdog import StoodStill
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State, Target

@@ -6,8 +6,8 @@ from django.db import DatabaseError, InterfaceError
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs.function_handler import DONE
-from fencewatch.workitems.jobs.http_request import refusal_code
+from fencewatch.workitems.jobs.functions.function_handler import DONE
+from fencewatch.workitems.jobs.http.http_request import refusal_code
 from fencewatch.workitems.jobs.work import Work, is_code
 
 log = logging.getLogger(__name__)

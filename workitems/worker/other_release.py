@@ -1,7 +1,7 @@
 """Waiting for the release that understands an item, during a deploy or after a rollback.
 
 Such an item is released without an attempt. Its backoff ends when the job type's schemas change
-(operations/deploys.sql). If no release has run it after about a day, it is quarantined like any invalid payload.
+(jobs/registration/deploys.sql). If no release has run it after about a day, it is quarantined like any invalid payload.
 """
 
 import logging

@@ -17,12 +17,12 @@ from typing import Any, Self
 
 from fencewatch.workitems.db.statements import fetch_row, fetch_value
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.jobs import job_type_table
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.payloads import NotUnderstood, check
 from fencewatch.workitems.jobs.payloads.structure import preview
+from fencewatch.workitems.jobs.registration import job_type_table
+from fencewatch.workitems.jobs.runtime.watchdog import watchdog
 from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
-from fencewatch.workitems.jobs.watchdog import watchdog
 from fencewatch.workitems.states import QuarantineReason
 from fencewatch.workitems.worker.runner import never, worker_name
 

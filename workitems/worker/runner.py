@@ -9,10 +9,9 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
 
-from fencewatch.compat.names import restore
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import job_type_table
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.registration import job_type_table
 from fencewatch.workitems.jobs.runtime import fresh_thread
 from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads, payload_store
 from fencewatch.workitems.jobs.work import Work
@@ -148,6 +147,3 @@ def rescue_together(
     """
     engine = Engine(job_types, concurrency=concurrency, worker=worker_name(), overdue=None, using=using)
     return engine.run(seconds=float("inf"), stop=stop, until_idle=True)
-
-
-restore(__name__)  # the names of format 1

@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection, Iterable
 from typing import Any
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs import job_type_table
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.registration import job_type_table
 from fencewatch.workitems.jobs.stores import PayloadStore, PostgresPayloads
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Claim, lease

@@ -7,8 +7,8 @@ from fencewatch.dashboard.embedded.attaching import Attach
 from fencewatch.dashboard.embedded.processes import ServerFailed
 from fencewatch.dashboard.embedded.their_table import Given, add_mapping_options
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.foreign.toml_file import BadFile
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.foreign.toml_file import BadFile
 
 
 class Command(PlainCommand):

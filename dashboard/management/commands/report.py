@@ -21,14 +21,14 @@ from fencewatch.dashboard.services.report_preview import (
     why_not_understood,
 )
 from fencewatch.dashboard.services.search import tenant_named
+from fencewatch.workitems.features.reports import comparison
+from fencewatch.workitems.features.reports.columns import lines_of
+from fencewatch.workitems.features.reports.provider_file import ENCODINGS, Described, describe, spooled
+from fencewatch.workitems.features.reports.table import BadFile
+from fencewatch.workitems.features.reports.timestamps import DATE_ORDERS
 from fencewatch.workitems.models import Report
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.operations.reports import comparison
-from fencewatch.workitems.operations.reports.columns import lines_of
-from fencewatch.workitems.operations.reports.provider_file import ENCODINGS, Described, describe, spooled
-from fencewatch.workitems.operations.reports.table import BadFile
-from fencewatch.workitems.operations.reports.timestamps import DATE_ORDERS
-from fencewatch.workitems.queries.overview import Filters
+from fencewatch.workitems.queries.common.scope import Filters
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.invisible import visible
 

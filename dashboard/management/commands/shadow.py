@@ -52,9 +52,9 @@ class Command(PlainCommand):
             self._watch(broker_url)
 
     def _watch(self, broker_url: str) -> None:
-        from fencewatch.workitems.onboarding.shadow.lines import Lines
-        from fencewatch.workitems.onboarding.shadow.record import Record, name_of
-        from fencewatch.workitems.onboarding.shadow.watcher import Watcher
+        from fencewatch.workitems.features.shadow.lines import Lines
+        from fencewatch.workitems.features.shadow.record import Record, name_of
+        from fencewatch.workitems.features.shadow.watcher import Watcher
 
         environment.required("FENCEWATCH_KEEPER_DATABASE_URL", because="the watcher writes with it")
         require_safe_roles("keeper")

@@ -17,10 +17,10 @@ from django.db import DatabaseError, connections
 from fencewatch.compat.variables import without_old
 from fencewatch.dashboard.embedded.processes import why_not_bound
 from fencewatch.workitems.conf import databases, environment, options
+from fencewatch.workitems.features.mirror.attachment import why_not_matched
+from fencewatch.workitems.features.project.environment_file import keeper_process, needed_by
 from fencewatch.workitems.maintenance.supervisor import Program, run
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.mirror.attachment import why_not_matched
-from fencewatch.workitems.onboarding.project.environment_file import keeper_process, needed_by
 
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
 GUNICORN = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.gunicorn_pages")

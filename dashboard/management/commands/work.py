@@ -38,7 +38,7 @@ from fencewatch.dashboard.services import actions, items
 from fencewatch.dashboard.services.actions import Acted
 from fencewatch.dashboard.services.caller import Caller, NotAdmitted
 from fencewatch.dashboard.services.shapes import item_as_json, mirror_as_json, request_as_json, row_as_json
-from fencewatch.workitems.audit.id_export import Selection
+from fencewatch.workitems.features.audit.id_export import Selection
 from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, parse
 from fencewatch.workitems.jobs.payloads.json_errors import why_unparseable
@@ -46,9 +46,9 @@ from fencewatch.workitems.management.arguments import pasted_uuid
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.operations.perform import Given
-from fencewatch.workitems.queries import find as finding
-from fencewatch.workitems.queries.approval_requests import requests
-from fencewatch.workitems.queries.scope import SORTS
+from fencewatch.workitems.queries.approvals.approval_requests import requests
+from fencewatch.workitems.queries.common.scope import SORTS
+from fencewatch.workitems.queries.work import find as finding
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.files import BadText, encoding_of, read_text
 from fencewatch.workitems.text.invisible import plain

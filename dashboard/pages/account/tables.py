@@ -7,7 +7,7 @@ class SessionsTable(Table):
     """The user's live sessions."""
 
     caption = "Sessions"
-    cells = "dashboard/tables/account.html"
+    cells = "dashboard/account/account_cells.html"
     row_header = "browser"
 
     browser = Cell("Browser")

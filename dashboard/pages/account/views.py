@@ -24,14 +24,14 @@ from fencewatch.dashboard.people import identities, sign_in_flow, tokens, user_s
 from fencewatch.dashboard.people.sessions import in_each_shard
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.services.fan_out import shard_state_of
-from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_watching
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
 from fencewatch.workitems.identifiers import show
-from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.queries.common.reading import database_clock
 
 SYNC_SECONDS = 3.0
 ENDED_SHOWN = datetime.timedelta(days=30)  # an ended token is listed until this long after its expiry
@@ -87,13 +87,13 @@ def account(request: HttpRequest) -> HttpResponseBase:
 @operator_view
 @accepts_filters()
 def _shown(request: PersonRequest) -> HttpResponse:
-    return page(request, "account", _sections(request))
+    return page(request, "account/account", _sections(request))
 
 
 def account_page(request: PersonRequest, context: dict[str, Any], status: int = 200) -> HttpResponse:
     """Render the account page in answer to a form. Call it outside a context."""
     with request_context(request):
-        return page(request, "account", _sections(request) | context, status=status)
+        return page(request, "account/account", _sections(request) | context, status=status)
 
 
 def _sections(request: PersonRequest) -> dict[str, Any]:

@@ -27,16 +27,16 @@ from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.services.actions import decide_request
 from fencewatch.dashboard.services.fan_out import Parts
 from fencewatch.dashboard.services.statuses import status_of
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.retention.kept import erasures_asked
 from fencewatch.workitems.operations import approvals
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries.approval_requests import Request, RequestDecision, answers_to
-from fencewatch.workitems.queries.approval_requests import requests as read_requests
-from fencewatch.workitems.queries.batches import asked
-from fencewatch.workitems.queries.reading import stamp_of
-from fencewatch.workitems.queries.rows import Row, rows_of
-from fencewatch.workitems.retention.kept import erasures_asked
+from fencewatch.workitems.queries.approvals.approval_requests import Request, RequestDecision, answers_to
+from fencewatch.workitems.queries.approvals.approval_requests import requests as read_requests
+from fencewatch.workitems.queries.batches.batches import asked
+from fencewatch.workitems.queries.common.reading import stamp_of
+from fencewatch.workitems.queries.common.rows import Row, rows_of
 from fencewatch.workitems.verbs import VERBS
 from fencewatch.workitems.verbs.row import Verb
 
@@ -73,7 +73,7 @@ def decide(request: Any, decision: str) -> HttpResponse:
         forms = [form for part in ("yours", "asked") for card in context[part] for form in card.forms]
         context |= refusal_context(decision, answer)
         context |= {"typed": orphaned_texts(texts, forms), "live_url": reverse("requests")}
-        return page(request, "requests", context, status=status_of(answer))
+        return page(request, "approvals/requests", context, status=status_of(answer))
 
 
 def _context(
@@ -143,7 +143,7 @@ def requests(request: PersonRequest, parts: Parts[tuple[dict[str, Any], str]]) -
     """Show pending and recently decided approval requests from all shards."""
     contexts, stamps = zip(*parts.values(), strict=True)
     context = _merged(contexts)
-    return live(request, "requests", context, stamp=stamp_of(context["at"], stamps))
+    return live(request, "approvals/requests", context, stamp=stamp_of(context["at"], stamps))
 
 
 def _merged(contexts: Sequence[dict[str, Any]]) -> dict[str, Any]:

@@ -15,13 +15,13 @@ from typing import Any
 
 from fencewatch.dashboard.people.access import Person, operator_context
 from fencewatch.dashboard.people.names import names_of
-from fencewatch.workitems.audit import exports
-from fencewatch.workitems.audit.entries import EntryFilters, keys, position_of, rows_of
-from fencewatch.workitems.audit.exports import Export
-from fencewatch.workitems.audit.proofs import restores, sealed
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.audit import exports
+from fencewatch.workitems.features.audit.entries import EntryFilters, keys, position_of, rows_of
+from fencewatch.workitems.features.audit.exports import Export
+from fencewatch.workitems.features.audit.proofs import restores, sealed
+from fencewatch.workitems.features.cluster import shards
 
 ENTRIES_AT_A_TIME = 500
 SEALS_AT_A_TIME = 5_000

@@ -10,9 +10,9 @@ from fencewatch.dashboard.pages.common.time_filters import readings
 from fencewatch.dashboard.people.access import Tenant
 from fencewatch.dashboard.services.audit_filters import DIGEST, FILTERS, REQUEST_ID, FilterForm
 from fencewatch.dashboard.templating.typed_times import named_time
-from fencewatch.workitems.audit import short_ids
-from fencewatch.workitems.audit.entries import COMMAND
-from fencewatch.workitems.audit.presets import PRESETS
+from fencewatch.workitems.features.audit import short_ids
+from fencewatch.workitems.features.audit.entries import COMMAND
+from fencewatch.workitems.features.audit.presets import PRESETS
 from fencewatch.workitems.text.invisible import plain
 from fencewatch.workitems.verbs import labels
 

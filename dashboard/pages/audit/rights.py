@@ -19,12 +19,12 @@ from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.services.audit_filters import user_id_of
 from fencewatch.dashboard.templating import Form
 from fencewatch.dashboard.templating.typed_times import ZONE, MomentField, MomentInput
-from fencewatch.workitems.audit.entries import audit_scope
-from fencewatch.workitems.audit.rights_history import Names, Rights, Span, rights_csv, rights_during
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.tenancy import ROLES
-from fencewatch.workitems.queries.reading import database_clock
-from fencewatch.workitems.queries.scope import BadFilter
+from fencewatch.workitems.features.audit.entries import audit_scope
+from fencewatch.workitems.features.audit.rights_history import Names, Rights, Span, rights_csv, rights_during
+from fencewatch.workitems.queries.common.reading import database_clock
+from fencewatch.workitems.queries.common.scope import BadFilter
 from fencewatch.workitems.text.times import in_utc, without_zone
 from fencewatch.workitems.text.zones import in_zone, zone_named
 from fencewatch.workitems.verbs import NOT_ON_MIRROR, labels
@@ -129,7 +129,7 @@ def rights_page(request: PersonRequest) -> HttpResponse:
             raise BadFilter("the only format is csv.")
         rights = form.rights(at=at)
     except BadFilter as error:
-        return page(request, "rights", context | {"refused": error}, status=400)
+        return page(request, "audit/rights", context | {"refused": error}, status=400)
     names = names_of(rights.user_ids)
     days = list(dict.fromkeys(day.isoformat() for day in (form.day_of(rights.since), form.day_of(rights.until) - _DAY)))
     if "format" in request.GET:
@@ -146,7 +146,9 @@ def rights_page(request: PersonRequest) -> HttpResponse:
     context["roles"] = RolesTable(
         context["roles"].data[:ROLES_SHOWN], order_by=context["roles"].order_by
     )  # cut after sorting
-    return page(request, "rights", context | {"rights": rights, "days": days, "may": _permissions_by_role(rights)})
+    return page(
+        request, "audit/rights", context | {"rights": rights, "days": days, "may": _permissions_by_role(rights)}
+    )
 
 
 def _records(rights: Rights, spans: Iterable[Span], names: Names) -> list[dict[str, Any]]:

@@ -3,14 +3,14 @@
 from typing import Any, NamedTuple
 
 from fencewatch.dashboard.pages.common.tables import Cell, Table
-from fencewatch.workitems.audit.entries import Entry
+from fencewatch.workitems.features.audit.entries import Entry
 
 
 class EntriesTable(Table):
     """One page of the audit log. The query sorts it, by time only."""
 
     caption = "Entries of the audit log"
-    cells = "dashboard/tables/entries.html"
+    cells = "dashboard/audit/entries_cells.html"
 
     when = Cell("When", order_by=("at", "entry_id"))
     who = Cell("Who")
@@ -60,7 +60,7 @@ class ChangesTable(Table):
 class _SpansTable(Table):
     """Periods of rights. Each record is a dict with the `span` and the texts that its columns sort by."""
 
-    cells = "dashboard/tables/rights.html"
+    cells = "dashboard/audit/rights_cells.html"
     row_header = "user"
 
     since = Cell("Since", order_by="first")

@@ -25,9 +25,11 @@ from fencewatch.dashboard.people.access import Person, Tenant
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.people.sign_in_limits import latest_failures
 from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.dashboard.services import merging
 from fencewatch.dashboard.services.fan_out import Parts
-from fencewatch.workitems.audit import exports
-from fencewatch.workitems.audit.entries import (
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.features.audit import exports
+from fencewatch.workitems.features.audit.entries import (
     COMMAND,
     Entry,
     EntryFilters,
@@ -38,18 +40,16 @@ from fencewatch.workitems.audit.entries import (
     list_name,
     position_of,
 )
-from fencewatch.workitems.audit.presets import PRESETS
-from fencewatch.workitems.audit.proofs import TooFar, prove
-from fencewatch.workitems.audit.restores import REDO
-from fencewatch.workitems.audit.seal_status import SealStatus, seal_status
-from fencewatch.workitems.audit.short_ids import Match
-from fencewatch.workitems.audit.sign_offs import Calendar, Standing
-from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db import shards
-from fencewatch.workitems.queries import merging
-from fencewatch.workitems.queries.cursors import BadCursor
-from fencewatch.workitems.queries.reading import database_clock
-from fencewatch.workitems.queries.scope import BadFilter, Scope
+from fencewatch.workitems.features.audit.presets import PRESETS
+from fencewatch.workitems.features.audit.proofs import TooFar, prove
+from fencewatch.workitems.features.audit.restores import REDO
+from fencewatch.workitems.features.audit.seal_status import SealStatus, seal_status
+from fencewatch.workitems.features.audit.short_ids import Match
+from fencewatch.workitems.features.audit.sign_offs import Calendar, Standing
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.queries.common.cursors import BadCursor
+from fencewatch.workitems.queries.common.reading import database_clock
+from fencewatch.workitems.queries.common.scope import BadFilter, Scope
 
 FAILURES_SHOWN = 20
 _EXPORT_FIELDS = {"form": "format", "reason": "reason"}
@@ -144,10 +144,10 @@ def log(request: PersonRequest, parts: Parts[_Read | None]) -> HttpResponse:
         choices = [(one, query(asked, **{name: None} | {one.name: one.value})) for one in matches]
         if len(choices) == 1:
             return HttpResponseRedirect(f"{reverse('audit')}?{choices[0][1]}")
-        return page(request, "audit", context | {"choices": choices})
+        return page(request, "audit/audit", context | {"choices": choices})
     pages = [part.found for part in read.values() if isinstance(part.found, EntryPage)]
     if not pages:
-        return page(request, "audit", context | {"refused": first.found}, status=400)
+        return page(request, "audit/audit", context | {"refused": first.found}, status=400)
     found = pages[0] if len(pages) == 1 else _merged(request, pages, form.filters())
     context |= {
         "page": found,
@@ -159,7 +159,7 @@ def log(request: PersonRequest, parts: Parts[_Read | None]) -> HttpResponse:
         "onward": query(asked, cursor=found.onward) if found.onward else "",
         "backward": query(asked, cursor=found.backward) if found.backward else "",
     }
-    return page(request, "audit", context)
+    return page(request, "audit/audit", context)
 
 
 @require_safe
@@ -174,7 +174,7 @@ def entry_page(request: PersonRequest, entry_id: int) -> HttpResponse:
         return missing(request)
     status = seal_status()
     context = {"entry": found, "names": _names(found), "status": status, "at": status.at, "redo": REDO}
-    return page(request, "entry", context | {"changes": ChangesTable.of(found), "sees_all": scope.sees_all})
+    return page(request, "audit/entry", context | {"changes": ChangesTable.of(found), "sees_all": scope.sees_all})
 
 
 @require_safe
@@ -245,12 +245,12 @@ def _names(*rows: Entry) -> dict[int, str]:
 
 def forbidden(request: HttpRequest) -> HttpResponse:
     """Render the 403 page for a user who audits no tenant."""
-    return page(request, "forbidden", {"right": "read_audit", "at": database_clock()}, status=403)
+    return page(request, "audit/forbidden", {"right": "read_audit", "at": database_clock()}, status=403)
 
 
 def _refused(request: HttpRequest, status: int, sentence: str, *, back: str, **more: Any) -> HttpResponse:
     context = {"sentence": sentence, "back": back, "at": database_clock(), **more}
-    return page(request, "audit_refused", context, status=status)
+    return page(request, "audit/audit_refused", context, status=status)
 
 
 def _not_exported(request: HttpRequest, because: str, asked: dict[str, str]) -> HttpResponse:

@@ -21,7 +21,7 @@ from fencewatch.dashboard.services.batches import NotMade
 from fencewatch.dashboard.services.caller import ShardsMissing
 from fencewatch.dashboard.services.filters import filters_in, pairs_in, refuse_unknown
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries.overview import CAP, BadFilter
+from fencewatch.workitems.queries.common.scope import CAP, BadFilter
 from fencewatch.workitems.verbs import FOR_MANY
 
 _OWN = ("verb", "item", "reason")  # the fields of the form that are no filters
@@ -42,19 +42,19 @@ def new(request: Any) -> HttpResponse:
         made = {}
     except BadFilter as error:
         with request_context(request):
-            return page(request, "work", _list_context(request, error), status=400)
+            return page(request, "work/work", _list_context(request, error), status=400)
     except NotMade as refused:
         if refused.because == "no_items" and not request.POST.getlist("item"):
             messages.warning(request, "There are no such items any more, so nothing was begun.")
             return SeeOther(f"{reverse('work')}?{selection.chosen_by.get('query', '')}".rstrip("?"))
         with request_context(request):
             if refused.because == "not_permitted":
-                return page(request, "batch_refused", {"why": refusal_message("not_permitted")}, status=403)
+                return page(request, "batches/batch_refused", {"why": refusal_message("not_permitted")}, status=403)
             return missing(request)
     if len(made) == 1 and not (caller.sharding and caller.sharding.is_partial):
         return SeeOther(reverse("batch", args=[one.batch_id for one in made.values()]))
     with request_context(request):
-        return page(request, "several_batches", {"made": {name: one.batch_id for name, one in made.items()}})
+        return page(request, "batches/several_batches", {"made": {name: one.batch_id for name, one in made.items()}})
 
 
 def _selection(data: QueryDict) -> batches.Selection:

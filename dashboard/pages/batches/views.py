@@ -31,11 +31,11 @@ from fencewatch.dashboard.templatetags.batches import became, kind_word, will_be
 from fencewatch.workitems.identifiers import fence_cell
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations.actions import ActionResult
-from fencewatch.workitems.queries import batches
-from fencewatch.workitems.queries.batch_outcomes import OUTCOMES, Outcomes, outcomes
-from fencewatch.workitems.queries.batches import Progress, kind_of
-from fencewatch.workitems.queries.reading import database_clock, in_parts, stamp_of
-from fencewatch.workitems.queries.stuck_batches import StuckBatch, stuck_batches
+from fencewatch.workitems.queries.batches import batches
+from fencewatch.workitems.queries.batches.batch_outcomes import OUTCOMES, Outcomes, outcomes
+from fencewatch.workitems.queries.batches.batches import Progress, kind_of
+from fencewatch.workitems.queries.batches.stuck_batches import StuckBatch, stuck_batches
+from fencewatch.workitems.queries.common.reading import database_clock, in_parts, stamp_of
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.spreadsheets import csv_lines
 from fencewatch.workitems.verbs import ON_BATCHES, VERBS
@@ -75,7 +75,7 @@ def batch_list(request: PersonRequest, parts: Parts[list[tuple[Batch, StuckBatch
     stamp = stamp_of(
         at, [(batch.batch_id, batch.stage, batch.ended_as, stuck and stuck.cause) for batch, stuck in found]
     )
-    return live(request, "batches", context, stamp=stamp)
+    return live(request, "batches/batches", context, stamp=stamp)
 
 
 @require_safe
@@ -90,9 +90,9 @@ def batch(request: PersonRequest, batch_id: UUID) -> HttpResponse:
     if found.batch.stage == "ended" or (found.batch.stage == "preview" and not found.unexamined):
         if is_poll(request):  # the stage has changed more than the live region, so reload the whole page
             return HttpResponseClientRefresh()
-        return page(request, "batch", context)
+        return page(request, "batches/batch", context)
     stuck = context["stuck"]
-    return live(request, "batch", context, stamp=stamp_of(found.at, found.stamp, stuck and stuck.cause))
+    return live(request, "batches/batch", context, stamp=stamp_of(found.at, found.stamp, stuck and stuck.cause))
 
 
 @post_only
@@ -118,7 +118,7 @@ def decide(request: Any, batch_id: UUID, verb: str) -> HttpResponse:
         if found is None or answer.because == "no_such_batch":
             return missing(request)
         context = _context(request, found, tried=verb, answer=answer, given=texts)
-        return page(request, "batch", context, status=status_of(answer))
+        return page(request, "batches/batch", context, status=status_of(answer))
 
 
 @require_safe

@@ -17,9 +17,9 @@ from fencewatch.workitems.models import ActionToken
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, Offer
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.operations.perform import Given
-from fencewatch.workitems.queries import inbox
-from fencewatch.workitems.queries.double_effects import may_close_double
-from fencewatch.workitems.queries.overview import Item
+from fencewatch.workitems.queries.inbox import inbox
+from fencewatch.workitems.queries.work.double_effects import may_close_double
+from fencewatch.workitems.queries.work.item import Item
 from fencewatch.workitems.states import MirrorState, State
 from fencewatch.workitems.verbs import CLOSE_DOUBLE, ON_ITEMS, VERBS
 from fencewatch.workitems.verbs.row import Input, Verb

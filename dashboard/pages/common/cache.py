@@ -15,7 +15,7 @@ from fencewatch.dashboard.pages.common.rendering import mirror_status
 from fencewatch.dashboard.people import sources
 from fencewatch.dashboard.people.sessions import has_just_acted
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
 
 _lock = threading.Lock()
 _read: dict[Hashable, tuple[float, Future[Any]]] = {}  # each with a time no later than its snapshot

@@ -15,7 +15,7 @@ from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.routing.access import Access
 from fencewatch.dashboard.services.caller import Caller
 from fencewatch.dashboard.services.fan_out import Parts, shard_state_of
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
 
 
 class PersonRequest(HttpRequest):

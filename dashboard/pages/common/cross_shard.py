@@ -9,9 +9,9 @@ from django.http import HttpRequest, HttpResponseBase
 from fencewatch.dashboard.pages.common.context import request_context
 from fencewatch.dashboard.pages.common.rendering import SeeOther
 from fencewatch.dashboard.routing.actions import page_of_form
-from fencewatch.dashboard.services.actions import SYNC_SECONDS
-from fencewatch.workitems.cluster.sharding import metadata_sync
-from fencewatch.workitems.db import shards
+from fencewatch.dashboard.services.holds import SYNC_SECONDS
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
 
 View = Callable[[HttpRequest], HttpResponseBase]
 

@@ -36,7 +36,7 @@ def accepts_filters[**P](*names: str) -> Callable[[View[P]], View[P]]:
             query = urlencode([pair for pair in request.GET.lists() if pair[0] not in unknown], doseq=True)
             address = f"{request.path}?{query}".rstrip("?")
             context = {"unknown": unknown, "known": names, "has_value": unknown[0] in names, "address": address}
-            return page(request, "unknown_filter", context, status=400)
+            return page(request, "common/unknown_filter", context, status=400)
 
         return inner
 

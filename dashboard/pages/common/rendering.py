@@ -19,16 +19,16 @@ from fencewatch.dashboard.services.fan_out import shard_state_of
 from fencewatch.dashboard.templatetags.durations import exact
 from fencewatch.dashboard.templating import render, render_to_string
 from fencewatch.version import __version__
-from fencewatch.workitems.alerting.notifications.descriptions import SUSPENDED
-from fencewatch.workitems.alerting.notifications.health import HealthProblem
 from fencewatch.workitems.conf.mirror import is_mirror
-from fencewatch.workitems.db import shards
-from fencewatch.workitems.queries import mirror
-from fencewatch.workitems.queries.approval_requests import requests_to_decide_at_end
+from fencewatch.workitems.features.alerting.notifications.descriptions import SUSPENDED
+from fencewatch.workitems.features.alerting.notifications.health import HealthProblem
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.mirror import status as mirror
+from fencewatch.workitems.queries.approvals.approval_requests import requests_to_decide_at_end
 
 
 def page(request: HttpRequest, name: str, context: dict[str, Any], status: int = 200) -> HttpResponse:
-    """Render `dashboard/<name>.html` as a full page."""
+    """Render the template `dashboard/<name>.html` as a full page. `name` includes its folder, as in `work/item`."""
     return render(request, f"dashboard/{name}.html", frame(request, name) | context, status=status)
 
 
@@ -53,12 +53,12 @@ def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: s
     if is_unchanged(request, stamp):
         return not_modified(request, stamp, at=context.get("at"))
     context = frame(request, name) | context | {"tag": _tag(request, stamp), "polls": True, "age": _age(request)}
-    template = f"dashboard/_{name}.html" if is_poll(request) else f"dashboard/{name}.html"
-    response = render(request, template, context)
+    template = name.replace("/", "/_") if is_poll(request) else name
+    response = render(request, f"dashboard/{template}.html", context)
     if is_poll(request):  # the banners lie outside the region
         response.write(_banner(request) or '<div id="suspended" hx-swap-oob="outerMorph" hidden></div>')
         if context["mirror"]:
-            response.write(render_to_string("dashboard/_mirror.html", context | {"is_update": True}, request))
+            response.write(render_to_string("dashboard/common/_mirror.html", context | {"is_update": True}, request))
     return _as_live(request, response, stamp)
 
 
@@ -75,7 +75,7 @@ def _banner(request: HttpRequest) -> str:
     }
     if not problems:
         return ""
-    return render_to_string("dashboard/_suspended.html", {"problems": problems, "is_update": is_poll(request)})
+    return render_to_string("dashboard/common/_suspended.html", {"problems": problems, "is_update": is_poll(request)})
 
 
 def _tag(request: PersonRequest, stamp: str) -> str:
@@ -125,7 +125,7 @@ def _to_decide(request: Any, *, is_last: bool = False) -> int | None:
 
 def missing(request: HttpRequest, exception: Exception | None = None) -> HttpResponse:
     """Render the 404 page, which is identical for hidden and nonexistent objects."""
-    return render(request, "dashboard/missing.html", frame(request, "missing") | {"own_address": ""}, status=404)
+    return render(request, "dashboard/common/missing.html", frame(request, "missing") | {"own_address": ""}, status=404)
 
 
 def forbidden(request: HttpRequest, exception: Exception | None = None) -> HttpResponse:
@@ -140,16 +140,16 @@ def forbidden(request: HttpRequest, exception: Exception | None = None) -> HttpR
         return HttpResponseRedirect(reverse("people"))
     request.person = exception.person  # type: ignore[attr-defined]
     lacks_role = exception.needs is Access.STAFF or not exception.person.has_role
-    return page(request, "no_role" if lacks_role else "people_refused", {"own_address": ""}, status=403)
+    return page(request, "common/no_role" if lacks_role else "people/people_refused", {"own_address": ""}, status=403)
 
 
-def frame(request: HttpRequest, here: str) -> dict[str, Any]:
+def frame(request: HttpRequest, name: str) -> dict[str, Any]:
     """Return the context that the base template, frame.html, needs. It tells a user without a role nothing of work."""
     person = getattr(request, "person", None)
     context = {
         "person": person,
         "version": __version__,
-        "here": here,
+        "here": name.rpartition("/")[2],
         "own_address": page_of_form(request) if request.method == "POST" else "",
     }
     if person and not person.has_role:

@@ -55,7 +55,7 @@ class Table(tables.Table):
     row_header = ""  # the column that names each row
 
     class Meta:
-        template_name = "dashboard/tables/table.html"
+        template_name = "dashboard/common/table.html"
         attrs: dict[str, Any] = {"class": "work plain"}
         order_by_field = SORT
         orderable = False

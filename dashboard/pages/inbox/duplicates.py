@@ -7,8 +7,9 @@ from fencewatch.dashboard.pages.common.action_forms import posted_text
 from fencewatch.dashboard.pages.common.context import PersonRequest, operator_view
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import page
-from fencewatch.workitems.queries import duplicates, inbox
-from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.queries.common.reading import database_clock
+from fencewatch.workitems.queries.inbox import inbox
+from fencewatch.workitems.queries.work import duplicates
 
 
 @require_safe
@@ -26,4 +27,4 @@ def duplicates_page(request: PersonRequest) -> HttpResponse:
         "most": duplicates.SHOWN,
         "many_tenants": len(tenants) > 1,
     }
-    return page(request, "twins", context)
+    return page(request, "inbox/twins", context)

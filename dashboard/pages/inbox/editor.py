@@ -35,7 +35,9 @@ from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.operations.actions import ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import find, inbox, overview
+from fencewatch.workitems.queries.inbox import inbox
+from fencewatch.workitems.queries.work import find
+from fencewatch.workitems.queries.work.item import Item, read_item
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import VERBS
 
@@ -132,7 +134,7 @@ def _show(request: Any, digest: bytes, editing: Editing) -> HttpResponse:
         if item is None:
             return missing(request)
         status = status_of(editing.refused.answer) if editing.refused else 200
-        response = page(request, "editor", editor_context(request, item, editing), status=status)
+        response = page(request, "inbox/editor", editor_context(request, item, editing), status=status)
     if editing.refused and editing.refused.answer.outcome == "busy":
         response["Retry-After"] = "2"
     return response
@@ -143,5 +145,5 @@ def _leave(request: HttpRequest, url: str) -> HttpResponse:
     return HttpResponseClientRedirect(url) if HtmxDetails(request) else SeeOther(url)
 
 
-def _item(person: Person, digest: bytes) -> overview.Item | None:
-    return overview.item(person.scope, find.current(person.scope, digest) or digest)
+def _item(person: Person, digest: bytes) -> Item | None:
+    return read_item(person.scope, find.current(person.scope, digest) or digest)

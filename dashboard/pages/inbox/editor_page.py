@@ -23,10 +23,10 @@ from fencewatch.workitems.jobs.payloads.validator import broken_rules
 from fencewatch.workitems.operations import actions, approvals
 from fencewatch.workitems.operations.actions import ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import inbox
-from fencewatch.workitems.queries.diagnosis import diagnose
-from fencewatch.workitems.queries.overview import Item
-from fencewatch.workitems.queries.payload_checks import schemas_of
+from fencewatch.workitems.queries.common.payload_checks import schemas_of
+from fencewatch.workitems.queries.inbox import inbox
+from fencewatch.workitems.queries.inbox.diagnosis import diagnose
+from fencewatch.workitems.queries.work.item import Item
 
 _CHANGES_SHOWN = 200
 _AROUND = 30  # characters on each side of a syntax error

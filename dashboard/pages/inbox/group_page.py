@@ -9,9 +9,9 @@ from fencewatch.dashboard.pages.common.context import PersonRequest
 from fencewatch.dashboard.pages.inbox.tables import DifferencesTable, MembersTable
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import inbox
-from fencewatch.workitems.queries.diagnosis import Diagnosis, diagnose
-from fencewatch.workitems.queries.inbox import Members
+from fencewatch.workitems.queries.inbox import inbox
+from fencewatch.workitems.queries.inbox.diagnosis import Diagnosis, diagnose
+from fencewatch.workitems.queries.inbox.inbox import Members
 from fencewatch.workitems.verbs import VERBS
 from fencewatch.workitems.verbs.payloads import ON_PAYLOADS
 

@@ -17,9 +17,9 @@ from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.operations.refusals import see_to
-from fencewatch.workitems.queries import inbox
-from fencewatch.workitems.queries.inbox import Inbox
-from fencewatch.workitems.queries.refusals import Refused
+from fencewatch.workitems.queries.inbox import inbox
+from fencewatch.workitems.queries.inbox.inbox import Inbox
+from fencewatch.workitems.queries.inbox.refusals import Refused
 
 FIELDS = ("tenant", "type", "source", "because", "shown", "until")
 
@@ -46,7 +46,7 @@ def mark_seen(request: PersonRequest) -> HttpResponse:
         return SeeOther(reverse("inbox"))
     found = inbox.inbox(request.person.scope, inbox.teams_to_show(request.person.teams))
     shown = {"answer": answer, "because": refusal_message(answer.because), "live_url": reverse("inbox"), "polls": True}
-    return page(request, "inbox", inbox_context(request, found) | shown, status=status_of(answer))
+    return page(request, "inbox/inbox", inbox_context(request, found) | shown, status=status_of(answer))
 
 
 def inbox_context(request: PersonRequest, found: Inbox) -> dict[str, Any]:

@@ -8,11 +8,12 @@ from django.http import QueryDict
 from fencewatch.dashboard.pages.common.action_forms import SECOND_PERSON_NEEDED
 from fencewatch.dashboard.pages.inbox.views import group_in, group_url
 from fencewatch.workitems.operations import actions
-from fencewatch.workitems.queries import find, inbox
-from fencewatch.workitems.queries.inbox import GroupName
-from fencewatch.workitems.queries.reading import items_clock
-from fencewatch.workitems.queries.rows import rows_of
-from fencewatch.workitems.queries.scope import Scope
+from fencewatch.workitems.queries.common.reading import items_clock
+from fencewatch.workitems.queries.common.rows import rows_of
+from fencewatch.workitems.queries.common.scope import Scope
+from fencewatch.workitems.queries.inbox import inbox
+from fencewatch.workitems.queries.inbox.inbox import GroupName
+from fencewatch.workitems.queries.work import find
 from fencewatch.workitems.states import State
 
 

@@ -1,14 +1,14 @@
 """The tables of an inbox group's page and of the payload editor. The item's page shows the differences, too."""
 
 from fencewatch.dashboard.pages.common.tables import Cell, Table
-from fencewatch.workitems.queries.diagnosis import Diagnosis
+from fencewatch.workitems.queries.inbox.diagnosis import Diagnosis
 
 
 class DifferencesTable(Table):
     """The differences of one or more payloads from their schema."""
 
     caption = "Differences from the schema"
-    cells = "dashboard/tables/payloads.html"
+    cells = "dashboard/inbox/payloads_cells.html"
     row_header = "path"
 
     path = Cell("Where")

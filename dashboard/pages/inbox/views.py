@@ -17,13 +17,13 @@ from fencewatch.dashboard.pages.inbox.group_page import group_context
 from fencewatch.dashboard.pages.inbox.refusals import inbox_context
 from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.routing.actions import post_only
-from fencewatch.dashboard.services import actions
+from fencewatch.dashboard.services import actions, merging
 from fencewatch.dashboard.services.fan_out import Parts
 from fencewatch.workitems.operations.actions import ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import inbox, merging
-from fencewatch.workitems.queries.inbox import GroupName
-from fencewatch.workitems.queries.rows import Row
+from fencewatch.workitems.queries.common.rows import Row
+from fencewatch.workitems.queries.inbox import inbox
+from fencewatch.workitems.queries.inbox.inbox import GroupName
 
 
 def _read(request: PersonRequest) -> inbox.Inbox:
@@ -39,7 +39,7 @@ def inbox_page(request: PersonRequest, parts: Parts[inbox.Inbox]) -> HttpRespons
     found = merging.inboxes(list(parts.values()))
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.at)
-    return live(request, "inbox", inbox_context(request, found), stamp=found.stamp)
+    return live(request, "inbox/inbox", inbox_context(request, found), stamp=found.stamp)
 
 
 @require_safe
@@ -53,8 +53,8 @@ def group(request: PersonRequest) -> HttpResponse:
         return not_modified(request, found.stamp, at=found.at)
     context = group_context(request, found) | {"named": named, "query": _query(named)}
     if context["diagnosis"].under_way or is_poll(request):
-        return live(request, "group", context, stamp=found.stamp)
-    return page(request, "group", context)
+        return live(request, "inbox/group", context, stamp=found.stamp)
+    return page(request, "inbox/group", context)
 
 
 @post_only

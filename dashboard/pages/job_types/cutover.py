@@ -22,7 +22,7 @@ from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, page
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.services.statuses import status_of
-from fencewatch.workitems.operations.cut_over import CutOverStatus, may_switch, replacing, switch
+from fencewatch.workitems.features.cutover.cut_over import CutOverStatus, may_switch, replacing, switch
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.verbs import VERBS
 
@@ -85,7 +85,7 @@ def _page(request: PersonRequest, context: dict[str, Any], texts: Mapping[str, s
         listed.append(Entry(job=job, form=form))
     shown = {"listed": listed, "at": at, "may_switch": may}
     shown["typed"] = orphaned_texts(texts, [entry.form for entry in listed]) if texts else ()
-    return page(request, "cut_overs", context | shown, status=status_of(answer) if answer else 200)
+    return page(request, "job_types/cut_overs", context | shown, status=status_of(answer) if answer else 200)
 
 
 def _form(user_id: int, job: CutOverStatus, *, may: bool) -> ActionForm:

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from fencewatch.dashboard.pages.job_types.tables import JobTypeRow
-from fencewatch.workitems.queries import holds, overview
-from fencewatch.workitems.queries.job_facts import facts_of
-from fencewatch.workitems.queries.job_load import Load, loads, summed
-from fencewatch.workitems.queries.mirror import Status
-from fencewatch.workitems.queries.reading import in_parts, items_clock
-from fencewatch.workitems.queries.scope import Scope
+from fencewatch.workitems.features.mirror.status import Status
+from fencewatch.workitems.queries.common.job_facts import all_job_facts, facts_of
+from fencewatch.workitems.queries.common.reading import in_parts, items_clock
+from fencewatch.workitems.queries.common.scope import Scope
+from fencewatch.workitems.queries.job_types import holds
+from fencewatch.workitems.queries.job_types.job_load import Load, loads, summed
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -26,7 +26,7 @@ class Listing:
 def listing(scope: Scope, mirror: Status | None) -> Listing:
     """Read the current shard's job types, with the work of the tenants in `scope`."""
     at, paused = items_clock(), holds.in_force()
-    registered = {facts.name: facts for facts in overview.job_types()}
+    registered = {facts.name: facts for facts in all_job_facts()}
     with in_parts() as parts:
         found = loads(scope, list(registered), at=at, parts=parts)
     rows = [

@@ -8,10 +8,10 @@ from fencewatch.dashboard.pages.common.action_forms import ActionForm, token_for
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.templatetags.people import named
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries.holds import Standing
-from fencewatch.workitems.queries.overview import JobFacts
+from fencewatch.workitems.queries.common.job_facts import JobFacts
+from fencewatch.workitems.queries.job_types.holds import Standing
 from fencewatch.workitems.verbs import VERBS
 
 ALL = "all"  # the choice of all tenants. A form without a tenant means the same

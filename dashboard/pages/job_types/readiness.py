@@ -20,11 +20,11 @@ from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.features.readiness import attestations, board
+from fencewatch.workitems.features.readiness.attestations import REVIEW, TERMS, USUAL_TERM, Attestation, FormField
+from fencewatch.workitems.features.readiness.controls import ATTESTATIONS
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries.reading import database_clock, stamp_of
-from fencewatch.workitems.readiness import attestations, board
-from fencewatch.workitems.readiness.attestations import REVIEW, TERMS, USUAL_TERM, Attestation, FormField
-from fencewatch.workitems.readiness.controls import ATTESTATIONS
+from fencewatch.workitems.queries.common.reading import database_clock, stamp_of
 from fencewatch.workitems.verbs import VERBS
 
 MAX_FIELDS = 2_000  # bounds the work for a forged form
@@ -137,8 +137,8 @@ def _page(request: PersonRequest, name: str, *, because: str = "", status: int =
         "names": names_of(found.by for one in listed for cell in one.cells for found in cell.evidence) if name else {},
     }
     if because:
-        return page(request, "readiness", context | {"live_url": _url(name), "polls": True}, status=status)
-    return live(request, "readiness", context, stamp=stamp_of(at, listed))
+        return page(request, "job_types/readiness", context | {"live_url": _url(name), "polls": True}, status=status)
+    return live(request, "job_types/readiness", context, stamp=stamp_of(at, listed))
 
 
 def _permissions() -> frozenset[str]:

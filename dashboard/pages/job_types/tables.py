@@ -8,10 +8,10 @@ from typing import Any
 from fencewatch.dashboard.pages.common.tables import Cell, Table
 from fencewatch.dashboard.templatetags.readiness import short
 from fencewatch.workitems.conf.mirror import is_mirror
-from fencewatch.workitems.queries.holds import TenantHold
-from fencewatch.workitems.queries.job_facts import JobFacts
-from fencewatch.workitems.queries.job_load import Count, Load
-from fencewatch.workitems.readiness.controls import CONTROLS
+from fencewatch.workitems.features.readiness.controls import CONTROLS
+from fencewatch.workitems.queries.common.job_facts import JobFacts
+from fencewatch.workitems.queries.job_types.holds import TenantHold
+from fencewatch.workitems.queries.job_types.job_load import Count, Load
 
 STUCK = ("stalled", "unknown", "quarantined")
 
@@ -61,7 +61,7 @@ class JobTypesTable(Table):
     """The table of queued, claimed and stuck items by job type. Each count links to the work list."""
 
     caption = "Job types"
-    cells = "dashboard/tables/job_types.html"
+    cells = "dashboard/job_types/job_types_cells.html"
     row_header = "name"
 
     name = Cell("Job type", order_by="facts__name")
@@ -88,7 +88,7 @@ class BoardTable(Table):
     """Each job type's standing in each control, and its next step."""
 
     caption = "Readiness of job types"
-    cells = "dashboard/tables/readiness.html"
+    cells = "dashboard/job_types/readiness_cells.html"
     row_header = "name"
 
     name = Cell("Job type", order_by="name")

@@ -27,19 +27,19 @@ from fencewatch.dashboard.pages.job_types.pauses import ALL, pauses_of
 from fencewatch.dashboard.pages.job_types.tables import JobTypesTable
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.routing.shards import shard_url
-from fencewatch.dashboard.services import actions
 from fencewatch.dashboard.services.fan_out import Parts
+from fencewatch.dashboard.services.holds import set_hold
 from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.dashboard.templatetags.figures import type_query
-from fencewatch.workitems.cluster.sharding.metadata_sync import not_yet
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding.metadata_sync import not_yet
+from fencewatch.workitems.features.periodic.schedule_facts import schedules
+from fencewatch.workitems.features.readiness.inventory import as_csv, inventory
 from fencewatch.workitems.models import Tenant
-from fencewatch.workitems.queries import holds
-from fencewatch.workitems.queries.filter_row import DIGEST
-from fencewatch.workitems.queries.holds import Standing
-from fencewatch.workitems.queries.periodic_jobs import schedules
-from fencewatch.workitems.queries.reading import database_clock, stamp_of
-from fencewatch.workitems.readiness.inventory import as_csv, inventory
+from fencewatch.workitems.queries.common.filter_row import DIGEST
+from fencewatch.workitems.queries.common.reading import database_clock, stamp_of
+from fencewatch.workitems.queries.job_types import holds
+from fencewatch.workitems.queries.job_types.holds import Standing
 from fencewatch.workitems.verbs import VERBS
 
 _NO_TENANT = bytes(32)  # stands for an invalid digest, so that the database refuses the action and audits that
@@ -59,11 +59,13 @@ def job_types(request: PersonRequest, parts: Parts[Any]) -> HttpResponse:
     """Show the table of all job types, or with `type` the details of one."""
     if name := request.GET.get("type"):
         context = _details(request, name, holds.merged(list(parts.values())))
-        return page(request, "job_type", context) if context else missing(request)
+        return page(request, "job_types/job_type", context) if context else missing(request)
     found = merged(list(parts.values()))
     table = JobTypesTable(found.rows, at=found.at).sorted_for(request)
     context = {"at": found.at, "table": table, "left_out": found.left_out}
-    return live(request, "job_types", context, stamp=stamp_of(found.at, found.rows, found.left_out, bucket_seconds=60))
+    return live(
+        request, "job_types/job_types", context, stamp=stamp_of(found.at, found.rows, found.left_out, bucket_seconds=60)
+    )
 
 
 @require_safe
@@ -93,7 +95,7 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
     sent, chosen = job_type_submission(request, verb), posted_text(request.POST, "tenant")
     chosen = "" if chosen == ALL else chosen
     tenant = bytes.fromhex(chosen) if re.fullmatch(DIGEST, chosen) else _NO_TENANT if chosen else None
-    changed = actions.set_hold(
+    changed = set_hold(
         caller_of(request),
         sent.name,
         hours=hours,
@@ -126,7 +128,7 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
             context["pauses"] = context["pauses"].refused(verb, chosen, changed.answer.because, sent.texts)
             context["own_address"], forms = own_address, context["pauses"].forms
         context["typed"] = orphaned_texts(sent.texts, forms)
-        return page(request, "job_type", context, status=status_of(changed.answer))
+        return page(request, "job_types/job_type", context, status=status_of(changed.answer))
 
 
 def _still_paused(request: PersonRequest, name: str, *, is_for_one: bool) -> list[str]:

@@ -8,8 +8,8 @@ from django.contrib.auth.password_validation import validate_password
 from django.core.exceptions import ValidationError
 from django.views.decorators.debug import sensitive_variables
 
-from fencewatch.workitems.accounts.links import REFUSALS
 from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.features.accounts.links import REFUSALS
 from fencewatch.workitems.text.invisible import hidden_in, plain
 
 # Only ASCII, since letters of other scripts can imitate a colleague's name in the audit log.

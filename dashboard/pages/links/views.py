@@ -26,11 +26,11 @@ from fencewatch.dashboard.people.sign_in import client_ip
 from fencewatch.dashboard.people.sign_in_flow import Method
 from fencewatch.dashboard.people.sign_in_limits import Limit
 from fencewatch.dashboard.people.signed_out import sign_in_url
-from fencewatch.workitems.accounts import host_users
-from fencewatch.workitems.accounts.links import REFUSALS, hash_of
-from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.accounts import host_users
+from fencewatch.workitems.features.accounts.links import REFUSALS, hash_of
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
 
 SHELL_SESSION_SECONDS = 60 * 60
 SYNC_SECONDS = 3.0
@@ -131,4 +131,4 @@ def _page(request: HttpRequest, found: Link | None, status: int = 200, **context
         "has_single_sign_on": options.is_own_project() and bool(getattr(settings, "OIDC", None)),
         "username": request.POST.get("username", "")[:150],
     }
-    return page(request, "link", context, status=status)
+    return page(request, "links/link", context, status=status)

@@ -32,10 +32,10 @@ from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.operations.causes import assign, leave, take
-from fencewatch.workitems.queries.cause_history import assignees
-from fencewatch.workitems.queries.causes import Cause, Waiting, for_person, named_by
-from fencewatch.workitems.queries.holds import standings
-from fencewatch.workitems.queries.overview import BadFilter
+from fencewatch.workitems.queries.common.scope import BadFilter
+from fencewatch.workitems.queries.job_types.holds import standings
+from fencewatch.workitems.queries.overview.cause_history import assignees
+from fencewatch.workitems.queries.overview.causes import Cause, Waiting, for_person, named_by
 from fencewatch.workitems.verbs import VERBS
 
 NAMING = ("state", "stalled", "type", "because", "fault")  # the work list's filters that name a cause
@@ -57,7 +57,7 @@ def cause_page(request: PersonRequest) -> HttpResponse:
     if named is None:
         return missing(request)
     found = cached(request, "overview", lambda: snapshot(request.person.scope))
-    return page(request, "cause", _context(request, named, found))
+    return page(request, "overview/cause", _context(request, named, found))
 
 
 @post_only
@@ -96,7 +96,7 @@ def _act(request: PersonRequest, verb: str, perform: Callable[..., ActionResult]
     if cause:
         context["own_address"] = f"{reverse('cause')}?{cause.query}"
     context |= refusal_context(verb, answer) | {"typed": {verb: given}}
-    return page(request, "cause", context, status=status_of(answer))
+    return page(request, "overview/cause", context, status=status_of(answer))
 
 
 def _named(data: QueryDict) -> Cause | None:

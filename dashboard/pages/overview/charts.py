@@ -9,10 +9,10 @@ from typing import Any, cast
 from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.templatetags.charts import sparkbars
-from fencewatch.workitems.db import shards
-from fencewatch.workitems.queries import trends
-from fencewatch.workitems.queries.cause_history import Key
-from fencewatch.workitems.queries.scope import Scope
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.queries.common.scope import Scope
+from fencewatch.workitems.queries.overview.cause_history import Key
+from fencewatch.workitems.queries.trends import trends
 
 MOST = 200  # entries per process
 

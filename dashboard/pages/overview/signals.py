@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 from fencewatch.dashboard.pages.overview.charts import Hour
 from fencewatch.dashboard.templatetags.charts import measure
 from fencewatch.dashboard.templatetags.figures import tile_query
-from fencewatch.workitems.queries.overview import Overview, Tile
-from fencewatch.workitems.queries.rates import Rate
+from fencewatch.workitems.queries.overview.overview import Overview, Tile
+from fencewatch.workitems.queries.overview.rates import Rate
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,25 +6,28 @@ from typing import Any
 
 from fencewatch.dashboard.pages.overview.charts import Hour, cause_charts, last_hour
 from fencewatch.dashboard.people.names import names_of
-from fencewatch.workitems.alerting.notifications.descriptions import OF_SCANS
-from fencewatch.workitems.alerting.notifications.health import (
+from fencewatch.dashboard.services import merging
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.features.alerting.notifications.descriptions import OF_SCANS
+from fencewatch.workitems.features.alerting.notifications.health import (
     health_problems,
     is_suspended,
     problems_outside_work_table,
 )
-from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.mirror import status as mirror
+from fencewatch.workitems.features.readiness.attestations import expiring
 from fencewatch.workitems.maintenance.late_tasks import COUNT, cause_of_delay, late_tasks, recorded_runs
 from fencewatch.workitems.models import NoticeChannel
-from fencewatch.workitems.queries import merging, mirror, trends
-from fencewatch.workitems.queries.cause_history import Key
-from fencewatch.workitems.queries.double_effects import open_doubles
-from fencewatch.workitems.queries.key_records import ending_keys
-from fencewatch.workitems.queries.late_outcomes import with_open_doubles
-from fencewatch.workitems.queries.overview import Overview, Scope, overview
-from fencewatch.workitems.queries.reading import Parts, in_parts, select, stamp_of
-from fencewatch.workitems.queries.stuck_batches import stuck_batches
-from fencewatch.workitems.readiness.attestations import expiring
+from fencewatch.workitems.queries.batches.stuck_batches import stuck_batches
+from fencewatch.workitems.queries.common.reading import Parts, in_parts, select, stamp_of
+from fencewatch.workitems.queries.common.scope import Scope
+from fencewatch.workitems.queries.overview.cause_history import Key
+from fencewatch.workitems.queries.overview.key_records import ending_keys
+from fencewatch.workitems.queries.overview.late_outcomes import with_open_doubles
+from fencewatch.workitems.queries.overview.overview import Overview, overview
+from fencewatch.workitems.queries.trends import trends
+from fencewatch.workitems.queries.work.double_effects import open_doubles
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from fencewatch.workitems.maintenance.late_tasks import LateTasks
-from fencewatch.workitems.queries.situations import spell
+from fencewatch.workitems.queries.common.situations import spell
 
 SHOWN = 3  # headlines in the line; the others are counted
 

@@ -17,8 +17,8 @@ from fencewatch.dashboard.templatetags.databases import in_database
 from fencewatch.dashboard.templatetags.durations import exact
 from fencewatch.dashboard.templatetags.figures import headline, inbox_query
 from fencewatch.dashboard.templatetags.states import state_badge
-from fencewatch.workitems.queries.cause_history import Key
-from fencewatch.workitems.queries.causes import Waiting
+from fencewatch.workitems.queries.overview.cause_history import Key
+from fencewatch.workitems.queries.overview.causes import Waiting
 from fencewatch.workitems.verbs import VERBS
 
 TIME_ONLY = datetime.timedelta(hours=12)  # an older time is shown with its date
@@ -42,7 +42,7 @@ class CausesTable(Table):
     """The causes, each with one button. The simple cells are built here, because templates take longer."""
 
     caption = "Causes"
-    cells = "dashboard/tables/causes.html"
+    cells = "dashboard/overview/causes_cells.html"
     row_header = "cause"
     page_route = "cause"
 

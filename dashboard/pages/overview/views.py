@@ -20,7 +20,7 @@ from fencewatch.dashboard.pages.overview.status import status_line
 from fencewatch.dashboard.pages.overview.tables import CausesTable
 from fencewatch.dashboard.services.fan_out import Parts, shard_state_of
 from fencewatch.dashboard.templating import render_to_string
-from fencewatch.workitems.queries.causes import SHOWN, Waiting, for_person
+from fencewatch.workitems.queries.overview.causes import SHOWN, Waiting, for_person
 
 # Stands for each user's own token in the cached HTML. User input cannot imitate it, because templates escape `<`.
 _CSRF = SafeString("<!--csrf-->")
@@ -34,7 +34,9 @@ def overview_page(request: PersonRequest, parts: Parts[Snapshot]) -> HttpRespons
     found = merged(list(parts.values()))
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.overview.at)
-    return live(request, "overview", {"at": found.overview.at, "figures": _figures(request, found)}, stamp=found.stamp)
+    return live(
+        request, "overview/overview", {"at": found.overview.at, "figures": _figures(request, found)}, stamp=found.stamp
+    )
 
 
 def _figures(request: PersonRequest, found: Snapshot) -> SafeString:
@@ -68,7 +70,9 @@ def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], sh
         "overview": seen,
         "at": seen.at,
         "names": found.names,
-        "warnings": [render_to_string("dashboard/_warnings.html", one | {"at": seen.at}) for one in found.warnings],
+        "warnings": [
+            render_to_string("dashboard/overview/_warnings.html", one | {"at": seen.at}) for one in found.warnings
+        ],
         "status": status_line(found.warnings, at=seen.at),
         "is_partial": shows["lacks"] or is_partial or (mirror and mirror.is_uncertain),
         "mirror": mirror,
@@ -80,4 +84,4 @@ def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], sh
         "table": CausesTable(causes, at=seen.at, charts=found.charts, reader=shows["reader"]).sorted_for(request),
         "more": len(seen.causes) - len(causes),
     }
-    return render_to_string("dashboard/_figures.html", shows | context)
+    return render_to_string("dashboard/overview/_figures.html", shows | context)

@@ -11,8 +11,8 @@ from fencewatch.dashboard.pages.common.context import PersonRequest, operator_vi
 from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.people import sign_in_flow
 from fencewatch.dashboard.services.fan_out import shard_state_of
-from fencewatch.workitems.cluster.sharding import metadata_sync
-from fencewatch.workitems.db import availability, shards
+from fencewatch.workitems.features.cluster import availability, shards
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
 
 SYNC_SECONDS = 3.0
 
@@ -58,4 +58,4 @@ def _main_answers() -> bool:
 
 @operator_view
 def _main_is_away(request: PersonRequest) -> HttpResponseBase:
-    return page(request, "people_refused", {"is_away": True}, status=503)
+    return page(request, "people/people_refused", {"is_away": True}, status=503)

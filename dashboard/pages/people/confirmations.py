@@ -19,7 +19,7 @@ from fencewatch.dashboard.pages.people.views import person_page
 from fencewatch.dashboard.people import directory, ties
 from fencewatch.dashboard.people.signed_calls import signed_call
 from fencewatch.dashboard.routing.actions import post_only
-from fencewatch.workitems.accounts.links import REFUSALS
+from fencewatch.workitems.features.accounts.links import REFUSALS
 
 LISTED = 500
 _STATUS = dict.fromkeys(("not_permitted", "other_tenants", "not_independent", "own_email"), 403)
@@ -44,7 +44,9 @@ class EmailForm(ReasonForm):
 def waiting(request: PersonRequest) -> HttpResponse:
     """List the accounts of an administrator's or auditor's tenants that wait for a confirmation."""
     found = ties.waiting(limit=LISTED + 1)
-    return page(request, "people_confirm", {"table": WaitingTable(found[:LISTED]), "is_cut": len(found) > LISTED})
+    return page(
+        request, "people/people_confirm", {"table": WaitingTable(found[:LISTED]), "is_cut": len(found) > LISTED}
+    )
 
 
 @require_http_methods(["GET", "HEAD", "POST"])
@@ -57,16 +59,18 @@ def confirm(request: PersonRequest, user_id: int) -> HttpResponse:
         raise Http404
     context: dict[str, Any] = {"ties": found}
     if request.method != "POST":
-        return page(request, "person_confirm", context)
+        return page(request, "people/person_confirm", context)
     if redirect := require_recent_to_give(request, back=request.path):
         return redirect
     form = ConfirmForm(request.POST)
     context["confirm_reason"] = posted_text(request.POST, "reason")
     if not form.is_valid():
-        return page(request, "person_confirm", context | {"fault": form.fault}, status=422)
+        return page(request, "people/person_confirm", context | {"fault": form.fault}, status=422)
     (because,) = signed_call("confirm_person", form.cleaned_data | {"user_id": user_id}, user_id=request.person.user_id)
     if because:
-        return page(request, "person_confirm", context | {"fault": REFUSALS[because]}, status=_STATUS.get(because, 422))
+        return page(
+            request, "people/person_confirm", context | {"fault": REFUSALS[because]}, status=_STATUS.get(because, 422)
+        )
     messages.success(request, f"You have confirmed the account {found.username}.")
     return SeeOther(reverse("people-confirm"))
 

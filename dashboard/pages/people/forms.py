@@ -82,7 +82,7 @@ class HeldForm(_EndForm):
 
 
 class GiveForm(_EndForm):
-    """Roles in several tenants, and teams. `dashboard/_give_fields.html` renders it. Use it inside a context."""
+    """Roles in several tenants, and teams. `dashboard/people/_give_fields.html` renders it. Use it inside a context."""
 
     role = _Ticked("|".join(MEMBER_ROLES))
     tenant = _Ticked(_TENANT)

@@ -20,8 +20,8 @@ from fencewatch.dashboard.pages.people.views import person_page
 from fencewatch.dashboard.people import directory, links, sign_in_flow
 from fencewatch.dashboard.people.signed_calls import signed_call
 from fencewatch.dashboard.routing.actions import post_only
-from fencewatch.workitems.accounts.links import REFUSALS
-from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.features.accounts.links import REFUSALS
+from fencewatch.workitems.queries.common.reading import database_clock
 
 # A link is a new way in, so making one needs a recent sign-in. The form gets time to be filled in.
 RECENT_FOR_POST = sign_in_flow.RECENT_FOR_FORM
@@ -67,7 +67,7 @@ class LinksTable(Table):
     """The open invitations and password links, with a radio button for each."""
 
     caption = "Open links"
-    cells = "dashboard/tables/links.html"
+    cells = "dashboard/people/links_cells.html"
     row_header = "user"
 
     user = Cell("For")
@@ -154,4 +154,4 @@ def _invite_page(request: PersonRequest, status: int = 200, **context: Any) -> H
         ),
         "at": database_clock(),
     }
-    return page(request, "people_invite", usual | context, status=status)
+    return page(request, "people/people_invite", usual | context, status=status)

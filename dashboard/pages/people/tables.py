@@ -6,7 +6,7 @@ from fencewatch.dashboard.pages.common.tables import Cell, Table
 
 
 class _PeopleTable(Table):
-    cells = "dashboard/tables/people.html"
+    cells = "dashboard/people/people_cells.html"
 
     class Meta(Table.Meta):
         attrs: dict[str, Any] = {"class": "audit-table people-table"}

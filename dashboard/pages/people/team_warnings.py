@@ -10,9 +10,9 @@ from fencewatch.dashboard.pages.common.context import PersonRequest
 from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.pages.people.forms import GiveForm
 from fencewatch.dashboard.people import directory
-from fencewatch.workitems.accounts.teams import ADMINISTRATOR, Effect
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.features.accounts.teams import ADMINISTRATOR, Effect
 
 _APPROVES = "SELECT EXISTS (SELECT FROM fencewatch.verb_right WHERE verb = 'approve' AND role = ANY (%s))"
 
@@ -67,4 +67,4 @@ def _question(request: PersonRequest, effects: Sequence[Effect], *, back: str, i
         ],
         "back": back,
     }
-    return page(request, "people_team_warning", context, status=409)
+    return page(request, "people/people_team_warning", context, status=409)

@@ -18,10 +18,10 @@ from fencewatch.dashboard.pages.people.team_warnings import change_or_ask
 from fencewatch.dashboard.people import directory, links, ties
 from fencewatch.dashboard.people.access import TENANTS_LISTED
 from fencewatch.dashboard.routing.actions import post_only
-from fencewatch.workitems.accounts import host_users
-from fencewatch.workitems.accounts.links import REFUSALS as LINK_REFUSALS
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.features.accounts import host_users
+from fencewatch.workitems.features.accounts.links import REFUSALS as LINK_REFUSALS
+from fencewatch.workitems.queries.common.reading import database_clock
 
 PAGE_SIZE = 50
 # For each reason code of fencewatch.administer: the status, and the words.
@@ -94,7 +94,7 @@ def people(request: PersonRequest) -> HttpResponse:
         "onward": found[PAGE_SIZE - 1].username if len(found) > PAGE_SIZE else "",
         "at": database_clock(),
     }
-    return page(request, "people", context)
+    return page(request, "people/people", context)
 
 
 @require_http_methods(["GET", "HEAD", "POST"])
@@ -103,7 +103,7 @@ def people(request: PersonRequest) -> HttpResponse:
 def add(request: PersonRequest) -> HttpResponse:
     """Give roles by user name. An administrator of all tenants can name a host project's user who is not listed yet."""
     if request.method != "POST":
-        return page(request, "people_add", {"give": AddForm(person=request.person)})
+        return page(request, "people/people_add", {"give": AddForm(person=request.person)})
     if redirect := require_recent_to_give(request, back=request.path):
         return redirect
     form = AddForm(request.POST, person=request.person)
@@ -122,7 +122,7 @@ def add(request: PersonRequest) -> HttpResponse:
             messages.success(request, _DONE["give"].format(name=name))
             return SeeOther(reverse("person", args=[result.user_id]))
         status, fault = REFUSALS[result.because or ""]
-    return page(request, "people_add", {"give": form, "fault": fault}, status=status)
+    return page(request, "people/people_add", {"give": form, "fault": fault}, status=status)
 
 
 @require_safe
@@ -149,7 +149,7 @@ def person_page(
         "give": GiveForm(person=request.person),
         "at": database_clock(),
     }
-    return page(request, "person", context | (extra or {}), status=status)
+    return page(request, "people/person", context | (extra or {}), status=status)
 
 
 @post_only
@@ -185,7 +185,7 @@ def change(request: PersonRequest, user_id: int) -> HttpResponse:
             return SeeOther(_page_after(request, user_id))
         status, fault = REFUSALS[result.because or ""]
     if account is None:  # not raised, which would roll back the refusal's audit entry
-        return page(request, "missing", {"own_address": ""}, status=404)
+        return page(request, "common/missing", {"own_address": ""}, status=404)
     return person_page(request, user_id, {section: form, "faults": {section: fault}}, status=status)
 
 

@@ -11,17 +11,11 @@ from fencewatch.dashboard.people.access import Tenant
 from fencewatch.dashboard.services.report_preview import KIND_WORDS, MEANING_WORDS
 from fencewatch.dashboard.templating import Form
 from fencewatch.dashboard.templating.typed_times import MomentField, sent_time
-from fencewatch.workitems.operations.reports.columns import (
-    Columns,
-    guessed,
-    guessed_kinds,
-    hash_of_value,
-    learned_kinds,
-)
-from fencewatch.workitems.operations.reports.lines import Covered
-from fencewatch.workitems.operations.reports.provider_file import ENCODINGS, Described
-from fencewatch.workitems.operations.reports.timestamps import YEARS, moment_of
-from fencewatch.workitems.operations.reports.words import meaning_of
+from fencewatch.workitems.features.reports.columns import Columns, guessed, guessed_kinds, hash_of_value, learned_kinds
+from fencewatch.workitems.features.reports.lines import Covered
+from fencewatch.workitems.features.reports.provider_file import ENCODINGS, Described
+from fencewatch.workitems.features.reports.timestamps import YEARS, moment_of
+from fencewatch.workitems.features.reports.words import meaning_of
 
 NUMBERED = ("key", "status", "kind", "amount", "side", "time")
 NOT_CHOSEN = "-1"  # the status field's value until the user picks a column or "None"

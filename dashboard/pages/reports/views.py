@@ -31,15 +31,15 @@ from fencewatch.dashboard.services.report_preview import (
     why_not_absent,
     why_not_understood,
 )
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.reports import comparison
+from fencewatch.workitems.features.reports.columns import guessed, lines_of, read
+from fencewatch.workitems.features.reports.provider_file import describe, spooled
+from fencewatch.workitems.features.reports.table import BadFile
 from fencewatch.workitems.models import Report, Tenant
-from fencewatch.workitems.operations.reports import comparison
-from fencewatch.workitems.operations.reports.columns import guessed, lines_of, read
-from fencewatch.workitems.operations.reports.provider_file import describe, spooled
-from fencewatch.workitems.operations.reports.table import BadFile
-from fencewatch.workitems.queries import overview
-from fencewatch.workitems.queries.overview import Filters
-from fencewatch.workitems.queries.reading import database_clock
+from fencewatch.workitems.queries.common.job_facts import all_job_facts
+from fencewatch.workitems.queries.common.reading import database_clock
+from fencewatch.workitems.queries.common.scope import Filters
 from fencewatch.workitems.states import State
 
 TARGETS = ("C", "D")  # only external providers issue reports
@@ -175,7 +175,7 @@ def _files(request: PersonRequest, form: FileForm | None = None, fault: str = ""
         form = _file_form(request.person, None, None, initial=request.GET.dict())
     kept = Report.objects.order_by("-sent_at")
     context = {"form": form, "fault": fault, "kept": kept, "at": database_clock()}
-    return page(request, "reports", context, status=status)
+    return page(request, "reports/reports", context, status=status)
 
 
 @operator_view
@@ -193,12 +193,12 @@ def _file(
         context |= {"findings": found_so, "proven": sum(one.proven for one in found_so)}
         context |= {"reading": reading_of(found, described), "table": UnderstoodTable(first_lines(found, described))}
         context["not_understood"] = why_not_understood(found, described)
-        return page(request, "report", context | {"doubts": why_not_absent(found, described)}, status=status)
+        return page(request, "reports/report", context | {"doubts": why_not_absent(found, described)}, status=status)
     if form is None:
         columns = comparison.remembered(found.job_type, described)
         form = ColumnsForm(described, columns or guessed(described), is_guess=columns is None)
     context |= {"form": form, "table": SampleTable(described.headings, described.sample)}
-    return page(request, "report_columns", context, status=status)
+    return page(request, "reports/report_columns", context, status=status)
 
 
 @operator_view
@@ -207,7 +207,7 @@ def _missing(request: PersonRequest) -> HttpResponse:
 
 
 def _file_form(person: Person, *data: Any, **more: Any) -> FileForm:
-    job_types = tuple(facts.name for facts in overview.job_types() if facts.target in TARGETS)
+    job_types = tuple(facts.name for facts in all_job_facts() if facts.target in TARGETS)
     tenants = person.tenants
     if shards.is_sharded():
         elsewhere = {bytes(row.tenant_digest) for row in Tenant.objects.filter(lives_in__isnull=False)}

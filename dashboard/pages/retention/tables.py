@@ -9,7 +9,7 @@ class FinishedWorkTable(Table):
     """The retention of each job type's finished items."""
 
     caption = "Retention of finished work"
-    cells = "dashboard/tables/retention.html"
+    cells = "dashboard/retention/retention_cells.html"
     row_header = "title"
 
     title = tables.Column(verbose_name="Job type", orderable=True)

@@ -19,11 +19,11 @@ from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import BadIdentifier
+from fencewatch.workitems.features.retention import erasures, id_list, record
+from fencewatch.workitems.features.retention.erasures import ErasureResult
+from fencewatch.workitems.features.retention.kept import kept, may
 from fencewatch.workitems.models import Erasure, LegalHold
-from fencewatch.workitems.queries.reading import database_clock, stamp_of
-from fencewatch.workitems.retention import erasures, id_list, record
-from fencewatch.workitems.retention.erasures import ErasureResult
-from fencewatch.workitems.retention.kept import kept, may
+from fencewatch.workitems.queries.common.reading import database_clock, stamp_of
 from fencewatch.workitems.text.invisible import plain
 
 LISTED = 50
@@ -166,7 +166,7 @@ def _data(request: PersonRequest, context: dict[str, Any], status: int = 200) ->
         "typed": request.POST,
         "most_ids": id_list.MAX_IDS,
     }
-    return page(request, "data", shown | context, status=status)
+    return page(request, "retention/data", shown | context, status=status)
 
 
 def _erasure(request: PersonRequest, erasure_id: uuid.UUID, context: dict[str, Any], status: int = 200) -> HttpResponse:
@@ -189,8 +189,8 @@ def _erasure(request: PersonRequest, erasure_id: uuid.UUID, context: dict[str, A
         **context,
     }
     if found.standing not in ("running", "owed") or status != 200:
-        return page(request, "erasure", shown, status=status)
-    return live(request, "erasure", shown, stamp=stamp_of(at, found.erased, found.stage, found.elsewhere))
+        return page(request, "retention/erasure", shown, status=status)
+    return live(request, "retention/erasure", shown, stamp=stamp_of(at, found.erased, found.stage, found.elsewhere))
 
 
 def _remarks(request: PersonRequest, of: Erasure) -> list[id_list.Remark]:

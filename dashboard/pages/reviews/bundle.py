@@ -16,17 +16,18 @@ from typing import Any
 from fencewatch.dashboard.pages.audit.export import CHECKER, ENTRIES_AT_A_TIME, SEALS_AT_A_TIME, ExportFile, Slot
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.people.names import names_of
-from fencewatch.workitems.audit import bundles, check_audit, exports
-from fencewatch.workitems.audit.entries import EntryFilters
-from fencewatch.workitems.audit.periods import Period
-from fencewatch.workitems.audit.proofs import sealed
-from fencewatch.workitems.audit.reviews import review_entries
-from fencewatch.workitems.audit.rights_history import rights_csv, rights_during
-from fencewatch.workitems.audit.seal_status import seal_status
-from fencewatch.workitems.audit.sign_offs import sign_offs
+from fencewatch.workitems.audit import check_audit
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.audit import bundles, exports
+from fencewatch.workitems.features.audit.entries import EntryFilters
+from fencewatch.workitems.features.audit.periods import Period
+from fencewatch.workitems.features.audit.proofs import sealed
+from fencewatch.workitems.features.audit.reviews import review_entries
+from fencewatch.workitems.features.audit.rights_history import rights_csv, rights_during
+from fencewatch.workitems.features.audit.seal_status import seal_status
+from fencewatch.workitems.features.audit.sign_offs import sign_offs
+from fencewatch.workitems.features.cluster import shards
 
 _CHECKER: Any = check_audit  # has no annotations, because it runs with any Python 3
 WAIT_SECONDS = options.SEAL_EVERY_SECONDS + 35  # for the next seal of a busy keeper, within a proxy's usual minute

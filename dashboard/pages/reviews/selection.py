@@ -7,10 +7,10 @@ since, and sending it twice does not go on to further entries.
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 
-from fencewatch.workitems.audit import reviews
-from fencewatch.workitems.audit.entries import EntryPage, keys
-from fencewatch.workitems.audit.reviews import MOST_MARKED, ReviewFilters
-from fencewatch.workitems.queries.scope import Scope
+from fencewatch.workitems.features.audit import reviews
+from fencewatch.workitems.features.audit.entries import EntryPage, keys
+from fencewatch.workitems.features.audit.reviews import MOST_MARKED, ReviewFilters
+from fencewatch.workitems.queries.common.scope import Scope
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -8,7 +8,7 @@ class PeriodsTable(Table):
     """Quarters and their months, newest first."""
 
     caption = "Periods"
-    cells = "dashboard/tables/reviews.html"
+    cells = "dashboard/reviews/reviews_cells.html"
     row_header = "period"
 
     period = Cell("Period")

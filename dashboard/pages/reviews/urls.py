@@ -2,7 +2,7 @@ from django.urls import path, register_converter
 
 from fencewatch.dashboard.pages.reviews import views
 from fencewatch.dashboard.routing.access import Access, allow
-from fencewatch.workitems.audit.periods import PATTERN, Period
+from fencewatch.workitems.features.audit.periods import PATTERN, Period
 
 
 class PeriodCode:

@@ -22,19 +22,19 @@ from fencewatch.dashboard.pages.reviews.selection import selection
 from fencewatch.dashboard.pages.reviews.tables import ActivitiesTable, PeriodsTable, ReviewedTable
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
-from fencewatch.workitems.audit import bundles, exports, reviews, sign_offs
-from fencewatch.workitems.audit.entries import COMMAND, EntryFilters, audit_scope, entries
-from fencewatch.workitems.audit.kinds import KINDS
-from fencewatch.workitems.audit.periods import Period
-from fencewatch.workitems.audit.restores import REDO
-from fencewatch.workitems.audit.reviews import EXCEPTIONS, MARKS, MOST_MARKED, Mark, ReviewFilters
-from fencewatch.workitems.audit.seal_status import seal_status
-from fencewatch.workitems.audit.sign_offs import GRACE, Calendar
-from fencewatch.workitems.db import shards
-from fencewatch.workitems.queries.cursors import BadCursor
-from fencewatch.workitems.queries.reading import database_clock, in_parts
-from fencewatch.workitems.queries.scope import Scope
-from fencewatch.workitems.retention.kept import may
+from fencewatch.workitems.features.audit import bundles, exports, reviews, sign_offs
+from fencewatch.workitems.features.audit.entries import COMMAND, EntryFilters, audit_scope, entries
+from fencewatch.workitems.features.audit.kinds import KINDS
+from fencewatch.workitems.features.audit.periods import Period
+from fencewatch.workitems.features.audit.restores import REDO
+from fencewatch.workitems.features.audit.reviews import EXCEPTIONS, MARKS, MOST_MARKED, Mark, ReviewFilters
+from fencewatch.workitems.features.audit.seal_status import seal_status
+from fencewatch.workitems.features.audit.sign_offs import GRACE, Calendar
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.retention.kept import may
+from fencewatch.workitems.queries.common.cursors import BadCursor
+from fencewatch.workitems.queries.common.reading import database_clock, in_parts
+from fencewatch.workitems.queries.common.scope import Scope
 
 _NUMBER = "[1-9][0-9]{0,17}"
 # The values of each filter of the list of entries. Without any filter, the list has the exceptions.
@@ -80,7 +80,7 @@ def periods(request: PersonRequest) -> HttpResponse:
         "grace": GRACE.days,
         "at": at,
     }
-    return page(request, "reviews", context)
+    return page(request, "reviews/reviews", context)
 
 
 @require_safe
@@ -208,7 +208,7 @@ def _review(request: PersonRequest, period: Period, *, refused: tuple[str, int, 
         "fault": refused[2],
         "typed": request.POST,
     }
-    return page(request, "review", context, status=refused[1])
+    return page(request, "reviews/review", context, status=refused[1])
 
 
 def _filters(request: PersonRequest, scope: Scope, period: Period, marks: dict[int, Mark]) -> ReviewFilters:

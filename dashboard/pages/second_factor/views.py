@@ -18,7 +18,7 @@ from fencewatch.dashboard.people import second_factor, sign_in_flow, totp, user_
 from fencewatch.dashboard.people.second_factor import Refused
 from fencewatch.dashboard.people.sign_in import is_known_browser
 from fencewatch.dashboard.routing.actions import post_only
-from fencewatch.workitems.cluster.sharding import metadata_sync
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
 
 NEW_SEED = "fencewatch_new_seed"  # session key: the encrypted seed of a set-up that no code has confirmed yet
 
@@ -33,13 +33,13 @@ def code(request: HttpRequest) -> HttpResponse:
     name = pending.user.get_username()
     context = {"name": name, "cancel": pending.next_url if request.user.is_authenticated else reverse("sign-in")}
     if request.method != "POST":
-        return page(request, "sign_in_code", context)
+        return page(request, "second_factor/sign_in_code", context)
     try:
         codes_left = second_factor.use_code(
             pending.user.pk, request.POST.get("code", ""), is_known_browser=is_known_browser(request, name)
         )
     except Refused as error:
-        return _refused(request, "sign_in_code", context, error)
+        return _refused(request, "second_factor/sign_in_code", context, error)
     response = sign_in_flow.finish(request, pending)
     if codes_left is not None:
         left = f"{codes_left} {'is' if codes_left == 1 else 'are'} left"
@@ -69,7 +69,7 @@ def set_up(request: HttpRequest) -> HttpResponse:
         "is_forced": sign_in_flow.must_set_up(request),
     }
     if request.method != "POST":
-        return page(request, "second_factor", context)
+        return page(request, "second_factor/second_factor", context)
     try:
         with _changing(request):
             with request_context(request, writes=True):
@@ -77,7 +77,7 @@ def set_up(request: HttpRequest) -> HttpResponse:
             del request.session[NEW_SEED]
             user_sessions.end_others(request)
     except Refused as error:
-        return _refused(request, "second_factor", context, error)
+        return _refused(request, "second_factor/second_factor", context, error)
     return _recovery_codes(request, codes, back=back, is_new_factor=True)
 
 
@@ -126,7 +126,7 @@ def _changing(request: HttpRequest) -> Iterator[None]:
 
 def _recovery_codes(request: HttpRequest, codes: list[str], *, back: str, is_new_factor: bool) -> HttpResponse:
     context = {"codes": codes, "back": back, "is_new_factor": is_new_factor, "name": request.user.get_username()}
-    return page(request, "recovery_codes", context)
+    return page(request, "second_factor/recovery_codes", context)
 
 
 def _refused(request: HttpRequest, name: str, context: dict[str, Any], error: Refused) -> HttpResponse:

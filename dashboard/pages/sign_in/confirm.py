@@ -25,13 +25,13 @@ def confirm(request: HttpRequest) -> HttpResponse:
     name = request.user.get_username()
     context = {"next": back, "name": name}
     if request.method != "POST":
-        return page(request, "confirm_sign_in", context)
+        return page(request, "sign_in/confirm_sign_in", context)
     try:
         user = authenticate(request, username=name, password=request.POST.get("password", ""))
     except RetryLater as error:
-        response = page(request, "confirm_sign_in", context | {"error": str(error)}, status=error.status)
+        response = page(request, "sign_in/confirm_sign_in", context | {"error": str(error)}, status=error.status)
         response["Retry-After"] = str(error.seconds)
         return response
     if user is None or user.pk != request.user.pk:
-        return page(request, "confirm_sign_in", context | {"error": "Wrong password."}, status=422)
+        return page(request, "sign_in/confirm_sign_in", context | {"error": "Wrong password."}, status=422)
     return sign_in_flow.start(request, user, method="password", next_url=back)

@@ -28,8 +28,8 @@ from fencewatch.dashboard.people import identities, links, oidc_client, sign_in_
 from fencewatch.dashboard.people.oidc_client import Claims, Refused
 from fencewatch.dashboard.people.sessions import SEEN_AT, SIGNED_IN_AT
 from fencewatch.dashboard.people.sign_in import client_ip
-from fencewatch.workitems.cluster.sharding import metadata_sync
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
 
 log = structlog.get_logger(__name__)
 
@@ -53,7 +53,7 @@ def _oidc_view(view: View) -> View:
             log.warning("single sign-on refused", because=refusal.code, detail=refusal.detail)
             fault = FAULTS[refusal.code]
             context = {"fault": fault, "groups_note": _groups_note(refusal.detail)}
-            return page(request, "single_sign_on", context, status=fault.status)
+            return page(request, "sign_in/single_sign_on", context, status=fault.status)
 
     return inner
 
@@ -82,7 +82,7 @@ def link(request: HttpRequest) -> HttpResponse:
     if redirect := sign_in_flow.require_recent(request, back=reverse("account")):
         return redirect
     url = _begin(request, "link", back=reverse("account"))
-    response = page(request, "single_sign_on", {"provider_url": url})
+    response = page(request, "sign_in/single_sign_on", {"provider_url": url})
     response["Refresh"] = f"0; url={url}"
     return response
 

@@ -46,7 +46,7 @@ class SignInForm(AuthenticationForm):
 class SignIn(LoginView):
     """The sign-in page."""
 
-    template_name = "dashboard/sign_in.html"
+    template_name = "dashboard/sign_in/sign_in.html"
     form_class = SignInForm
     redirect_authenticated_user = True
 

@@ -15,7 +15,7 @@ def server_error(request: HttpRequest) -> HttpResponse:
     """Render the 500 page, or 503 for a database outage. It runs no queries, since the database may be the cause."""
     fault = database_problem(sys.exception())
     context = {"version": __version__, "posted": request.method == "POST", "fault": fault}
-    response = render(None, "dashboard/broken.html", context, status=503 if fault else 500)
+    response = render(None, "dashboard/status/broken.html", context, status=503 if fault else 500)
     if fault:
         response[FAULT_HEADER] = fault.title
         if fault.passes and request.method != "POST":
@@ -31,4 +31,4 @@ def csrf_failure(request: HttpRequest, reason: str = "") -> HttpResponseBase:
         return HttpResponse(
             "Nothing was done. This page is out of date. Reload it.\n", status=403, content_type="text/plain"
         )
-    return render(request, "dashboard/unproven.html", {"version": __version__}, status=403)
+    return render(request, "dashboard/status/unproven.html", {"version": __version__}, status=403)

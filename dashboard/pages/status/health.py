@@ -8,10 +8,10 @@ from fencewatch.dashboard.people import high_water
 from fencewatch.dashboard.people.access import STATEMENT_MILLISECONDS
 from fencewatch.dashboard.services.database_errors import DOWN, UNKNOWN_PROBLEM, database_problem
 from fencewatch.dashboard.services.fan_out import shard_state_of, verified_state
-from fencewatch.workitems.alerting.notifications.health import HealthProblem, common_problems
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.features.alerting.notifications.health import HealthProblem, common_problems
+from fencewatch.workitems.features.cluster import shards
 
 
 @require_safe

@@ -10,9 +10,9 @@ from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.people import high_water
 from fencewatch.dashboard.services.database_errors import UNKNOWN_PROBLEM, database_problem
-from fencewatch.workitems.alerting.metrics.exposition import CONTENT_TYPE, exposition
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.db import shards
+from fencewatch.workitems.features.alerting.metrics.exposition import CONTENT_TYPE, exposition
+from fencewatch.workitems.features.cluster import shards
 
 CACHE_SECONDS = 5
 

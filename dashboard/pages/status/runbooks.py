@@ -13,7 +13,7 @@ from markdown_it import MarkdownIt
 from fencewatch.dashboard.pages.common.context import PersonRequest, operator_view
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import page
-from fencewatch.workitems.alerting.runbooks import INDEX, runbooks, title_of
+from fencewatch.workitems.features.alerting.runbooks import INDEX, runbooks, title_of
 from fencewatch.workitems.models import JobType
 
 # Page names that runbooks write in italics, with the route that each one links to.
@@ -52,7 +52,7 @@ def runbook(request: PersonRequest, name: str) -> HttpResponse:
 def _page(request: PersonRequest, name: str) -> HttpResponse:
     about = JobType.objects.filter(name=request.GET.get("type", "").replace("\x00", "")).first()
     context = {"title": title_of(name), "text": _as_html(name, get_script_prefix()), "about": about}
-    return page(request, "runbook", context | {"is_index": name == INDEX})
+    return page(request, "status/runbook", context | {"is_index": name == INDEX})
 
 
 @cache

@@ -9,7 +9,7 @@ class WorkersTable(Table):
     """Fencewatch's own workers."""
 
     caption = "Workers"
-    cells = "dashboard/tables/workers.html"
+    cells = "dashboard/status/workers_cells.html"
     row_header = "host"
 
     host = tables.Column(verbose_name="Host", orderable=True)
@@ -45,7 +45,7 @@ class TasksTable(Table):
     """The observed tasks of one Celery application."""
 
     caption = "Tasks"
-    cells = "dashboard/tables/shadow.html"
+    cells = "dashboard/status/shadow_cells.html"
     row_header = "task"
 
     task = Cell("Task", order_by="seen__task")

@@ -7,9 +7,9 @@ from fencewatch.dashboard.pages.common.context import PersonRequest, operator_vi
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import live
 from fencewatch.dashboard.pages.status.tables import ForeignWorkersTable, RunsTable, TasksTable, WorkersTable
-from fencewatch.workitems.onboarding.shadow.overview import applications
-from fencewatch.workitems.queries import workers
-from fencewatch.workitems.queries.reading import database_clock, stamp_of
+from fencewatch.workitems.features.shadow.overview import applications
+from fencewatch.workitems.queries.common.reading import database_clock, stamp_of
+from fencewatch.workitems.queries.status import workers
 
 
 @require_safe
@@ -26,7 +26,7 @@ def workers_page(request: PersonRequest) -> HttpResponse:
         "own_table": WorkersTable(seen.listed, exclude=unreported).sorted_for(request),
         "foreign_table": ForeignWorkersTable(seen.foreign).sorted_for(request),
     }
-    return live(request, "workers", context, stamp=stamp)
+    return live(request, "status/workers", context, stamp=stamp)
 
 
 @require_safe
@@ -47,4 +47,4 @@ def shadow(request: PersonRequest) -> HttpResponse:
         )
         for one in seen
     ]
-    return live(request, "shadow", {"applications": shown, "at": at}, stamp=stamp)
+    return live(request, "status/shadow", {"applications": shown, "at": at}, stamp=stamp)

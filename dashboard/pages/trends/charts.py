@@ -6,10 +6,10 @@ from dataclasses import dataclass, replace
 from urllib.parse import urlencode
 
 from fencewatch.workitems.conf.mirror import is_mirror
-from fencewatch.workitems.mirror.reader import LIMITS
-from fencewatch.workitems.queries.overview import THRESHOLDS
-from fencewatch.workitems.queries.rates import QUARANTINE_THRESHOLD, TAKEOVER_THRESHOLD
-from fencewatch.workitems.queries.trends import SAMPLED, Point
+from fencewatch.workitems.features.mirror.reader import LIMITS
+from fencewatch.workitems.queries.overview.overview import THRESHOLDS
+from fencewatch.workitems.queries.overview.rates import QUARANTINE_THRESHOLD, TAKEOVER_THRESHOLD
+from fencewatch.workitems.queries.trends.trends import SAMPLED, Point
 
 
 @dataclass(frozen=True)
@@ -24,7 +24,7 @@ class Selection:
 
 @dataclass(frozen=True, kw_only=True)
 class Chart:
-    """One of the `MEASURES` of workitems/queries/trends.py, as the page shows it."""
+    """One of the `MEASURES` of workitems/queries/trends/trends.py, as the page shows it."""
 
     measure: str
     title: str

@@ -11,7 +11,7 @@ from fencewatch.dashboard.pages.common.tables import Table
 from fencewatch.dashboard.pages.trends.charts import Chart, WorkLinks, shown_charts
 from fencewatch.dashboard.templatetags.charts import measure
 from fencewatch.dashboard.templatetags.durations import exact
-from fencewatch.workitems.queries.trends import Point, Trends
+from fencewatch.workitems.queries.trends.trends import Point, Trends
 from fencewatch.workitems.text.zones import abbreviation
 
 

@@ -23,9 +23,9 @@ from fencewatch.dashboard.pages.trends.tables import TrendsTable
 from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.services.fan_out import Parts, shard_state_of
 from fencewatch.workitems.models import JobType
-from fencewatch.workitems.queries.reading import database_clock
-from fencewatch.workitems.queries.scope import Scope
-from fencewatch.workitems.queries.trends import DAY, PERIODS, Marker, Trends, merged, trends
+from fencewatch.workitems.queries.common.reading import database_clock
+from fencewatch.workitems.queries.common.scope import Scope
+from fencewatch.workitems.queries.trends.trends import DAY, PERIODS, Marker, Trends, merged, trends
 from fencewatch.workitems.text.zones import abbreviation, clock_changes
 
 FILTERS = {
@@ -82,7 +82,7 @@ def trends_page(request: PersonRequest, parts: Parts[_Read | None]) -> HttpRespo
         context["table"] = TrendsTable(found, links).sorted_for(request)
     else:
         context |= {"charts": [_drawn(chart, found, links) for chart in shown_charts()], "axis": _axis(found)}
-    return page(request, "trends", context)
+    return page(request, "trends/trends", context)
 
 
 def _invalid(query: QueryDict) -> list[str]:

@@ -26,7 +26,8 @@ from fencewatch.dashboard.services.actions import Acted, Revealed
 from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.workitems.operations.actions import ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries import find, overview
+from fencewatch.workitems.queries.work import find
+from fencewatch.workitems.queries.work.item import Item, read_item
 from fencewatch.workitems.verbs import CLOSE_DOUBLE, VERBS
 
 
@@ -68,7 +69,7 @@ def _reveal(request: Any, digest: bytes, seen: ExpectedState, *, field: str) -> 
         item = _item(person, digest)
         if item is None:
             return missing(request)
-        return page(request, "item", item_context(request, item) | {"revealed_field": field} | _shown(found))
+        return page(request, "work/item", item_context(request, item) | {"revealed_field": field} | _shown(found))
 
 
 def _shown(found: Revealed) -> dict[str, Any]:
@@ -101,11 +102,11 @@ def _response(request: Any, digest: bytes, verb: str, acted: Acted, seen: Expect
             "newer": newer,
             "typed": orphaned_texts(texts, [*context["forms"], *filter(None, [context["close_double"]])]),
         }
-        response = page(request, "item", context, status=status_of(answer))
+        response = page(request, "work/item", context, status=status_of(answer))
     if answer.outcome == "busy":
         response["Retry-After"] = "2"
     return response
 
 
-def _item(person: Person, digest: bytes) -> overview.Item | None:
-    return overview.item(person.scope, find.current(person.scope, digest) or digest)
+def _item(person: Person, digest: bytes) -> Item | None:
+    return read_item(person.scope, find.current(person.scope, digest) or digest)

@@ -14,9 +14,9 @@ from fencewatch.dashboard.templatetags.durations import zone_field
 from fencewatch.dashboard.templatetags.states import state_mark, state_meaning, state_word
 from fencewatch.dashboard.templating.typed_times import PLACEHOLDER, named_time, shown_time, zoned
 from fencewatch.workitems.conf.mirror import is_mirror, is_watching
-from fencewatch.workitems.queries.job_facts import registered_targets
-from fencewatch.workitems.queries.lists import spell_window
-from fencewatch.workitems.queries.scope import FILTERS, WINDOWS
+from fencewatch.workitems.queries.common.job_facts import registered_targets
+from fencewatch.workitems.queries.common.scope import FILTERS, WINDOWS
+from fencewatch.workitems.queries.work.lists import spell_window
 from fencewatch.workitems.states import State
 
 CAUSE = ("because", "fault")

@@ -7,7 +7,7 @@ class HistoryTable(Table):
     """The changes of one item, newest first."""
 
     caption = "History"
-    cells = "dashboard/tables/history.html"
+    cells = "dashboard/work/history_cells.html"
 
     when = Cell("When")
     action = Cell("Action")

@@ -19,12 +19,12 @@ from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.services import items
 from fencewatch.dashboard.services.fan_out import Parts, shard_state_of
 from fencewatch.dashboard.services.filters import FIELDS, filters_in, pairs_in
-from fencewatch.workitems.audit import id_export
-from fencewatch.workitems.audit.id_export import ExportRefused, Part, Selection
-from fencewatch.workitems.audit.id_files import FORMATS
 from fencewatch.workitems.errors import BadIdentifier
+from fencewatch.workitems.features.audit import id_export
+from fencewatch.workitems.features.audit.id_export import ExportRefused, Part, Selection
+from fencewatch.workitems.features.audit.id_files import FORMATS
 from fencewatch.workitems.identifiers import parse_full
-from fencewatch.workitems.queries.scope import BadFilter
+from fencewatch.workitems.queries.common.scope import BadFilter
 
 VERB = "export_ids"
 CHOOSING = (*FIELDS, "item", "batch")
@@ -81,7 +81,9 @@ def _form(request: HttpRequest, *, tried: str = "") -> HttpResponseBase:
     def show(own: PersonRequest, found: Parts[Part | BadFilter]) -> HttpResponse:
         parts = [part for part in found.values() if isinstance(part, Part)]
         if not parts:
-            return page(own, "export_ids", {"barred": next(iter(found.values())), "back": reverse("work")}, status=400)
+            return page(
+                own, "work/export_ids", {"barred": next(iter(found.values())), "back": reverse("work")}, status=400
+            )
         selection, sharding = _selection(data), shard_state_of(request)
         barred = id_export.refusal_of(selection, parts, shard_count=caller_of(request).shard_count)
         if selection.batch and barred == "no_items":
@@ -104,7 +106,7 @@ def _form(request: HttpRequest, *, tried: str = "") -> HttpResponseBase:
             "reason": "" if tried == "reason_names_the_item" else posted_text(data, "reason"),
         }
         because = tried or (barred if barred != "no_items" else None)
-        return page(own, "export_ids", context, status=_STATUS.get(because, 422) if because else 200)
+        return page(own, "work/export_ids", context, status=_STATUS.get(because, 422) if because else 200)
 
     return show(request)
 

@@ -20,10 +20,10 @@ from fencewatch.dashboard.pages.work.next_action import primary_action, refusals
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.operations import actions, approvals
-from fencewatch.workitems.queries import inbox
-from fencewatch.workitems.queries.diagnosis import diagnose
-from fencewatch.workitems.queries.overview import Item
-from fencewatch.workitems.queries.reading import in_parts
+from fencewatch.workitems.queries.common.reading import in_parts
+from fencewatch.workitems.queries.inbox import inbox
+from fencewatch.workitems.queries.inbox.diagnosis import diagnose
+from fencewatch.workitems.queries.work.item import Item
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.verbs import VERBS
 

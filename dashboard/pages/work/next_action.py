@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 
 from fencewatch.dashboard.pages.common.action_forms import ActionForm
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries.diagnosis import Diagnosis
-from fencewatch.workitems.queries.overview import Item
+from fencewatch.workitems.queries.inbox.diagnosis import Diagnosis
+from fencewatch.workitems.queries.work.item import Item
 from fencewatch.workitems.states import State
 
 _NOT_THEIRS = {refusal_message("not_permitted"), refusal_message("not_your_team")}

@@ -12,7 +12,7 @@ from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.services import search
 from fencewatch.workitems.errors import BadIdentifier
-from fencewatch.workitems.queries import find
+from fencewatch.workitems.queries.work import find
 
 NO_DIGEST = "This is not a digest. Search for four characters or more of a digest (op_…), or use the search box."
 
@@ -55,4 +55,4 @@ def _by_text(request: HttpRequest) -> HttpResponseBase:
 @operator_view
 @accepts_filters("q")
 def _page(request: PersonRequest, context: dict[str, Any], status: int = 200) -> HttpResponse:
-    return page(request, "find", context, status=status)
+    return page(request, "work/find", context, status=status)

@@ -22,7 +22,8 @@ from fencewatch.dashboard.templatetags.outcomes import current_outcome_text
 from fencewatch.dashboard.templatetags.people import on_hold
 from fencewatch.dashboard.templatetags.states import state_badge
 from fencewatch.workitems.conf.mirror import is_mirror
-from fencewatch.workitems.queries.overview import Page, Row
+from fencewatch.workitems.queries.common.rows import Row
+from fencewatch.workitems.queries.work.lists import Page
 from fencewatch.workitems.states import RATE_LIMITED, State
 
 _NO_ITEM = "0" * 64
@@ -73,7 +74,7 @@ class WorkTable(Table):
     age = _column("For", orderable=True)
 
     class Meta(Table.Meta):
-        template_name = "dashboard/tables/work.html"
+        template_name = "dashboard/work/work_cells.html"
         attrs = {"class": "work items"}
 
     def __init__(
@@ -95,7 +96,7 @@ class WorkTable(Table):
         super().__init__(_Sorted(page.rows), exclude=exclude, order_by=self._sorted_by)
 
     def head(self) -> SafeString:
-        """Render the header cells as HTML, like tables/table.html."""
+        """Render the header cells as HTML, like common/table.html."""
         asked = self.context["request"].GET.lists()
         kept = urlencode({name: values for name, values in asked if name not in (SORT, "cursor")}, doseq=True)
         link = escape(f"?{kept}{'&' if kept else ''}{SORT}=")

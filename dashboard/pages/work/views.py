@@ -18,37 +18,42 @@ from fencewatch.dashboard.pages.work.item_page import item_context
 from fencewatch.dashboard.pages.work.table import WorkTable
 from fencewatch.dashboard.people.access import TooSlow
 from fencewatch.dashboard.people.signed_out import is_poll
+from fencewatch.dashboard.services import merging
 from fencewatch.dashboard.services.fan_out import Parts, shard_state_of
 from fencewatch.dashboard.services.filters import FIELDS, pairs_in, parse_filters
 from fencewatch.dashboard.services.items import page_in_time
 from fencewatch.workitems.identifiers import full
-from fencewatch.workitems.queries import find, merging, overview
-from fencewatch.workitems.queries.causes import cause_of
+from fencewatch.workitems.queries.common.cursors import BadCursor
+from fencewatch.workitems.queries.common.scope import BadFilter
+from fencewatch.workitems.queries.overview.causes import cause_of
+from fencewatch.workitems.queries.work import find
+from fencewatch.workitems.queries.work.item import read_item
+from fencewatch.workitems.queries.work.lists import Page
 
 
-def _read(request: PersonRequest) -> overview.Page | Exception | None:
+def _read(request: PersonRequest) -> Page | Exception | None:
     try:
         return cached(request, request.get_full_path(), lambda: _listed(request))
-    except (overview.BadFilter, overview.BadCursor) as error:
+    except (BadFilter, BadCursor) as error:
         return error
 
 
 @require_safe
 @fans_out(_read)
 @accepts_filters(*FIELDS, "cursor")
-def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None]) -> HttpResponse:
+def work(request: PersonRequest, parts: Parts[Page | Exception | None]) -> HttpResponse:
     """Show the work list, filtered by the query string."""
     for name, part in parts.items():
         if isinstance(part, Exception):
-            return page(request, "work", _filter_bar(request) | {"refused": part}, status=400)
+            return page(request, "work/work", _filter_bar(request) | {"refused": part}, status=400)
         if part is None and (sharding := shard_state_of(request)):
             sharding.missing[name] = "slow"
-    pages = [part for part in parts.values() if isinstance(part, overview.Page)]
+    pages = [part for part in parts.values() if isinstance(part, Page)]
     found = merging.pages(pages, request.GET.get("cursor") or None) if pages else None
     if found is None and is_poll(request):
         raise TooSlow  # the browser keeps the old rows and marks them as stale
     if found is None:
-        return page(request, "work", _filter_bar(request) | {"too_slow": _how_to_narrow(request)}, status=503)
+        return page(request, "work/work", _filter_bar(request) | {"too_slow": _how_to_narrow(request)}, status=503)
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.at)
     cause = cause_of(found.filters)
@@ -73,10 +78,10 @@ def work(request: PersonRequest, parts: Parts[overview.Page | Exception | None])
         "onward": changed(request.GET, cursor=found.next_cursor) if found.next_cursor else "",
         "backward": changed(request.GET, cursor=found.previous_cursor) if found.previous_cursor else "",
     }
-    return live(request, "work", context, stamp=found.stamp)
+    return live(request, "work/work", context, stamp=found.stamp)
 
 
-def _listed(request: PersonRequest) -> overview.Page | None:
+def _listed(request: PersonRequest) -> Page | None:
     """Return the page of work items that the request's filters and cursor select, or None if the query times out."""
     return page_in_time(request.person.scope, parse_filters(request.GET), request.GET.get("cursor") or None)
 
@@ -104,7 +109,7 @@ def item(request: PersonRequest, digest: bytes) -> HttpResponse:
     if before and not (before.isascii() and before.isdecimal() and len(before) < 19):
         raise Http404
     read = functools.cache(
-        lambda: overview.item(request.person.scope, digest, before_event=int(before) if before else None)
+        lambda: read_item(request.person.scope, digest, before_event=int(before) if before else None)
     )
     seen = cached(request, request.get_full_path(), read)
     if seen and seen.requests:  # approval requests differ per user, so bypass the cache
@@ -115,4 +120,4 @@ def item(request: PersonRequest, digest: bytes) -> HttpResponse:
     if is_unchanged(request, seen.stamp):
         return not_modified(request, seen.stamp, at=seen.at)
     context = item_context(request, seen) | {"before": before}
-    return live(request, "item", context, stamp=f"{seen.stamp}-partly" if context["left_out"] else seen.stamp)
+    return live(request, "work/item", context, stamp=f"{seen.stamp}-partly" if context["left_out"] else seen.stamp)

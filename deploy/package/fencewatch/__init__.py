@@ -11,6 +11,7 @@ from fencewatch.version import __version__
 
 if TYPE_CHECKING:
     from fencewatch.workitems.errors import LivesElsewhere
+    from fencewatch.workitems.features.readiness.drill import Operation, drill
     from fencewatch.workitems.jobs import (
         Answer,
         Api,
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
     )
     from fencewatch.workitems.jobs.producer import database_of
     from fencewatch.workitems.protocol.enqueue import Enqueued, NewItem, enqueue, enqueue_many
-    from fencewatch.workitems.readiness.drill import Operation, drill
 
 __all__ = [
     "Answer",
@@ -76,7 +76,7 @@ __all__ = [
 ]
 _PACKAGES = {
     **dict.fromkeys(("Enqueued", "NewItem", "enqueue", "enqueue_many"), "protocol"),
-    **dict.fromkeys(("Operation", "drill"), "readiness.drill"),
+    **dict.fromkeys(("Operation", "drill"), "features.readiness.drill"),
     "LivesElsewhere": "errors",
     "database_of": "jobs.producer",
 }

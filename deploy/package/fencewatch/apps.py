@@ -13,7 +13,7 @@ class FencewatchConfig(AppConfig):
 
     def ready(self) -> None:
         from fencewatch.workitems.db import stand_in
-        from fencewatch.workitems.onboarding.project import between_tests, checks, upgrade
+        from fencewatch.workitems.features.project import between_tests, checks, upgrade
 
         checks.register_all()
         stand_in.allow(install=between_tests.install_once)

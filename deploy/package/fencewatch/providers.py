@@ -1,9 +1,9 @@
 """Presets for providers, and the default classifier: `from fencewatch.providers import Stripe`."""
 
+from fencewatch.workitems.features.presets.adyen import Adyen
+from fencewatch.workitems.features.presets.paypal import PayPal
+from fencewatch.workitems.features.presets.stripe import Stripe
 from fencewatch.workitems.jobs.classification.classifier import classify
 from fencewatch.workitems.jobs.classification.outcome import Outcome
-from fencewatch.workitems.jobs.providers.adyen import Adyen
-from fencewatch.workitems.jobs.providers.paypal import PayPal
-from fencewatch.workitems.jobs.providers.stripe import Stripe
 
 __all__ = ["Adyen", "Outcome", "PayPal", "Stripe", "classify"]

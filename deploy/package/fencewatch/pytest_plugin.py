@@ -29,7 +29,7 @@ class _WithDjango:
 
     def pytest_collection_finish(self, session: pytest.Session) -> None:
         """Tell the app `fencewatch`, if Django has loaded it, which tests commit. They get the real schema up front."""
-        if app := sys.modules.get("fencewatch.workitems.onboarding.project.between_tests"):
+        if app := sys.modules.get("fencewatch.workitems.features.project.between_tests"):
             app.tests_that_commit.extend(filter(_commits, session.items))
 
 

@@ -18,8 +18,8 @@ import psycopg
 from django.core.management import call_command, load_command_class
 from django.db import connections
 
+from fencewatch.workitems.features.project.database_setup import VARIABLES
 from fencewatch.workitems.jobs import AsyncWork, KeyRecord, SideEffect, Target, Work, did_not_happen, job_type
-from fencewatch.workitems.onboarding.project.database_setup import VARIABLES
 from tests.benchmarks.load import program
 
 ADDRESS = urlsplit(program.DATABASE)
@@ -80,8 +80,8 @@ def prepare() -> None:
 
     from fencewatch.workitems.db.guards.role_script import script
     from fencewatch.workitems.db.tenancy import add_tenant, install_context_key
-    from fencewatch.workitems.jobs.job_type_table import sync
-    from fencewatch.workitems.jobs.registry import job_types
+    from fencewatch.workitems.jobs.registration.job_type_table import sync
+    from fencewatch.workitems.jobs.registration.registry import job_types
 
     with psycopg.connect(program.DATABASE, autocommit=True) as superuser:
         superuser.execute(script(passwords=dict.fromkeys(VARIABLES, ADDRESS.password)).encode())

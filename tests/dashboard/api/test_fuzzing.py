@@ -11,7 +11,7 @@ import pytest
 
 from fencewatch.dashboard.api.endpoints import ENDPOINTS
 from fencewatch.workitems.db.tenancy import add_membership
-from fencewatch.workitems.jobs import webhook_tokens
+from fencewatch.workitems.jobs.http import webhook_tokens
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import ITEM_VERBS, ON_REQUESTS, TAKES_TWO
 from tests.factories.actions import WHY

@@ -8,7 +8,7 @@ import pytest
 from fencewatch.dashboard.api.items import ItemQuery
 from fencewatch.dashboard.services.filters import FIELDS
 from fencewatch.workitems import protocol
-from fencewatch.workitems.queries.scope import SORTS
+from fencewatch.workitems.queries.common.scope import SORTS
 from fencewatch.workitems.states import State
 from tests.factories.api_client import api_of, every, problem
 from tests.factories.items import claim_one, enqueue, guard_off, make_item

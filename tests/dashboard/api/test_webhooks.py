@@ -13,7 +13,7 @@ from fencewatch.dashboard.api import webhooks
 from fencewatch.workitems import protocol
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.tenancy import ROLES, add_membership
-from fencewatch.workitems.jobs import webhook_tokens
+from fencewatch.workitems.jobs.http import webhook_tokens
 from fencewatch.workitems.protocol import Verb, Write
 from tests.factories.api_client import Api, api_of, problem
 from tests.factories.api_jobs import Shop

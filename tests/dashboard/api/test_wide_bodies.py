@@ -12,7 +12,7 @@ from fencewatch.dashboard.api import bodies
 from fencewatch.dashboard.api.problems import Problem
 from fencewatch.dashboard.processes.request_buffer import MAX_API_BYTES
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
-from fencewatch.workitems.queries.overview import CAP
+from fencewatch.workitems.queries.common.scope import CAP
 from tests.factories.api_client import Api, api_of, problem
 from tests.factories.people import add_person
 

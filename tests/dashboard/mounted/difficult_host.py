@@ -20,7 +20,7 @@ DATABASE_ROUTERS = ["mysite.own.Router"]
 DJANGO_TABLES2_TEMPLATE = "404.html"
 LOGGING = {"version": 1, "handlers": {"h": {"class": "logging.StreamHandler"}}, "root": {"handlers": ["h"]}}
 """
-TEMPLATES = ("404.html", "500.html", "403_csrf.html", "dashboard/frame.html", "django/forms/widgets/select.html")
+TEMPLATES = ("404.html", "500.html", "403_csrf.html", "dashboard/common/frame.html", "django/forms/widgets/select.html")
 OWN = """
 import json, logging, os
 

@@ -2,7 +2,7 @@
 
 import httpx
 
-from fencewatch.workitems.jobs import webhook_tokens
+from fencewatch.workitems.jobs.http import webhook_tokens
 from fencewatch.workitems.states import State
 from tests.factories.actions import WHY
 from tests.factories.api_client import api_of

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from django.urls import reverse
 
-from fencewatch.workitems.alerting.notifications.channels import Channel, Message, Sent
-from fencewatch.workitems.alerting.notifications.notifier import notify
+from fencewatch.workitems.features.alerting.notifications.channels import Channel, Message, Sent
+from fencewatch.workitems.features.alerting.notifications.notifier import notify
 from fencewatch.workitems.states import State
 from tests.factories.items import add_job_type, make_item
 from tests.factories.people import add_person, signed_in

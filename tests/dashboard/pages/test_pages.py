@@ -11,7 +11,7 @@ from django.urls import reverse, set_script_prefix
 
 from fencewatch import __version__
 from fencewatch.workitems import identifiers, protocol
-from fencewatch.workitems.queries.find import DigestQuery, find
+from fencewatch.workitems.queries.work.find import DigestQuery, find
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off
 from tests.factories.many_items import fill
 from tests.factories.page_forms import TOKEN

@@ -12,7 +12,7 @@ from fencewatch.dashboard.templatetags.digests import fence_number
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.operations import actions
-from fencewatch.workitems.queries.outcome_labels import outcome_label
+from fencewatch.workitems.queries.common.outcome_labels import outcome_label
 from fencewatch.workitems.states import State
 from tests.factories import batches
 from tests.factories.actions import WHY, act_on, answer_waiting_run, reconcile_with

@@ -13,12 +13,12 @@ from django.test import override_settings
 
 from fencewatch.dashboard.people import directory, signed_calls, tokens
 from fencewatch.dashboard.people.access import operator_context
-from fencewatch.workitems.audit.rights_history import rights_during
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row, fetch_value
 from fencewatch.workitems.db.tenancy import add_membership, add_to_team
-from fencewatch.workitems.onboarding.setup_steps import first_roles
-from fencewatch.workitems.retention import tasks
+from fencewatch.workitems.features.audit.rights_history import rights_during
+from fencewatch.workitems.features.retention import tasks
+from fencewatch.workitems.features.setup.setup_steps import first_roles
 from fencewatch.workitems.states import State
 from tests.factories.administrators import (
     LATER,

@@ -16,10 +16,10 @@ from django.urls import reverse
 
 from fencewatch.dashboard.people import sign_in, tokens
 from fencewatch.dashboard.people.access import operator_context
-from fencewatch.workitems.accounts import host_users, passwords
 from fencewatch.workitems.db.guards import drift
 from fencewatch.workitems.db.guards.host_user_grants import grant_statements
 from fencewatch.workitems.errors import PeopleUnreadable
+from fencewatch.workitems.features.accounts import host_users, passwords
 from tests.factories.people import add_person
 from tests.fixtures.cluster import Database, signed_in_as
 from tests.fixtures.threads import AtOnce
@@ -200,7 +200,7 @@ def test_sixteen_first_sign_ins_at_once_make_one_row(add: Add, at_once: AtOnce) 
 def test_an_earlier_account_of_fencewatch_neither_signs_in_nor_hands_its_roles_on(
     add: Add, superuser: Any, tenants: tuple[str, str]
 ) -> None:
-    with override_settings(PASSWORD_HASHERS=["fencewatch.workitems.accounts.passwords.OneAtATime"]):
+    with override_settings(PASSWORD_HASHERS=["fencewatch.workitems.features.accounts.passwords.OneAtATime"]):
         earlier = add_person(ADA, tenants[0])
     assert attempt(password="a long enough password")[1] == 200
     add()

@@ -14,10 +14,10 @@ from django.utils import timezone
 from fencewatch.dashboard.people import links, tokens
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.dashboard.people.signed_calls import signed_call
-from fencewatch.workitems.accounts.links import hash_of
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.db.tenancy import add_membership, add_to_team, remove_membership
+from fencewatch.workitems.features.accounts.links import hash_of
 from tests.factories.account_page import NEW_PASSWORD, browser, change_password, is_signed_in
 from tests.factories.administrators import LATER, NORTH, SOUTH, add_administrator, administer, let_end, roles_of
 from tests.factories.items import add_job_type

@@ -6,9 +6,9 @@ import pytest
 from django.contrib.auth.hashers import make_password
 from django.test import Client, override_settings
 
-from fencewatch.workitems.accounts.host_users import user_id_of
 from fencewatch.workitems.db.guards.host_user_grants import grant_statements
 from fencewatch.workitems.db.tenancy import add_membership
+from fencewatch.workitems.features.accounts.host_users import user_id_of
 from tests.factories.account_page import browser
 from tests.factories.administrators import NORTH, add_administrator
 from tests.factories.links import form_of, invitation, link_in, open_link, use

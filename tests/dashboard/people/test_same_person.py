@@ -10,10 +10,10 @@ from django.conf import settings
 from fencewatch.dashboard.people import links
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.dashboard.people.signed_calls import signed_call
-from fencewatch.workitems.accounts.same_person import ONE_PERSON
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.db.tenancy import add_membership
-from fencewatch.workitems.retention import erasures
+from fencewatch.workitems.features.retention import erasures
+from fencewatch.workitems.operations.same_person import ONE_PERSON
 from fencewatch.workitems.states import State
 from tests.factories import batches, failovers, second_factor
 from tests.factories.administrators import NORTH, SOUTH, add_administrator, administer, tenant_digest

@@ -7,8 +7,8 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from fencewatch.workitems.db.guards import backup, drift, install
-from fencewatch.workitems.onboarding.project.backup import readers, script
-from fencewatch.workitems.readiness.doctor.backups import faults_of
+from fencewatch.workitems.features.project.backup import readers, script
+from fencewatch.workitems.features.readiness.doctor.backups import faults_of
 from tests.fixtures.cluster import Cluster, Database
 from tests.fixtures.dba import DBA, changed, dba_of
 

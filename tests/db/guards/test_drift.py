@@ -9,8 +9,8 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from fencewatch.workitems.db.guards import drift, install
-from fencewatch.workitems.onboarding.project.description import Project
-from fencewatch.workitems.onboarding.project.table_grants import of_producers
+from fencewatch.workitems.features.project.description import Project
+from fencewatch.workitems.features.project.table_grants import of_producers
 from tests.fixtures.cluster import Cluster, Database
 from tests.fixtures.dba import DBA, changed, dba_of
 

@@ -9,7 +9,7 @@ from django.core.management import CommandError, call_command
 from fencewatch.workitems.db.guards import install
 from fencewatch.workitems.db.guards.safe_roles import VARIABLES, require_safe_roles
 from fencewatch.workitems.db.guards.versions import SCHEMA, SERVES_FROM
-from fencewatch.workitems.readiness.doctor.installation import run_checks
+from fencewatch.workitems.features.readiness.doctor.installation import run_checks
 from tests.factories.worker_reports import pass_minutes, report
 from tests.fixtures.cluster import Cluster, Database
 from tests.fixtures.threads import start_until_it_waits

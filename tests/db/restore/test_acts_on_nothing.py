@@ -16,12 +16,12 @@ from django.db import connections
 from django.test import override_settings
 from psycopg import sql
 
-from fencewatch.workitems.alerting.notifications.channels import Channel
-from fencewatch.workitems.alerting.notifications.notifier import notify
 from fencewatch.workitems.db.restore import marks
+from fencewatch.workitems.features.alerting.notifications.channels import Channel
+from fencewatch.workitems.features.alerting.notifications.notifier import notify
+from fencewatch.workitems.features.messages import loop
+from fencewatch.workitems.features.messages.configuration import Source
 from fencewatch.workitems.maintenance.periodic_tasks import TASKS
-from fencewatch.workitems.messages import loop
-from fencewatch.workitems.messages.configuration import Source
 from fencewatch.workitems.states import State
 from tests.factories import batches, reconciles
 from tests.factories.actions import act_on, age_items, audit_entries, reconcile_with, seen

@@ -12,7 +12,8 @@ from django.db import IntegrityError
 
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.guards import drift, install
-from fencewatch.workitems.db.restore import epochs, marks, status
+from fencewatch.workitems.db.restore import marks, status
+from fencewatch.workitems.features.restores import epochs
 from tests.factories import failovers
 from tests.factories.items import HASH, JOB_TYPE, add_job_type, claim_one, enqueue, let_leases_run_out, row
 from tests.factories.people import add_person

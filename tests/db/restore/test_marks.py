@@ -13,8 +13,9 @@ import pytest
 from django.db import connections, transaction
 from django.test.utils import CaptureQueriesContext
 
-from fencewatch.workitems.db.restore import epochs, mark_file, marks
+from fencewatch.workitems.db.restore import mark_file, marks
 from fencewatch.workitems.db.restore.mark_file import MarkFile
+from fencewatch.workitems.features.restores import epochs
 from fencewatch.workitems.protocol.writes import Verb
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, write_all
 from tests.factories.restores import restore, suspend

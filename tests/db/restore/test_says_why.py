@@ -7,11 +7,11 @@ import pytest
 from django.test import Client, override_settings
 
 from fencewatch.dashboard.pages.status import metrics
-from fencewatch.workitems.alerting.metrics.exposition import METRICS, exposition
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.restore.status import explain
-from fencewatch.workitems.readiness.doctor import restores
-from fencewatch.workitems.readiness.doctor.installation import run_checks
+from fencewatch.workitems.features.alerting.metrics.exposition import METRICS, exposition
+from fencewatch.workitems.features.readiness.doctor import restores
+from fencewatch.workitems.features.readiness.doctor.installation import run_checks
 from tests.factories.actions import reconcile_with
 from tests.factories.items import add_job_type, claim_one, enqueue, parked
 from tests.factories.page_forms import text

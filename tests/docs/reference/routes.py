@@ -11,7 +11,7 @@ from fencewatch.compat import routes as old_routes
 from fencewatch.dashboard.routing.access import access_of
 from tests.docs.reference import summary, table
 
-INTAKE = "fencewatch.workitems.messages.http.urls"
+INTAKE = "fencewatch.workitems.features.messages.http.urls"
 
 
 def markdown() -> str:

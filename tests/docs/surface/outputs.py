@@ -16,11 +16,11 @@ from django.test import Client, override_settings
 
 from fencewatch.dashboard.people import tokens
 from fencewatch.workitems import protocol
-from fencewatch.workitems.audit import seals, tasks
-from fencewatch.workitems.audit.signing_keys import make_key, write_key
 from fencewatch.workitems.db.tenancy import add_membership
+from fencewatch.workitems.features.audit import seals, tasks
+from fencewatch.workitems.features.audit.signing_keys import make_key, write_key
+from fencewatch.workitems.features.messages.message import KEYS
 from fencewatch.workitems.jobs import Target
-from fencewatch.workitems.messages.message import KEYS
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import ON_ITEMS, ON_REQUESTS
 from tests.factories import http_producers, outcomes
@@ -163,7 +163,7 @@ def _of_intake(tenant: str) -> Iterator[str]:
     sender = http_producers.Sender(number=made["producer"], token=made["token"], key=made["signing_key"])
 
     def post(body: bytes, path: str = "/intake/", **headers: Any) -> Iterator[str]:
-        with override_settings(ROOT_URLCONF="fencewatch.workitems.messages.http.urls", MIDDLEWARE=[]):
+        with override_settings(ROOT_URLCONF="fencewatch.workitems.features.messages.http.urls", MIDDLEWARE=[]):
             answer = Client().post(path, body, "application/json", headers=sender.signed(body, **headers))
         return keys(f"POST {path} {answer.status_code}", answer.json())
 

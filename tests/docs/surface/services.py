@@ -10,8 +10,8 @@ from django.conf import settings
 from django.urls import URLResolver, get_resolver
 
 from fencewatch.compat import variables
-from fencewatch.workitems.alerting.metrics.exposition import METRICS
 from fencewatch.workitems.conf import environment
+from fencewatch.workitems.features.alerting.metrics.exposition import METRICS
 from tests.docs.pages import ROOT
 from tests.docs.surface.imports import find
 

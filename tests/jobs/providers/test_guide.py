@@ -15,11 +15,11 @@ from django.test import Client, RequestFactory, override_settings
 
 from fencewatch import Job, compat
 from fencewatch.providers import Adyen, PayPal, Stripe
-from fencewatch.workitems.jobs import webhook_tokens
 from fencewatch.workitems.jobs.classification.classifier import REFUSALS
-from fencewatch.workitems.jobs.job_type_table import sync
+from fencewatch.workitems.jobs.http import webhook_tokens
 from fencewatch.workitems.jobs.producer import tenant_is
-from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import make_due

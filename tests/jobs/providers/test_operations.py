@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 
 from fencewatch.compat import statuses as old_statuses
 from fencewatch.providers import Adyen, PayPal, Stripe
+from fencewatch.workitems.features.presets.operations import ID_ONLY, UNSEEN, Operation
 from fencewatch.workitems.jobs.classification.sdk import UNKNOWN_REQUEST, reply_of_result
-from fencewatch.workitems.jobs.providers.operations import ID_ONLY, UNSEEN, Operation
 
 STRIPE, ADYEN, PAYPAL = Stripe(""), Adyen(""), PayPal("", "")
 SDK = Path(find_spec("stripe").origin).parent  # read as text, since importing it is slow

@@ -17,9 +17,9 @@ import pytest
 from fencewatch import Api, job
 from fencewatch.providers import Adyen, Outcome, PayPal, Stripe
 from fencewatch.workitems.errors import BadHandler, BadJobType
-from fencewatch.workitems.jobs.http_request import Exchange
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.http.http_request import Exchange
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import row
 from tests.factories.jobs import make_due

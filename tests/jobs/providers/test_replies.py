@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from fencewatch import Api, Job, job
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import guard_off
 from tests.factories.replies_server import TOKEN, Reply, Seen, Server, guide, serving

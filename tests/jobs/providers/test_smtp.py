@@ -11,8 +11,8 @@ from django.test import override_settings
 
 from fencewatch.demo import servers
 from fencewatch.workitems.jobs import Job
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker.reconciler import schedule
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import let_leases_run_out

@@ -14,9 +14,9 @@ import pytest
 from fencewatch import job
 from fencewatch.providers import Adyen, PayPal, Stripe, classify
 from fencewatch.workitems import protocol
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.providers.paypal_operations import OPERATIONS
-from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.features.presets.paypal_operations import OPERATIONS
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories import provider_stories as stories
 from tests.factories.api_jobs import Shop

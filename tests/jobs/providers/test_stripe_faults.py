@@ -14,8 +14,9 @@ from psycopg import sql
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.guards.role_script import script
 from fencewatch.workitems.db.tenancy import add_tenant
-from fencewatch.workitems.jobs import Job, job_type_table
-from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs import Job
+from fencewatch.workitems.jobs.registration import job_type_table
+from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import let_leases_run_out
 from tests.factories.jobs import make_due

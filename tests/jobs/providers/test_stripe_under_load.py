@@ -16,8 +16,8 @@ from typing import Any
 
 import pytest
 
-from fencewatch.workitems.jobs.job_type_table import sync
-from fencewatch.workitems.jobs.registry import job_types
+from fencewatch.workitems.jobs.registration.job_type_table import sync
+from fencewatch.workitems.jobs.registration.registry import job_types
 from tests.factories.items import let_leases_run_out
 from tests.factories.jobs import make_retries_due
 from tests.factories.lossy_proxy import Exchange, Fate, LossyProxy

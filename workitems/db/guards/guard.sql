@@ -199,7 +199,7 @@ END $$;
 
 -- Validate an update that keeps state and fence. For a claimed item this is a heartbeat or an effect stamp. Any other
 -- item can only be postponed (fencewatch.hold_first_runs, fencewatch.put_off), except by a superuser, who could disable
--- the guard anyway. Only the wait for another release can be cut short (operations/deploys.sql). Programs that use an
+-- the guard anyway. Only the wait for another release can be cut short (jobs/registration/deploys.sql). Programs that use an
 -- adopted table may also change max_attempts and their own columns.
 CREATE OR REPLACE FUNCTION fencewatch.guard_heartbeat() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$

@@ -1,6 +1,6 @@
 -- Triggers that record each item's history, along with audit entries and outbox messages.
 
--- Return the history partition that receives new events (retention/history_parts.sql).
+-- Return the history partition that receives new events (features/retention/history_parts.sql).
 CREATE OR REPLACE FUNCTION fencewatch.open_part() RETURNS smallint
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -11,7 +11,7 @@ BEGIN
 END $$;
 
 -- Insert an event and a digest lookup row (item_key) for each new item. A replayed enqueue inserts no item, so it gets
--- neither. If the job type opts in, hold suspected duplicates for an operator (operations/duplicates/duplicates.sql).
+-- neither. If the job type opts in, hold suspected duplicates for an operator (features/duplicates/duplicates.sql).
 CREATE OR REPLACE FUNCTION fencewatch.record_enqueued() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -140,7 +140,7 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- Return the worker that held an item just before `moment`, or null. For the dashboard's lists (queries/past.py): as a
+-- Return the worker that held an item just before `moment`, or null. For the dashboard's lists (queries/work/past.py): as a
 -- function, this query of all partitions is planned only if a row needs it.
 CREATE OR REPLACE FUNCTION fencewatch.holder_at(item bigint, moment timestamptz) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$

@@ -56,7 +56,7 @@ END $$;
 -- Verify the signed context, which names the dashboard user and the tenants they may see, and return its fields. Any
 -- role can set the variable, but only the key's holder can sign it. The format is
 -- `1|user|scope|digest,digest|expiry|pid|hmac`: the pid binds it to one connection, and the expiry to a few seconds.
--- A request by personal token appends `|token id:scope`, which is signed too (accounts/tokens.sql).
+-- A request by personal token appends `|token id:scope`, which is signed too (features/accounts/tokens.sql).
 -- Return null if there is no valid context, or if this shard's copy of the permissions has expired.
 CREATE OR REPLACE FUNCTION fencewatch.context_parts() RETURNS text[]
 LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

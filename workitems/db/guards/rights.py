@@ -9,7 +9,7 @@ from fencewatch.workitems.verbs import VERBS
 
 RIGHTS = (
     *((role, verb.code) for verb in VERBS.values() for role in verb.roles),
-    ("auditor", "sign_off"),  # not in VERBS, but it too has an SQL function of its name (audit/reviews.sql)
+    ("auditor", "sign_off"),  # not in VERBS, but it too has an SQL function of its name (features/audit/reviews.sql)
 )
 
 

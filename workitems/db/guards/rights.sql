@@ -1,5 +1,5 @@
 -- Permission checks. A user has roles in tenants (membership), and each role permits some actions (verb_right).
--- A personal token can narrow that (accounts/tokens.sql).
+-- A personal token can narrow that (features/accounts/tokens.sql).
 
 -- Return whether a role or a place in a team still counts. Every check asks this, so no right waits for the keeper to
 -- remove its row.

@@ -60,7 +60,7 @@ CREATE TRIGGER identify_member BEFORE INSERT OR UPDATE ON membership FOR EACH RO
 ALTER TABLE membership ENABLE ALWAYS TRIGGER identify_member;
 
 -- Retention deletes events and moves them between partitions; it may update no other column. A tenant move deletes the
--- events and tombstones that row-level security shows it (cluster/moving/move.sql).
+-- events and tombstones that row-level security shows it (features/cluster/moving/move.sql).
 CREATE TRIGGER append_only BEFORE UPDATE OR DELETE ON work_event FOR EACH ROW
     WHEN (current_user <> 'fencewatch_keeping'
           AND (current_user <> 'fencewatch_owner' OR coalesce(current_setting('fencewatch.moves', true), '') = ''))

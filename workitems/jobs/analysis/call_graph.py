@@ -40,7 +40,7 @@ _HTTP = (
     *("boto3", "botocore"),
     *("Adyen", "braintree", "gocardless_pro", "mollie", "paypalserversdk", "sendgrid", "square", "stripe", "twilio"),
 )
-_APIS = ("fencewatch.workitems.jobs.providers",)
+_APIS = ("fencewatch.workitems.jobs.providers", "fencewatch.workitems.features.presets")
 _CLIENTS = frozenset((*_HTTP, "django.core.mail", "ftplib", "paramiko", "pika", "redis", "smtplib", "websockets"))
 _HARMLESS = (
     *("base64", "binascii", "collections", "contextlib", "copy", "dataclasses", "datetime", "decimal", "enum"),

@@ -2,3 +2,6 @@
 
 SUCCEEDED = frozenset({"succeeded", "paid"})
 MEANINGS = {**dict.fromkeys(SUCCEEDED, "succeeded"), "pending": "pending", "failed": "refused"}
+CANCELLED = frozenset(
+    {"canceled", "cancelled", "voided"}
+)  # a success or a refusal, depending on what the call asked for

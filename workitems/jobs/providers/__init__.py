@@ -1,1 +1,1 @@
-"""The `Api` class (start with api.py), and its presets for Stripe, Adyen and PayPal. See docs/guides/providers.md."""
+"""The `Api` class. Start with api.py. See docs/guides/providers.md."""

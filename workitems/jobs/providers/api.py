@@ -16,7 +16,7 @@ from fencewatch.workitems.jobs.classification import classifier
 from fencewatch.workitems.jobs.classification.outcome import Classifier, Outcome
 from fencewatch.workitems.jobs.classification.sdk import reply_of_error, reply_of_result
 from fencewatch.workitems.jobs.definition import PENDING_FOR, KeyRecord
-from fencewatch.workitems.jobs.http_request import MAX_REPLY_BYTES, Exchange, judge, request_of, with_key
+from fencewatch.workitems.jobs.http.http_request import MAX_REPLY_BYTES, Exchange, judge, request_of, with_key
 from fencewatch.workitems.jobs.providers.api_lookup import LookUp, Path, Reader
 from fencewatch.workitems.jobs.providers.call_result import named_reference
 from fencewatch.workitems.jobs.providers.single_call import Got, once, once_async

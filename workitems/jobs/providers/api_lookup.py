@@ -8,12 +8,12 @@ from urllib.parse import quote
 
 import httpx
 
-from fencewatch.compat.statuses import CANCELLED
 from fencewatch.workitems.errors import InDoubt
 from fencewatch.workitems.jobs.classification.classifier import resource_in
 from fencewatch.workitems.jobs.classification.json_replies import json_of, reference_in
 from fencewatch.workitems.jobs.classification.outcome import Classifier, Outcome
-from fencewatch.workitems.jobs.http_request import doubt_code, judge, refusal_code
+from fencewatch.workitems.jobs.classification.statuses import CANCELLED
+from fencewatch.workitems.jobs.http.http_request import doubt_code, judge, refusal_code
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell, did_not_happen, happened
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol.providers import known_effects, was_redriven

@@ -4,7 +4,7 @@ import httpx
 
 from fencewatch.compat import own_judges
 from fencewatch.workitems.jobs.classification.outcome import Outcome
-from fencewatch.workitems.jobs.http_request import error_of
+from fencewatch.workitems.jobs.http.http_request import error_of
 from fencewatch.workitems.jobs.providers.api_lookup import reference_of
 from fencewatch.workitems.jobs.work import Work
 

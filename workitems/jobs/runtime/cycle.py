@@ -24,8 +24,8 @@ from django.urls import set_script_prefix
 from fencewatch.workitems.db import stand_in, statements
 from fencewatch.workitems.errors import BadHandler
 from fencewatch.workitems.jobs.producer import job_tenant, tenant_is
-from fencewatch.workitems.jobs.raised import ordinary
 from fencewatch.workitems.jobs.runtime import children, fresh_thread, job_connections
+from fencewatch.workitems.jobs.runtime.raised import ordinary
 from fencewatch.workitems.jobs.runtime.run import Run, current_run
 from fencewatch.workitems.jobs.runtime.session_changes import is_job_code
 from fencewatch.workitems.jobs.runtime.sync_calls import JobThread

@@ -10,8 +10,8 @@ from typing import Any, Self, cast
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 
-from fencewatch.workitems.jobs.raised import ordinary
 from fencewatch.workitems.jobs.runtime import fresh_thread, job_connections, open_files
+from fencewatch.workitems.jobs.runtime.raised import ordinary
 from fencewatch.workitems.jobs.runtime.run import current_run
 
 type Inbox = SimpleQueue[tuple[Future[Any], Callable[[], Any]] | None]

@@ -10,7 +10,7 @@ from fencewatch.workitems.errors import BadHandler, InDoubt
 from fencewatch.workitems.jobs.async_work import AsyncWork
 from fencewatch.workitems.jobs.classification import classifier
 from fencewatch.workitems.jobs.classification.outcome import Classifier
-from fencewatch.workitems.jobs.http_request import (
+from fencewatch.workitems.jobs.http.http_request import (
     Exchange,
     error_of,
     is_plainly_no_success,

@@ -21,7 +21,7 @@ from fencewatch.workitems.conf.databases import MAIN
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs.routes import shard_of
 from fencewatch.workitems.jobs.runtime import aliases, children
-from fencewatch.workitems.jobs.watchdog import GRACE_SECONDS
+from fencewatch.workitems.jobs.runtime.watchdog import GRACE_SECONDS
 from fencewatch.workitems.jobs.work import BadHandler, Work
 from fencewatch.workitems.protocol.locks import FunctionLock, ProjectLock, WorkerLock, project_lock_on
 

@@ -7,8 +7,8 @@ from typing import Any
 import httpx
 
 from fencewatch.workitems.errors import BadHandler
-from fencewatch.workitems.jobs.http_connections import DEFAULT_LIMITS, AsyncTransport, Transport, must_share
-from fencewatch.workitems.jobs.http_request import Once
+from fencewatch.workitems.jobs.http.http_connections import DEFAULT_LIMITS, AsyncTransport, Transport, must_share
+from fencewatch.workitems.jobs.http.http_request import Once
 
 __all__ = ["async_http", "async_once", "http", "once", "refuse_repeats"]
 

@@ -8,12 +8,12 @@ from django.core.management.base import CommandError
 from django.db import connections
 
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features import adoption
+from fencewatch.workitems.features.adoption import undo
+from fencewatch.workitems.features.project import database_setup, environment_file
+from fencewatch.workitems.features.setup.adopt import Adopt, print_report
+from fencewatch.workitems.features.setup.setup_steps import place_of
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding import adoption
-from fencewatch.workitems.onboarding.adopt import Adopt, print_report
-from fencewatch.workitems.onboarding.adoption import undo
-from fencewatch.workitems.onboarding.project import database_setup, environment_file
-from fencewatch.workitems.onboarding.setup_steps import place_of
 
 HELP = """\
 Adopt the existing table public.work_item, while its workers keep running.

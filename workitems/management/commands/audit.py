@@ -10,13 +10,13 @@ from typing import Any
 from django.conf import settings
 from django.core.management.base import CommandError
 
-from fencewatch.workitems.audit import publication, seals
-from fencewatch.workitems.audit.checkpoints import Published, check_signatures, numbered
-from fencewatch.workitems.audit.key_rotation import rotate_key
-from fencewatch.workitems.audit.proofs import prove
-from fencewatch.workitems.audit.signing_keys import make_key, read_key, read_trusted, write_key
 from fencewatch.workitems.db.restore import marks, status
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.audit import publication, seals
+from fencewatch.workitems.features.audit.checkpoints import Published, check_signatures, numbered
+from fencewatch.workitems.features.audit.key_rotation import rotate_key
+from fencewatch.workitems.features.audit.proofs import prove
+from fencewatch.workitems.features.audit.signing_keys import make_key, read_key, read_trusted, write_key
 from fencewatch.workitems.maintenance.per_shard import in_each, served
 from fencewatch.workitems.management.terminal import PlainCommand
 

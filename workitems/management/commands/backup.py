@@ -13,11 +13,11 @@ from django.db import connections
 
 from fencewatch.workitems.db.guards import install
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.project import backup, database_setup, installations, restoring
+from fencewatch.workitems.features.readiness.doctor import backups
+from fencewatch.workitems.features.readiness.doctor.findings import PLACE, ask
+from fencewatch.workitems.features.setup.setup_steps import place_of
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.project import backup, database_setup, installations, restoring
-from fencewatch.workitems.onboarding.setup_steps import place_of
-from fencewatch.workitems.readiness.doctor import backups
-from fencewatch.workitems.readiness.doctor.findings import PLACE, ask
 
 AFTER_RESTORE = """
 Restored. Point the URLs in fencewatch.env and in your programs to this database. Then:

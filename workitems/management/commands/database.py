@@ -6,14 +6,14 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import connections
 
-from fencewatch.workitems.cluster.sharding import joining, metadata_sync, permission_expiry
-from fencewatch.workitems.db import shards
-from fencewatch.workitems.db.shards import MAIN
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import joining, metadata_sync, permission_expiry
+from fencewatch.workitems.features.cluster.shards import MAIN
+from fencewatch.workitems.features.setup.add_shard import add_shard, role_scripts
 from fencewatch.workitems.maintenance.per_shard import selected
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.add_shard import add_shard, role_scripts
 from fencewatch.workitems.text.times import duration_in
 
 

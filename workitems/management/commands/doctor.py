@@ -4,9 +4,9 @@ import sys
 from itertools import chain
 from typing import Any
 
+from fencewatch.workitems.features.readiness.doctor.replicas import check_replicas
+from fencewatch.workitems.features.readiness.doctor.sharding import check_all_shards
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.readiness.doctor.replicas import check_replicas
-from fencewatch.workitems.readiness.doctor.sharding import check_all_shards
 
 
 class Command(PlainCommand):

@@ -6,9 +6,9 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from fencewatch.compat.commands import add_flags
-from fencewatch.workitems.cluster.sharding import metadata_sync
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.guards import drift, install, versions
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
 from fencewatch.workitems.management.cross_shard import usable
 from fencewatch.workitems.management.terminal import PlainCommand
 

@@ -11,20 +11,20 @@ from django.core.management.base import CommandError
 from django.db import connections
 
 from fencewatch.workitems.errors import BadJobType, JobTypesDiffer
+from fencewatch.workitems.features.project import pairing
+from fencewatch.workitems.features.readiness.controls import FAULTS
+from fencewatch.workitems.features.readiness.doctor.restores import refuse_if_suspended
+from fencewatch.workitems.features.readiness.drill import evidence as evidence_files
+from fencewatch.workitems.features.readiness.drill.failover import fail_over
+from fencewatch.workitems.features.readiness.drill.preparation import find_sample, use_test_database
+from fencewatch.workitems.features.readiness.drill.processes import CannotDrill
+from fencewatch.workitems.features.readiness.drill.samples import Sample
+from fencewatch.workitems.features.readiness.drill.sandbox import sandbox
+from fencewatch.workitems.features.readiness.drill.scenario import Scenario
+from fencewatch.workitems.features.readiness.drill.verdicts import Result, judge
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.management.cross_shard import decided
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.project import pairing
-from fencewatch.workitems.readiness.controls import FAULTS
-from fencewatch.workitems.readiness.doctor.restores import refuse_if_suspended
-from fencewatch.workitems.readiness.drill import evidence as evidence_files
-from fencewatch.workitems.readiness.drill.failover import fail_over
-from fencewatch.workitems.readiness.drill.preparation import find_sample, use_test_database
-from fencewatch.workitems.readiness.drill.processes import CannotDrill
-from fencewatch.workitems.readiness.drill.samples import Sample
-from fencewatch.workitems.readiness.drill.sandbox import sandbox
-from fencewatch.workitems.readiness.drill.scenario import Scenario
-from fencewatch.workitems.readiness.drill.verdicts import Result, judge
 
 NEEDS = ("worker", "keeper", "owner")
 

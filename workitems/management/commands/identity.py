@@ -5,9 +5,9 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
-from fencewatch.workitems.accounts.host_users import user_id_of
 from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
+from fencewatch.workitems.features.accounts.host_users import user_id_of
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 
 _IDENTITIES = """

@@ -11,9 +11,9 @@ from django.conf import settings
 from django.core.management.base import CommandError
 from django.db import connections
 
+from fencewatch.workitems.features.messages.configuration import BadConfiguration, Configuration, read
+from fencewatch.workitems.features.messages.loop import take_messages
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.messages.configuration import BadConfiguration, Configuration, read
-from fencewatch.workitems.messages.loop import take_messages
 
 
 class Command(PlainCommand):

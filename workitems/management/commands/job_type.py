@@ -7,16 +7,16 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.jobs.job_type_table import hold, release_hold
+from fencewatch.workitems.features.cutover.cut_over import switch_by_command
+from fencewatch.workitems.features.readiness.attestations import USUAL_TERM, Attestation, confirm_by_command
+from fencewatch.workitems.features.readiness.controls import ATTESTATIONS
+from fencewatch.workitems.features.upgrades.uuid_keys import is_registered, use_uuid_keys
+from fencewatch.workitems.jobs.registration.job_type_table import hold, release_hold
+from fencewatch.workitems.maintenance.retirement import listed, retire
 from fencewatch.workitems.management.arguments import required_reason
 from fencewatch.workitems.management.cross_shard import MainShardCommand, usable
 from fencewatch.workitems.models import JobType
-from fencewatch.workitems.onboarding.upgrades.uuid_keys import is_registered, use_uuid_keys
-from fencewatch.workitems.operations.cut_over import switch_by_command
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.operations.retirement import listed, retire
-from fencewatch.workitems.readiness.attestations import USUAL_TERM, Attestation, confirm_by_command
-from fencewatch.workitems.readiness.controls import ATTESTATIONS
 from fencewatch.workitems.states import LEGACY
 from fencewatch.workitems.text.times import duration_in
 

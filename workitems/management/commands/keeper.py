@@ -13,6 +13,11 @@ from django.db import connections
 
 from fencewatch.workitems.conf import environment, options
 from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
+from fencewatch.workitems.features.foreign import job_types, runner
+from fencewatch.workitems.features.foreign.toml_file import BadFile
+from fencewatch.workitems.features.mirror.attachment import is_typed_by_column, why_not_served
+from fencewatch.workitems.features.mirror.source import Source, parse_url
+from fencewatch.workitems.features.mirror.sync import Sync
 from fencewatch.workitems.maintenance.config_files import bad_files
 from fencewatch.workitems.maintenance.per_shard import run_in_each, served
 from fencewatch.workitems.maintenance.periodic_tasks import tasks_of
@@ -20,11 +25,6 @@ from fencewatch.workitems.maintenance.scheduler import Scheduler
 from fencewatch.workitems.maintenance.supervisor import catch_stop_signals
 from fencewatch.workitems.management.cross_shard import decided, give_up_owner
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.mirror.attachment import is_typed_by_column, why_not_served
-from fencewatch.workitems.mirror.source import Source, parse_url
-from fencewatch.workitems.mirror.sync import Sync
-from fencewatch.workitems.onboarding.foreign import job_types, runner
-from fencewatch.workitems.onboarding.foreign.toml_file import BadFile
 
 END_SECONDS = 5.0  # the wait at shutdown for running lookups; unfinished ones expire
 

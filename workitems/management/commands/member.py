@@ -6,9 +6,9 @@ from typing import Any
 from django.conf import settings
 from django.core.management.base import CommandError
 
-from fencewatch.workitems.accounts.host_users import user_id_of
 from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 from fencewatch.workitems.db.tenancy import ADMINISTRATOR, MEMBER_ROLES, add_membership, remove_membership
+from fencewatch.workitems.features.accounts.host_users import user_id_of
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 from fencewatch.workitems.management.end_dates import add_until, end_of, until_words

@@ -7,9 +7,9 @@ from django.core.management.base import CommandError, CommandParser
 from django.core.management.commands import migrate
 from django.db import connections, transaction
 
-from fencewatch.workitems.cluster.sharding import joining, metadata_sync
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.guards import install, locks, placeholder, preconditions, versions
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import joining, metadata_sync
 from fencewatch.workitems.maintenance.per_shard import selected
 from fencewatch.workitems.management.cross_shard import usable
 from fencewatch.workitems.management.terminal import PlainCommand
@@ -21,9 +21,7 @@ class Command(PlainCommand, migrate.Command):
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)
         parser.set_defaults(database="owner")
-        parser.add_argument(
-            "--as-template", action="store_true", help=SUPPRESS
-        )  # used by onboarding/project/upgrade.py
+        parser.add_argument("--as-template", action="store_true", help=SUPPRESS)  # used by features/project/upgrade.py
 
     def handle(self, *args: Any, **options: Any) -> None:
         names, faults = usable()

@@ -3,8 +3,8 @@
 from argparse import ArgumentParser
 from typing import Any
 
-from fencewatch.workitems.alerting.monitoring import EXAMPLE, FILES, monitoring_file
-from fencewatch.workitems.alerting.runbooks import site
+from fencewatch.workitems.features.alerting.monitoring import EXAMPLE, FILES, monitoring_file
+from fencewatch.workitems.features.alerting.runbooks import site
 from fencewatch.workitems.management.terminal import PlainCommand
 
 

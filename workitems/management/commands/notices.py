@@ -10,10 +10,10 @@ from typing import Any
 from django.conf import settings
 from django.core.management.base import CommandError
 
-from fencewatch.workitems.alerting.notifications.channels import BadNotices, Channel, Message, read, send
-from fencewatch.workitems.alerting.notifications.notifier import notify
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.statements import execute, fetch_all
+from fencewatch.workitems.features.alerting.notifications.channels import BadNotices, Channel, Message, read, send
+from fencewatch.workitems.features.alerting.notifications.notifier import notify
 from fencewatch.workitems.management.terminal import PlainCommand
 
 # Clears a channel's failure after a successful test; otherwise it would count as failing until its next notification.

@@ -7,13 +7,19 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from fencewatch.compat.commands import with_old_keys
-from fencewatch.workitems.cluster.sharding import joining, metadata_sync
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import joining, metadata_sync
+from fencewatch.workitems.features.messages.http.producers import (
+    LONGEST_DAYS,
+    Listed,
+    add_producer,
+    producers,
+    revoke_producer,
+)
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.management.cross_shard import usable
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.messages.http.producers import LONGEST_DAYS, Listed, add_producer, producers, revoke_producer
 from fencewatch.workitems.text.times import duration_in
 
 

@@ -10,14 +10,14 @@ from django.core.management.base import CommandError
 
 from fencewatch.workitems.db.guards import install, versions
 from fencewatch.workitems.errors import BadJobType, JobTypesDiffer
-from fencewatch.workitems.jobs import job_type_table, registry
+from fencewatch.workitems.features.project import pairing
+from fencewatch.workitems.features.project.host import NO_JOBS, job_modules
+from fencewatch.workitems.features.readiness.board import MEANS, MEANS_NOT, Readiness, board
+from fencewatch.workitems.features.readiness.checks import check
+from fencewatch.workitems.features.readiness.doctor.restores import refuse_if_suspended
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.registration import job_type_table, registry
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.project import pairing
-from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
-from fencewatch.workitems.readiness.board import MEANS, MEANS_NOT, Readiness, board
-from fencewatch.workitems.readiness.checks import check
-from fencewatch.workitems.readiness.doctor.restores import refuse_if_suspended
 
 
 class Command(PlainCommand):

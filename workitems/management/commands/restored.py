@@ -10,9 +10,9 @@ from django.core.management.base import CommandError
 
 from fencewatch.workitems.conf.databases import NAME_PATTERN
 from fencewatch.workitems.db.guards import versions
-from fencewatch.workitems.db.restore import epochs
-from fencewatch.workitems.db.restore.resuming import resume
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.restores import epochs
+from fencewatch.workitems.features.restores.resuming import resume
 from fencewatch.workitems.maintenance.per_shard import served
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.text.times import duration_in, parse_time

@@ -8,9 +8,17 @@ from django.core.management.base import CommandError
 
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.retention.rules import (
+    FOREVER,
+    KINDS,
+    Rule,
+    drop_rule,
+    is_registered,
+    rules,
+    set_rule,
+)
 from fencewatch.workitems.management.arguments import required_reason
 from fencewatch.workitems.management.cross_shard import MainShardCommand
-from fencewatch.workitems.retention.rules import FOREVER, KINDS, Rule, drop_rule, is_registered, rules, set_rule
 from fencewatch.workitems.text.times import duration_in
 
 OF_ROWS = ("work", "payload", "work_table")  # the kinds of rules that a mirror does not apply

@@ -5,7 +5,7 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
-from fencewatch.workitems.alerting.runbooks import INDEX, runbooks, title_of
+from fencewatch.workitems.features.alerting.runbooks import INDEX, runbooks, title_of
 from fencewatch.workitems.management.terminal import PlainCommand
 
 

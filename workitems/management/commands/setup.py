@@ -7,13 +7,13 @@ from typing import Any
 
 from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.project import environment_file
+from fencewatch.workitems.features.readiness.doctor.backups import backups
+from fencewatch.workitems.features.setup.setup import DEFAULT_TENANT, Setup
+from fencewatch.workitems.features.setup.setup_steps import ATTACHED
+from fencewatch.workitems.features.setup.setup_undo import SetupUndo
 from fencewatch.workitems.management.arguments import new_name
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.project import environment_file
-from fencewatch.workitems.onboarding.setup import DEFAULT_TENANT, Setup
-from fencewatch.workitems.onboarding.setup_steps import ATTACHED
-from fencewatch.workitems.onboarding.setup_undo import SetupUndo
-from fencewatch.workitems.readiness.doctor.backups import backups
 
 
 class Command(PlainCommand):

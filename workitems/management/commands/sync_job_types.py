@@ -6,11 +6,11 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from fencewatch.workitems.errors import BadJobType
-from fencewatch.workitems.jobs.job_type_table import STILL_A_TASK, Difference, difference, sync
-from fencewatch.workitems.jobs.registry import load
+from fencewatch.workitems.features.project import pairing
+from fencewatch.workitems.features.project.host import NO_JOBS, job_modules
+from fencewatch.workitems.jobs.registration.job_type_table import STILL_A_TASK, Difference, difference, sync
+from fencewatch.workitems.jobs.registration.registry import load
 from fencewatch.workitems.management.cross_shard import MainShardCommand
-from fencewatch.workitems.onboarding.project import pairing
-from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
 
 
 class Command(MainShardCommand):

@@ -5,9 +5,9 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
-from fencewatch.workitems.accounts.host_users import user_id_of
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.db.tenancy import add_to_team, remove_from_team, set_strict_teams
+from fencewatch.workitems.features.accounts.host_users import user_id_of
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 from fencewatch.workitems.management.end_dates import add_until, end_of, until_words
 from fencewatch.workitems.management.team_warnings import warning_of_teams

@@ -6,13 +6,13 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import IntegrityError
 
-from fencewatch.workitems.cluster.moving import recovery
-from fencewatch.workitems.cluster.moving.move import PATIENCE_SECONDS, Move
-from fencewatch.workitems.cluster.sharding import joining, metadata_sync
-from fencewatch.workitems.cluster.sharding.tenant_list import tenant_lines
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.tenancy import label_tenant
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.moving import recovery
+from fencewatch.workitems.features.cluster.moving.move import PATIENCE_SECONDS, Move
+from fencewatch.workitems.features.cluster.sharding import joining, metadata_sync
+from fencewatch.workitems.features.cluster.sharding.tenant_list import tenant_lines
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.management.arguments import new_name, required_reason
 from fencewatch.workitems.management.cross_shard import decided

@@ -6,11 +6,11 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.views.decorators.debug import sensitive_variables
 
-from fencewatch.workitems.accounts import links
-from fencewatch.workitems.accounts.host_users import user_id_of
 from fencewatch.workitems.conf import options as settings
 from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.statements import execute, fetch_value
+from fencewatch.workitems.features.accounts import links
+from fencewatch.workitems.features.accounts.host_users import user_id_of
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 
 

@@ -8,8 +8,8 @@ from django.core.management.base import CommandError
 
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.jobs import webhook_tokens
-from fencewatch.workitems.jobs.webhook_tokens import StoredToken
+from fencewatch.workitems.jobs.http import webhook_tokens
+from fencewatch.workitems.jobs.http.webhook_tokens import StoredToken
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 from fencewatch.workitems.text.times import duration_in
 

@@ -12,27 +12,27 @@ from django.core.management.base import CommandError
 from django.db import DatabaseError, connections
 
 from fencewatch.compat import commands
-from fencewatch.workitems.cluster.sharding import metadata_sync
 from fencewatch.workitems.conf import databases, options
-from fencewatch.workitems.db import shards
 from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 from fencewatch.workitems.errors import BadJobType, NotSetUp
-from fencewatch.workitems.jobs import registry
-from fencewatch.workitems.jobs.api_checks import gaps, unproven_look_ups
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.sharding import metadata_sync
+from fencewatch.workitems.features.project import pairing
+from fencewatch.workitems.features.project.host import NO_JOBS, job_modules
+from fencewatch.workitems.features.task_backend.catalogue import in_queues
 from fencewatch.workitems.jobs.definition import JobType
-from fencewatch.workitems.jobs.job_type_table import STILL_A_TASK, sync
-from fencewatch.workitems.jobs.orphans import orphans
+from fencewatch.workitems.jobs.registration import registry
+from fencewatch.workitems.jobs.registration.api_checks import gaps, unproven_look_ups
+from fencewatch.workitems.jobs.registration.job_type_table import STILL_A_TASK, sync
+from fencewatch.workitems.jobs.registration.orphans import orphans
 from fencewatch.workitems.jobs.runtime import cycle
-from fencewatch.workitems.jobs.watchdog import watchdog
+from fencewatch.workitems.jobs.runtime.watchdog import watchdog
 from fencewatch.workitems.maintenance.config_files import bad_files
 from fencewatch.workitems.maintenance.per_shard import run_in_each, served
 from fencewatch.workitems.maintenance.supervisor import catch_stop_signals
 from fencewatch.workitems.maintenance.worker_process import run_worker
 from fencewatch.workitems.management.cross_shard import give_up_owner
 from fencewatch.workitems.management.terminal import PlainCommand
-from fencewatch.workitems.onboarding.project import pairing
-from fencewatch.workitems.onboarding.project.host import NO_JOBS, job_modules
-from fencewatch.workitems.task_backend.catalogue import in_queues
 from fencewatch.workitems.telemetry import export as trace_export
 from fencewatch.workitems.worker.rescuers import report_ready
 from fencewatch.workitems.worker.runner import rescue, rescue_together

@@ -8,8 +8,8 @@ from django.db import InterfaceError, OperationalError
 
 from fencewatch.compat.protocol import claim_batch, extend_waiting, release_many
 from fencewatch.workitems.errors import OwnershipLost
-from fencewatch.workitems.jobs import job_type_table
 from fencewatch.workitems.jobs.definition import JobType
+from fencewatch.workitems.jobs.registration import job_type_table
 from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Claim, Verb, Write

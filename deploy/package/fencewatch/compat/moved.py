@@ -19,26 +19,69 @@ def _work(old: str, new: str, same: str = "", **renamed: str) -> dict[str, str]:
     return table(f"fencewatch.workitems.{old}".rstrip("."), f"fencewatch.workitems.{new}".rstrip("."), same, **renamed)
 
 
+_QUERIES = {
+    "approvals": "approval_requests",
+    "batches": "batch_outcomes stuck_batches",
+    "common": "cause_labels cursors filter_row job_facts limit_waits outcome_labels payload_checks reading rows scope"
+    " situations stored waiting",
+    "inbox": "diagnosis refusals",
+    "job_types": "holds job_load",
+    "overview": "cause_history causes key_records late_outcomes rates",
+    "status": "worker_usage workers",
+    "work": "double_effects duplicates error_filter find follow_ups history item lists lost_claims past queue_place"
+    " reconcile_runs",
+}
+_AUDIT = (
+    "bundles checkpoints entries exports id_export id_files key_rotation kinds lost_seals new_epoch periods presets"
+    " proofs publication restores reviews rights_history seal_status seals short_ids sign_offs signed_notes"
+    " signing_keys tasks"
+)
+_PRESETS = (
+    "adyen adyen_operations call_record operations paypal paypal_operations preset preset_lookup stripe"
+    " stripe_operations"
+)
+_REGISTRATION = "api_checks cron_spellings definition_checks job_type_table names orphans registry schedule_options"
+
 MOVED = {
-    **_work("", "accounts", "passwords", host_people="host_users"),
-    **_work("", "alerting", "metrics monitoring runbooks", notices="notifications"),
-    **_work("", "cluster", placement="sharding", replica="replicas"),
-    **_work("", "conf", "brokers databases environment no_database options private_file wake_ups work_settings"),
+    **_work("", "conf", "databases environment no_database options private_file wake_ups work_settings"),
     **_work("", "db", "audit_context guards restore tenancy"),
-    **_work("", "onboarding", "adoption foreign project shadow upgrades"),
-    **_work("", "", watch="mirror"),
-    **_work("onboarding", "", watch="mirror"),
-    **_work("", "operations", "reports", twins="duplicates"),
-    **_work("", "", drill="readiness.drill", faults="jobs.payloads.explanations", querysets="models.querysets"),
+    **_work(
+        "", "features", "accounts alerting brokers cluster messages mirror readiness retention task_backend testing"
+    ),
+    **_work("", "features", "adoption foreign project shadow upgrades reports", twins="duplicates", watch="mirror"),
+    **_work("", "features", drill="readiness.drill", onboarding="setup"),
+    **_work("", "features.accounts", "passwords", host_people="host_users"),
+    **_work("", "features.alerting", "metrics monitoring runbooks", notices="notifications"),
+    **_work("", "features.cluster", placement="sharding", replica="replicas"),
+    **_work("", "", faults="jobs.payloads.explanations", querysets="models.querysets"),
     **_work("", "telemetry", "traces", trace_export="export"),
-    **_work("jobs", "jobs.payloads", "schemas structure validator"),
+    **_work("accounts", "operations", "same_person"),
+    **_work("adoption", "features.adoption", flip="switchover"),
+    **_work("audit", "features.audit", _AUDIT),
+    **_work("conf", "features", "brokers"),
+    **_work("db", "features.cluster", "availability shards"),
+    **_work("db.restore", "features.restores", "batches epochs resuming"),
+    **_work("restore", "features.restores", "batches epochs resuming"),
+    **_work("jobs", "features.periodic", "schedule_history"),
+    **_work("jobs", "jobs.functions", "dropped_calls function_handler function_job lazy_results"),
+    **_work("jobs", "jobs.http", "http_connections http_request webhook_tokens webhooks"),
+    **_work("jobs", "jobs.payloads", "argument_types arguments repeats schemas structure validator"),
     **_work("jobs", "jobs.providers", "api"),
+    **_work("jobs", "jobs.registration", _REGISTRATION),
+    **_work("jobs", "jobs.runtime", "raised watchdog"),
     **_work("jobs", "worker", "attempt engine reconciler tasks", worker="runner", checker="payload_checker"),
     **_work("jobs", "worker", lookout="claim_cursor", evidence="late_reports"),
-    **_work("operations", "operations", sentences="messages"),
+    **_work("jobs.providers", "features.presets", _PRESETS),
     **_work("jobs.providers", "jobs.classification", "classifier outcome"),
-    **_work("adoption", "onboarding.adoption", flip="switchover"),
+    **_work("jobs.targets", "features.cutover", "celery_task"),
+    **_work("onboarding", "features", "adoption foreign project shadow upgrades", watch="mirror"),
+    **_work("operations", "features", "duplicates reports", cut_over="cutover.cut_over"),
+    **_work("operations", "maintenance", "retirement", tasks="batch_task"),
+    **_work("operations", "operations", sentences="messages"),
     **_work("protocol", "db", "statements"),
+    **_work("queries", "features", mirror="mirror.status", periodic_jobs="periodic.schedule_facts"),
+    **{old: new for page, names in _QUERIES.items() for old, new in _work("queries", f"queries.{page}", names).items()},
+    **_work("worker", "features.periodic", "periodic_jobs"),
 }
 """Old module path to new path. A package's entry also covers its submodules."""
 

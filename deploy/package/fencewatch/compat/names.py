@@ -1,9 +1,13 @@
 """Module attributes that were renamed or moved since the first release. A module `__getattr__` resolves them."""
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Sequence
+from copy import copy
 from functools import partial
+from importlib.abc import MetaPathFinder
+from importlib.machinery import ModuleSpec, PathFinder
 from pkgutil import resolve_name
+from types import ModuleType
 from typing import Any
 
 from fencewatch.compat import warn
@@ -58,12 +62,37 @@ NAMES: dict[str, dict[str, str | tuple[str, str]]] = {
     "dashboard": {"VERSION": ":__version__"},
 }
 """By module and old name, the object's current path below `fencewatch`. A pair also names the recommended replacement."""
+# These keep their old attributes under their current path too. The others get them once a program uses an old path.
+_PUBLIC = ("protocol", "jobs.stores", "jobs.tasks", "jobs.work", "jobs.worker")
 
 
-def restore(module_name: str) -> None:
+class AfterImport(MetaPathFinder):
+    """An import hook that calls `extend` with each of the named modules once it has run, so that they need not."""
+
+    def __init__(self, modules: Collection[str], extend: Callable[[ModuleType], None]) -> None:
+        self._modules, self._extend = modules, extend
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
+        spec = PathFinder.find_spec(name, path) if name in self._modules else None
+        if spec is not None:
+            loader: Any = copy(spec.loader)
+            loader.exec_module = partial(self._run, loader.exec_module)
+            spec.loader = loader
+        return spec
+
+    def _run(self, execute: Callable[[ModuleType], None], module: ModuleType) -> None:
+        execute(module)
+        self._extend(module)
+
+
+def install() -> None:
+    """Install the import hook that gives public modules their old attributes. It must precede Python's own finder."""
+    sys.meta_path.insert(0, AfterImport({current(f"fencewatch.workitems.{name}") for name in _PUBLIC}, restore))
+
+
+def restore(module: ModuleType) -> None:
     """Make a `fencewatch` module's attributes available under the names that they had in the first release."""
-    module = sys.modules[module_name]
-    key = next(old for old in NAMES if current(f"fencewatch.{old}") == module_name)
+    key = next(old for old in NAMES if current(f"fencewatch.{old}") == module.__name__)
     vars(module)["__getattr__"] = partial(_find, key)
     for name in NAMES[key]:
         owner, _, method = name.rpartition(".")

@@ -29,7 +29,7 @@ from fencewatch.dashboard.services.caller import Caller
 from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries.inbox import SHOWN
+from fencewatch.workitems.queries.inbox.inbox import SHOWN
 
 type View = Callable[..., HttpResponseBase]
 type Act = Callable[[Caller, str, int, UUID], ActionResult]  # takes the user, and a selected row's key, fence and token

@@ -13,8 +13,8 @@ import httpx
 from fencewatch.compat import warn_once
 from fencewatch.workitems.jobs.classification.json_replies import at, list_at, request_of
 from fencewatch.workitems.jobs.classification.sdk import UNKNOWN_REQUEST
+from fencewatch.workitems.jobs.classification.statuses import CANCELLED
 
-CANCELLED = frozenset({"canceled", "cancelled", "voided"})
 MEANINGS = {
     status: meaning
     for meaning, statuses in {

@@ -1,0 +1,34 @@
+"""A suspended database removes nothing: its bucket may be that of production."""
+
+from typing import Any
+
+from fencewatch.workitems.features.retention import tasks
+from fencewatch.workitems.jobs.s3_payloads import S3Payloads
+from tests.factories.people import add_person
+from tests.factories.restores import restore, suspend
+from tests.features.retention.erasing import agree, digest, keeper_works, preview, start
+
+
+def test_no_payload_is_deleted_in_the_bucket(
+    payloads_in_bucket: S3Payloads,
+    tenants: tuple[str, str],
+    superuser: Any,
+) -> None:
+    def objects_after_the_keeper() -> int:
+        tasks.retain()
+        keeper_works(superuser)
+        return int(payloads_in_bucket.client.list_objects_v2(Bucket=payloads_in_bucket.bucket)["KeyCount"])
+
+    for tenant in tenants:
+        payloads_in_bucket.put(tenant_id=tenant, payload_ref="a", body=b"{}")
+    superuser.execute(
+        "INSERT INTO payload_leftover (tenant_id, payload_ref, due_at) VALUES (%s, 'a', now() - interval '1 day')",
+        [tenants[0]],
+    )
+    olga, otto = (add_person(name, *tenants, role="auditor") for name in ("olga", "otto"))
+    erasure = preview(olga, digest(superuser, tenants[1]), None)
+    assert [start(olga, erasure), agree(otto, erasure)] == ["Done."] * 2
+    suspend(superuser)
+    assert objects_after_the_keeper() == 2
+    restore()
+    assert objects_after_the_keeper() == 0

@@ -1,0 +1,251 @@
+"""The notifier, which reports waiting work and health problems to each channel once, with a reminder after a day.
+
+The database records what was sent, so concurrent notifiers send no duplicates (notifier.sql). Delivery is at least
+once: if the notifier crashes between sending and recording, the message is sent again.
+"""
+
+import json
+import logging
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from datetime import datetime
+from functools import cache
+
+from django.db import connections
+
+from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row
+from fencewatch.workitems.features.alerting.notifications.channels import (
+    ATTESTATION,
+    BATCH,
+    Channel,
+    Message,
+    Sent,
+    send,
+)
+from fencewatch.workitems.features.alerting.notifications.descriptions import EVERYWHERE, UNREACHABLE
+from fencewatch.workitems.features.alerting.notifications.hand_overs import notify_assignees
+from fencewatch.workitems.features.alerting.notifications.health import HealthProblem, problems_to_notify
+from fencewatch.workitems.features.alerting.notifications.lines import (
+    WORDS,
+    AnyLine,
+    AttestationsLine,
+    BatchLine,
+    ContradictionLine,
+    DoubleLine,
+    Line,
+    ProblemLine,
+)
+from fencewatch.workitems.features.alerting.notifications.plain_text import plain_cause, plain_url
+from fencewatch.workitems.features.alerting.runbooks import for_waiting, runbook_url
+from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.queries.common.cause_labels import went_wrong
+from fencewatch.workitems.queries.common.scope import CAP
+from fencewatch.workitems.queries.work.double_effects import open_doubles
+from fencewatch.workitems.states import LEGACY, State, Target, next_owner
+
+log = logging.getLogger(__name__)
+
+ANSWER_SECONDS = 10.0
+LINES = 20
+PROBLEMS_IN_SUBJECT = 2
+_ORDER = (
+    "unknown",
+    "stalled",
+    "second_person",
+    "quarantined",
+    "first_run",
+    "key_record",
+    ATTESTATION,
+    "failed_terminal",
+)
+_NO_OWNER = "On-call: this job type is not registered"
+
+
+def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Callable[..., list[Sent]] = send) -> int:
+    """Send each channel its due notifications in one message, then announce hand-overs. Count the messages delivered.
+
+    A message counts as delivered if at least one of its channel's URLs accepted it. A failed delivery is recorded, and
+    retried by a later run. Database errors propagate.
+    """
+    names = [channel.name for channel in channels]
+    _, at = fetch_row("SELECT fencewatch.keep_channels(%s::text[]), clock_timestamp()", [names], using=using)
+    unreachable, back = _unreachable_shards()
+
+    @cache
+    def waiting(tenants: tuple[bytes, ...]) -> list[AnyLine]:
+        states = sorted(
+            {state for channel in channels if channel.tenants == tenants for state in channel.subscriptions}
+        )
+        has_trouble = any(channel.trouble for channel in channels)
+        wrong = problems_to_notify(tenants, using=using) if has_trouble else ()
+        lines = (ProblemLine(name=one.job_type or one.kind, problem=one) for one in (*unreachable, *wrong))
+        ended = ended_batches(tenants, using=using) if BATCH in states else []
+        doubles = open_doubles(list(tenants) or None, using=using) if has_trouble else ()
+        disputed = contradictions(tenants, using=using) if has_trouble else []
+        return [
+            *lines,
+            *(DoubleLine(doubles=one) for one in doubles),
+            *disputed,
+            *ended,
+            *waiting_work(states, tenants),
+        ]
+
+    taken = [
+        (fence, lines, message_of(channel, lines))
+        for channel in channels
+        for fence, lines in [_open(channel, waiting(channel.tenants), at=at, solved=back, using=using)]
+        if lines
+    ]
+    results = sending([message for _, _, message in taken]) if taken else []
+    for (fence, lines, message), sent in zip(taken, results, strict=True):
+        _close(message.channel, fence, lines, sent, using=using)
+    return sum(bool(sent.took) for sent in results) + notify_assignees(channels, using=using, sending=sending)
+
+
+def _unreachable_shards() -> tuple[list[HealthProblem], list[str]]:
+    """Return two lists: a health problem per unreachable shard, and the now solved problem kind per reachable one."""
+    if not shards.is_sharded():
+        return [], []
+    results = shards.query_each(lambda: execute("SELECT", using="keeper"), seconds=ANSWER_SECONDS)
+    # An unreachable shard cannot notify anybody, so the notifier of the first reachable shard reports it.
+    told = results.missing if next(iter(results.found), None) == shards.current_shard() else {}
+    return [HealthProblem(kind=UNREACHABLE + name, since=None) for name in told], [
+        UNREACHABLE + name for name in results.found
+    ]
+
+
+def unreadable(*, using: str = "keeper") -> None:
+    """Record that the file of notification channels is invalid. The dashboard then warns that nobody is notified."""
+    execute("SELECT fencewatch.keep_channels(NULL)", using=using)
+
+
+def waiting_work(states: Sequence[str], tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[Line]:
+    """Return a notification line per state and job type for items waiting in `tenants` (empty: all), urgent first."""
+    sql = "SELECT * FROM fencewatch.waiting_work(%s::text[], %s::bytea[])"
+    rows = fetch_all(sql, [list(states), list(tenants) or None], using=using)
+    lines = [
+        Line(
+            state=state,
+            job_type=name,
+            waiting=waiting,
+            is_cut=is_cut,
+            oldest_at=oldest_at,
+            newest_at=newest_at,
+            oldest=tuple(bytes(digest) for digest in oldest),
+            causes=_causes(state, causes, target=target),
+            owner=_owner(state, *owners, is_foreign=name == LEGACY or is_mirror()),
+            checked_at=at,
+            runbook=runbook
+            or runbook_url(for_waiting(state, can_ask=target not in (Target.D, Target.F)), job_type=name),
+        )
+        for state, name, waiting, is_cut, oldest_at, newest_at, oldest, causes, target, runbook, *owners, at in rows
+    ]
+    return sorted(lines, key=lambda line: (_ORDER.index(line.state), -line.waiting, line.job_type))
+
+
+def ended_batches(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[BatchLine]:
+    """Return a notification line for each batch that ended or stopped within the last hour."""
+    with connections[using].cursor() as cursor:
+        cursor.execute("SELECT * FROM fencewatch.ended_batches(%s::bytea[])", [list(tenants) or None])
+        names = [column.name for column in cursor.description or ()]
+        return [BatchLine(**dict(zip(names, row, strict=True))) for row in cursor.fetchall()]
+
+
+def contradictions(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[ContradictionLine]:
+    """Return a notification line for each job type whose provider has contradicted itself within the last day."""
+    sql = "SELECT job_type, items, newest_at, newest, owner FROM fencewatch.recent_contradictions(%s::bytea[])"
+    return [
+        ContradictionLine(job_type=name, items=items, newest_at=at, newest=tuple(map(bytes, newest)), owner=owner)
+        for name, items, at, newest, owner in fetch_all(sql, [list(tenants) or None], using=using)
+    ]
+
+
+def _causes(state: str, stored: str | None, *, target: str | None) -> tuple[tuple[str, int], ...]:
+    """Convert the JSON list of reasons why items wait in `state` into (description, item count) pairs."""
+    return tuple(
+        (plain_cause(went_wrong(state, code, fault, target=target or "")), count)
+        for code, fault, count in json.loads(stored or "[]")
+    )
+
+
+def message_of(channel: Channel, lines: Sequence[AnyLine]) -> Message:
+    """Compose a channel's message, with news before reminders, and health problems before waiting work."""
+    first = sorted(lines, key=lambda line: (line.is_reminder, isinstance(line, Line)))
+    work = [line for line in lines if isinstance(line, Line)]
+    sums = {state: sum(line.waiting for line in work if line.state == state) for state in _ORDER}
+    counted = [f"{min(n, CAP):,}{'+' * (n > CAP)} {WORDS[state]}" for state, n in sums.items() if n]
+    wrong = [line.title for line in first if not isinstance(line, Line)]
+    named = [
+        *wrong[:PROBLEMS_IN_SUBJECT],
+        *([f"{len(wrong) - PROBLEMS_IN_SUBJECT} more problems"] if len(wrong) > PROBLEMS_IN_SUBJECT else []),
+        *counted,
+    ]
+    origin = f" from {shards.current_shard()}" if shards.is_sharded() else ""
+    title = f"Fencewatch{' reminder' if all(line.is_reminder for line in lines) else ''}{origin}: {', '.join(named)}"
+    shown = _together(first)
+    texts = ["\n".join(_texts(line)) for line in shown[:LINES]]
+    more = [f"and {len(shown) - LINES} more job types and states"] if len(shown) > LINES else []
+    return Message(channel=channel, title=title, body="\n".join([*texts, *more]))
+
+
+def _together(lines: Sequence[AnyLine]) -> list[AnyLine | AttestationsLine]:
+    """Return the notification lines, with those about expiring attestations merged into one line at the end."""
+    attestations = tuple(line for line in lines if isinstance(line, Line) and line.state == ATTESTATION)
+    return [
+        *(line for line in lines if line not in attestations),
+        *([AttestationsLine(lines=attestations)] if attestations else []),
+    ]
+
+
+def _texts(line: AnyLine | AttestationsLine) -> Iterator[str]:
+    yield line.text
+    if line.link:
+        yield plain_url(line.link)
+    if line.runbook:
+        yield f"What to do: {plain_url(line.runbook)}"
+
+
+def _open(
+    channel: Channel, waiting: Sequence[AnyLine], *, at: datetime, solved: list[str], using: str
+) -> tuple[int, list[AnyLine]]:
+    """Return a fencing token, and the notification lines that are due to be sent to `channel`.
+
+    If any are due, this takes a lease on the channel, so that no other notifier sends them too.
+    """
+    covered = {line.key: line for line in waiting if channel.covers(state=line.key[1], job_type=line.job_type)}
+    # While one problem affects all work, it is not known whether the others are solved.
+    is_well = channel.trouble and not any(name in EVERYWHERE for name, _ in covered)
+    facts = json.dumps([line.facts for line in covered.values()])
+    ends = [*(EVERYWHERE if is_well else ()), *solved]
+    sql = "SELECT * FROM fencewatch.open_notice(%s, %s::jsonb, %s, %s, %s, %s::text[])"
+    rows = fetch_all(sql, [channel.name, facts, at, channel.remind_hours, channel.quiet_minutes, ends], using=using)
+    due = {(job_type, state): (fence, reminder) for fence, job_type, state, reminder in rows}
+    lines: list[AnyLine] = [replace(covered[key], is_reminder=due[key][1]) for key in covered if key in due]
+    lines += [ProblemLine(name=name, problem=None) for name, state in due if (name, state) not in covered]
+    return next(iter(due.values()))[0] if due else 0, lines
+
+
+def _close(channel: Channel, fence: int, lines: Sequence[AnyLine], sent: Sent, *, using: str) -> None:
+    if sent.failure is not None:
+        log.warning("notifications to %s did not reach every URL (%s)", channel.name, sent.failure)
+    result = [channel.name, fence, sent.took > 0, sent.failure, json.dumps([line.facts for line in lines])]
+    execute("SELECT fencewatch.close_notice(%s, %s, %s, %s, %s::jsonb)", result, using=using)
+
+
+def _owner(
+    state: str, owner: str | None, producer_team: str | None, system_owner: str | None, *, is_foreign: bool = False
+) -> str:
+    if owner is None or producer_team is None or system_owner is None:
+        return _NO_OWNER
+    if state == "stalled":
+        return "On-call: a worker does not make progress"
+    if state == "second_person":
+        return "Another user with this permission"
+    if state == "first_run":
+        return f"{producer_team} (producer team)"
+    if state in ("key_record", ATTESTATION):
+        return owner
+    return next_owner(
+        State(state), owner=owner, producer_team=producer_team, system_owner=system_owner, is_foreign=is_foreign
+    )

@@ -1,0 +1,153 @@
+"""How current and complete the dashboard's mirror of a team's table is: its age, and the rows that it omits."""
+
+import datetime
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.db.statements import fetch_all, fetch_row
+from fencewatch.workitems.features.mirror.reader import NOT_LISTED
+from fencewatch.workitems.queries.overview.overview import Overview, Tile
+
+STALE_SECONDS = 120  # as in fencewatch.mirror_troubles
+SLOW_SECONDS = 15  # the threshold for suggesting the index after a slow scan, and for reporting replica lag
+MAX_COUNTS = 20
+UNLISTED = "unlisted"  # the `flaw` of rows that exceed the listing limit of their state
+DOUBTS = {
+    "unreadable": "The table cannot be read",
+    "first_scan": "The first scan is under way",
+    "stale": "The data is old",
+    "row_security": "Row security may hide rows of the table",
+    "odd_rows": "Some rows are left out, or no worker will claim them",
+}
+_STATUS = """
+SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_complete, fault, lag_seconds,
+       took_seconds, scanned_at, coalesce(date_part('epoch', clock_timestamp() - scanned_at), 0), read_only,
+       coalesce(names -> 'columns' ->> 'job_type', '') <> ''
+  FROM fencewatch.attachment
+"""
+# Row security hides other users' tenants. Unmapped states sort last, since there may be any number of them.
+_COUNTS = f"""
+SELECT state, flaw, sum(items)::bigint, min(oldest_at) FROM fencewatch.mirror_count
+ GROUP BY state, flaw ORDER BY flaw = 'unmapped', flaw, 3 DESC, state LIMIT {MAX_COUNTS}
+"""
+
+
+@dataclass(frozen=True)
+class Count:
+    """A number of rows of the mirrored table that have the same state and the same `flaw`."""
+
+    state: str
+    flaw: str  # how the rows are malformed, or UNLISTED if they exceed the number that the dashboard lists
+    items: int
+    oldest_at: datetime.datetime | None
+
+    @property
+    def may_hide_problems(self) -> bool:
+        """True if rows in this count may need an operator, although the dashboard's overview does not flag them."""
+        return self.flaw in (*NOT_LISTED, "no_attempts")
+
+
+@dataclass(frozen=True)
+class Status:
+    """The status of the latest scan of the mirrored table, for the current user. `at` is None before the first scan."""
+
+    table: str
+    absent: Sequence[str]
+    hides_rows: bool
+    has_index: bool
+    index: str
+    share: float | None
+    is_complete: bool
+    fault: str
+    lag_seconds: float
+    took_seconds: float
+    at: datetime.datetime | None
+    age_seconds: float
+    read_only: str  # why no action can be sent to the table; empty if it can
+    has_type_column: bool  # a column names each row's job type, so prefixes do not count
+    counts: Sequence[Count]
+
+    @property
+    def is_stale(self) -> bool:
+        """True if the last scan failed or is older than STALE_SECONDS."""
+        return bool(self.fault) or self.age_seconds > STALE_SECONDS
+
+    @property
+    def lags(self) -> bool:
+        """True if the mirrored replica lags by more than SLOW_SECONDS."""
+        return self.lag_seconds > SLOW_SECONDS
+
+    @property
+    def is_slow(self) -> bool:
+        """True if scans are slow because the mirrored table has no index on its unfinished rows."""
+        return not self.has_index and self.took_seconds > SLOW_SECONDS
+
+    @property
+    def grant(self) -> str:
+        """The GRANT statement that would allow actions, or "" if they are barred for another reason, or allowed."""
+        return "".join(self.read_only.partition("GRANT ")[1:])
+
+    @property
+    def read_only_cause(self) -> str:
+        """Why no action can be sent to the table, up to its `grant`."""
+        return self.read_only.removesuffix(self.grant).rstrip()
+
+    @property
+    def lacks(self) -> Mapping[str, bool]:
+        """True for each of the usual columns that the table lacks. The mirror has placeholders in them."""
+        return dict.fromkeys(self.absent, True)
+
+    @property
+    def doubts(self) -> list[str]:
+        """The codes, of `DOUBTS`, for why items that need an operator may be missing."""
+        applies = {
+            "unreadable": bool(self.fault),
+            "first_scan": not self.is_complete,
+            "stale": self.age_seconds > STALE_SECONDS or self.lags,
+            "row_security": self.hides_rows,
+            "odd_rows": any(count.may_hide_problems for count in self.counts),
+        }
+        return [code for code in DOUBTS if applies[code]]
+
+    @property
+    def is_uncertain(self) -> bool:
+        """True if the mirror is too stale or incomplete for the dashboard to say all is well."""
+        return bool(self.doubts)
+
+    @property
+    def stamp(self) -> str:
+        """A string that changes whenever the scan status that the dashboard shows for the mirrored table changes."""
+        return repr((replace(self, age_seconds=0), self.is_stale))
+
+    def misses(self, state: str) -> bool:
+        """Return whether the table may have rows in this state that the mirror does not list."""
+        return not self.is_complete or any((one.state, one.flaw) == (state, UNLISTED) for one in self.counts)
+
+    def corrected(self, overview: Overview) -> Overview:
+        """Return `overview` with the mirrored table's unlisted rows added to its counts, and without rates."""
+        unlisted = {count.state: count for count in self.counts if count.flaw == UNLISTED}
+
+        def tile(of: Tile) -> Tile:
+            of = replace(of, capped=of.capped or not self.is_complete)
+            more = unlisted.get(of.key)
+            if more is None:
+                return of
+            oldest = min(filter(None, (of.oldest_at, more.oldest_at)), default=None)
+            seconds = None if oldest is None else max(0.0, (overview.at - oldest).total_seconds())
+            return replace(of, count=of.count + more.items, oldest_at=oldest, oldest_seconds=seconds, begun=None)
+
+        causes = tuple(replace(one, is_cut=one.is_cut or self.misses(one.state)) for one in overview.causes)
+        return replace(overview, tiles=tuple(map(tile, overview.tiles)), causes=causes, rates=None)  # no history
+
+
+def status(*, using: str = DASHBOARD) -> Status:
+    """Return the status of the mirrored table's latest scan. The dashboard's role needs a signed context."""
+    counts = [Count(*count) for count in fetch_all(_COUNTS, using=using)]
+    return Status(*fetch_row(_STATUS, using=using), counts)  # type: ignore[call-arg]
+
+
+def status_if_any() -> Status | None:
+    """Return `status()`, or without a query None if this installation is no mirror."""
+    return status() if is_mirror() else None

@@ -1,0 +1,125 @@
+"""The loop that keeps the mirror current: it scans the team's table, and reads the rows that differ by their keys."""
+
+import contextlib
+import itertools
+import logging
+import random
+import time
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping
+
+import django.db
+import psycopg
+
+from fencewatch.workitems.features.mirror.reader import LIMITS, Reader, Scan
+from fencewatch.workitems.features.mirror.rows import Key, Row, look_up
+from fencewatch.workitems.features.mirror.server import Server, identify
+from fencewatch.workitems.features.mirror.source import CannotWatch, Source, Stopped, cause_of
+from fencewatch.workitems.features.mirror.store import Mirror, Missed
+from fencewatch.workitems.features.mirror.table import Table, inspect
+
+log = logging.getLogger(__name__)
+
+REST_SECONDS = 2.0  # between two scans
+KEYS_AT_ONCE = 1_000
+# Of the queued and failed items that a scan has not listed, so many are looked up: those that needed an operator in
+# turns, and the others once, because somebody may be looking at one.
+MOST_KEPT, MOST_PASSING = 2_000, 200
+
+
+class Sync:
+    """Scans the team's table again and again, and survives an outage of either database. Several may run at once."""
+
+    def __init__(self, source: Source, *, say: Callable[[str], None], limits: Mapping[str, int] = LIMITS) -> None:
+        self._source, self._say, self._limits = source, say, limits
+        self._reader = Reader(source, limits=limits)
+        self._error = ""
+        self._taken = self._analyzed_at = 0  # in rows
+
+    def run(
+        self,
+        opened: Callable[[], contextlib.AbstractContextManager[Mirror]] = Mirror.connected,
+        *,
+        is_due: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """Scan whenever `is_due`, until the source is told to end. `opened` connects to Fencewatch's database."""
+        with contextlib.suppress(Stopped), contextlib.closing(self._source):
+            while True:
+                try:
+                    with opened() as mirror:
+                        while True:
+                            if is_due():
+                                self.poll(mirror)
+                            self._source.rest(seconds=REST_SECONDS)
+                except (psycopg.Error, django.db.Error) as error:  # the pages say that their data is old
+                    log.error("the mirror could not be written", exc_info=error)
+                    self._source.rest(seconds=REST_SECONDS)
+
+    def poll(self, mirror: Mirror) -> None:
+        """Scan the table once, and store the result, or why there is none. Raises psycopg.Error if that fails too."""
+        try:
+            self._scan(mirror)
+        except (psycopg.Error, CannotWatch) as error:
+            mirror.take_fault(cause_of(error), stops_actions=isinstance(error, CannotWatch))
+            if cause_of(error) != self._error:
+                self._error = cause_of(error)
+                self._say(f"The table cannot be read: {self._error}. Trying again.")
+        else:
+            if self._error:
+                self._say("The table can be read again.")
+            self._error = ""
+
+    def _scan(self, mirror: Mirror) -> None:
+        unmet = mirror.versions()
+        self._source.is_in_a_hurry = not unmet  # nothing is shown yet
+        table = inspect(self._source, mirror.names())
+        server = identify(self._source, table, our_clock=mirror.clock)
+        mirror.take_server(server)
+        scan, shown_at = Scan(table=table), 0.0
+        for listed in self._reader.read(scan):
+            for keys in itertools.batched(listed.without(unmet), KEYS_AT_ONCE):
+                self._take(mirror, table, server, keys)
+            unmet.difference_update(listed.versions)
+            if time.monotonic() - shown_at > REST_SECONDS:
+                mirror.take_scan(scan, server, began_at=server.read_at, is_complete=False)
+                shown_at = time.monotonic()
+        self._source.rest()
+        end = identify(self._source, table, our_clock=mirror.clock)
+        self._follow(mirror, scan, end, mirror.missed(unmet, since=server.replayed_at, until=end.replayed_at))
+        mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True)
+
+    def _follow(self, mirror: Mirror, scan: Scan, server: Server, missed: list[Missed]) -> None:
+        """Look up the items that the scan has not met, and the claims that may have been renewed since it met them.
+
+        A row that it has not met has succeeded, has vanished, is beyond the limit of its state, or has moved to a part
+        of the table that was scanned already.
+        """
+        random.shuffle(missed)
+        limited = [item for item in missed if item.state in self._limits]
+        kept = sorted((item for item in limited if item.is_kept), key=lambda item: item.state != "queued")
+        passing = [item for item in limited if not item.is_kept]
+        expected: defaultdict[Key, list[Key]] = defaultdict(list)
+        for item in (
+            *(one for one in missed if one.state not in self._limits),
+            *kept[:MOST_KEPT],
+            *passing[:MOST_PASSING],
+        ):
+            expected[item.tenant_id, item.operation_id].append((item.tenant_id, item.item_operation))
+        unlisted = {(item.tenant_id, item.item_operation) for item in passing[MOST_PASSING:]}
+        for keys in itertools.batched(expected, KEYS_AT_ONCE):
+            rows = self._take(mirror, scan.table, server, keys, [one for key in keys for one in expected[key]])
+            unlisted |= {row.item_key for row in rows if row.state in scan.cut and not row.is_shared}
+        mirror.drop_passed(unlisted)
+
+    def _take(
+        self, mirror: Mirror, table: Table, server: Server, keys: Collection[Key], expected: Collection[Key] = ()
+    ) -> list[Row]:
+        self._source.rest()
+        read_at = mirror.clock()
+        rows = look_up(self._source, table, keys)
+        mirror.take_rows(rows, expected=expected, read_at=read_at, skew=server.skew)
+        self._taken += len(rows)
+        if self._taken > 2 * self._analyzed_at + 100:
+            self._analyzed_at = self._taken
+            mirror.call("SELECT fencewatch.analyze_mirror()")
+        return rows

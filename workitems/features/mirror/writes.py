@@ -1,0 +1,196 @@
+"""The one path by which an action, a batch or a reconcile changes the team's table (docs/internals/mirror.md).
+
+The action runs unchanged on the mirror, while its row is locked in the team's table. Its change is then repeated there.
+An intent is committed, then the team's transaction, and last the action's own, which holds the audit entry.
+"""
+
+import contextlib
+import json
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+import django.db
+import psycopg
+from django.db import transaction
+
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.db.statements import execute, fetch_row
+from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.mirror.rows import Row
+from fencewatch.workitems.features.mirror.server import Server, identify
+from fencewatch.workitems.features.mirror.source import CannotWatch, cause_of, parse_url
+from fencewatch.workitems.features.mirror.store import Mirror
+from fencewatch.workitems.features.mirror.table import Table, inspect
+from fencewatch.workitems.features.mirror.their_row import TableRefused, Transaction
+from fencewatch.workitems.identifiers import show
+
+log = logging.getLogger(__name__)
+
+MOST_RUNS = 60  # of one step. Each further run follows from another item, and a step of a batch has up to 25.
+_BUSY = (psycopg.errors.LockNotAvailable, psycopg.errors.DeadlockDetected, psycopg.errors.QueryCanceled)
+
+
+class Unconfirmed(FencewatchError):
+    """The answer to a commit in the team's table was lost. The keeper finds out the result, and audits it."""
+
+
+class Unreachable(FencewatchError):
+    """The team's table takes no change now. Nothing was done."""
+
+
+def write_through[Result](
+    step: Callable[[], Result],
+    *,
+    using: str,
+    item: bytes | None = None,
+    revision: int | None = None,
+    can_wait: bool = False,
+) -> Result:
+    """Run `step` on the connection `using`, and repeat its change of one item in the attached table, if there is one.
+
+    `step` may be rolled back and run again, so it must have no effect outside that connection. It learns of what stands
+    in the way from `fencewatch.refusal`. `item` is the item that it is about, if known. If that item no longer has
+    the `revision` that the user saw, the step finds it changed. Raises Unconfirmed, and with `can_wait`,
+    Unreachable.
+    """
+    if not options.ATTACHED_URL:
+        return step()
+    with transaction.atomic(using=using), contextlib.ExitStack() as stack:
+        write = _Write(stack, can_wait=can_wait)
+        if item is not None:
+            write.lock(item, revision=revision)
+        for _ in range(MOST_RUNS):
+            with transaction.atomic(using=using):
+                execute(
+                    "SELECT set_config('fencewatch.obstacles', %s, true)", [json.dumps(write.obstacles)], using=using
+                )
+                result = step()
+                unsent = fetch_row("SELECT change, signature FROM fencewatch.unsent_change()", using=using)
+                is_sent = unsent is not None and write.send(*unsent)
+                if is_sent:
+                    execute("SELECT fencewatch.close_intent()", using=using)
+                if is_sent or unsent is None:
+                    execute("SELECT set_config('fencewatch.obstacles', '', true)", using=using)
+                    return result
+                transaction.set_rollback(True, using=using)
+            write.lock(bytes.fromhex(json.loads(unsent[0])["entry"]["op_digest"].removeprefix("\\x")))
+    raise Unreachable("the row changed again and again.")
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Held:
+    """A row that is locked in the team's table, and equal to its item."""
+
+    item: bytes
+    item_id: int
+    table: Table
+    server: Server
+    row: Row
+
+
+class _Write:
+    """The two further connections of one action: to the team's database, and to Fencewatch's outside the action."""
+
+    def __init__(self, stack: contextlib.ExitStack, *, can_wait: bool) -> None:
+        self.obstacles: dict[int, str] = {}  # refusal codes, by item id
+        self._revisions: dict[bytes, int] = {}  # on which the decision about each item rests
+        self._stack, self._can_wait = stack, can_wait
+        self._ours: Mirror | None = None
+        self._theirs: Transaction | None = None
+        self._held: _Held | None = None
+        stack.callback(self._release)
+
+    @property
+    def _mirror(self) -> Mirror:
+        self._ours = self._ours or self._stack.enter_context(Mirror.connected())
+        return self._ours
+
+    def lock(self, item: bytes, *, revision: int | None = None) -> None:
+        """Lock the item's row and bring the mirror up to date with it, or note why that is not possible."""
+        self._release()
+        found = self._mirror.call("SELECT * FROM fencewatch.mirrored_key(%s)", item)
+        if not found or found[0][0] in self.obstacles:
+            return
+        ((item_id, tenant_id, operation_id, item_operation, revision_now),) = found
+        self._revisions.setdefault(item, revision_now if revision is None else revision)
+        try:
+            self._theirs = theirs = Transaction(parse_url(options.ATTACHED_URL))
+            table = inspect(theirs, self._mirror.names())
+            if table.read_only:
+                raise CannotWatch(table.read_only)
+            server = identify(theirs, table, our_clock=self._mirror.clock)
+            self._mirror.take_server(server)
+            theirs.lock(table, (tenant_id, operation_id))
+            read_at = self._mirror.clock()
+            rows = theirs.locked_rows(table, (tenant_id, operation_id))
+            expected = [(tenant_id, item_operation)]
+            self._mirror.take_rows(rows, expected=expected, read_at=read_at, skew=server.skew, awaited=item)
+            if not self._has_moved(item_id, item) and len(rows) == 1:
+                self._held = _Held(item=item, item_id=item_id, table=table, server=server, row=rows[0])
+        except (psycopg.Error, CannotWatch, TableRefused) as error:
+            self._fail(item_id, item, error)
+
+    def send(self, change: str, signature: bytes) -> bool:
+        """Commit the mirror's change in the team's table. Return False, with nothing sent, if the step must run again."""
+        parts: dict[str, Any] = json.loads(change)
+        held, theirs = self._held, self._theirs
+        if not held or not theirs or (held.item_id, held.row.version) != (parts["item"]["item_id"], parts["version"]):
+            return False
+        if (held.row.state, held.row.fence or 0) != (parts["entry"]["state_before"], parts["entry"]["fence_before"]):
+            self.obstacles[held.item_id] = "changed_meanwhile"
+            return False
+        try:
+            if self._has_moved(held.item_id, held.item):  # the step has locked the item by now
+                return False
+            xid, after = theirs.update(held.table, held.row, parts["item"])
+        except (psycopg.Error, TableRefused) as error:
+            self._fail(held.item_id, held.item, error)
+            return False
+        server = json.dumps({"identity": held.server.identity, "run": held.server.run})
+        try:
+            statement = "SELECT fencewatch.open_intent(%s, %s, %s::xid8, %s::jsonb, %s, %s)"
+            code = after.outcome_code if "outcome_code" in held.table.columns else parts["item"]["outcome_code"]
+            self._mirror.call(statement, change, signature, xid, server, after.version, code or None)
+        except psycopg.Error as error:  # if the intent is stored all the same, the keeper finds that nothing was sent
+            raise django.db.OperationalError(cause_of(error)) from error
+        try:
+            theirs.commit()
+        except psycopg.Error as error:
+            raise Unconfirmed(f"the answer to a commit was lost: {cause_of(error)}.") from None
+        return True
+
+    def _has_moved(self, item_id: int, item: bytes) -> bool:
+        if self._mirror.call("SELECT fencewatch.revision_of(%s)", item) != [(self._revisions[item],)]:
+            self.obstacles[item_id] = "changed_meanwhile"
+        return item_id in self.obstacles
+
+    def _fail(self, item_id: int, item: bytes, error: Exception) -> None:
+        self._release()
+        because, cause = _obstacle(error)
+        if self._can_wait and because in ("unreachable", "read_only"):
+            raise Unreachable(f"the attached table takes no change: {cause}.") from None
+        log.log(logging.INFO if because == "locked" else logging.ERROR, "%s was not changed: %s", show(item), cause)
+        self.obstacles[item_id] = because
+        with contextlib.suppress(psycopg.Error):  # it only spares the schedule a try
+            self._mirror.call("SELECT fencewatch.note_failed_write(%s)", item_id)
+            if isinstance(error, CannotWatch):
+                self._mirror.call("SELECT fencewatch.take_read_only(%s)", cause)
+
+    def _release(self) -> None:
+        if self._theirs is not None:
+            self._theirs.close()
+        self._theirs = self._held = None
+
+
+def _obstacle(error: Exception) -> tuple[str, str]:
+    """Return the refusal code for an error, and its cause. A server's message about a row may quote it, and is left out."""
+    if not isinstance(error, psycopg.Error):
+        return "read_only" if isinstance(error, CannotWatch) else "table_refused", cause_of(error)
+    if isinstance(error, _BUSY):
+        return "locked", "its row is locked"
+    if error.sqlstate is None or error.diag.severity_nonlocalized != "ERROR":  # it is about the connection
+        return "unreachable", cause_of(error)
+    name = error.diag.constraint_name or error.diag.column_name
+    return "table_refused", f"the table answered {type(error).__name__}{f' ({name})' if name else ''}"

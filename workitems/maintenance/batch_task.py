@@ -1,0 +1,42 @@
+"""The keeper's periodic task that runs batches. Progress is in the database, so skipped or concurrent runs are safe."""
+
+import logging
+import time
+from collections.abc import Callable
+from functools import partial
+
+from fencewatch.version import __version__
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.db.statements import fetch_row
+from fencewatch.workitems.features.mirror.writes import write_through
+from fencewatch.workitems.worker import tasks
+from fencewatch.workitems.worker.runner import never
+
+log = logging.getLogger(__name__)
+
+
+def batches() -> None:
+    """Run the batches that are due. Concurrent keepers never work on the same batch at the same time."""
+    try:
+        processed = carry_out(seconds=options.WAKE_BUDGET_SECONDS, stop=lambda: tasks.shutting_down())
+        if processed:
+            log.info("batches: processed %d items", processed)
+    except Exception as error:
+        log.error("the batches ended early", exc_info=error)
+
+
+def carry_out(*, seconds: float, stop: Callable[[], bool] = never, using: str = "keeper") -> int:
+    """Run due batches for up to `seconds`, and return the number of items processed."""
+    ends_at, processed = time.monotonic() + seconds, 0
+    step = partial(fetch_row, "SELECT acted, pause FROM fencewatch.run_batch(%s)", [__version__], using=using)
+    while not stop():
+        acted, pause = write_through(step, using=using, can_wait=True)
+        if acted:
+            processed += acted
+            # Most actions start with a reconcile or a payload check, so wake those processes too.
+            for wake in (tasks.publish, tasks.publish_reconcile, tasks.publish_check):
+                wake()
+        if pause is None or time.monotonic() + max(pause, 0) > ends_at:
+            break
+        time.sleep(max(pause, 0 if acted is not None else 0.5))  # another keeper may hold the due batch
+    return processed

@@ -1,0 +1,1 @@
+"""Queries for requests that wait for a second approver."""

@@ -1,0 +1,1 @@
+"""Queries for batches. Start with batches.py."""

@@ -1,0 +1,205 @@
+"""Queries for batches (one action on many items): each item's forecast and actual result, and overall progress."""
+
+import datetime
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from uuid import UUID
+
+from django.contrib.postgres.aggregates import ArrayAgg
+from django.db.models import Count, Q
+
+from fencewatch.workitems.identifiers import full, show
+from fencewatch.workitems.models import Batch, BatchItem, JobType, Tenant
+from fencewatch.workitems.queries.common.job_facts import facts_of, registered_types
+from fencewatch.workitems.queries.common.reading import database_clock, select, stamp_of
+
+SHOWN = 100  # items on one page
+LATELY = datetime.timedelta(days=30)
+
+KINDS = ("done", "under_way", "waiting", "changed", "refused", "failed")
+"""The result categories of batch items, in the order of the progress bar. Each item is in exactly one."""
+
+ELIGIBLE = ("acts", "asks")  # forecasts of the items that the batch will process
+_RESULTS = {"under_way": ("asking", "running")}
+_NOT_DONE = ("waiting", "changed", "refused", "failed")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Part:
+    """One line of a batch's breakdown: how many items have the same forecast result, or the same actual result."""
+
+    key: str  # the forecast or the result category
+    count: int
+    result: str = ""
+    because: str | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class Member:
+    """One item of a batch."""
+
+    place: int
+    full: str
+    short: str
+    tenant: str
+    job_type: str
+    state: str
+    fence: int
+    verdict: str | None  # from a provider's report
+    forecast: str | None
+    result: str
+    because: str | None
+    acted_at: datetime.datetime | None
+
+
+@dataclass(frozen=True, kw_only=True)
+class Progress:
+    """A batch's progress as of database time `at`."""
+
+    batch: Batch
+    at: datetime.datetime
+    kinds: tuple[Part, ...]  # item counts by result category
+    expected: tuple[Part, ...]  # by forecast
+    became: tuple[Part, ...]  # by result
+    cautions: tuple[str, ...] = ()  # warnings about this action from the items' job types
+
+    @property
+    def unexamined(self) -> int:
+        """The number of the batch's items whose result has not been forecast by a dry run yet."""
+        return sum(part.count for part in self.expected if not part.key)
+
+    @property
+    def eligible_count(self) -> int:
+        """The number of items that the batch will process."""
+        return sum(part.count for part in self.expected if part.key in ELIGIBLE)
+
+    @property
+    def done(self) -> int:
+        """The number of items for which the action succeeded."""
+        return sum(part.count for part in self.kinds if part.key == "done")
+
+    @property
+    def waits_for_first(self) -> bool:
+        """True while a running batch has started only its first few items, whose results it awaits before going on."""
+        begun = sum(part.count for part in self.kinds if part.key != "waiting")
+        return self.batch.stage == "running" and begun <= self.batch.first_items < self.batch.items
+
+    @property
+    def left(self) -> int:
+        """The number of this batch's items that a new batch could retry: those waiting, changed, refused or failed."""
+        return sum(part.count for part in self.kinds if part.key in _NOT_DONE)
+
+    @property
+    def stamp(self) -> str:
+        """A hash of the displayed data, which polling uses to detect changes."""
+        return stamp_of(self.at, self.batch.stage, self.expected, self.became)
+
+
+def batches() -> tuple[Batch, ...]:
+    """Return the started batches of the last 30 days, newest first."""
+    since = database_clock() - LATELY
+    return tuple(Batch.objects.filter(made_at__gt=since, started_at__isnull=False).order_by("-started_at")[:SHOWN])
+
+
+def newest(*, stage: str | None, before: tuple[datetime.datetime, UUID] | None, take: int) -> list[Batch]:
+    """Return up to `take` batches, newest first, that were made `before` a time and id."""
+    found = Batch.objects.filter(stage=stage) if stage else Batch.objects.all()
+    if before:
+        found = found.filter(made_at__lte=before[0]).exclude(made_at=before[0], batch_id__gte=before[1])
+    return list(found.order_by("-made_at", "-batch_id")[:take])
+
+
+def made_with(token: UUID, *, user_id: int) -> Batch | None:
+    """Return the batch that a user made lately with this idempotency token, which `chosen_by` holds as `once`."""
+    lately = Batch.objects.filter(made_by=user_id, made_at__gt=database_clock() - LATELY)
+    return lately.filter(chosen_by__once=str(token)).first()
+
+
+def asked() -> tuple[Batch, ...]:
+    """Return the batches that await a second approver, oldest first."""
+    return tuple(Batch.objects.filter(stage="asked").order_by("started_at")[:SHOWN])
+
+
+def waiting_batch(item_id: int) -> Batch | None:
+    """Return an unfinished batch that has yet to process this item, or None."""
+    rest = (
+        "WHERE i.stage IN ('asked', 'running', 'paused', 'stopped') AND i.batch_id IN"
+        " (SELECT b.batch_id FROM fencewatch.batch_item b WHERE b.item_id = %(item)s AND b.result = 'waiting')"
+        " ORDER BY i.batch_id LIMIT 1"
+    )
+    return next(iter(select(Batch, rest, {"item": item_id})), None)
+
+
+def progress(batch_id: UUID) -> Progress | None:
+    """Return a batch's forecasts and results, or None if it does not exist or this user may not see it."""
+    batch = Batch.objects.filter(batch_id=batch_id).first()
+    if batch is None:
+        return None
+    members = BatchItem.objects.filter(batch_id=batch_id)
+    of_others = Q(job_type__in=JobType.objects.filter(foreign_claims=True).values("name"))
+    foreign = ArrayAgg("job_type", distinct=True, filter=of_others, default=[])
+    expected = members.values_list("forecast").annotate(number=Count("place"), foreign=foreign).order_by("-number")
+    names = {name for _, _, found in expected for name in found}
+    types = registered_types(names) if names else {}
+    became = members.values_list("result", "because").annotate(number=Count("place")).order_by("-number")
+    parts = [
+        Part(key=kind_of(result), count=count, result=result, because=because) for result, because, count in became
+    ]
+    return Progress(
+        batch=batch,
+        at=database_clock(),
+        kinds=tuple(Part(key=kind, count=sum(part.count for part in parts if part.key == kind)) for kind in KINDS),
+        expected=tuple(Part(key=forecast or "", count=count) for forecast, count, _ in expected),
+        cautions=tuple(sorted({facts_of(name, row).caution(batch.verb) for name, row in types.items()} - {""})),
+        became=tuple(sorted(parts, key=lambda part: KINDS.index(part.key))),
+    )
+
+
+def kind_of(result: str) -> str:
+    """Return the display category of a batch item's result, such as `under_way` for `asking` and `running`."""
+    return next((kind for kind, results in _RESULTS.items() if result in results), result)
+
+
+def members(
+    batch: Batch, *, show_only: str = "", after: int = 0, take: int = SHOWN, places: Sequence[int] | None = None
+) -> tuple[Member, ...]:
+    """Return up to `take` batch items after position `after`. `show_only` filters by result category or forecast."""
+    found = BatchItem.objects.filter(batch_id=batch.batch_id, place__gt=after)
+    if places is not None:
+        found = found.filter(place__in=places)
+    if show_only in KINDS:
+        found = found.filter(result__in=_RESULTS.get(show_only, (show_only,)))
+    elif show_only:
+        found = found.filter(forecast=show_only)
+    rows = list(found.order_by("place")[:take])
+    tenants = Tenant.objects.filter(tenant_digest__in={bytes(row.tenant_digest) for row in rows})
+    names = {bytes(tenant.tenant_digest): str(tenant) for tenant in tenants}
+    return tuple(
+        Member(
+            place=row.place,
+            full=full(bytes(row.op_digest)),
+            short=show(bytes(row.op_digest)),
+            tenant=names.get(bytes(row.tenant_digest), ""),
+            job_type=row.job_type,
+            state=row.state,
+            fence=row.fence,
+            verdict=row.verdict,
+            forecast=row.forecast,
+            result=row.result,
+            because=row.because,
+            acted_at=row.acted_at,
+        )
+        for row in rows
+    )
+
+
+def digests_left(batch_id: UUID, *, step: int) -> Iterator[list[bytes]]:
+    """Yield, in chunks of `step`, the digests of a batch's waiting, changed, refused or failed items, for a retry."""
+    after = 0
+    while True:
+        found = BatchItem.objects.filter(batch_id=batch_id, place__gt=after, result__in=_NOT_DONE).order_by("place")
+        rows = list(found.values_list("place", "op_digest")[:step])
+        if not rows:
+            return
+        after = rows[-1][0]
+        yield [bytes(digest) for _, digest in rows]

@@ -1,0 +1,1 @@
+"""What the queries of several pages share. Start with scope.py."""

@@ -1,0 +1,284 @@
+"""Job type metadata for display: each type's configuration, current hold, duplicate risk and warnings."""
+
+import datetime
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+
+from django.utils.timezone import get_current_timezone
+
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.models import JobType
+from fencewatch.workitems.queries.common.limit_waits import Rule, rules_of
+from fencewatch.workitems.queries.common.reading import select
+from fencewatch.workitems.states import (
+    DUPLICATE_RISK,
+    LEGACY,
+    NO_OWNERS,
+    TARGET_NAME,
+    SideEffect,
+    State,
+    Target,
+    next_owner,
+)
+from fencewatch.workitems.text.zones import abbreviation, in_zone
+
+_NO_CEILING = 2**31 - 1  # stored for a file-declared job type that has no attempts ceiling
+_UNREAD = (
+    "Fencewatch could not read the payload. Look at it where your producer keeps it, and compare its hash with the one"
+    " on the item's page."
+)
+_MAY_BE_ALIVE = (
+    "A worker that lost its claim may still be alive, and nothing stops its call. Stop it first, then check the other"
+    " system."
+)
+_KEY_OF_ANY_AGE = (
+    "The table does not say when it was first sent, so the provider may have forgotten its key. A worker that held it may"
+    " only be frozen: make sure that its process had ended before the other system was asked."
+)
+_EARLIER = (
+    "It may have acted before it was quarantined. Look it up in the other system first. If it happened, reject it: it"
+    " becomes unknown, and a reconcile ends it."
+)
+
+
+@dataclass(frozen=True, kw_only=True)
+class JobFacts:
+    """A job type's row in the `job_type` table. If there is no row, `registered` is false."""
+
+    name: str
+    registered: bool
+    target: str = ""
+    target_name: str = "unknown target"
+    side_effect: str = ""
+    owner: str = ""
+    producer_team: str = ""
+    system_owner: str = ""
+    lease_seconds: int | None = None
+    progress_seconds: int | None = None
+    max_attempts: int | None = None
+    attempts_ceiling: int | None = None
+    auto_redrives: int = 0
+    answer_valid_seconds: int | None = None
+    settle_seconds: int | None = None
+    reasons: Sequence[str] = ()
+    second_person: Sequence[str] = ()
+    approve_first_run: bool = False
+    hold_twins_seconds: int | None = None
+    recent_sign_in_seconds: int | None = None
+    publish_outcomes: bool = False
+    runbook: str = ""
+    schedule: Mapping[str, str] | None = None  # see periodic_jobs.py
+    reconciles: bool = False
+    no_reconciler_because: str = ""
+    foreign_claims: bool = False
+    held_until: datetime.datetime | None = None
+    held_reason: str = ""
+    held_by: int | None = None
+    is_held_for_tenant: bool = False  # in an item's facts: the pause above concerns only its tenant
+    drops_repeats: bool | None = None  # False if the API is not declared to deduplicate; it then has no key window
+    key_window_seconds: int | None = None
+    key_scope: str = ""
+    key_mismatch: str = ""
+    key_source: str = ""
+    key_verified_by: str = ""
+    key_verified_on: datetime.date | None = None
+    key_expires_on: datetime.date | None = None
+    declared_at: datetime.datetime | None = None  # when a file declared it; None for a job type defined in code
+    operation_prefix: str | None = None
+    payload_ref_prefix: str | None = None
+    reads_payloads: bool | None = None
+    renamed_to: str | None = None  # the job type that lists this one among its former names
+    retired_at: datetime.datetime | None = None
+    limits: Sequence[Rule] = ()
+    priority: int | None = None  # of items whose producer names none
+
+    @property
+    def is_foreign(self) -> bool:
+        """True if only foreign workers (those of other programs) run this job type."""
+        return self.name == LEGACY or self.declared_at is not None
+
+    @property
+    def is_undeclared(self) -> bool:
+        """True if neither code nor a file declares this job type. Its target and effect are then the worst case."""
+        return self.name == LEGACY or (self.declared_at is not None and self.operation_prefix is None)
+
+    @property
+    def owners(self) -> Mapping[str, str]:
+        """The `owner`, `producer_team` and `system_owner`, without those that are only placeholders."""
+        named = {role: getattr(self, role) for role in NO_OWNERS}
+        return {role: name for role, name in named.items() if not (self.is_foreign and name == NO_OWNERS[role])}
+
+    @property
+    def target_words(self) -> str:
+        """The target for display, such as `idempotent API, type C`."""
+        return "not declared" if self.is_undeclared else f"{self.target_name}, type {self.target}"
+
+    @property
+    def declared_effect(self) -> str:
+        """The side effect, or "" if the job type is not declared."""
+        return "" if self.is_undeclared else self.side_effect
+
+    @property
+    def effect_words(self) -> str:
+        """The side effect for display. A file that names none gets `irreversible`, so there it may be an assumption."""
+        if self.is_undeclared:
+            return "Fencewatch assumes the worst"
+        is_default = self.is_foreign and self.side_effect == SideEffect.IRREVERSIBLE
+        return "treated as irreversible" if is_default else f"{self.side_effect} effect"
+
+    @property
+    def forgets_keys(self) -> bool:
+        """True if a key that was sent counts as expired, because a mirrored row does not tell its age."""
+        return self.key_window_seconds is not None and is_mirror()
+
+    @property
+    def has_unread_payloads(self) -> bool:
+        """True if Fencewatch cannot read this job type's payloads, so approving one needs two users."""
+        return self.is_foreign and not self.reads_payloads
+
+    @property
+    def is_reconciled_by_hand(self) -> bool:
+        """True if a user must reconcile manually, by checking the target system and recording the result."""
+        return self.is_foreign and not self.reconciles
+
+    @property
+    def may_act_late(self) -> bool:
+        """True if a worker that lost its claim can still cause an effect that matters."""
+        return self.target not in (Target.A, Target.E) and not (self.target == Target.B and self.reconciles)
+
+    @property
+    def can_repeat(self) -> bool:
+        """True if nothing is known to deduplicate a repeated call to the target."""
+        return self.target in (Target.D, Target.F) or self.drops_repeats is False
+
+    def caution(self, verb: str, *, claims: int = 2, begun: bool = True) -> str:
+        """Return the warning to show before an action on an item of this job type, or an empty string.
+
+        `claims` is how often the item was claimed, and `begun` whether it may have acted. For a batch, leave the
+        defaults, which assume both.
+        """
+        if verb == "approve":
+            is_unsafe = self.is_foreign and self.target in (Target.C, Target.D) and begun
+            return " ".join([_UNREAD] * self.has_unread_payloads + [_EARLIER] * is_unsafe)
+        if verb == "redrive" and begun and self.forgets_keys:
+            return _KEY_OF_ANY_AGE
+        if not self.can_repeat or not claims:
+            return ""
+        if not self.is_foreign:
+            return _MAY_BE_ALIVE if verb in ("verdict", "redrive", "abandon") else ""
+        frozen = "A worker that held it may only be frozen. If it wakes, nothing stops its call."
+        if verb in ("reconcile", "verdict"):
+            return f"{frozen} Make sure that its process has ended before the other system is asked."
+        if verb in ("redrive", "abandon"):
+            return (
+                f"{frozen} The answer counts only if that process had ended before the other system was asked."
+                " Otherwise end it, and reconcile again."
+            )
+        return ""
+
+    @property
+    def other_system(self) -> str:
+        """A phrase for the target system, naming its owner if the job type has one."""
+        return "the other system" if self.system_owner == "on-call" else f"the system of {self.system_owner}"
+
+    @property
+    def key_window(self) -> str:
+        """The time for which a type C provider remembers an idempotency key, such as `24 h` or `7 days`."""
+        return _window(self.key_window_seconds or 0)
+
+    @property
+    def duplicate_risk(self) -> str:
+        """A sentence that says what, if anything, prevents a duplicate effect for this job type."""
+        if not self.registered:
+            return "Not known: no job type of this name is registered"
+        if self.is_undeclared:
+            return "Not declared. Assume that a worker may send it again after a lost lease"
+        if self.target == Target.D and self.foreign_claims:
+            return "A worker may send it again after a lost lease"
+        if self.drops_repeats is False:
+            return "The provider is not known to deduplicate. A retry may send it again"
+        risk = DUPLICATE_RISK[Target(self.target)].format(window=self.key_window)
+        if self.forgets_keys:
+            return f"{risk}, as the file of job types says. The age of a key is not known, so it counts as expired"
+        return f"{risk}, as the file of job types says" if self.is_foreign else risk
+
+    @property
+    def holds_twins(self) -> bool:
+        """True if this job type's suspected duplicates need a user's approval to run, while its other items do not."""
+        return bool(self.hold_twins_seconds) and not self.approve_first_run
+
+    @property
+    def held_from(self) -> str:
+        """The origin of a hold that no dashboard user set: `by a check` or `from the command line`."""
+        return "by a check" if self.held_reason.startswith("A check failed: ") else "from the command line"
+
+    def key_is_over(self, at: datetime.datetime) -> bool:
+        """Return whether the provider's idempotency terms are overdue for review at `at`, which stops all claims."""
+        return self.key_expires_on is not None and self.key_expires_on <= at.date()
+
+    def next_owner(self, state: State) -> str:
+        """Return the party that must act next on an item in `state`, such as on-call or the producer team."""
+        if not self.registered and state is not State.SUCCEEDED:
+            return "On-call: no job type of this name is registered"
+        if state in (State.QUEUED, State.CLAIMED) and is_mirror():
+            return "Your workers"
+        return next_owner(
+            state,
+            owner=self.owner,
+            producer_team=self.producer_team,
+            system_owner=self.system_owner,
+            is_foreign=self.is_foreign,
+        )
+
+
+def _window(seconds: int) -> str:
+    """Format an idempotency key window as providers usually state it, such as `24 h` or `7 days`."""
+    if seconds % 86_400 == 0 and seconds > 172_800:
+        return f"{seconds // 86_400} days"
+    return f"{seconds // 3600} h" if seconds >= 3600 else f"{seconds // 60} min"
+
+
+def facts_of(name: str, registered: JobType | None) -> JobFacts:
+    """Build `JobFacts` from a job type's row, or placeholder facts for an unregistered name."""
+    if registered is None:
+        return JobFacts(name=name, registered=False)
+    taken = {
+        field: getattr(registered, field)
+        for field in JobFacts.__dataclass_fields__
+        if field not in {"registered", "target_name", "is_held_for_tenant"}
+    }
+    taken["limits"] = rules_of(registered.limits)
+    taken["answer_valid_seconds"] = registered.answers_last_seconds
+    if name == LEGACY or registered.attempts_ceiling == _NO_CEILING:
+        taken["attempts_ceiling"] = None
+    if registered.drops_repeats is False:
+        return JobFacts(registered=True, target_name="API", **taken | {"key_window_seconds": None})
+    return JobFacts(registered=True, target_name=TARGET_NAME[Target(registered.target)], **taken)
+
+
+def registered_types(names: Iterable[str] | None = None) -> dict[str, JobType]:
+    """Return these job types (or all) by name, in name order, without the temporary copies that drills create."""
+    which = "true" if names is None else "i.name = ANY (%(names)s::text[])"
+    found = select(JobType, f"WHERE {which} ORDER BY i.name", {"names": list(names or ())})
+    return {row.name: row for row in found if not row.name.endswith(" (drill)")}
+
+
+def registered_targets() -> dict[str, str]:
+    """Return the target type of each job type by name, in name order, without the copies that drills create."""
+    sql = "SELECT name, target FROM fencewatch.job_type WHERE name NOT LIKE '% (drill)' ORDER BY name"
+    return dict(fetch_all(sql, using=DASHBOARD))
+
+
+def held_words(facts: JobFacts) -> str:
+    """Return a sentence that says until when a job type is paused, and why."""
+    end = facts.held_until and in_zone(facts.held_until, get_current_timezone())
+    until = f"{end:%H:%M} {abbreviation(end)} on {end:%d %B}" if end else ""
+    because = f": “{facts.held_reason}”" if facts.held_reason else ""
+    return f"Its job type is paused{' for this tenant' * facts.is_held_for_tenant} until {until}{because}."
+
+
+def all_job_facts() -> tuple[JobFacts, ...]:
+    """Return the facts of every registered job type, sorted by name."""
+    return tuple(facts_of(name, row) for name, row in registered_types().items())

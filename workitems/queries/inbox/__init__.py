@@ -1,0 +1,1 @@
+"""Queries for the producer teams' inbox. Start with inbox.py."""

@@ -1,0 +1,1 @@
+"""Queries for the load and the pauses of job types."""

@@ -1,0 +1,1 @@
+"""Queries for the overview and its causes. Start with overview.py."""

@@ -1,0 +1,396 @@
+"""The overview's causes: groups of items of one job type that need attention for the same reason.
+
+All unknown items of a job type form a single cause, whatever their outcome codes, because one outage produces several
+codes (some calls time out, others get an error). The cause's `kinds` break it down by code.
+"""
+
+import datetime
+import functools
+import hashlib
+from collections import Counter, defaultdict
+from collections.abc import Container, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
+
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.db.current_database import shown_name
+from fencewatch.workitems.db.statements import fetch_all, statements
+from fencewatch.workitems.jobs.classification.advice import classify_for
+from fencewatch.workitems.queries.common.cause_labels import went_wrong
+from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of, registered_types
+from fencewatch.workitems.queries.common.reading import Parts
+from fencewatch.workitems.queries.common.rows import AFTER_PAUSE
+from fencewatch.workitems.queries.common.scope import Filters
+from fencewatch.workitems.queries.common.waiting import FEW, Tally
+from fencewatch.workitems.queries.overview.cause_history import (
+    Assignment,
+    Key,
+    LastBatch,
+    OpenBatch,
+    active_assignments,
+    batches_of,
+    marks,
+)
+from fencewatch.workitems.queries.work.item import NextReconcile
+from fencewatch.workitems.states import SideEffect, State
+from fencewatch.workitems.verbs import VERBS
+
+SHOWN = 30  # causes on the overview
+STALLED = "stalled"
+_IN_FLIGHT = ("lapsed", "without_progress")
+_BY_ITSELF = 7  # the urgency of claims that another worker will take over unaided
+_SOON = datetime.timedelta(minutes=1)  # most expired leases are taken over within this time
+
+_SQL = Path(__file__).with_name("causes.sql")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Cause:
+    """A problem shared by items of one job type.
+
+    `state` is an item state or `stalled`. `because` is an outcome code, `-` for no code, or empty for any code.
+    """
+
+    facts: JobFacts
+    state: str
+    because: str
+    fault: str
+
+    @property
+    def words(self) -> str:
+        """The cause's readable label, such as `the call timed out`."""
+        if self.state == State.UNKNOWN and not self.because:
+            return "it is not known whether they took effect"
+        return went_wrong(self.state, self.because, self.fault, target=self.facts.target)
+
+    @property
+    def settled_by(self) -> str:
+        """The `classify=` that would make the reply of these unknown items a success. Empty if there is none."""
+        return classify_for(self.because) if self.state == State.UNKNOWN else ""
+
+    @property
+    def verb(self) -> str:
+        """The operator action to suggest for this whole group of items, such as `redrive`; empty if none suits."""
+        match self.state:
+            case State.UNKNOWN:
+                return "redrive" if self.facts.reconciles else "verdict"
+            case State.QUARANTINED:
+                return "approve"
+            case "stalled":
+                return "revoke"
+        return ""
+
+    @property
+    def filters(self) -> Mapping[str, str]:
+        """The filters of the dashboard's item list that select exactly the items with this problem."""
+        return filters_of(*self.identity)
+
+    @property
+    def identity(self) -> Key:
+        """The state, job type, outcome code and payload error."""
+        return self.state, self.facts.name, self.because, self.fault
+
+    @property
+    def key(self) -> str:
+        """A short hash that identifies this group of items, computed from its list filters."""
+        return _names_of(self.identity)[1]
+
+    @property
+    def query(self) -> str:
+        """The URL query string of the dashboard's list of the items with this problem."""
+        return _names_of(self.identity)[0]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Kind(Cause):
+    """A count of the items within a cause (a group with one problem) that share an outcome code and payload error."""
+
+    count: int
+
+
+@dataclass(frozen=True, kw_only=True)
+class Waiting(Cause):
+    """A cause (a group of items with one problem) with the overview's data on it, such as counts and assignees."""
+
+    count: int
+    is_cut: bool
+    since: datetime.datetime
+    latest: datetime.datetime
+    begun: int
+    denied: int = 0  # those of `begun` of which a valid answer says that they did not happen
+    is_paused: bool = False  # all are expired claims that no worker takes over until a pause ends
+    has_paused: bool = False  # some are
+    key_is_over: bool = False  # they wait until the job type's key record is renewed
+    of_tenants: frozenset[bytes]
+    oldest: tuple[bytes, ...]  # digests of the oldest few items
+    kinds: tuple[Kind, ...]  # most frequent first
+    urgency: int
+    is_mine: bool = False  # this user may act on the items
+    next_ask: NextReconcile | None = None  # the earliest scheduled reconcile of the oldest items
+    left_to_people: bool | None = None  # an old item has no scheduled reconcile; None if the query timed out
+    in_decision: bool = False  # an open request or batch suspends scheduled reconciles
+    marks: tuple[Assignment, ...] = ()
+    is_later: bool = False  # snoozed
+    last_time: LastBatch | None = None
+    open_batch: OpenBatch | None = None
+    database: str = field(default_factory=shown_name)
+
+    @property
+    def count_text(self) -> str:
+        """The count for display: `67`, or `67+` if there may be more."""
+        return f"{self.count:,}{'+' if self.is_cut else ''}"
+
+    @property
+    def may_have_acted(self) -> int:
+        """The number of items that may have had an effect, as far as is known now."""
+        return max(self.begun - self.denied, 0)
+
+    @property
+    def has_not_acted(self) -> int:
+        """The number of items that never began, or did not happen according to a valid answer."""
+        return self.count - self.may_have_acted
+
+    @property
+    def words(self) -> str:
+        """The cause's readable label. A pause explains expired claims better than their workers do."""
+        return "the lease expired, and a pause prevents the takeover" if self.is_paused else super().words
+
+    @property
+    def tenants(self) -> int:
+        """The number of affected tenants."""
+        return len(self.of_tenants)
+
+    @property
+    def shown(self) -> tuple[object, ...]:
+        """The values that the overview displays for this group of items, which are hashed to detect changes."""
+        numbers = (
+            self.count_text,
+            self.may_have_acted,
+            self.tenants,
+            [(kind.because, kind.count) for kind in self.kinds],
+        )
+        schedule = (self.next_ask, self.left_to_people, self.in_decision, self.is_paused, self.next_owner)
+        people = (self.marks, self.is_later, self.last_time, self.open_batch)
+        return self.database, self.query, self.since, self.latest, self.urgency, numbers, schedule, people
+
+    @property
+    def people(self) -> list[int]:
+        """The ids of the users who are assigned to this group of items, have assigned it or run a batch on it."""
+        named = [person for mark in self.marks for person in (mark.person, mark.assigned_by) if person is not None]
+        return [*named, *([self.open_batch.made_by] if self.open_batch else [])]
+
+    def is_assigned_to(self, person: int | None) -> bool:
+        """Return whether this user has taken the cause, or a colleague has handed it over to this user."""
+        return any(mark.person == person and not mark.is_replaced for mark in self.marks)
+
+    @property
+    def next_owner(self) -> str:
+        """The party that must act next on these items, such as on-call or the producer team."""
+        if self.state != STALLED:
+            return self.facts.next_owner(State(self.state))
+        if self.key_is_over:
+            return self.facts.next_owner(State.FAILED_TERMINAL)
+        if self.is_paused:
+            return AFTER_PAUSE
+        if self.urgency != _BY_ITSELF:
+            return "On-call"
+        return (
+            "Workers; for paused tenants after the pause" if self.has_paused else self.facts.next_owner(State.CLAIMED)
+        )
+
+
+def causes(
+    tallies: Sequence[Tally], *, cut: Container[str], at: datetime.datetime, parts: Parts
+) -> tuple[Waiting, ...]:
+    """Group item counts (`tallies`) into the overview's causes, one per problem, most urgent first."""
+    # `cut` names the states whose tallies were truncated, so that their counts are lower bounds.
+    groups: dict[tuple[str, str, str, str], list[Tally]] = defaultdict(list)
+    for tally in tallies:
+        kind = ("", "") if tally.condition == State.UNKNOWN else (tally.because, tally.fault)
+        groups[_state_of(tally), tally.job_type, *kind].append(tally)
+    if not groups:
+        return ()
+    names = {tally.job_type for tally in tallies}
+    registered = registered_types(names)
+    facts = {name: facts_of(name, registered.get(name)) for name in names}
+    taken = parts.read("who has taken each cause", marks) or {}
+    found = [
+        _waiting(
+            Cause(facts=facts[key[1]], state=key[0], because=key[2], fault=key[3]),
+            group,
+            at=at,
+            is_cut=key[0] in cut and key[0] in (STALLED, State.UNKNOWN),  # only these add up several tallies
+            taken=taken.get(key, []),
+        )
+        for key, group in groups.items()
+    ]
+    found.sort(key=lambda one: (one.is_later, one.urgency, one.since, one.query))
+    if any(one.state == State.UNKNOWN and one.begun for one in found):
+        found = parts.read("answers about unknown items", lambda: _with_denials(found, at=at)) or found
+    scheduled = parts.read("scheduled reconciles", lambda: _scheduled(found)) or found
+    return tuple(parts.read("batches", lambda: _with_batches(scheduled)) or scheduled)
+
+
+def for_person(found: Sequence[Waiting], person: int | None = None) -> tuple[Waiting, ...]:
+    """Flag the causes on which this user may act, and sort them after those assigned to `person`. Snoozed ones are last."""
+
+    def right(cause: Cause) -> tuple[str, str]:
+        """Return the action and job type to check permission for. The type is empty if no team limits the action."""
+        return cause.verb, cause.facts.name if VERBS[cause.verb].by_team else ""
+
+    asked = sorted({right(cause) for cause in found if cause.verb})
+    params = {"verbs": [verb for verb, _ in asked], "job_types": [name for _, name in asked]}
+    open_to = {(verb, name): tenants for verb, name, tenants in (_query("open_to", params) if asked else [])}
+
+    def is_mine(cause: Waiting) -> bool:
+        if not cause.verb or (cause.urgency == _BY_ITSELF and not cause.is_assigned_to(person)):
+            return False
+        tenants = open_to[right(cause)]
+        return tenants is None or not cause.of_tenants.isdisjoint(tenants)
+
+    own = [replace(cause, is_mine=True) if is_mine(cause) else cause for cause in found]
+    return tuple(sorted(own, key=lambda one: (one.is_later, not one.is_assigned_to(person), not one.is_mine)))
+
+
+def filters_of(state: str, job_type: str, because: str, fault: str) -> dict[str, str]:
+    """Return the filters of the work list that select a cause's items. They also name the cause's own page."""
+    if state == STALLED:
+        return {"stalled": "yes", "type": job_type}
+    named = {"state": state, "type": job_type, "because": because, "fault": fault}
+    return {name: value for name, value in named.items() if value}
+
+
+def cause_of(filters: Filters) -> Cause | None:
+    """Return the cause (group of items with one problem) whose items are exactly those `filters` select, or None."""
+    cause = named_by(filters)
+    if cause is None:
+        return None
+    name = cause.facts.name
+    return replace(cause, facts=facts_of(name, registered_types([name]).get(name)))
+
+
+def named_by(filters: Filters) -> Cause | None:
+    """Return `cause_of` without a query, and so with only the name of its job type."""
+    if len(filters.job_types) != 1 or filters.closed or filters.pending:
+        return None
+    if filters.stalled:
+        state, because = STALLED, "-"
+    elif filters.states == (State.UNKNOWN,) or (len(filters.states) == 1 and filters.because is not None):
+        state, because = filters.states[0].value, filters.because or ""
+    else:
+        return None
+    (name,) = filters.job_types
+    return Cause(facts=facts_of(name, None), state=state, because=because, fault=filters.fault or "")
+
+
+@functools.lru_cache(maxsize=1024)  # one request asks for them many times
+def _names_of(identity: Key) -> tuple[str, str]:
+    """Return a cause's query string, and a short hash of it."""
+    query = urlencode(filters_of(*identity))
+    return query, hashlib.sha256(query.encode()).hexdigest()[:20]
+
+
+def _state_of(tally: Tally) -> str:
+    return STALLED if tally.condition in _IN_FLIGHT else tally.condition
+
+
+def _waiting(
+    cause: Cause, tallies: Sequence[Tally], *, at: datetime.datetime, is_cut: bool, taken: Sequence[Assignment]
+) -> Waiting:
+    urgency = min(_urgency(tally, cause.facts) for tally in tallies)
+    since = min(tally.since for tally in tallies)
+    if cause.state == STALLED and at - since < _SOON:
+        urgency = _BY_ITSELF
+    if urgency == _BY_ITSELF and is_mirror():  # nobody knows whether the team's workers take over
+        urgency -= 1
+    tenants = frozenset(tenant for tally in tallies for tenant in tally.tenants)
+    lapsed = [tally for tally in tallies if tally.condition == "lapsed"]
+    paused = sum(tally.paused for tally in lapsed)
+    valid, is_later = active_assignments(taken, tenants=tenants, since=since, at=at)
+    return Waiting(
+        **vars(cause),
+        count=sum(tally.count for tally in tallies),
+        is_cut=is_cut,
+        since=since,
+        latest=max(tally.latest for tally in tallies),
+        begun=sum(tally.begun for tally in tallies),
+        is_paused=paused == sum(tally.count for tally in tallies),
+        has_paused=paused > 0,
+        key_is_over=len(lapsed) == len(tallies) and cause.facts.key_is_over(at),
+        of_tenants=tenants,
+        oldest=tuple(item for tally in tallies for item in tally.oldest)[:FEW],
+        kinds=_kinds(cause, tallies),
+        urgency=urgency,
+        marks=valid,
+        is_later=is_later,
+    )
+
+
+def _kinds(cause: Cause, tallies: Sequence[Tally]) -> tuple[Kind, ...]:
+    sums = Counter[tuple[str, str]]()
+    for tally in tallies:
+        sums[tally.because, tally.fault] += tally.count
+    return tuple(
+        Kind(facts=cause.facts, state=cause.state, because=because, fault=fault, count=count)
+        for (because, fault), count in sums.most_common()
+    )
+
+
+def _urgency(tally: Tally, facts: JobFacts) -> int:
+    """Rank a group of items by urgency, from 1 (an irreversible effect may have happened) to 8 (least urgent)."""
+    match tally.condition, tally.begun > 0:
+        case "unknown", True:
+            return 1 if facts.side_effect in ("", SideEffect.IRREVERSIBLE) else 4
+        case "lapsed", True:
+            return 2
+        case "without_progress", _:
+            return 3
+        case "quarantined", _:
+            return 5
+        case "unknown", _:
+            return 6
+        case "lapsed", _:
+            return _BY_ITSELF
+    return 8
+
+
+def _with_denials(shown: Sequence[Waiting], *, at: datetime.datetime) -> list[Waiting]:
+    """Return the overview's item groups with the number of unknown items that are known not to have happened."""
+    denied = dict(_query("denied", {"at": at}))
+    return [replace(one, denied=denied.get(one.facts.name, 0)) if one.state == State.UNKNOWN else one for one in shown]
+
+
+def _scheduled(shown: Sequence[Waiting]) -> list[Waiting]:
+    """Return the overview's item groups with the time of their next automatic reconcile filled in."""
+    asked = {one.key: one.oldest for one in shown if one.state == State.UNKNOWN and one.facts.reconciles}
+    due = _next_asks([item for items in asked.values() for item in items])
+
+    def scheduled(one: Waiting) -> Waiting:
+        items = asked.get(one.key, ())
+        asks = [due[item] for item in items if item in due]
+        first = min((ask for ask in asks if ask), key=lambda ask: ask.due_at, default=None)
+        return replace(one, next_ask=first, left_to_people=len(asks) < len(items), in_decision=None in asks)
+
+    return [scheduled(one) for one in shown]
+
+
+def _with_batches(shown: Sequence[Waiting]) -> list[Waiting]:
+    """Return the overview's item groups with their unfinished batch and last finished batch filled in."""
+    begun, ended = batches_of(one.query for one in shown)
+    return [replace(one, last_time=ended.get(one.query), open_batch=begun.get(one.query)) for one in shown]
+
+
+def _next_asks(items: list[bytes]) -> dict[bytes, NextReconcile | None]:
+    """Return each item's next scheduled reconcile, or None for an item that awaits a user's decision."""
+    rows = _query("next_asks", {"items": items}) if items else []
+    return {
+        bytes(item): None if at is None else NextReconcile(due_at=at, number=number, at_most=most)
+        for item, at, number, most in rows
+    }
+
+
+def _query(name: str, params: dict[str, Any]) -> list[tuple[Any, ...]]:
+    return fetch_all(statements(_SQL)[name], params, using=DASHBOARD)

@@ -1,0 +1,1 @@
+"""Queries for the Workers page. Start with workers.py."""
