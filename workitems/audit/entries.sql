@@ -143,7 +143,8 @@ ALTER TABLE audit_leaf ENABLE ALWAYS TRIGGER append_only, ENABLE ALWAYS TRIGGER 
 ALTER TABLE audit_unsealed ENABLE ALWAYS TRIGGER never_truncated;
 
 -- A seal is the Merkle root (RFC 6962) of a batch of entries, chained to the previous seal. Sealing is asynchronous,
--- because doing it on write would serialise all decisions. features/audit/seals.py recomputes the same hashes from the rows.
+-- because doing it on write would serialise all decisions. features/audit/seals.py recomputes the same hashes from the
+-- rows.
 
 -- Encode one column of an entry for hashing.
 CREATE OR REPLACE FUNCTION fencewatch.sealed_field(field text) RETURNS bytea
@@ -258,6 +259,19 @@ BEGIN
     SELECT l.id, number, l.place, l.leaf FROM unnest(ids, leaves) WITH ORDINALITY l (id, leaf, place);
     DELETE FROM fencewatch.audit_unsealed u WHERE u.entry_id = ANY (ids);
 END $$;
+
+-- The reason for a change, which the command stores in a transaction-local setting.
+CREATE OR REPLACE FUNCTION fencewatch.reason_given() RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT left(nullif(current_setting('fencewatch.reason', true), ''), 2000) $$;
+
+-- The preconditions that were unmet in a forced cut-over (cut_over.sql), for the audit log.
+CREATE OR REPLACE FUNCTION fencewatch.missing_then() RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT coalesce((SELECT jsonb_build_object('missing', m.missing)
+                       FROM nullif(current_setting('fencewatch.missing', true), '') AS m (missing)
+                      WHERE m.missing IS NOT NULL), '{}')
+$$;
 
 -- Row-level security and privileges.
 

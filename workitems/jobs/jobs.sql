@@ -41,9 +41,9 @@ SELECT t.name, CASE WHEN t.retired_at IS NULL
  WHERE t.name <> 'legacy' AND t.declared_at IS NULL;
 
 -- name: register_job_type
--- Write a definition and its audit entry (jobs/registration/deploys.sql), keeping operators' decisions about the job type.
--- `former` is the definition for the Celery task that it replaces. `refused`: such a definition is in force, but the
--- code has none. `outdated`: a newer definition stays in force.
+-- Write a definition and its audit entry (jobs/registration/deploys.sql), keeping operators' decisions about the job
+-- type. `former` is the definition for the Celery task that it replaces. `refused`: such a definition is in force, but
+-- the code has none. `outdated`: a newer definition stays in force.
 SELECT fencewatch.register_job_type(%(definition)s::jsonb, %(former)s::jsonb, %(names)s::text[], %(differs)s,
                                     %(by_worker)s);
 

@@ -1,53 +1,6 @@
 -- The functions with which an application enqueues jobs, in its own transaction and on its own connection. Its role is
 -- a member of fencewatch_producer, and has no table privileges.
 
--- Return whether the tenant exists and is not being erased. Raise an error if it lives on another shard.
-CREATE OR REPLACE FUNCTION fencewatch.takes_work(of_tenant text) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce((SELECT fencewatch.require_home(t) FROM fencewatch.tenant t
-                      WHERE t.tenant_id = of_tenant AND t.erased_since IS NULL), false)
-$$;
-
--- Return whether a tenant's payload has these bytes, or null if there is none. The payload counts as stored now, and is
--- safe from retention until the caller's transaction ends, which may enqueue an item with it. Producers do not block
--- each other. SECURITY DEFINER, because workers may not update payloads.
-CREATE OR REPLACE FUNCTION fencewatch.holds_payload(of_tenant text, of_ref text, with_body bytea) RETURNS boolean
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    UPDATE fencewatch.payload p SET stored_at = clock_timestamp()
-     WHERE p.ctid = ANY (ARRAY(SELECT o.ctid FROM fencewatch.payload o
-                                WHERE o.tenant_id = of_tenant
-                                  AND o.payload_ref = of_ref
-                                  AND o.stored_at < clock_timestamp() - interval '1 hour'
-                                  AND fencewatch.worker_may(of_tenant)
-                                  FOR NO KEY UPDATE SKIP LOCKED));
-    SELECT p.body = with_body
-      FROM fencewatch.payload p
-     WHERE p.tenant_id = of_tenant AND p.payload_ref = of_ref AND fencewatch.worker_may(of_tenant)
-       FOR KEY SHARE
-$$;
-
--- Return the named tenant, or the only one if none is named. Drill tenants do not count (features/readiness/drill/drills.sql).
-CREATE OR REPLACE FUNCTION fencewatch.tenant_of(named text) RETURNS text
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    tenants text[];
-BEGIN
-    IF named IS NOT NULL THEN
-        IF NOT fencewatch.takes_work(named) THEN
-            RAISE EXCEPTION 'unknown tenant: add it before work is enqueued for it' USING ERRCODE = 'FW001';
-        END IF;
-        RETURN named;
-    END IF;
-    tenants := ARRAY(SELECT t.tenant_id FROM fencewatch.tenant t
-                      WHERE t.erased_since IS NULL AND NOT starts_with(t.tenant_id, 'fencewatch-drill-')
-                      LIMIT 2);
-    IF cardinality(tenants) <> 1 THEN
-        RAISE EXCEPTION 'the call names no tenant, and there is none or more than one' USING ERRCODE = 'FW005';
-    END IF;
-    PERFORM fencewatch.require_home(t) FROM fencewatch.tenant t WHERE t.tenant_id = tenants[1];
-    RETURN tenants[1];
-END $$;
-
 -- Return what is known of an operation, from its item or else its tombstone. No row: it is new.
 CREATE OR REPLACE FUNCTION fencewatch.known_operation(of_tenant text, of_operation text)
 RETURNS TABLE (job_type text, payload_hash bytea, payload_ref text)
@@ -226,11 +179,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      ORDER BY t.place
 $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.takes_work(text), fencewatch.holds_payload(text, text, bytea)
-    TO fencewatch_worker;
-GRANT EXECUTE ON FUNCTION fencewatch.tenant_of(text), fencewatch.submit_jobs, fencewatch.submit_calls,
-    fencewatch.submit(text, text[], bytea[], text[], timestamptz[], bytea[], text)
-    TO fencewatch_producer, fencewatch_worker;
+GRANT EXECUTE ON FUNCTION fencewatch.submit_jobs, fencewatch.submit_calls, fencewatch.submit(text, text[], bytea[],
+    text[], timestamptz[], bytea[], text) TO fencewatch_producer, fencewatch_worker;
 -- For same-database handlers that call the low-level API under the project's role.
 GRANT EXECUTE ON FUNCTION fencewatch.enqueue(text, text, bytea, text, text, timestamptz, text),
     fencewatch.enqueue_many(text[], text[], bytea[], text[], text[], timestamptz[], text[], text[], boolean, text[]),

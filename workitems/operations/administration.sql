@@ -1,4 +1,4 @@
--- The only functions that write memberships, permissions and job types. A trigger audits each change in the same
+-- The only functions that write memberships and permissions. A trigger audits each change in the same
 -- statement. Commands call them as fencewatch_owner, which cannot write the tables directly. They return true if
 -- something changed, false if it was already so, and null if the object does not exist.
 
@@ -88,155 +88,6 @@ BEGIN
     DELETE FROM fencewatch.worker_scope s WHERE s.role = of_role AND s.tenant_id IS NOT DISTINCT FROM of_tenant;
     RETURN FOUND;
 END $$;
-
--- Put an effect stamp on all claims of a job type, before it leaves type D or moves to another system. A type D handler
--- may act without a stamp, and afterwards nothing would show that the claim was type D. SECURITY DEFINER, because the
--- role that changes job types sees no items.
-CREATE OR REPLACE FUNCTION fencewatch.stamp_claims(of_type text, of_system text) RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    UPDATE fencewatch.work_item w
-       SET effect_fence = w.fence, effect_at = clock_timestamp(), effect_system = of_system, waiting_in_worker = false
-     WHERE w.job_type = of_type
-       AND w.state = 'claimed'
-       AND w.attempts > 0
-       AND w.effect_fence IS DISTINCT FROM w.fence
-$$;
-
--- Register a job type's definition from code. One that replaces a Celery task (cut_over.sql) has a second definition,
--- `former`. Only users switch between the two, so this updates the active one. If that is `former` and the code no
--- longer has it, nothing changes and the result is null.
-CREATE OR REPLACE FUNCTION fencewatch.put_job_type(definition jsonb, former jsonb DEFAULT NULL) RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    of_type CONSTANT text := definition ->> 'name';
-    is_former boolean;
-    is_changed boolean;
-BEGIN
-    -- The lock keeps people from switching meanwhile.
-    SELECT t.target = 'F' INTO is_former FROM fencewatch.job_type t WHERE t.name = of_type FOR NO KEY UPDATE;
-    is_former := coalesce(is_former, former IS NOT NULL);   -- what is new starts as the Celery task that it was
-    IF is_former AND former IS NULL THEN
-        RETURN NULL;
-    END IF;
-    is_changed := fencewatch.write_job_type(CASE WHEN is_former THEN former ELSE definition END);
-    IF former IS NULL THEN
-        DELETE FROM fencewatch.replaced_task r WHERE r.job_type = of_type;
-        RETURN is_changed;
-    END IF;
-    INSERT INTO fencewatch.replaced_task AS r (job_type, task, old_definition, new_definition)
-    VALUES (of_type, substr(former ->> 'system', 10), former, definition)
-    ON CONFLICT (job_type) DO UPDATE
-       SET task = excluded.task, old_definition = excluded.old_definition, new_definition = excluded.new_definition
-     WHERE (r.old_definition, r.new_definition) <> (excluded.old_definition, excluded.new_definition);
-    RETURN is_changed OR FOUND;
-END $$;
-
--- Write a job type's active definition. The keys are columns of job_type; a missing key keeps its value or default. An
--- existing hold is kept.
-CREATE OR REPLACE FUNCTION fencewatch.write_job_type(definition jsonb) RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    defaults CONSTANT jsonb := '{
-        "auto_redrives": 0, "backoff_seconds": 5, "answer_valid_seconds": 300, "settle_seconds": 60, "system": "",
-        "no_reconciler_because": "", "foreign_claims": false, "reasons": [], "second_person": [],
-        "approve_first_run": false, "publish_outcomes": false, "runbook": "", "key_scope": "", "key_mismatch": "",
-        "key_source": "", "key_verified_by": "", "held_reason": "", "schemas": {}}';
-    left_alone CONSTANT text[] := '{held_until,held_reason,held_by,moved_at}';
-    former fencewatch.job_type;
-    new_row fencewatch.job_type;
-    unknown_key text;
-BEGIN
-    SELECT k INTO unknown_key
-      FROM jsonb_object_keys(definition) k
-     WHERE k = ANY (left_alone)
-        OR NOT EXISTS (SELECT FROM pg_attribute a
-                        WHERE a.attrelid = 'fencewatch.job_type'::regclass AND a.attname = k AND a.attnum > 0)
-     LIMIT 1;
-    IF FOUND THEN
-        RAISE EXCEPTION 'a definition names columns of job_type, and no hold: %', unknown_key USING ERRCODE = 'FW002';
-    END IF;
-    SELECT * INTO former FROM fencewatch.job_type t WHERE t.name = definition ->> 'name';
-    new_row := jsonb_populate_record(former, CASE WHEN FOUND THEN definition ELSE defaults || definition END);
-    IF former.declared_at IS NOT NULL AND definition ? 'fingerprint' AND NOT definition ? 'declared_at' THEN
-        RAISE EXCEPTION 'a file has declared the job type % for foreign workers: choose another name', former.name
-            USING ERRCODE = 'FW002';
-    END IF;
-    IF definition ? 'fingerprint' AND NOT definition ? 'limits' THEN
-        new_row.limits := NULL;   -- a whole definition, also of a release that knows no limits
-    END IF;
-    IF definition ? 'fingerprint' AND NOT definition ? 'priority' THEN
-        new_row.priority := NULL;
-    END IF;
-    IF definition ? 'fingerprint' AND NOT definition ? 'schedule' THEN
-        new_row.schedule := NULL;
-    END IF;
-    new_row.system := coalesce(nullif(definition ->> 'system', ''), new_row.target);
-    IF new_row.system <> former.system THEN
-        new_row.moved_at := clock_timestamp();
-        IF former.target = 'D' AND NOT fencewatch.is_foreign(former.name) THEN
-            PERFORM fencewatch.stamp_claims(former.name, former.system);
-        END IF;
-    END IF;
-    INSERT INTO fencewatch.job_type_presence (job_type)
-    VALUES (new_row.name)
-    ON CONFLICT (job_type) DO UPDATE SET seen_at = clock_timestamp();
-    INSERT INTO fencewatch.job_type AS t SELECT (new_row).*
-    ON CONFLICT (name) DO UPDATE
-       SET (target, side_effect, owner, producer_team, system_owner, system, lease_seconds, progress_seconds,
-            max_attempts, attempts_ceiling, auto_redrives, backoff_seconds, answer_valid_seconds, settle_seconds,
-            reconciles, no_reconciler_because, foreign_claims, reasons, second_person, approve_first_run,
-            hold_twins_seconds, publish_outcomes, runbook, key_window_seconds, key_scope, key_mismatch, key_source,
-            key_verified_on, key_verified_by, key_expires_on, schemas, fingerprint, moved_at, drops_repeats,
-            declared_at, operation_prefix, payload_ref_prefix, reads_payloads, module, renamed_to, retired_at,
-            recent_sign_in_seconds, limits, priority, schedule)
-         = (excluded.target, excluded.side_effect, excluded.owner, excluded.producer_team, excluded.system_owner,
-            excluded.system, excluded.lease_seconds, excluded.progress_seconds, excluded.max_attempts,
-            excluded.attempts_ceiling, excluded.auto_redrives, excluded.backoff_seconds, excluded.answer_valid_seconds,
-            excluded.settle_seconds, excluded.reconciles, excluded.no_reconciler_because, excluded.foreign_claims,
-            excluded.reasons, excluded.second_person, excluded.approve_first_run,
-            excluded.hold_twins_seconds, excluded.publish_outcomes, excluded.runbook,
-            excluded.key_window_seconds, excluded.key_scope, excluded.key_mismatch,
-            excluded.key_source, excluded.key_verified_on, excluded.key_verified_by, excluded.key_expires_on,
-            excluded.schemas, excluded.fingerprint, excluded.moved_at, excluded.drops_repeats, excluded.declared_at,
-            excluded.operation_prefix, excluded.payload_ref_prefix, excluded.reads_payloads, excluded.module,
-            excluded.renamed_to, excluded.retired_at, excluded.recent_sign_in_seconds, excluded.limits,
-            excluded.priority, excluded.schedule)
-     WHERE to_jsonb(t) - left_alone <> to_jsonb(excluded) - left_alone;
-    RETURN FOUND;
-END $$;
-
--- Stop new claims of a job type until the given time. Existing claims keep running.
-CREATE OR REPLACE FUNCTION fencewatch.hold_job_type(of_name text, until timestamptz, because text) RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    UPDATE fencewatch.job_type t SET held_until = until, held_reason = because, held_by = NULL WHERE t.name = of_name;
-    RETURN CASE WHEN FOUND THEN true END;
-END $$;
-
-CREATE OR REPLACE FUNCTION fencewatch.release_hold(of_name text) RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    UPDATE fencewatch.job_type t
-       SET held_until = NULL, held_reason = '', held_by = NULL
-     WHERE t.name = of_name AND t.held_until IS NOT NULL;
-    IF FOUND THEN
-        RETURN true;
-    END IF;
-    RETURN CASE WHEN EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = of_name) THEN false END;
-END $$;
-
--- The reason for a change, which the command stores in a transaction-local setting.
-CREATE OR REPLACE FUNCTION fencewatch.reason_given() RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
-AS $$ SELECT left(nullif(current_setting('fencewatch.reason', true), ''), 2000) $$;
-
--- The preconditions that were unmet in a forced cut-over (cut_over.sql), for the audit log.
-CREATE OR REPLACE FUNCTION fencewatch.missing_then() RETURNS jsonb
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce((SELECT jsonb_build_object('missing', m.missing)
-                       FROM nullif(current_setting('fencewatch.missing', true), '') AS m (missing)
-                      WHERE m.missing IS NOT NULL), '{}')
-$$;
 
 -- The action name under which the audit log records a change to these tables.
 CREATE OR REPLACE FUNCTION fencewatch.administration_verb(of_table text, operation text, was jsonb, now_is jsonb)
@@ -376,6 +227,25 @@ BEGIN
     END IF;
     RETURN NULL;
 END $$;
+
+-- Act on at most `most` open items of a retired or unregistered job type, and return how many changed. These are the
+-- operators' own actions, so an item that may have acted becomes unknown, and one that needs two persons stays.
+CREATE OR REPLACE FUNCTION fencewatch.abandon_items(of_type text, most int) RETURNS int
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $$
+DECLARE
+    press fencewatch.press;
+    changed int := 0;
+BEGIN
+    press.why := fencewatch.reason_given();
+    FOR press.item, press.seen_state, press.seen_fence, press.verb IN
+        SELECT i.* FROM fencewatch.open_items(of_type) i
+         WHERE i.verb IS NOT NULL AND fencewatch.refusal(i.verb, i.op_digest) IS NULL
+         LIMIT most LOOP
+        changed := changed + (SELECT count(*) FROM fencewatch.carry_out(press) p WHERE p.outcome = 'applied');
+    END LOOP;
+    PERFORM set_config('fencewatch.action', '', true);
+    RETURN changed;
+END $$;
 CREATE TRIGGER password_ends_tokens AFTER UPDATE ON auth_user FOR EACH ROW WHEN (OLD.password <> NEW.password)
     EXECUTE FUNCTION fencewatch.end_tokens('password changed');
 CREATE TRIGGER account_ends_tokens AFTER UPDATE ON auth_user FOR EACH ROW WHEN (OLD.is_active AND NOT NEW.is_active)
@@ -395,7 +265,6 @@ GRANT SELECT, INSERT, DELETE ON membership, verb_right, fencewatch.worker_scope 
 GRANT UPDATE (ends_at, from_group) ON membership, team_member TO fencewatch_actions;
 GRANT SELECT, INSERT, UPDATE ON job_type, job_type_presence TO fencewatch_actions;
 GRANT SELECT, INSERT, UPDATE, DELETE ON replaced_task TO fencewatch_actions;
-GRANT EXECUTE ON FUNCTION fencewatch.stamp_claims(text, text) TO fencewatch_actions;
 GRANT SELECT ON verb_right TO fencewatch_web;
 
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_actions;
@@ -409,19 +278,12 @@ ALTER FUNCTION fencewatch.give_right(text, text) OWNER TO fencewatch_actions;
 ALTER FUNCTION fencewatch.take_right(text, text) OWNER TO fencewatch_actions;
 ALTER FUNCTION fencewatch.allow_worker(text, text) OWNER TO fencewatch_actions;
 ALTER FUNCTION fencewatch.withdraw_worker(text, text) OWNER TO fencewatch_actions;
-ALTER FUNCTION fencewatch.put_job_type(jsonb, jsonb) OWNER TO fencewatch_actions;
-ALTER FUNCTION fencewatch.write_job_type(jsonb) OWNER TO fencewatch_actions;
-ALTER FUNCTION fencewatch.hold_job_type(text, timestamptz, text) OWNER TO fencewatch_actions;
-ALTER FUNCTION fencewatch.release_hold(text) OWNER TO fencewatch_actions;
 REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_actions;
 
 -- The new owner grants these privileges again, since the former owner's grants to itself ended with its ownership.
 GRANT USAGE ON SCHEMA fencewatch TO fencewatch_actions;
 SET LOCAL ROLE fencewatch_actions;
-GRANT EXECUTE ON FUNCTION
-    fencewatch.put_membership, fencewatch.put_team_member,
-    fencewatch.add_membership, fencewatch.remove_membership, fencewatch.add_to_team, fencewatch.remove_from_team,
-    fencewatch.give_right, fencewatch.take_right, fencewatch.put_job_type, fencewatch.allow_worker,
-    fencewatch.withdraw_worker, fencewatch.hold_job_type, fencewatch.release_hold(text)
-    TO fencewatch_owner;
+GRANT EXECUTE ON FUNCTION fencewatch.put_membership, fencewatch.put_team_member, fencewatch.add_membership,
+    fencewatch.remove_membership, fencewatch.add_to_team, fencewatch.remove_from_team, fencewatch.give_right,
+    fencewatch.take_right, fencewatch.allow_worker, fencewatch.withdraw_worker TO fencewatch_owner;
 SET LOCAL ROLE fencewatch_owner;

@@ -52,11 +52,6 @@ BEGIN
                 THEN 'ceiling_reached' END;
 END $$;
 
--- The attempts that a quarantine refunds: one if the quarantining claim had not begun, otherwise none.
-CREATE OR REPLACE FUNCTION fencewatch.unspent(state text, fence bigint, stamping_fence bigint) RETURNS int
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
-AS $$ SELECT (state = 'quarantined' AND stamping_fence IS NOT DISTINCT FROM fence)::int $$;
-
 -- True if an earlier claim of a quarantined item may have acted: it began, or a non-stamping worker held it, and the
 -- quarantining claim had no did_not_happen verdict. For type C, a delayed call can arrive even after that verdict, and
 -- a replacement's new idempotency key would not stop it.
@@ -253,6 +248,5 @@ GRANT INSERT ON replacement TO fencewatch_actions;
 GRANT SELECT, INSERT, DELETE ON team_member TO fencewatch_actions;
 GRANT INSERT (tenant_id, operation_id, payload_hash, payload_ref, job_type, max_attempts, traceparent, claim_priority)
     ON work_item TO fencewatch_actions;
-GRANT EXECUTE ON FUNCTION
-    fencewatch.replacement_fault, fencewatch.look_alike_exists, fencewatch.keep_payload, fencewatch.unspent
+GRANT EXECUTE ON FUNCTION fencewatch.replacement_fault, fencewatch.look_alike_exists, fencewatch.keep_payload
     TO fencewatch_actions;

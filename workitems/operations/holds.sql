@@ -86,7 +86,8 @@ BEGIN
 END $$;
 
 -- A hold's reason as the user in the signed context may read it. A hold is about every tenant, so what a person wrote
--- is empty for those who see only some. The reason of a failed check (features/readiness/readiness.sql) names no tenant.
+-- is empty for those who see only some. The reason of a failed check (features/readiness/readiness.sql) names no
+-- tenant.
 CREATE OR REPLACE FUNCTION fencewatch.hold_reason(reason text, held_by bigint) RETURNS text
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

@@ -39,16 +39,6 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
            END
 $$;
 
--- The same for an export of ids, which reveals many items at once.
-CREATE OR REPLACE FUNCTION fencewatch.export_sign_in_fault(of_items bytea[]) RETURNS text
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT fencewatch.sign_in_fault(min(t.recent_sign_in_seconds))
-      FROM fencewatch.items_to_export(of_items) i
-     CROSS JOIN LATERAL fencewatch.item_now(i.op_digest) w
-      JOIN fencewatch.job_type t ON t.name = w.job_type
-     WHERE EXISTS (SELECT FROM fencewatch.job_type j WHERE j.recent_sign_in_seconds IS NOT NULL)
-$$;
-
 -- Let the batch runner pass, after stand_in: the user's sign-in was checked when the batch started.
 CREATE OR REPLACE FUNCTION fencewatch.stand_in_signed_in() RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -60,4 +50,4 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
      LIMIT 1
 $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.press_sign_in_fault, fencewatch.export_sign_in_fault TO fencewatch_actions;
+GRANT EXECUTE ON FUNCTION fencewatch.press_sign_in_fault TO fencewatch_actions;

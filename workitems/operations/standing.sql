@@ -200,7 +200,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
 $$;
 
 -- The code that bars this user from an action on an item in any state, or null. In a tenant that is reserved to a job
--- type's producer team (features/accounts/teams.sql), only its members decide about its payloads. A null tenant asks for all.
+-- type's producer team (features/accounts/teams.sql), only its members decide about its payloads. A null tenant asks
+-- for all.
 CREATE OR REPLACE FUNCTION fencewatch.not_theirs(
     of_verb text, of_tenant bytea, of_type text, person bigint DEFAULT fencewatch.context_user())
 RETURNS text
@@ -266,6 +267,22 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      CROSS JOIN item w
      WHERE v.on_item
      ORDER BY v.ordinality
+$$;
+
+-- Return the tenants that are reserved to a team. A right from a group counts beyond its end, which only says that its
+-- holder has not signed in lately: a weekend must not open the team's payloads to everybody.
+CREATE OR REPLACE FUNCTION fencewatch.reserved_tenants(of_team text) RETURNS SETOF bytea
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT NULL::bytea FROM fencewatch.teams_decide
+    UNION
+    SELECT m.tenant_digest
+      FROM fencewatch.team_member t
+      JOIN fencewatch.auth_user u ON u.id = t.user_id AND u.is_active
+      JOIN fencewatch.membership m ON m.user_id = t.user_id
+      JOIN fencewatch.verb_right r ON r.role = m.role AND r.verb = 'approve'
+     WHERE t.team = of_team
+       AND (t.from_group IS NOT NULL OR fencewatch.in_force(t.ends_at))
+       AND (m.from_group IS NOT NULL OR fencewatch.in_force(m.ends_at))
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.refusal, fencewatch.verb_may, fencewatch.ended_to, fencewatch.not_theirs

@@ -234,9 +234,9 @@ END $$;
 -- A null priority stands for that of the job type; a replay keeps the first one. Each body is stored as the payload of
 -- its item, if that is new. A null body is in another store. An optional array may be null as a whole.
 --
--- Three arguments serve the message intake (features/messages/intake.sql). An item with a reason is quarantined, with its fault.
--- `tells_all` is false if the sender may be limited to one job type: after a conflict with another job type, it does
--- not learn that item's state. `traces` holds each operation's traceparent; a replay keeps the first one.
+-- Three arguments serve the message intake (features/messages/intake.sql). An item with a reason is quarantined, with
+-- its fault. `tells_all` is false if the sender may be limited to one job type: after a conflict with another job type,
+-- it does not learn that item's state. `traces` holds each operation's traceparent; a replay keeps the first one.
 --
 -- SECURITY DEFINER, because no login role may read the keys.
 CREATE OR REPLACE FUNCTION fencewatch.enqueue_items(

@@ -138,36 +138,6 @@ BEGIN
     END IF;
 END $$;
 
--- The guard's part of void_decisions. An unknown item starts afresh: it is reopened, its settle time restarts, and it
--- is scheduled for reconciling again.
-CREATE OR REPLACE FUNCTION fencewatch.guard_void(former fencewatch.work_item, item fencewatch.work_item)
-RETURNS fencewatch.work_item
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF former.state = 'succeeded'
-       OR item.state <> (CASE former.state WHEN 'failed_terminal' THEN former.state ELSE 'unknown' END)
-       OR fencewatch.changes_more(former, item, '{state,fence,outcome_code}') THEN
-        RAISE EXCEPTION 'no arrow from % to % by a late outcome', former.state, item.state USING ERRCODE = 'FW002';
-    END IF;
-    item.fence := fencewatch.next_fence(former.fence, fencewatch.timeline() + former.timeline_shift,
-                                        fencewatch.fence_base());
-    IF item.state = 'failed_terminal' THEN
-        RETURN item;
-    END IF;
-    IF fencewatch.started_unstamped(former) THEN
-        item := fencewatch.with_start_stamped(item, former);
-    END IF;
-    item.cleared_for_attempt := NULL;
-    item.closed := false;
-    item.fault := '';
-    item.start_when_approved := NULL;
-    item.lease_owner := NULL;
-    item.lease_expires_at := NULL;
-    item.waiting_in_worker := false;
-    item.updated_at := clock_timestamp();
-    RETURN item;
-END $$;
-
 -- Count an item's known effects. Each claim counts that has reported the success of its own call, and
 -- not what a lookup found. Several of them are several effects only where nothing has stopped the repeat:
 --
@@ -238,3 +208,15 @@ BEGIN
                                  of_subject => jsonb_build_object('of', noted.job_type, 'effects', noted.effects));
     END LOOP;
 END $$;
+
+-- Return the operations that replaced these ones, transitively.
+CREATE OR REPLACE FUNCTION fencewatch.replacements_of(digests bytea[]) RETURNS bytea[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    WITH RECURSIVE later (digest) AS (
+        SELECT r.new_digest FROM fencewatch.replacement r WHERE r.replaced_digest = ANY (digests)
+        UNION
+        SELECT r.new_digest FROM later l JOIN fencewatch.replacement r ON r.replaced_digest = l.digest)
+    SELECT coalesce(array_agg(l.digest), '{}') FROM later l
+$$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.replacements_of(bytea[]) TO fencewatch_keeping;

@@ -192,7 +192,7 @@ END $$;
 -- Record the provider's id for an item's effect, and return the item's state. This also works after the claim is lost,
 -- when operators need the reference most, but the caller must have held that claim or reconcile run. An item keeps its
 -- first ten references. `of_call` says how to look this one up, and may be null. Webhooks that were kept for the
--- reference apply at once, or when the claim ends (jobs/http/webhooks.sql). No row: nothing was stored.
+-- reference apply at once, or when the claim ends (protocol/webhooks.sql). No row: nothing was stored.
 CREATE OR REPLACE FUNCTION fencewatch.refer_with_call(
     of_tenant text, of_operation text, my_fence bigint, my_name text, noted text, of_call jsonb)
 RETURNS SETOF text

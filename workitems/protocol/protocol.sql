@@ -238,8 +238,8 @@ RETURNING mine.place, w.state, (pg_current_wal_insert_lsn() - '0/0')::bigint;
 
 -- name: proceed
 -- Record that jobs go on after their API call, together with the provider's id from its reply. From here on, a webhook
--- waits for the end of the claim (jobs/http/webhooks.sql). A row is missing from the result if its claim is lost, or with
--- `if_webhook` if no kept webhook reports success. The rest of the job must then not run.
+-- waits for the end of the claim (protocol/webhooks.sql). A row is missing from the result if its claim is lost, or
+-- with `if_webhook` if no kept webhook reports success. The rest of the job must then not run.
 WITH mine AS MATERIALIZED (
     SELECT w.ctid AS at, w.tenant_id, w.operation_id, w.fence, mine.reference, mine.call, mine.if_webhook, mine.place
       FROM unnest(%(tenants)s::text[], %(operations)s::text[], %(fences)s::bigint[], %(owners)s::text[],

@@ -154,3 +154,15 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp ROWS 
      ORDER BY t.written_at DESC
      LIMIT 1
 $$;
+
+-- Reject the deletion of a tombstone, unless its whole tenant is being erased.
+CREATE OR REPLACE FUNCTION fencewatch.keep_tombstone() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF current_user = 'fencewatch_keeping'
+       AND EXISTS (SELECT FROM fencewatch.tenant t
+                    WHERE t.tenant_digest = OLD.tenant_digest AND t.erased_since IS NOT NULL) THEN
+        RETURN OLD;
+    END IF;
+    RAISE EXCEPTION 'tombstone rows are never removed by DELETE' USING ERRCODE = 'FW003';
+END $$;

@@ -2,6 +2,43 @@
 -- declared in a file (docs/migrate/job-types-file.md). Their rows arrive without a job type, and are assigned one by
 -- prefix.
 
+-- Return those of a job's names that code has registered, the one that a worker had last coming first.
+CREATE OR REPLACE FUNCTION fencewatch.registered_names(names text[]) RETURNS text[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN ARRAY(SELECT t.name
+                   FROM fencewatch.job_type t
+                   LEFT JOIN fencewatch.job_type_presence p ON p.job_type = t.name
+                  WHERE t.name = ANY (names) AND t.declared_at IS NULL
+                  ORDER BY p.seen_at DESC NULLS LAST, t.name);
+END $$;
+
+-- Return all names of a job: those that the database remembers, and the `former` ones that the caller lists, oldest
+-- first. The first name of the result is the prefix of new operation ids.
+--
+-- Until the database remembers the rename, the prefix is that of the code that ran last, which may still be running.
+-- That is usually a former name. It is the new one if a release renamed the job without saying so.
+CREATE OR REPLACE FUNCTION fencewatch.names_of(of_type text, former text[] DEFAULT NULL) RETURNS text[]
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    listed text[] := former || of_type;
+    chosen text := (SELECT n.prefix FROM fencewatch.job_name n WHERE n.name = of_type);
+BEGIN
+    IF chosen IS NULL AND cardinality(listed) = 1 THEN
+        RETURN listed;
+    ELSIF chosen IS NULL THEN
+        chosen := coalesce((fencewatch.registered_names(listed))[1], listed[1]);
+        chosen := coalesce((SELECT n.prefix FROM fencewatch.job_name n WHERE n.name = chosen), chosen);
+    END IF;
+    RETURN chosen || ARRAY(SELECT unnest(listed)
+                            UNION
+                           SELECT o.name FROM fencewatch.job_name n JOIN fencewatch.job_name o USING (prefix)
+                            WHERE n.name = ANY (listed)
+                           EXCEPT
+                           SELECT chosen
+                            ORDER BY 1);
+END $$;
+
 CREATE OR REPLACE FUNCTION fencewatch.is_foreign(of_type text) RETURNS boolean
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -83,50 +120,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE t.name = 'legacy'
 $$;
 
-CREATE OR REPLACE FUNCTION fencewatch.put_foreign_type(definition jsonb) RETURNS boolean
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-    SELECT fencewatch.put_job_type(definition || jsonb_build_object(
-        'declared_at', clock_timestamp(), 'foreign_claims', true, 'auto_redrives', 0,
-        'max_attempts', least(5, (definition ->> 'attempts_ceiling')::int),
-        'no_reconciler_because', CASE WHEN (definition -> 'reconciles')::boolean THEN ''
-                                      ELSE 'the file of job types declares no look-up' END))
-$$;
-
--- Store all job types of a file, and return the names of those that changed. The JSON keys are columns of job_type. A
--- job type that is no longer in the file loses its prefixes, and so its rows, and is reset to the defaults.
-CREATE OR REPLACE FUNCTION fencewatch.declare_job_types(definitions jsonb) RETURNS text[]
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    defaults CONSTANT jsonb := fencewatch.foreign_defaults();
-    changed text[] := '{}';
-    one jsonb;
-    former fencewatch.job_type;
-BEGIN
-    PERFORM pg_advisory_xact_lock(hashtextextended('fencewatch.declare_job_types', 0));
-    -- recent_sign_in_seconds has no default, so that a keeper of an earlier release, which never sends it, keeps it.
-    FOR one IN SELECT defaults || (SELECT jsonb_object_agg(k, v) FROM jsonb_each(d) e (k, v)
-                                    WHERE v <> 'null' OR k = 'recent_sign_in_seconds')
-                 FROM jsonb_array_elements(definitions) d
-                UNION ALL
-               SELECT fencewatch.undeclared_type(t.name)
-                      || jsonb_build_object('owner', t.owner, 'producer_team', t.producer_team,
-                                            'system_owner', t.system_owner)
-                 FROM fencewatch.job_type t
-                WHERE t.declared_at IS NOT NULL
-                  AND NOT definitions @> jsonb_build_array(jsonb_build_object('name', t.name)) LOOP
-        SELECT * INTO former FROM fencewatch.job_type t WHERE t.name = one ->> 'name';
-        IF FOUND AND former.declared_at IS NULL THEN
-            RAISE EXCEPTION 'the job type % exists already, and is not from a file: choose another name', former.name
-                USING ERRCODE = 'FW002';
-        END IF;
-        CONTINUE WHEN former.fingerprint = one ->> 'fingerprint'
-            AND coalesce(one -> 'recent_sign_in_seconds' = to_jsonb(former) -> 'recent_sign_in_seconds', true);
-        PERFORM fencewatch.put_foreign_type(one);
-        changed := changed || (one ->> 'name');
-    END LOOP;
-    RETURN changed;
-END $$;
-
 -- Reassign at most max_rows foreign rows to the job type that their prefixes select, and return how many changed. Skip
 -- succeeded and locked rows. Leave the fence unchanged, because a worker may hold it. If a column of a mirrored table
 -- names the job types, prefixes do not count.
@@ -171,3 +164,5 @@ GRANT EXECUTE ON FUNCTION fencewatch.is_foreign
 GRANT EXECUTE ON FUNCTION fencewatch.about_approval TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.has_unread_payloads, fencewatch.schedule_horizon TO fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.assign_job_types TO fencewatch_keeper;
+
+GRANT EXECUTE ON FUNCTION fencewatch.names_of(text, text[]) TO fencewatch_producer, fencewatch_worker;

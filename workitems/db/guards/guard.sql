@@ -199,8 +199,8 @@ END $$;
 
 -- Validate an update that keeps state and fence. For a claimed item this is a heartbeat or an effect stamp. Any other
 -- item can only be postponed (fencewatch.hold_first_runs, fencewatch.put_off), except by a superuser, who could disable
--- the guard anyway. Only the wait for another release can be cut short (jobs/registration/deploys.sql). Programs that use an
--- adopted table may also change max_attempts and their own columns.
+-- the guard anyway. Only the wait for another release can be cut short (jobs/registration/deploys.sql). Programs that
+-- use an adopted table may also change max_attempts and their own columns.
 CREATE OR REPLACE FUNCTION fencewatch.guard_heartbeat() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -417,4 +417,44 @@ BEGIN
     NEW.waiting_in_worker := false;
     NEW.updated_at := CASE NEW.state WHEN OLD.state THEN OLD.updated_at ELSE clock_timestamp() END;
     RETURN NEW;
+END $$;
+
+-- The guard's part of void_decisions. An unknown item starts afresh: it is reopened, its settle time restarts, and it
+-- is scheduled for reconciling again.
+CREATE OR REPLACE FUNCTION fencewatch.guard_void(former fencewatch.work_item, item fencewatch.work_item)
+RETURNS fencewatch.work_item
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF former.state = 'succeeded'
+       OR item.state <> (CASE former.state WHEN 'failed_terminal' THEN former.state ELSE 'unknown' END)
+       OR fencewatch.changes_more(former, item, '{state,fence,outcome_code}') THEN
+        RAISE EXCEPTION 'no arrow from % to % by a late outcome', former.state, item.state USING ERRCODE = 'FW002';
+    END IF;
+    item.fence := fencewatch.next_fence(former.fence, fencewatch.timeline() + former.timeline_shift,
+                                        fencewatch.fence_base());
+    IF item.state = 'failed_terminal' THEN
+        RETURN item;
+    END IF;
+    IF fencewatch.started_unstamped(former) THEN
+        item := fencewatch.with_start_stamped(item, former);
+    END IF;
+    item.cleared_for_attempt := NULL;
+    item.closed := false;
+    item.fault := '';
+    item.start_when_approved := NULL;
+    item.lease_owner := NULL;
+    item.lease_expires_at := NULL;
+    item.waiting_in_worker := false;
+    item.updated_at := clock_timestamp();
+    RETURN item;
+END $$;
+
+-- Reject changes to append-only rows. The trigger's argument may name one role that can delete them, for retention.
+CREATE OR REPLACE FUNCTION fencewatch.refuse_removal() RETURNS trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF TG_OP = 'DELETE' AND current_user = TG_ARGV[0] THEN
+        RETURN OLD;
+    END IF;
+    RAISE EXCEPTION '% rows are never removed by %', TG_TABLE_NAME, TG_OP USING ERRCODE = 'FW003';
 END $$;

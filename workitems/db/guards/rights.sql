@@ -57,7 +57,37 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
            AND fencewatch.scope_covers(of_verb) AND NOT fencewatch.is_not_offered(of_verb)
 $$;
 
+-- Return false if the signed context names a token whose scope does not cover this action. Only a token's context has a
+-- colon, so sessions skip the check of the signature.
+CREATE OR REPLACE FUNCTION fencewatch.scope_covers(of_verb text) RETURNS boolean
+LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN strpos(coalesce(current_setting('fencewatch.context', true), ''), ':') = 0
+           OR coalesce(CASE split_part((fencewatch.context_parts())[8], ':', 2)
+                           WHEN 'act' THEN true
+                           WHEN 'read' THEN of_verb IN ('read_audit', 'search') END, false);
+END $$;
+
+-- Return false if `person` came by a token that does not cover this action in this tenant. A null tenant means all
+-- tenants, which a token for some tenants never covers.
+CREATE OR REPLACE FUNCTION fencewatch.token_allows(person bigint, of_verb text, of_tenant bytea) RETURNS boolean
+LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN strpos(coalesce(current_setting('fencewatch.context', true), ''), ':') = 0
+           OR coalesce(person <> fencewatch.context_user()
+                       OR fencewatch.scope_covers(of_verb) AND fencewatch.context_sees(of_tenant), false);
+END $$;
+
+-- Return true if this shard's permission lease has expired. Always false on main and without sharding.
+CREATE OR REPLACE FUNCTION fencewatch.rights_expired() RETURNS boolean
+LANGUAGE plpgsql STABLE PARALLEL SAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN EXISTS (SELECT FROM fencewatch.decided d WHERE d.confirmed_at + d.rights_limit < clock_timestamp());
+END $$;
+
 GRANT EXECUTE ON FUNCTION fencewatch.is_entitled, fencewatch.person_may, fencewatch.tenants_open_to, fencewatch.in_force
     TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.person_may, fencewatch.tenants_open_to, fencewatch.may_somewhere
     TO fencewatch_web;
+
+GRANT EXECUTE ON FUNCTION fencewatch.rights_expired TO fencewatch_web;

@@ -3,22 +3,6 @@
 -- A row in teams_decide is strict mode, in which every team decides alone everywhere, even without members. Releases
 -- before schema 14 wrote that row with the first member of any team. A null tenant means all tenants.
 
--- Return the tenants that are reserved to a team. A right from a group counts beyond its end, which only says that its
--- holder has not signed in lately: a weekend must not open the team's payloads to everybody.
-CREATE OR REPLACE FUNCTION fencewatch.reserved_tenants(of_team text) RETURNS SETOF bytea
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT NULL::bytea FROM fencewatch.teams_decide
-    UNION
-    SELECT m.tenant_digest
-      FROM fencewatch.team_member t
-      JOIN fencewatch.auth_user u ON u.id = t.user_id AND u.is_active
-      JOIN fencewatch.membership m ON m.user_id = t.user_id
-      JOIN fencewatch.verb_right r ON r.role = m.role AND r.verb = 'approve'
-     WHERE t.team = of_team
-       AND (t.from_group IS NOT NULL OR fencewatch.in_force(t.ends_at))
-       AND (m.from_group IS NOT NULL OR fencewatch.in_force(m.ends_at))
-$$;
-
 -- Return the reservations of all teams that job types name.
 CREATE OR REPLACE FUNCTION fencewatch.reservations() RETURNS TABLE (team text, tenant_digest bytea, label text)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$

@@ -7,27 +7,6 @@ BEGIN
     RETURN split_part((fencewatch.context_parts())[8], ':', 1)::bigint;
 END $$;
 
--- Return false if the signed context names a token whose scope does not cover this action. Only a token's context has a
--- colon, so sessions skip the check of the signature.
-CREATE OR REPLACE FUNCTION fencewatch.scope_covers(of_verb text) RETURNS boolean
-LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN strpos(coalesce(current_setting('fencewatch.context', true), ''), ':') = 0
-           OR coalesce(CASE split_part((fencewatch.context_parts())[8], ':', 2)
-                           WHEN 'act' THEN true
-                           WHEN 'read' THEN of_verb IN ('read_audit', 'search') END, false);
-END $$;
-
--- Return false if `person` came by a token that does not cover this action in this tenant. A null tenant means all
--- tenants, which a token for some tenants never covers.
-CREATE OR REPLACE FUNCTION fencewatch.token_allows(person bigint, of_verb text, of_tenant bytea) RETURNS boolean
-LANGUAGE plpgsql STABLE PARALLEL RESTRICTED SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN strpos(coalesce(current_setting('fencewatch.context', true), ''), ':') = 0
-           OR coalesce(person <> fencewatch.context_user()
-                       OR fencewatch.scope_covers(of_verb) AND fencewatch.context_sees(of_tenant), false);
-END $$;
-
 -- Name the token in each audit entry that is written under it.
 CREATE OR REPLACE FUNCTION fencewatch.name_token() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

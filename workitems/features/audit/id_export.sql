@@ -143,6 +143,16 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET e
                     AND fencewatch.person_may('read_audit', e.tenant_digest))
 $$;
 
+-- The same for an export of ids, which reveals many items at once.
+CREATE OR REPLACE FUNCTION fencewatch.export_sign_in_fault(of_items bytea[]) RETURNS text
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.sign_in_fault(min(t.recent_sign_in_seconds))
+      FROM fencewatch.items_to_export(of_items) i
+     CROSS JOIN LATERAL fencewatch.item_now(i.op_digest) w
+      JOIN fencewatch.job_type t ON t.name = w.job_type
+     WHERE EXISTS (SELECT FROM fencewatch.job_type j WHERE j.recent_sign_in_seconds IS NOT NULL)
+$$;
+
 GRANT EXECUTE ON FUNCTION fencewatch.items_to_export, fencewatch.export_ids_refusal TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION
     fencewatch.export_ids_refusal, fencewatch.export_ids, fencewatch.exported_ids, fencewatch.exports_of
@@ -150,3 +160,5 @@ GRANT EXECUTE ON FUNCTION
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_actions;
 ALTER FUNCTION fencewatch.export_ids OWNER TO fencewatch_actions;
 REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_actions;
+
+GRANT EXECUTE ON FUNCTION fencewatch.export_sign_in_fault TO fencewatch_actions;

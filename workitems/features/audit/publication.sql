@@ -17,7 +17,8 @@ BEGIN
     RETURN FOUND;
 END $$;
 
--- True if a recent entry that the download of a bundle waits for (features/audit/bundles.py) is sealed but not yet published.
+-- True if a recent entry that the download of a bundle waits for (features/audit/bundles.py) is sealed but not yet
+-- published.
 CREATE OR REPLACE FUNCTION fencewatch.is_publication_awaited() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.audit_entry e

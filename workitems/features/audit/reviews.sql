@@ -12,8 +12,8 @@ LANGUAGE sql STABLE ROWS 3 SET search_path = pg_catalog, pg_temp AS $$
            make_timestamp(p.part[1]::int, n, 1, 0, 0, 0) d (day)
 $$;
 
--- True if an entry is of this kind of exception (features/audit/kinds.py); an entry is of one kind at most. The planner inlines
--- the function, so a constant kind can use the index of verbs. check_audit.py repeats these rules in `kind_of`.
+-- True if an entry is of this kind of exception (features/audit/kinds.py); an entry is of one kind at most. The planner
+-- inlines the function, so a constant kind can use the index of verbs. check_audit.py repeats these rules in `kind_of`.
 CREATE OR REPLACE FUNCTION fencewatch.is_of_kind(
     kind text, verb text, outcome text, subject jsonb, second_person bigint)
 RETURNS boolean LANGUAGE sql IMMUTABLE PARALLEL SAFE

@@ -1,6 +1,6 @@
 -- A job that replaces a Celery task has two definitions: the old path forwards each operation to the task, and the new
 -- path runs the job's own handler. Users switch between them. An operation stays on the path where it began: a switch
--- counts as a move to another system (protocol/earlier_claims.sql).
+-- counts as a move to another system (db/guards/earlier_claims.sql).
 
 -- The unmet preconditions for a job type's cut-over. Null if it replaces no task.
 CREATE OR REPLACE FUNCTION fencewatch.missing_for_cut_over(of_type text) RETURNS text[]

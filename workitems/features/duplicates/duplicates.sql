@@ -3,7 +3,7 @@
 -- renamed job count as one job type, by their common prefix (jobs/registration/names.sql).
 
 -- Hold new items for approval if the same payload was enqueued recently. The enqueuing statement calls this for job
--- types with `hold_twins` (db/guards/history.sql).
+-- types with `hold_twins` (protocol/history.sql).
 --
 -- The unique key of payload_seen settles races: the second of two concurrent items waits for the first to commit, and
 -- counts as the original if that rolls back. A replayed enqueue creates no item, and so no duplicate.

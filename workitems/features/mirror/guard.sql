@@ -1,47 +1,6 @@
 -- The rules of a mirror. Only two writers may change it: the sync, which copies what it has read (sync.sql), and an
 -- action, whose transaction commits only if the same change was committed in the team's table (intents.sql).
 
-CREATE OR REPLACE FUNCTION fencewatch.is_attached() RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-AS $$ SELECT EXISTS (SELECT FROM fencewatch.attachment) $$;
-
--- True if this action needs a work table of Fencewatch's own, and this one is a mirror. `watch` offers none.
-CREATE OR REPLACE FUNCTION fencewatch.is_not_offered(of_verb text) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM fencewatch.attachment a
-                    WHERE of_verb IN ('hold', 'release_hold', 'replace', 'confirm', 'prove', 'cut_over', 'switch_back',
-                                      'reveal_payload', 'erase')
-                       OR a.is_temporary AND of_verb NOT IN ('search', 'reveal'))
-$$;
-
--- The code that bars every change of a mirrored item now, or null. The setting fencewatch.obstacles says, by item, what
--- this transaction has met in the team's table (writes.py).
-CREATE OR REPLACE FUNCTION fencewatch.mirror_refusal(of_item bigint) RETURNS text
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN (SELECT CASE WHEN EXISTS (SELECT FROM fencewatch.intent i WHERE i.item_id = of_item) THEN 'unconfirmed'
-                        WHEN o.code IS NOT NULL THEN o.code
-                        WHEN a.read_only <> '' THEN 'read_only'
-                        WHEN m.is_shared THEN 'identity_shared' END
-              FROM fencewatch.attachment a
-              JOIN fencewatch.mirrored_row m ON m.item_id = of_item
-             CROSS JOIN (SELECT nullif(current_setting('fencewatch.obstacles', true), '')::jsonb ->> of_item::text)
-                        o (code));
-END $$;
-
--- True if the schedule may change this item. It leaves a row alone for a minute after the team's table has refused it.
-CREATE OR REPLACE FUNCTION fencewatch.mirror_allows_schedule(of_item bigint) RETURNS boolean
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT fencewatch.mirror_refusal(of_item) IS NULL
-           AND NOT EXISTS (SELECT FROM fencewatch.mirrored_row m
-                            WHERE m.item_id = of_item AND m.failed_at > clock_timestamp() - interval '1 minute')
-$$;
-
--- The item that this transaction has changed in the mirror, and not yet in the team's table. There is at most one.
-CREATE OR REPLACE FUNCTION fencewatch.unsent_item() RETURNS bytea
-LANGUAGE sql VOLATILE
-RETURN decode(nullif(current_setting('fencewatch.unsent', true), ''), 'hex');
-
 -- Validate every write that is not the sync's. It runs after guard_verb, which has checked the action itself.
 CREATE OR REPLACE FUNCTION fencewatch.guard_write() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -119,7 +78,3 @@ BEGIN
         ENABLE ALWAYS TRIGGER guard_verb, ENABLE ALWAYS TRIGGER guard_write, ENABLE ALWAYS TRIGGER record_changed,
         ENABLE ALWAYS TRIGGER require_sent;
 END $$;
-
-GRANT EXECUTE ON FUNCTION fencewatch.is_attached
-    TO fencewatch_web, fencewatch_worker, fencewatch_keeper, fencewatch_keeping, fencewatch_reconciling;
-GRANT EXECUTE ON FUNCTION fencewatch.mirror_refusal, fencewatch.mirror_allows_schedule TO fencewatch_reconciling;

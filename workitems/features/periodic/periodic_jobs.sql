@@ -5,8 +5,8 @@
 
 -- Keep a row for each job type with a schedule. A new or changed schedule starts now, so that it does not run the past.
 -- The last 100 that were replaced stay in `earlier`, from which workers learn the times that are still owed
--- (features/periodic/schedule_history.py). Any change closes the times that were enqueued or reported, which a tenant that is newly
--- named would otherwise get.
+-- (features/periodic/schedule_history.py). Any change closes the times that were enqueued or reported, which a tenant
+-- that is newly named would otherwise get.
 CREATE OR REPLACE FUNCTION fencewatch.follow_schedule() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

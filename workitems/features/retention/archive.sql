@@ -4,27 +4,6 @@
 -- enqueue, archiving looks like a deletion, so it follows protocol/tombstones.sql: one round writes the tombstone, and
 -- a later round moves the item.
 
--- Return all items, in the work table or the archive. A statement sees each item once, even while it is being archived.
--- The planner inlines this function, with the caller's privileges. A view would need its own lock at each upgrade, and
--- producers would take that lock before the work table's.
-CREATE OR REPLACE FUNCTION fencewatch.items()
-RETURNS TABLE (tenant_id text, operation_id text, payload_hash bytea, payload_ref text, state text, fence bigint,
-               lease_owner text, attempts int, outcome_code text, updated_at timestamptz, job_type text,
-               op_digest bytea, tenant_digest bytea, digest_key_version int, item_id bigint, is_archived boolean,
-               place tid)
-LANGUAGE sql STABLE
-BEGIN ATOMIC
-    SELECT w.tenant_id, w.operation_id, w.payload_hash, w.payload_ref, w.state, w.fence, w.lease_owner, w.attempts,
-           w.outcome_code, w.updated_at, w.job_type, w.op_digest, w.tenant_digest, w.digest_key_version, w.item_id,
-           false, w.ctid
-      FROM fencewatch.work_item w
-     UNION ALL
-    SELECT a.tenant_id, a.operation_id, a.payload_hash, a.payload_ref, a.state, a.fence, a.lease_owner, a.attempts,
-           a.outcome_code, a.updated_at, a.job_type, a.op_digest, a.tenant_digest, a.digest_key_version, a.item_id,
-           true, a.ctid
-      FROM fencewatch.archived_item a;
-END;
-
 -- Continue the archiving round, for at most `most` items. `is_over`: nothing more is due, or another keeper or a key
 -- rotation is running. A last round that began in the future is treated as a clock error.
 CREATE OR REPLACE FUNCTION fencewatch.archive(most int, OUT tombstones bigint, OUT moved bigint, OUT is_over boolean)
@@ -128,23 +107,9 @@ BEGIN
     RETURN moved;
 END $$;
 
--- Reject every update of an archived item, except a new digest from a key rotation (operations/rotation.sql).
-CREATE OR REPLACE FUNCTION fencewatch.guard_archived() RETURNS trigger
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF current_user <> 'fencewatch_owner'
-       OR to_jsonb(NEW) - '{op_digest,digest_key_version}'::text[]
-          <> to_jsonb(OLD) - '{op_digest,digest_key_version}'::text[] THEN
-        RAISE EXCEPTION 'an item in the archive never changes' USING ERRCODE = 'FW002';
-    END IF;
-    RETURN NEW;
-END $$;
-
 GRANT SELECT, UPDATE ON archive_round TO fencewatch_keeping;
-GRANT EXECUTE ON FUNCTION
-    fencewatch.items, fencewatch.due_for_archive, fencewatch.write_tombstones, fencewatch.lock_finished,
-    fencewatch.move_to_archive
-    TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.due_for_archive, fencewatch.write_tombstones, fencewatch.lock_finished,
+    fencewatch.move_to_archive TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.archive TO fencewatch_keeper;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_keeping;
 ALTER FUNCTION fencewatch.archive OWNER TO fencewatch_keeping;

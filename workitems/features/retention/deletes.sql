@@ -7,62 +7,6 @@
 -- independent of its snapshot, and fails if it finds its key. A key stays in deleted_key until every snapshot sees its
 -- tombstone.
 
-CREATE OR REPLACE FUNCTION fencewatch.is_adopted() RETURNS boolean
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN EXISTS (SELECT FROM fencewatch.adoption);
-END $$;
-
--- Hash an item's key. The digest is no use here, because a key rotation changes it. A collision only makes an INSERT
--- retry.
-CREATE OR REPLACE FUNCTION fencewatch.key_hash(of_tenant text, of_operation text) RETURNS bigint
-LANGUAGE sql IMMUTABLE PARALLEL SAFE
-RETURN hashtextextended(of_operation COLLATE "C", hashtextextended(of_tenant COLLATE "C", 0));
-
--- Raise an error if one of the keys that the caller has just inserted was deleted a moment ago.
-CREATE OR REPLACE FUNCTION fencewatch.refuse_deleted(hashes bigint[]) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
-DECLARE
-    is_deleted boolean;
-BEGIN
-    IF current_setting('transaction_isolation') = 'read committed' THEN
-        is_deleted := EXISTS (SELECT FROM fencewatch.deleted_key d WHERE d.key_hash = ANY (hashes));
-    ELSE
-        BEGIN   -- a unique index also sees what the snapshot does not
-            INSERT INTO fencewatch.deleted_key SELECT DISTINCT unnest(hashes);
-            RAISE SQLSTATE 'FW000';   -- takes these rows back
-        EXCEPTION WHEN unique_violation OR SQLSTATE 'FW000' THEN
-            is_deleted := SQLSTATE <> 'FW000';
-        END;
-    END IF;
-    IF is_deleted THEN
-        RAISE EXCEPTION 'this operation has finished, and its row was deleted a moment ago: repeat the transaction'
-            USING ERRCODE = 'serialization_failure';
-    END IF;
-END $$;
-
--- Wait for a concurrent DELETE of this key's finished row, as the primary key would, so that a plain INSERT avoids the
--- error of refuse_deleted. True: the row is gone and its tombstone exists. Unfinished rows are not locked, because a
--- claim would skip them.
-CREATE OR REPLACE FUNCTION fencewatch.was_just_deleted(of_tenant text, of_operation text) RETURNS boolean
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF NOT EXISTS (SELECT FROM fencewatch.work_item w
-                    WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation
-                      AND w.state || '' IN ('succeeded', 'failed_terminal')   -- by the primary key
-                      AND w.xmax <> '0')
-       OR NOT fencewatch.worker_may(of_tenant) THEN
-        RETURN false;
-    END IF;
-    BEGIN
-        PERFORM FROM fencewatch.work_item w WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation
-            FOR KEY SHARE;
-        RETURN NOT FOUND;
-    EXCEPTION WHEN serialization_failure THEN   -- it has gone since this transaction's snapshot
-        RETURN true;
-    END;
-END $$;
-
 -- After a DELETE: reject it if a row must be kept, and record the keys in deleted_key.
 CREATE OR REPLACE FUNCTION fencewatch.check_deleted() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -165,7 +109,6 @@ ALTER TABLE work_item ENABLE ALWAYS TRIGGER after_delete_check, ENABLE ALWAYS TR
 CREATE POLICY worker_delete ON work_item FOR DELETE TO fencewatch_worker
     USING (coalesce(tenant_id = ANY ((SELECT fencewatch.worker_tenants())::text[]), true));
 
-GRANT EXECUTE ON FUNCTION fencewatch.is_adopted() TO fencewatch_worker, fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.forget_deleted(int) TO fencewatch_keeper;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_keeping;
 ALTER FUNCTION fencewatch.bury_deleted() OWNER TO fencewatch_keeping;

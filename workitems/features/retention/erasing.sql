@@ -427,18 +427,6 @@ BEGIN
     RETURN true;
 END $$;
 
--- Reject the deletion of a tombstone, unless its whole tenant is being erased.
-CREATE OR REPLACE FUNCTION fencewatch.keep_tombstone() RETURNS trigger
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF current_user = 'fencewatch_keeping'
-       AND EXISTS (SELECT FROM fencewatch.tenant t
-                    WHERE t.tenant_digest = OLD.tenant_digest AND t.erased_since IS NOT NULL) THEN
-        RETURN OLD;
-    END IF;
-    RAISE EXCEPTION 'tombstone rows are never removed by DELETE' USING ERRCODE = 'FW003';
-END $$;
-
 -- In these tables the keeper may delete only the rows of a tenant that is being erased: unfinished work, the tenant
 -- itself, and its configuration.
 CREATE POLICY keeping_erase ON work_item FOR DELETE TO fencewatch_keeping

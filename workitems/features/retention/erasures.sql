@@ -63,16 +63,6 @@ BEGIN
      WHERE e.erasure_id = of_erasure;
 END $$;
 
--- Return the operations that replaced these ones, transitively.
-CREATE OR REPLACE FUNCTION fencewatch.replacements_of(digests bytea[]) RETURNS bytea[]
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    WITH RECURSIVE later (digest) AS (
-        SELECT r.new_digest FROM fencewatch.replacement r WHERE r.replaced_digest = ANY (digests)
-        UNION
-        SELECT r.new_digest FROM later l JOIN fencewatch.replacement r ON r.replaced_digest = l.digest)
-    SELECT coalesce(array_agg(l.digest), '{}') FROM later l
-$$;
-
 -- Return the items with these digests, including those that retention has removed.
 CREATE OR REPLACE FUNCTION fencewatch.items_with(digests bytea[]) RETURNS TABLE (item_id bigint, op_digest bytea)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -327,4 +317,4 @@ GRANT EXECUTE ON FUNCTION
     fencewatch.erasures_to_decide(),
     fencewatch.place_legal_hold(bytea, bytea, text), fencewatch.lift_legal_hold(bigint, text)
     TO fencewatch_web;
-GRANT EXECUTE ON FUNCTION fencewatch.replacements_of(bytea[]), fencewatch.items_with(bytea[]) TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.items_with(bytea[]) TO fencewatch_keeping;

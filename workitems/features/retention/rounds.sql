@@ -45,25 +45,6 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                     WHERE t.tenant_digest = ANY (of_tenants) AND fencewatch.may_be_held_elsewhere(t))
 $$;
 
--- Return true if an item other than operation `than_of` (null: any item) uses this payload, which must then be kept.
--- Also true for a tenant that moved away: its items are on another shard, but the bucket is shared.
-CREATE OR REPLACE FUNCTION fencewatch.payload_is_shared(of_tenant text, of_ref text, than_of text) RETURNS boolean
-LANGUAGE sql STABLE
-BEGIN ATOMIC
-    SELECT EXISTS (SELECT FROM fencewatch.items() w   -- the operation whose own reference it is
-                    WHERE w.tenant_id = of_tenant
-                      AND w.operation_id IN (of_ref, substr(of_ref, 27))
-                      AND w.payload_ref = of_ref
-                      AND w.operation_id IS DISTINCT FROM than_of)
-        OR EXISTS (SELECT FROM fencewatch.items() w
-                    WHERE w.tenant_id = of_tenant
-                      AND w.payload_ref = of_ref
-                      AND w.payload_ref <> w.operation_id
-                      AND substr(w.payload_ref, 27) <> w.operation_id
-                      AND w.operation_id IS DISTINCT FROM than_of)
-        OR EXISTS (SELECT FROM fencewatch.tenant t WHERE t.tenant_id = of_tenant AND t.lives_in IS NOT NULL);
-END;
-
 -- Delete the payloads of these operations (null: an already removed one), unless other items share them. A payload
 -- stored a moment ago may be about to be enqueued, so the keeper deletes it a day later, as it does payloads in a
 -- bucket.
@@ -323,24 +304,6 @@ SET enable_hashjoin = off SET enable_mergejoin = off AS $$
     SELECT o.tenant_id, o.payload_ref FROM oldest o WHERE NOT o.is_needed
 $$;
 
--- Protect a payload that a producer is about to store in the bucket, for a day and until the producer's transaction
--- ends. If the keeper is deleting it right now, this waits, and the producer then stores it again. Producers never wait
--- for each other. False: the tenant accepts no work.
-CREATE OR REPLACE FUNCTION fencewatch.needs_payload(of_tenant text, of_ref text) RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF fencewatch.worker_may(of_tenant) THEN
-        PERFORM FROM fencewatch.payload_leftover l
-          WHERE l.tenant_id = of_tenant AND l.payload_ref = of_ref
-            FOR KEY SHARE;
-        UPDATE fencewatch.payload_leftover l SET due_at = clock_timestamp() + interval '1 day'
-         WHERE l.ctid = ANY (ARRAY(SELECT o.ctid FROM fencewatch.payload_leftover o
-                                    WHERE o.tenant_id = of_tenant AND o.payload_ref = of_ref
-                                      FOR NO KEY UPDATE SKIP LOCKED));
-    END IF;
-    RETURN fencewatch.takes_work(of_tenant);
-END $$;
-
 -- Delete these payloads from the database. If they are in a bucket, the caller has already deleted them there.
 CREATE OR REPLACE FUNCTION fencewatch.leftovers_deleted(of_tenants text[], of_refs text[]) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
@@ -365,19 +328,14 @@ CREATE POLICY keeping_remove ON payload TO fencewatch_keeping USING (true) WITH 
 ALTER TABLE payload_leftover ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY keeping_all ON payload_leftover TO fencewatch_keeping USING (true) WITH CHECK (true);
 CREATE POLICY owner_all ON payload_leftover TO fencewatch_owner USING (true) WITH CHECK (true);
-GRANT EXECUTE ON FUNCTION
-    fencewatch.kept_since(text, text, text), fencewatch.is_on_legal_hold(bytea, bigint),
-    fencewatch.has_legal_hold(bytea[]),
-    fencewatch.payload_is_shared(text, text, text),
-    fencewatch.remove_payloads(text[], text[], text[], boolean), fencewatch.retention_turn(),
-    fencewatch.start_of(bigint), fencewatch.due_on_pages(tid, tid, tid, tid, timestamptz)
+GRANT EXECUTE ON FUNCTION fencewatch.kept_since(text, text, text), fencewatch.is_on_legal_hold(bytea, bigint),
+    fencewatch.has_legal_hold(bytea[]), fencewatch.remove_payloads(text[], text[], text[], boolean),
+    fencewatch.retention_turn(), fencewatch.start_of(bigint), fencewatch.due_on_pages(tid, tid, tid, tid, timestamptz)
     TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION
     fencewatch.retire(int, boolean), fencewatch.payload_leftovers(int), fencewatch.leftovers_deleted(text[], text[])
     TO fencewatch_keeper;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_keeping;
-GRANT EXECUTE ON FUNCTION fencewatch.needs_payload(text, text)
-    TO fencewatch_worker, fencewatch_intake, fencewatch_producer;
 ALTER FUNCTION fencewatch.retire(int, boolean) OWNER TO fencewatch_keeping;
 ALTER FUNCTION fencewatch.payload_leftovers(int) OWNER TO fencewatch_keeping;
 ALTER FUNCTION fencewatch.leftovers_deleted(text[], text[]) OWNER TO fencewatch_keeping;

@@ -74,8 +74,8 @@ ALTER TABLE tombstone ADD has_history boolean NOT NULL DEFAULT true, ADD item_st
 ALTER TABLE work_item ADD timeline_shift int NOT NULL DEFAULT 0, ADD effect_system text NOT NULL DEFAULT '',
     ADD runs_alone boolean NOT NULL DEFAULT false, ADD closed boolean NOT NULL DEFAULT false, ADD traceparent text;
 
--- Fill the new columns. `system` gets the default that jobs/registration/registry.py derives, so that the first sync sees no change
--- of system. The audit log shows when a job type had another target, and who put it on hold.
+-- Fill the new columns. `system` gets the default that jobs/registration/registry.py derives, so that the first sync
+-- sees no change of system. The audit log shows when a job type had another target, and who put it on hold.
 UPDATE payload_check SET ended_as = 'checked' WHERE ended_as = 'looked';
 CREATE TABLE fencewatch_0001.former_target AS
 SELECT subject ->> 'of' AS job_type, subject #>> '{was,target}' AS target, at AS until

@@ -1,7 +1,7 @@
 """The one call that a job makes to its `Api`, from the request to the return into the job's code.
 
 A webhook may finish the item during the call, and its view then does what the rest of the job would have done. So the
-job goes on only after the fenced write `proceed`. Webhooks that come later wait for it (jobs/http/webhooks.sql).
+job goes on only after the fenced write `proceed`. Webhooks that come later wait for it (protocol/webhooks.sql).
 """
 
 import logging

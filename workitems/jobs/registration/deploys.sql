@@ -309,25 +309,6 @@ BEGIN ATOMIC
      WHERE w.state IN ('quarantined', 'unknown') AND NOT w.closed AND w.attempts >= 0 AND w.job_type = of_type;
 END;
 
--- Act on at most `most` open items of a retired or unregistered job type, and return how many changed. These are the
--- operators' own actions, so an item that may have acted becomes unknown, and one that needs two persons stays.
-CREATE OR REPLACE FUNCTION fencewatch.abandon_items(of_type text, most int) RETURNS int
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '5s' AS $$
-DECLARE
-    press fencewatch.press;
-    changed int := 0;
-BEGIN
-    press.why := fencewatch.reason_given();
-    FOR press.item, press.seen_state, press.seen_fence, press.verb IN
-        SELECT i.* FROM fencewatch.open_items(of_type) i
-         WHERE i.verb IS NOT NULL AND fencewatch.refusal(i.verb, i.op_digest) IS NULL
-         LIMIT most LOOP
-        changed := changed + (SELECT count(*) FROM fencewatch.carry_out(press) p WHERE p.outcome = 'applied');
-    END LOOP;
-    PERFORM set_config('fencewatch.action', '', true);
-    RETURN changed;
-END $$;
-
 ALTER TABLE job_type_version ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON job_type_version TO fencewatch_owner USING (true) WITH CHECK (true);
 ALTER TABLE job_type ENABLE ALWAYS TRIGGER end_wait_for_release, ENABLE ALWAYS TRIGGER hold_namesakes;

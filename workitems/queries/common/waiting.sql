@@ -1,4 +1,5 @@
--- Counts of unknown, quarantined and failed items, from the table waiting_count (features/alerting/metrics/waiting.sql).
+-- Counts of unknown, quarantined and failed items, from the table waiting_count
+-- (features/alerting/metrics/waiting.sql).
 
 -- name: tallies
 -- One row per state, job type, outcome code and fault, with its state's total. Only the oldest and newest items are

@@ -1,5 +1,6 @@
--- Reads of the rollups (features/alerting/metrics/rollups.sql). An empty digest in %(tenants)s selects the sums over all
--- tenants. Each statement also returns the sampled time as a row without a key, so that both come from one snapshot.
+-- Reads of the rollups (features/alerting/metrics/rollups.sql). An empty digest in %(tenants)s selects the sums over
+-- all tenants. Each statement also returns the sampled time as a row without a key, so that both come from one
+-- snapshot.
 
 -- name: totals
 -- One row per bucket with any activity, in the order of trends.Totals.

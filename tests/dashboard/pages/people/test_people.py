@@ -131,7 +131,7 @@ def test_a_right_from_a_group_shows_as_managed(superuser: Any) -> None:
 
 def test_every_refusal_has_words() -> None:
     refusing = sql("features/accounts/people.sql").partition("RETURN CASE\n")[2].partition("END $$")[0]
-    refusing += sql("operations/free_text.sql").partition("FUNCTION fencewatch.reason_fault")[2]
+    refusing += sql("audit/free_text.sql").partition("FUNCTION fencewatch.reason_fault")[2]
     assert {*re.findall(r"THEN '(\w+)'", refusing), "not_signed", "locked"} == set(views.REFUSALS)
 
 

@@ -1,6 +1,6 @@
 -- Markers on the dashboard's charts: releases of the application, holds and failovers. Restores are in the table epoch.
 
--- Record the release that a worker runs, after its report (protocol/presence.sql). Only the first call counts. The
+-- Record the release that a worker runs, after its report (protocol/wake_ups.sql). Only the first call counts. The
 -- release of a tenant-scoped worker is shown only to users who see one of its tenants.
 CREATE OR REPLACE FUNCTION fencewatch.report_release(of_worker text, its_release text) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

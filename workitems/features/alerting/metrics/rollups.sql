@@ -1,6 +1,6 @@
--- Rollups for the dashboard's charts (queries/trends/trends.py). Once a minute, the counted events and one sample of the open
--- items are added to a bucket of each length. Sums over all tenants and over all job types have rows of their own, so a
--- chart reads one row per bucket, or one per bucket and tenant.
+-- Rollups for the dashboard's charts (queries/trends/trends.py). Once a minute, the counted events and one sample of
+-- the open items are added to a bucket of each length. Sums over all tenants and over all job types have rows of their
+-- own, so a chart reads one row per bucket, or one per bucket and tenant.
 
 -- The lengths of buckets in minutes, and how many of each a chart shows. queries/trends/trends.py has the same numbers.
 CREATE OR REPLACE FUNCTION fencewatch.rollup_steps() RETURNS TABLE (minutes int, buckets int)
@@ -12,11 +12,6 @@ CREATE OR REPLACE FUNCTION fencewatch.cause_steps() RETURNS TABLE (minutes int, 
 LANGUAGE sql IMMUTABLE PARALLEL SAFE BEGIN ATOMIC
     VALUES (5, 24), (60, 24);
 END;
-
--- Return a short key for a cause on the overview (queries/overview/causes.py).
-CREATE OR REPLACE FUNCTION fencewatch.cause_hash(state text, job_type text, because text, fault text) RETURNS bytea
-LANGUAGE sql STABLE PARALLEL SAFE
-RETURN substr(sha256(convert_to(ARRAY[state, job_type, because, fault]::text, 'UTF8')), 1, 16);
 
 -- Sample the stalled claims, as claim_gauges counts them.
 CREATE OR REPLACE FUNCTION fencewatch.sample_stalled(clock timestamptz)
@@ -201,5 +196,4 @@ CREATE POLICY web_by_context ON cause_rollup FOR SELECT TO fencewatch_web
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
 GRANT SELECT ON rollup, cause_rollup TO fencewatch_web;
 GRANT SELECT (sampled) ON rolled_up TO fencewatch_web;
-GRANT EXECUTE ON FUNCTION fencewatch.cause_hash(text, text, text, text) TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.erase_rollups(bytea) TO fencewatch_keeping;

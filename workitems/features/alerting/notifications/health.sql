@@ -22,14 +22,6 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.keep_presence(with_types)
 $$;
 
--- Return the running workers. Zero rows: none has reported for a minute.
-CREATE OR REPLACE FUNCTION fencewatch.present_workers() RETURNS SETOF fencewatch.worker_presence
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT p.*
-      FROM fencewatch.worker_presence p
-     WHERE p.seen_at > (SELECT fencewatch.page_clock()) - interval '1 minute'
-$$;
-
 -- Return when the work table's adoption was undone (db/guards/placeholder.py). Zero rows: never, or it was adopted
 -- again.
 CREATE OR REPLACE FUNCTION fencewatch.undone_at() RETURNS SETOF timestamptz
@@ -141,22 +133,6 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     HAVING count(*) > 0
 $$;
 
--- Return why due work of a registered job type waits. `no_code`: no running worker has its code. `differs`: every
--- worker's definition differs from the job_type table. `late`: workers could claim it but have not, or no worker runs.
-CREATE OR REPLACE FUNCTION fencewatch.why_late(of_type text, of_fingerprint text) RETURNS text
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN count(*) = 0 OR bool_or(p.job_types -> of_type ? of_fingerprint) THEN 'late'
-                WHEN bool_or(p.job_types ? of_type) THEN 'differs' ELSE 'no_code' END
-      FROM fencewatch.present_workers() p
-$$;
-
--- Return the job types that compete with this one for a running worker, itself included.
-CREATE OR REPLACE FUNCTION fencewatch.served_beside(of_type text) RETURNS SETOF text
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT DISTINCT jsonb_object_keys(p.job_types) FROM fencewatch.present_workers() p WHERE p.job_types ? of_type
-$$;
-GRANT EXECUTE ON FUNCTION fencewatch.served_beside(text) TO fencewatch_web;
-
 -- Return the job types that no worker has served for 5 minutes, although workers run, for a week or until they are
 -- retired. Job types of foreign workers are omitted, because those workers do not report.
 CREATE OR REPLACE FUNCTION fencewatch.unserved_types() RETURNS SETOF fencewatch.job_type_presence
@@ -171,25 +147,6 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND EXISTS (SELECT FROM fencewatch.present_workers())
 $$;
 
--- Return each job type with queued items, and the due time of its oldest. This is a loose index scan that reads one
--- item per job type, so a backlog costs nothing.
-CREATE OR REPLACE FUNCTION fencewatch.queue_heads() RETURNS TABLE (kind text, since timestamptz)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    WITH RECURSIVE walk (kind, since) AS (
-        (SELECT i.job_type, i.available_at FROM fencewatch.work_item i
-          WHERE i.state = 'queued'
-          ORDER BY i.job_type, i.available_at
-          LIMIT 1)
-        UNION ALL
-        SELECT n.job_type, n.available_at
-          FROM walk w
-         CROSS JOIN LATERAL (SELECT i.job_type, i.available_at FROM fencewatch.work_item i
-                              WHERE i.state = 'queued' AND i.job_type > w.kind
-                              ORDER BY i.job_type, i.available_at
-                              LIMIT 1) n)
-    SELECT * FROM walk LIMIT 1000
-$$;
-
 -- Return how many seconds an item due at `due` has waited for a worker. The wait for a limit and its provider's last
 -- rate limit pause are excluded.
 CREATE OR REPLACE FUNCTION fencewatch.seconds_waited(of_type text, due timestamptz, clock timestamptz) RETURNS float8
@@ -200,105 +157,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                            WHERE r.job_type = of_type))
       FROM least(fencewatch.admitted_since(of_type, due), greatest(due, clock)) a (since)
 $$;
-
--- Return the job types that a provider's rate limit has paused, unless they are on hold. After half an hour a pause is
--- `long_pause`, which persists through the short gaps in which workers retry. Pauses, like holds, belong to no tenant.
--- This is separate from work_troubles, because earlier releases have no description for these kinds.
-CREATE OR REPLACE FUNCTION fencewatch.pauses()
-RETURNS TABLE (kind text, since timestamptz, job_type text, held_until timestamptz)
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN p.is_long THEN 'long_pause' ELSE 'paused' END, r.since, r.job_type, r.until
-      FROM fencewatch.page_clock() clock
-     CROSS JOIN fencewatch.rate_limit r
-      JOIN fencewatch.job_type j ON j.name = r.job_type
-     CROSS JOIN LATERAL (SELECT least(r.until, clock) - r.since > interval '30 minutes' AS is_long) p
-     WHERE (r.until > clock OR p.is_long AND r.until > clock - interval '1 minute')
-       AND (j.held_until > clock) IS NOT TRUE
-       AND j.name NOT LIKE '% (drill)'
-$$;
-
--- Return the due work by job type, for some tenants or all (null): the item count, capped at `most`, and since when it
--- has waited for a worker, which a paused tenant's work does not. Lists the twenty job types that have waited longest,
--- plus those on hold or paused. SECURITY INVOKER, so that row security applies to the dashboard.
-CREATE OR REPLACE FUNCTION fencewatch.due_work(of_tenants bytea[], most int DEFAULT 10001)
-RETURNS TABLE (kind text, waiting int, since timestamptz)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    clock timestamptz := fencewatch.page_clock();
-    held text[] := ARRAY(SELECT j.name FROM fencewatch.job_type j WHERE j.held_until > clock
-                         UNION
-                         SELECT p.job_type FROM fencewatch.pauses() p);
-BEGIN
-    IF of_tenants IS NULL THEN
-        RETURN QUERY
-        WITH late AS (
-            SELECT w.kind, a.since
-              FROM fencewatch.queue_heads() w
-             CROSS JOIN LATERAL (SELECT CASE WHEN w.kind = ANY (held) THEN w.since
-                                             ELSE fencewatch.unpaused_head(w.kind, w.since) END
-                                 OFFSET 0) h (since)
-             CROSS JOIN fencewatch.admitted_since(w.kind, h.since) a (since)
-             WHERE h.since <= clock AND (a.since < clock - interval '5 minutes' OR w.kind = ANY (held))
-             ORDER BY w.kind = ANY (held) DESC, a.since
-             LIMIT 20 + cardinality(held))
-        SELECT l.kind,
-               CASE WHEN l.kind = ANY (held) OR fencewatch.held_tenants(l.kind) = '{}' THEN
-               (SELECT count(*)::int
-                  FROM (SELECT FROM fencewatch.work_item i
-                         WHERE i.state = 'queued'
-                           AND i.job_type = l.kind
-                           AND i.available_at <= clock
-                         ORDER BY i.available_at   -- so that it reads no more of the index than it counts
-                         LIMIT most) c)
-               ELSE
-               (SELECT count(*)::int
-                  FROM (SELECT FROM fencewatch.unpaused_partitions(l.kind) p
-                         CROSS JOIN LATERAL (SELECT FROM fencewatch.work_item i
-                                              WHERE nullif(i.state, 'queued') IS NULL AND i.job_type = l.kind
-                                                AND i.tenant_digest = p.tenant AND i.claim_priority = p.priority
-                                                AND i.available_at <= clock
-                                              ORDER BY i.available_at
-                                              LIMIT most) i
-                         LIMIT most) c) END,
-               l.since
-          FROM late l;
-    ELSE
-        RETURN QUERY
-        WITH oldest AS MATERIALIZED (
-            SELECT t.digest, d.job_type, count(*) AS items, min(d.available_at) AS since
-              FROM unnest(of_tenants) t (digest)
-             CROSS JOIN LATERAL (SELECT i.job_type, i.available_at FROM fencewatch.work_item i
-                                  WHERE i.tenant_digest = t.digest
-                                    AND i.state = 'queued'
-                                    AND i.available_at <= clock
-                                  ORDER BY i.available_at, i.op_digest
-                                  LIMIT 10001) d
-             GROUP BY t.digest, d.job_type),
-        -- A long queue behind a limit is normal, and must not hide the tenant's other job types.
-        hidden AS (
-            SELECT t.digest, j.name, d.items, d.since
-              FROM (SELECT o.digest, array_agg(o.job_type) AS kinds FROM oldest o
-                     GROUP BY o.digest HAVING sum(o.items) = 10001) t
-              JOIN fencewatch.job_type j ON j.name <> ALL (t.kinds)
-             CROSS JOIN LATERAL (SELECT count(*) AS items, min(f.available_at) AS since
-                                   FROM (SELECT i.available_at FROM fencewatch.work_item i
-                                          WHERE nullif(i.state, 'queued') IS NULL   -- as in work_item_partition
-                                            AND i.job_type = j.name AND i.tenant_digest = t.digest
-                                            AND i.available_at <= clock
-                                          ORDER BY i.claim_priority, i.available_at
-                                          LIMIT 10001) f) d
-             WHERE d.items > 0)
-        SELECT d.job_type, least(sum(d.items), most)::int, min(a.since)
-          FROM (SELECT * FROM oldest UNION ALL SELECT * FROM hidden) d
-         CROSS JOIN fencewatch.admitted_since(d.job_type, d.since, d.digest) a (since)
-         WHERE d.job_type = ANY (held)
-            OR (d.job_type, d.digest) NOT IN (SELECT h.job_type, h.tenant_digest FROM fencewatch.tenant_holds() h)
-         GROUP BY d.job_type
-        HAVING min(a.since) < clock - interval '5 minutes' OR d.job_type = ANY (held)
-         ORDER BY d.job_type = ANY (held) DESC, min(a.since)
-         LIMIT 20 + cardinality(held);
-    END IF;
-END $$;
 
 -- Return the health problems of job types: on hold, due work waiting for over 5 minutes (with the reason), or no
 -- worker. Expired key records (queries/overview/key_records.py) and pauses are reported separately.
@@ -340,17 +198,14 @@ CREATE POLICY owner_all ON worker_presence TO fencewatch_owner USING (true) WITH
 CREATE POLICY owner_all ON job_type_presence TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY actions_all ON job_type_presence TO fencewatch_actions USING (true) WITH CHECK (true);
 CREATE POLICY web_read ON worker_presence FOR SELECT TO fencewatch_web USING (true);  -- workers belong to no tenant
-GRANT EXECUTE ON FUNCTION fencewatch.common_troubles(), fencewatch.troubles_to_tell(bytea[]), fencewatch.pauses(),
+GRANT EXECUTE ON FUNCTION fencewatch.common_troubles(), fencewatch.troubles_to_tell(bytea[]),
     fencewatch.report_worker(text, jsonb, float8, boolean, int, float8) TO fencewatch_keeper;
 GRANT EXECUTE ON FUNCTION fencewatch.common_troubles(), fencewatch.has_only_foreign_workers() TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.without_keeper_since() TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.report_job_types(text[]) TO fencewatch_reconciler;
 GRANT EXECUTE ON FUNCTION fencewatch.foreign_workers() TO fencewatch_web, fencewatch_keeper;
-GRANT EXECUTE ON FUNCTION
-    fencewatch.why_late(text, text), fencewatch.unserved_types(), fencewatch.queue_heads(),
-    fencewatch.due_work(bytea[], int), fencewatch.work_troubles(bytea[], int), fencewatch.pauses(),
-    fencewatch.seconds_waited(text, timestamptz, timestamptz)
-    TO fencewatch_web, fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.unserved_types(), fencewatch.work_troubles(bytea[], int),
+    fencewatch.seconds_waited(text, timestamptz,     timestamptz) TO fencewatch_web, fencewatch_keeping;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_keeping;
 ALTER FUNCTION fencewatch.troubles_to_tell(bytea[]) OWNER TO fencewatch_keeping;
 REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_keeping;

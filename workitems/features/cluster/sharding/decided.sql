@@ -98,15 +98,6 @@ CREATE TRIGGER note_erased_tenant AFTER DELETE ON tenant FOR EACH ROW
 ALTER TABLE tenant
     ENABLE ALWAYS TRIGGER only_in_main, ENABLE ALWAYS TRIGGER note_decision, ENABLE ALWAYS TRIGGER note_erased_tenant;
 
--- Return true if a user has this job type on hold. A hold by a failed check is not synced: each shard runs its own
--- checks.
-CREATE OR REPLACE FUNCTION fencewatch.is_held_by_people(t fencewatch.job_type) RETURNS boolean
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce(t.held_until > clock_timestamp(), false)
-           AND (t.held_by IS NOT NULL OR NOT starts_with(t.held_reason, 'A check failed: '))
-           AND t.name NOT LIKE '% (drill)'
-$$;
-
 -- Record a changed hold for syncing, and end the holds that this shard knows. One set elsewhere and not yet synced
 -- stays.
 CREATE OR REPLACE FUNCTION fencewatch.share_hold() RETURNS trigger

@@ -280,14 +280,6 @@ BEGIN
      WHERE n.name = t.name AND n.moved_at > coalesce(t.moved_at, '-infinity');
 END $$;
 
--- Lock the job types, so that no user changes a hold until this transaction ends. sync_job_types locks in the same
--- order.
-CREATE OR REPLACE FUNCTION fencewatch.lock_job_types() RETURNS void
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    PERFORM FROM fencewatch.job_type t ORDER BY t.name COLLATE "C" FOR NO KEY UPDATE;
-END $$;
-
 -- Merge another shard's holds. A hold that has ended on any shard ends everywhere, permanently.
 CREATE OR REPLACE FUNCTION fencewatch.take_holds(theirs jsonb) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -322,13 +314,11 @@ GRANT EXECUTE ON FUNCTION fencewatch.common_state, fencewatch.pack_parcel, fence
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_actions, fencewatch_keeping;
 ALTER FUNCTION fencewatch.take_guarded_rows OWNER TO fencewatch_actions;
 ALTER FUNCTION fencewatch.take_job_types OWNER TO fencewatch_actions;
-ALTER FUNCTION fencewatch.lock_job_types OWNER TO fencewatch_actions;
 ALTER FUNCTION fencewatch.take_holds OWNER TO fencewatch_actions;
 ALTER FUNCTION fencewatch.forget_tenant OWNER TO fencewatch_keeping;
 REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_actions, fencewatch_keeping;
 SET LOCAL ROLE fencewatch_actions;
-GRANT EXECUTE ON FUNCTION
-    fencewatch.take_guarded_rows, fencewatch.take_job_types, fencewatch.lock_job_types, fencewatch.take_holds
+GRANT EXECUTE ON FUNCTION fencewatch.take_guarded_rows, fencewatch.take_job_types, fencewatch.take_holds
     TO fencewatch_owner;
 SET LOCAL ROLE fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.forget_tenant TO fencewatch_owner;

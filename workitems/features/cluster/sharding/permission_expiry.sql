@@ -2,13 +2,6 @@
 -- permissions is a lease: main renews it in its sync bundles, and otherwise it expires. fencewatch.context_parts and
 -- fencewatch.is_entitled check it. Workers and producers do not depend on it.
 
--- Return true if this shard's permission lease has expired. Always false on main and without sharding.
-CREATE OR REPLACE FUNCTION fencewatch.rights_expired() RETURNS boolean
-LANGUAGE plpgsql STABLE PARALLEL SAFE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN EXISTS (SELECT FROM fencewatch.decided d WHERE d.confirmed_at + d.rights_limit < clock_timestamp());
-END $$;
-
 -- Return the part of a sync bundle that renews the lease. Shards other than main forward the renewal that they
 -- received. An old version must not get a new timestamp, so the function is VOLATILE, and a standby or an old snapshot
 -- renews nothing.
@@ -50,5 +43,3 @@ END $$;
 -- On a shard that was added by an earlier release, the first lease begins with the upgrade.
 UPDATE decided SET confirmed_at = clock_timestamp()
  WHERE confirmed_at IS NULL AND (SELECT t.name FROM this_database t) <> 'main';
-
-GRANT EXECUTE ON FUNCTION fencewatch.rights_expired TO fencewatch_web;

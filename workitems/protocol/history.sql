@@ -140,8 +140,8 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- Return the worker that held an item just before `moment`, or null. For the dashboard's lists (queries/work/past.py): as a
--- function, this query of all partitions is planned only if a row needs it.
+-- Return the worker that held an item just before `moment`, or null. For the dashboard's lists (queries/work/past.py):
+-- as a function, this query of all partitions is planned only if a row needs it.
 CREATE OR REPLACE FUNCTION fencewatch.holder_at(item bigint, moment timestamptz) RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET plan_cache_mode = force_generic_plan AS $$
 BEGIN
@@ -163,13 +163,3 @@ BEGIN
 END $$;
 GRANT EXECUTE ON FUNCTION fencewatch.holder_at, fencewatch.was_active TO fencewatch_web;
 GRANT SELECT (part) ON fencewatch.work_event TO fencewatch_web;   -- so that a list can leave partitions out
-
--- Reject changes to append-only rows. The trigger's argument may name one role that can delete them, for retention.
-CREATE OR REPLACE FUNCTION fencewatch.refuse_removal() RETURNS trigger
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    IF TG_OP = 'DELETE' AND current_user = TG_ARGV[0] THEN
-        RETURN OLD;
-    END IF;
-    RAISE EXCEPTION '% rows are never removed by %', TG_TABLE_NAME, TG_OP USING ERRCODE = 'FW003';
-END $$;

@@ -173,3 +173,10 @@ BEGIN
     item.effect_system := (SELECT t.system FROM fencewatch.job_type t WHERE t.name = claimed.job_type);
     RETURN item;
 END $$;
+
+-- The attempts that a quarantine refunds: one if the quarantining claim had not begun, otherwise none.
+CREATE OR REPLACE FUNCTION fencewatch.unspent(state text, fence bigint, stamping_fence bigint) RETURNS int
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT (state = 'quarantined' AND stamping_fence IS NOT DISTINCT FROM fence)::int $$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.unspent TO fencewatch_actions;

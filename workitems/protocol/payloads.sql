@@ -1,0 +1,61 @@
+-- Whether a payload is stored, may be stored, or is still needed.
+
+-- Return whether a tenant's payload has these bytes, or null if there is none. The payload counts as stored now, and is
+-- safe from retention until the caller's transaction ends, which may enqueue an item with it. Producers do not block
+-- each other. SECURITY DEFINER, because workers may not update payloads.
+CREATE OR REPLACE FUNCTION fencewatch.holds_payload(of_tenant text, of_ref text, with_body bytea) RETURNS boolean
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    UPDATE fencewatch.payload p SET stored_at = clock_timestamp()
+     WHERE p.ctid = ANY (ARRAY(SELECT o.ctid FROM fencewatch.payload o
+                                WHERE o.tenant_id = of_tenant
+                                  AND o.payload_ref = of_ref
+                                  AND o.stored_at < clock_timestamp() - interval '1 hour'
+                                  AND fencewatch.worker_may(of_tenant)
+                                  FOR NO KEY UPDATE SKIP LOCKED));
+    SELECT p.body = with_body
+      FROM fencewatch.payload p
+     WHERE p.tenant_id = of_tenant AND p.payload_ref = of_ref AND fencewatch.worker_may(of_tenant)
+       FOR KEY SHARE
+$$;
+
+-- Return true if an item other than operation `than_of` (null: any item) uses this payload, which must then be kept.
+-- Also true for a tenant that moved away: its items are on another shard, but the bucket is shared.
+CREATE OR REPLACE FUNCTION fencewatch.payload_is_shared(of_tenant text, of_ref text, than_of text) RETURNS boolean
+LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT EXISTS (SELECT FROM fencewatch.items() w   -- the operation whose own reference it is
+                    WHERE w.tenant_id = of_tenant
+                      AND w.operation_id IN (of_ref, substr(of_ref, 27))
+                      AND w.payload_ref = of_ref
+                      AND w.operation_id IS DISTINCT FROM than_of)
+        OR EXISTS (SELECT FROM fencewatch.items() w
+                    WHERE w.tenant_id = of_tenant
+                      AND w.payload_ref = of_ref
+                      AND w.payload_ref <> w.operation_id
+                      AND substr(w.payload_ref, 27) <> w.operation_id
+                      AND w.operation_id IS DISTINCT FROM than_of)
+        OR EXISTS (SELECT FROM fencewatch.tenant t WHERE t.tenant_id = of_tenant AND t.lives_in IS NOT NULL);
+END;
+
+-- Protect a payload that a producer is about to store in the bucket, for a day and until the producer's transaction
+-- ends. If the keeper is deleting it right now, this waits, and the producer then stores it again. Producers never wait
+-- for each other. False: the tenant accepts no work.
+CREATE OR REPLACE FUNCTION fencewatch.needs_payload(of_tenant text, of_ref text) RETURNS boolean
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF fencewatch.worker_may(of_tenant) THEN
+        PERFORM FROM fencewatch.payload_leftover l
+          WHERE l.tenant_id = of_tenant AND l.payload_ref = of_ref
+            FOR KEY SHARE;
+        UPDATE fencewatch.payload_leftover l SET due_at = clock_timestamp() + interval '1 day'
+         WHERE l.ctid = ANY (ARRAY(SELECT o.ctid FROM fencewatch.payload_leftover o
+                                    WHERE o.tenant_id = of_tenant AND o.payload_ref = of_ref
+                                      FOR NO KEY UPDATE SKIP LOCKED));
+    END IF;
+    RETURN fencewatch.takes_work(of_tenant);
+END $$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.holds_payload(text, text, bytea) TO fencewatch_worker;
+GRANT EXECUTE ON FUNCTION fencewatch.payload_is_shared(text, text, text) TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.needs_payload(text, text) TO fencewatch_worker, fencewatch_intake,
+    fencewatch_producer;
