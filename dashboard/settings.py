@@ -191,8 +191,8 @@ MESSAGE_STORAGE = "django.contrib.messages.storage.session.SessionStorage"
 
 # gunicorn
 BIND = environment.text("FENCEWATCH_BIND", "dashboard, HTTP intake: the address or socket that gunicorn binds")
-WEB_PROCESSES = environment.number("FENCEWATCH_WEB_PROCESSES", "dashboard, HTTP intake: processes", 2, most=64)
-WEB_THREADS = environment.number("FENCEWATCH_WEB_THREADS", "dashboard, HTTP intake: threads per process", 8, most=64)
+WEB_PROCESSES = environment.number("FENCEWATCH_WEB_PROCESSES", "dashboard, HTTP intake: processes", 2, maximum=64)
+WEB_THREADS = environment.number("FENCEWATCH_WEB_THREADS", "dashboard, HTTP intake: threads per process", 8, maximum=64)
 
 # Logging
 LOGGING_CONFIG = None

@@ -49,12 +49,14 @@ class Bearer(AuthBase):
 
 def count(*subject: str, per_minute: int | None = None) -> None:
     """Count a request against the rate limit of `subject`. Raise a problem with status 429 if it is used up."""
-    most = per_minute or options.API_REQUESTS_PER_MINUTE
-    limit = Limit(subject=("api", str(most), *subject), tries=most, refill_every=datetime.timedelta(minutes=1) / most)
+    maximum = per_minute or options.API_REQUESTS_PER_MINUTE
+    limit = Limit(
+        subject=("api", str(maximum), *subject), tries=maximum, refill_every=datetime.timedelta(minutes=1) / maximum
+    )
     if not sign_in_limits.take([limit]):
         wait = max(1, sign_in_limits.wait([limit]))
         what = "requests with an invalid token" if subject[0] == "failures" else "requests"
-        detail = f"The limit is {most:,} {what} a minute. Wait as long as Retry-After says."
+        detail = f"The limit is {maximum:,} {what} a minute. Wait as long as Retry-After says."
         raise Problem(429, "rate_limited", detail, headers={"Retry-After": str(wait)})
 
 

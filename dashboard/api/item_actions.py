@@ -13,7 +13,7 @@ from fencewatch.dashboard.services import actions
 from fencewatch.dashboard.services.caller import Caller
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
 from fencewatch.workitems.operations.actions import ExpectedState
-from fencewatch.workitems.operations.perform import Given
+from fencewatch.workitems.operations.perform import Inputs
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import CLOSE_DOUBLE, ON_ITEMS, VERBS
 from fencewatch.workitems.verbs.row import Choice, Hours, Input, Payload, SeenCount, Verb
@@ -59,7 +59,7 @@ def body_of(verb: Verb, *, prefix: str = "", base: type[Body] = Seen) -> Any:
     return create_model(name, __base__=base, __doc__=f"The input of `{verb.code}`.", **fields_of(verb))
 
 
-def given_of(verb: Verb, body: Any) -> Given:
+def given_of(verb: Verb, body: Any) -> Inputs:
     """Return an action's inputs, read from its request body as those of a form are."""
     return {one.name: one.read(str(getattr(body, one.name))) for one in verb.inputs}
 

@@ -36,7 +36,9 @@ class NewBatch(Body):
     verb: Literal[*FOR_MANY]  # type: ignore[valid-type]
     items: Annotated[list[SeenItem], Field(min_length=1, max_length=CAP, fail_fast=True)] | Omitted = None
     filter: ItemFilters | Omitted = Field(None, description="The filters of the item list. At least one must be set.")
-    limit: int = Field(operations.MOST, ge=1, le=operations.MOST, description="With `filter`: the oldest so many.")
+    limit: int = Field(
+        operations.MAX_ITEMS, ge=1, le=operations.MAX_ITEMS, description="With `filter`: the oldest so many."
+    )
 
 
 class Made(TypedDict):
@@ -74,7 +76,7 @@ def _selection(body: NewBatch) -> batches.Selection:
     if (body.items is None) == (body.filter is None):
         raise invalid(("body", "Give either `items` or `filter`."))
     if body.filter is None:
-        if body.limit != operations.MOST:
+        if body.limit != operations.MAX_ITEMS:
             raise invalid(("body.limit", "This goes only with `filter`."))
         seen = {bytes.fromhex(one.digest): (one.state, one.fence) for one in body.items or ()}
         return batches.by_digests([*seen], seen=seen)

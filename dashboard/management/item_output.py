@@ -8,7 +8,7 @@ from fencewatch.workitems.identifiers import show, show_fence
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.approvals.approval_requests import Request
-from fencewatch.workitems.queries.common.rows import Row, spell
+from fencewatch.workitems.queries.common.rows import Row, duration_in_words
 from fencewatch.workitems.queries.work.item import Item
 from fencewatch.workitems.text.control_characters import one_line
 
@@ -23,7 +23,8 @@ def row_as_line(row: Row, status: Status | None = None) -> str:
     state = f"{row.state}{f' ({row.condition})' if row.condition else ''}"
     fence = "" if status and "fence" in status.absent else f"fence {fence_option(row.fence)}  "
     return one_line(
-        f"{row.full}  {row.short}  {state:<18} {fence}{spell(row.age_seconds):>10}  {row.job_type}  {row.tenant_label}"
+        f"{row.full}  {row.short}  {state:<18} {fence}{duration_in_words(row.age_seconds):>10}"
+        f"  {row.job_type}  {row.tenant_label}"
     )
 
 

@@ -9,7 +9,7 @@ from django.http import HttpRequest, HttpResponse, HttpResponseBase
 from django.utils import timezone
 
 from fencewatch.dashboard.middleware import Middleware
-from fencewatch.dashboard.pages.common.action_forms import orphaned_texts, texts_of
+from fencewatch.dashboard.pages.common.action_forms import posted_fields, text_to_copy
 from fencewatch.dashboard.pages.common.rendering import page
 from fencewatch.dashboard.people.sessions import ACTED_AT
 from fencewatch.dashboard.people.sources import ReadPolicy, Source, StaleForm, using_policy
@@ -56,7 +56,7 @@ class ReplicaPositions(Middleware):
     def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponse | None:
         if not isinstance(exception, StaleForm):
             return None
-        context = {"why": refusal_message(str(exception)), "typed": orphaned_texts(texts_of(request.POST), ())}
+        context = {"why": refusal_message(str(exception)), "typed": text_to_copy(posted_fields(request.POST), ())}
         return page(request, "common/old_form", context, status=409)
 
 

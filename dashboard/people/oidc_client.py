@@ -230,7 +230,7 @@ def _claims(issuer: str, verified: Mapping[str, Any], userinfo: Mapping[str, Any
     subject, at, email = verified["sub"], verified.get("auth_time"), found.get("email")
     if at is None and not provider().needs_auth_time:
         at = timezone.now().timestamp()
-    if not _is_text(subject, most=255):
+    if not _is_text(subject, maximum=255):
         raise Refused("token", "the subject is not a short text")
     groups, fault = found.get(provider().groups_claim), ""
     if groups is None:
@@ -243,9 +243,9 @@ def _claims(issuer: str, verified: Mapping[str, Any], userinfo: Mapping[str, Any
         issuer=issuer,  # in one spelling, since it is part of the identity
         subject=subject,
         name=_name(found),
-        email=str(email).strip() if _is_text(email, most=254) else "",
+        email=str(email).strip() if _is_text(email, maximum=254) else "",
         email_verified=found.get("email_verified") not in (False, "false"),  # Cognito sends a string
-        groups=tuple(group for group in groups if _is_text(group, most=300)),  # no other can be mapped
+        groups=tuple(group for group in groups if _is_text(group, maximum=300)),  # no other can be mapped
         groups_fault=fault,
         auth_time=at if isinstance(at, int | float) and math.isfinite(at) else None,
     )
@@ -257,8 +257,8 @@ def _is_overage(claims: Mapping[str, Any]) -> bool:
     return bool(claims.get("hasgroups")) or (isinstance(elsewhere, dict) and provider().groups_claim in elsewhere)
 
 
-def _is_text(value: object, *, most: int) -> bool:
-    return isinstance(value, str) and 0 < len(value) <= most and value.isprintable()
+def _is_text(value: object, *, maximum: int) -> bool:
+    return isinstance(value, str) and 0 < len(value) <= maximum and value.isprintable()
 
 
 def _name(claims: Mapping[str, Any]) -> str:

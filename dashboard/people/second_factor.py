@@ -20,7 +20,7 @@ from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.features.cluster.sharding import metadata_sync
-from fencewatch.workitems.queries.common.rows import spell
+from fencewatch.workitems.queries.common.rows import duration_in_words
 
 SECONDS = 5
 WRONG = "Wrong code. Enter the 6 digits that your app shows now, or an unused recovery code."
@@ -125,7 +125,9 @@ def _take_try(factor: Factor, *, is_app_code: bool, is_known_browser: bool) -> L
     if taken := next((limit for limit in limits if sign_in_limits.take([limit])), None):
         return taken
     wait = max(1, min(sign_in_limits.wait([limit]) for limit in limits))
-    advice = f"Try again in {spell(wait if wait < 60 else wait + 59)}{', or use a recovery code' * is_app_code}."
+    advice = (
+        f"Try again in {duration_in_words(wait if wait < 60 else wait + 59)}{', or use a recovery code' * is_app_code}."
+    )
     raise Refused(f"There were too many wrong codes. {advice}", status=429, seconds=wait)
 
 

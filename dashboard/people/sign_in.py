@@ -33,7 +33,7 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.queries.common.reading import columns_of
-from fencewatch.workitems.queries.common.rows import spell
+from fencewatch.workitems.queries.common.rows import duration_in_words
 
 COMMAND_LINE = "the command line"  # replaces the IP address for commands
 BROWSER_SECONDS = 365 * 24 * 60 * 60
@@ -189,7 +189,7 @@ def _allowances(username: str, *, browser: str, address: str) -> list[list[Limit
 
 
 def _too_many(wait: int) -> RetryLater:
-    duration = spell(wait if wait < 60 else wait + 59)  # rounded up to whole minutes
+    duration = duration_in_words(wait if wait < 60 else wait + 59)  # rounded up to whole minutes
     return RetryLater(f"There were too many failed attempts. Try again in {duration}.", status=429, seconds=wait)
 
 

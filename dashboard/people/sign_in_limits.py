@@ -58,9 +58,9 @@ def wait(limits: Iterable[Limit]) -> int:
 
 def take(limits: Iterable[Limit]) -> bool:
     """Take one token from every limit and return True. If any limit is exhausted, take none and return False."""
-    keys, most, back = zip(*((limit.key, limit.tries, limit.refill_every) for limit in limits), strict=True)
+    keys, maximum, back = zip(*((limit.key, limit.tries, limit.refill_every) for limit in limits), strict=True)
     with transaction.atomic(using="accounts"):
-        taken = execute(TAKE, [list(keys), list(most), list(back)], using="accounts") == len(keys)
+        taken = execute(TAKE, [list(keys), list(maximum), list(back)], using="accounts") == len(keys)
         transaction.set_rollback(not taken, using="accounts")
     if taken:
         execute(FORGET, using="accounts")
@@ -106,10 +106,10 @@ def failures_until_now(*, user_id: int) -> Failures | None:
     return Failures(*found) if found else None
 
 
-def latest_failures(*, most: int) -> list[Failures]:
-    """Return up to `most` failure counts across all accounts, newest first."""
+def latest_failures(*, maximum: int) -> list[Failures]:
+    """Return up to `maximum` failure counts across all accounts, newest first."""
     sql = (
         "SELECT user_id, tries, first_at, last_at, signed_in_at FROM fencewatch.sign_in_failure"
         " ORDER BY last_at DESC, failure_id DESC LIMIT %s"
     )
-    return [Failures(*row) for row in fetch_all(sql, [most], using="accounts")]
+    return [Failures(*row) for row in fetch_all(sql, [maximum], using="accounts")]

@@ -13,7 +13,6 @@ from dataclasses import dataclass
 from typing import Any
 from uuid import UUID
 
-from django.contrib.auth import get_backends
 from django.db import DatabaseError, transaction
 from django.views.decorators.debug import sensitive_variables
 
@@ -155,13 +154,6 @@ def authenticate(secret: str) -> Token | None:
             execute(_NOTE_USE, [token_id], using="accounts")
     digests = None if tenants is None else tuple(bytes(one) for one in tenants)
     return Token(token_id=token_id, user_id=user_id, username=username, scope=scope, tenants=digests)
-
-
-@sensitive_variables("token")
-def user_of(token: str) -> Any | None:
-    """Return the user of a valid token that has the full scope, otherwise None."""
-    found = authenticate(token)
-    return get_backends()[0].get_user(found.user_id) if found and found.may_act and found.tenants is None else None
 
 
 def tokens_of(*, user_id: int) -> list[StoredToken]:

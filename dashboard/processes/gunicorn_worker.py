@@ -140,7 +140,7 @@ class BufferingWorker(ThreadWorker):
                 conn.timeout = min(conn.timeout, deadline)
 
     def _expect(self, conn: Connection, *, seconds: float) -> None:
-        conn.incoming = Incoming(most=settings.DATA_UPLOAD_MAX_MEMORY_SIZE)
+        conn.incoming = Incoming(maximum=settings.DATA_UPLOAD_MAX_MEMORY_SIZE)
         self._wait(conn, seconds=seconds)
 
     def _wait(self, conn: Connection, *, seconds: float) -> None:
@@ -205,7 +205,7 @@ class BufferingWorker(ThreadWorker):
 
     def _finish(self, conn: Connection) -> None:
         """Shut down the sending side and wait for the client to close, so that no TCP reset cuts off the response."""
-        conn.is_finished, conn.incoming, conn.parser = True, Incoming(most=0), None
+        conn.is_finished, conn.incoming, conn.parser = True, Incoming(maximum=0), None
         try:
             conn.sock.shutdown(socket.SHUT_WR)
         except OSError:  # the client left, or the thread closed it

@@ -24,15 +24,15 @@ _EXPECTS = re.compile(rb"\r\nexpect:[ \t]*100-continue", re.IGNORECASE)
 
 
 class Incoming:
-    """The bytes received so far of one HTTP request. `most` is the size limit of the body, in bytes."""
+    """The bytes received so far of one HTTP request. `maximum` is the size limit of the body, in bytes."""
 
-    def __init__(self, *, most: int) -> None:
+    def __init__(self, *, maximum: int) -> None:
         self.data = bytearray()
         self.has_head = False
         self.is_whole = False
         self.expects_continue = False  # the client waits for permission to send the body
         self.has_file = False
-        self._most = most
+        self._maximum = maximum
         self._is_refused = False  # the API answers an announced body that is too large at once
         self._chunked = False
         self._chunks = 0
@@ -53,17 +53,17 @@ class Incoming:
                 return len(self.data) > MAX_HEAD_BYTES
             self._read_head(end + 4)
         if self._chunked:
-            return self._has_last_chunk() or len(self.data) > 2 * self._most + MAX_HEAD_BYTES
+            return self._has_last_chunk() or len(self.data) > 2 * self._maximum + MAX_HEAD_BYTES
         self.is_whole = len(self.data) >= self._at
-        return self.is_whole or self._is_refused or self._at > self._most + MAX_HEAD_BYTES
+        return self.is_whole or self._is_refused or self._at > self._maximum + MAX_HEAD_BYTES
 
     def _read_head(self, size: int) -> None:
         head = bytes(self.data[:size])
         self.has_file = head.startswith(FILES_GO_TO)
         if self.has_file:
-            self._most = MAX_FILE_BYTES
+            self._maximum = MAX_FILE_BYTES
         if self.is_for_api:
-            self._most = min(self._most, MAX_API_BYTES)
+            self._maximum = min(self._maximum, MAX_API_BYTES)
         length = _LENGTH.search(head)
         self.has_head = True
         is_chunked = _CHUNKED.search(head) is not None
@@ -71,7 +71,7 @@ class Incoming:
         # 18 digits are enough to see that it is too large. Leading zeros are ignored, as in gunicorn's parser.
         digits = length[1].lstrip(b"0")[:18] if length and not is_chunked else b""
         self._at = size + int(digits or b"0")
-        self._is_refused = self.is_for_api and self._at - size > self._most
+        self._is_refused = self.is_for_api and self._at - size > self._maximum
         self.expects_continue = _EXPECTS.search(head) is not None
 
     def _has_last_chunk(self) -> bool:

@@ -14,7 +14,13 @@ from fencewatch.workitems.jobs.stores import PostgresPayloads, StoreUnreachable,
 from fencewatch.workitems.operations import actions, approvals
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, RevealedPayload
 from fencewatch.workitems.operations.messages import locked_by_worker
-from fencewatch.workitems.operations.perform import NOTHING, Given, because_of, perform_action, request_agreement
+from fencewatch.workitems.operations.perform import (
+    NO_INPUTS,
+    Inputs,
+    explain_refusal,
+    perform_action,
+    request_second_approval,
+)
 from fencewatch.workitems.queries.approvals import approval_requests
 from fencewatch.workitems.queries.work import find
 from fencewatch.workitems.queries.work.item import read_item
@@ -27,7 +33,7 @@ UNCHECKED_PAYLOAD = "A worker checks the new payload before it runs."
 
 
 @dataclass(frozen=True, kw_only=True)
-class Acted:
+class ActionReport:
     """The result of an action on an item."""
 
     answer: ActionResult
@@ -46,35 +52,39 @@ class Revealed:
     misconfigured: str = ""  # why this process cannot use the store of payloads
 
 
-def perform(caller: Caller, verb: str, digest: bytes, seen: ExpectedState, given: Given = NOTHING) -> Acted:
-    """Perform the action `verb` on an item if it is still as `seen`, and wake the processes that follow it up."""
+def perform(
+    caller: Caller, verb: str, digest: bytes, expected: ExpectedState, inputs: Inputs = NO_INPUTS
+) -> ActionReport:
+    """Perform the action `verb` on an item if it is still as `expected`, and wake the processes that follow it up."""
     with caller.acting(of_item(digest)) as person:
-        current = _current(person, digest)
-        answer = perform_action(verb, current, seen, given)
+        current = _current_digest(person, digest)
+        answer = perform_action(verb, current, expected, inputs)
         if answer.outcome != "applied":
-            return _not_applied(person, current, answer, given)
+            return _not_applied(person, current, answer, inputs)
         _wake_for(verb)
-        is_unchecked = "payload" in given and not approvals.known_versions(current)
-        return Acted(answer=answer, message=UNCHECKED_PAYLOAD if is_unchecked else "")
+        is_unchecked = "payload" in inputs and not approvals.known_versions(current)
+        return ActionReport(answer=answer, message=UNCHECKED_PAYLOAD if is_unchecked else "")
 
 
-def perform_each(caller: Caller, verb: str, seen: Mapping[bytes, ExpectedState]) -> list[ActionResult]:
+def perform_each(caller: Caller, verb: str, expected: Mapping[bytes, ExpectedState]) -> list[ActionResult]:
     """Perform an action without inputs on a few items of the current shard, in one transaction."""
     with caller.acting() as person:
-        answers = [perform_action(verb, _current(person, digest), one) for digest, one in seen.items()]
+        answers = [perform_action(verb, _current_digest(person, digest), one) for digest, one in expected.items()]
         _wake_for(verb)
         return answers
 
 
-def request_approval(caller: Caller, verb: str, digest: bytes, seen: ExpectedState, given: Given = NOTHING) -> Acted:
-    """Ask a second approver for the action `verb` on an item. The request lapses if the item changes from `seen`."""
+def request_approval(
+    caller: Caller, verb: str, digest: bytes, expected: ExpectedState, inputs: Inputs = NO_INPUTS
+) -> ActionReport:
+    """Ask a second approver for the action `verb` on an item. The request lapses if the item changes from `expected`."""
     with caller.acting(of_item(digest)) as person:
-        current = _current(person, digest)
-        answer = request_agreement(verb, current, seen, given)
+        current = _current_digest(person, digest)
+        answer = request_second_approval(verb, current, expected, inputs)
         if answer.outcome != "applied":
-            return _not_applied(person, current, answer, given)
-        sent = approval_requests.sent_with(seen.token) if seen.token else None
-        return Acted(answer=answer, request_id=sent.request_id if sent else None)
+            return _not_applied(person, current, answer, inputs)
+        sent = approval_requests.sent_with(expected.token) if expected.token else None
+        return ActionReport(answer=answer, request_id=sent.request_id if sent else None)
 
 
 def decide_request(caller: Caller, request_id: UUID, decision: str, *, reason: str, token: UUID | None) -> ActionResult:
@@ -91,7 +101,7 @@ def reveal(caller: Caller, digest: bytes, *, field: str, reason: str, token: UUI
     """Return one of an item's real identifiers, or its payload, after committing an audit entry about the access."""
     with caller.on_shard_of(of_item(digest)):
         with caller.acting() as person:
-            answer = actions.reveal(_current(person, digest), field=field, reason=reason, token=token)
+            answer = actions.reveal(_current_digest(person, digest), field=field, reason=reason, token=token)
         if answer.outcome != "applied" or token is None:
             return Revealed(answer=answer)
         with caller.context():
@@ -102,16 +112,16 @@ def reveal(caller: Caller, digest: bytes, *, field: str, reason: str, token: UUI
         return _with_payload(answer, found)  # outside the transaction, because this may call object storage
 
 
-def _current(person: Person, digest: bytes) -> bytes:
+def _current_digest(person: Person, digest: bytes) -> bytes:
     """Return an item's digest after any key rotation. An unknown one stays, for the database to refuse and audit."""
-    return find.current(person.scope, digest) or digest
+    return find.current_digest(person.scope, digest) or digest
 
 
-def _not_applied(person: Person, digest: bytes, answer: ActionResult, given: Given) -> Acted:
+def _not_applied(person: Person, digest: bytes, answer: ActionResult, inputs: Inputs) -> ActionReport:
     item = read_item(person.scope, digest) if answer.because == "locked" else None
     if item and item.state is State.CLAIMED and item.facts.target == Target.A:
-        return Acted(answer=answer, message=locked_by_worker(is_stalled=item.stalled))
-    return Acted(answer=answer, message=because_of(answer, digest, given))
+        return ActionReport(answer=answer, message=locked_by_worker(is_stalled=item.stalled))
+    return ActionReport(answer=answer, message=explain_refusal(answer, digest, inputs))
 
 
 def _wake_for(verb: str) -> None:

@@ -60,14 +60,14 @@ class Made:
     repeated: bool = False
 
 
-def by_filter(filters: Filters, *, query: str, limit: int = operations.MOST) -> Selection:
+def by_filter(filters: Filters, *, query: str, limit: int = operations.MAX_ITEMS) -> Selection:
     """Select the oldest items that match `filters`, which `query` spells for the work list. Raise BadFilter if empty."""
     if filters.is_empty:
         raise BadFilter("without a filter, this would mean all unfinished work. Choose a state or a job type.")
-    oldest, most = filters.in_order("-age"), min(limit, operations.MOST)
+    oldest, maximum = filters.in_order("-age"), min(limit, operations.MAX_ITEMS)
     return Selection(
         chosen_by={"by": "filter", "query": query},
-        steps=lambda person: lists.digests(person.scope, oldest, most=most, step=operations.STEP),
+        steps=lambda person: lists.digests(person.scope, oldest, maximum=maximum, step=operations.STEP),
     )
 
 
@@ -80,7 +80,7 @@ def by_group(group: inbox.GroupName) -> Selection:
     """Select the items of a group of the inbox."""
     return Selection(
         chosen_by={"by": "group", "type": group.job_type},
-        steps=lambda person: batched(inbox.digests(person.scope, group, take=operations.MOST), operations.STEP),
+        steps=lambda person: batched(inbox.digests(person.scope, group, take=operations.MAX_ITEMS), operations.STEP),
     )
 
 

@@ -37,7 +37,7 @@ def read(
 ) -> tuple[Item, tuple[actions.Offer, ...], mirror.Status | None] | None:
     """Return an item whole, with the actions that the user may perform, or None if the user sees no such item."""
     with caller.on_shard_of(of_item(digest)), caller.context() as person:
-        item = read_item(person.scope, find.current(person.scope, digest) or digest, before_event=before_event)
+        item = read_item(person.scope, find.current_digest(person.scope, digest) or digest, before_event=before_event)
         if item is None:
             return None
         if item.left_out:
@@ -70,7 +70,7 @@ def on_shard_of_matches(caller: Caller, filters: Filters) -> Iterator[None]:
     if caller.shard_count == 1:
         yield
         return
-    first = caller.query_each(lambda person: next(lists.digests(person.scope, filters, most=1, step=1), None))
+    first = caller.query_each(lambda person: next(lists.digests(person.scope, filters, maximum=1, step=1), None))
     if caller.missing:
         raise ShardsMissing(caller.missing)
     names = [name for name, digests in first.items() if digests]

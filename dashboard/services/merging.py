@@ -47,8 +47,8 @@ def inboxes(found: Sequence[Inbox]) -> Inbox:
 def findings(found: Sequence[find.Found]) -> find.Found:
     """Merge the shards' search results, dropping the duplicates that exist while a tenant moves between shards."""
     rows = tuple({row.digest: row for one in found for row in one.rows}.values())
-    more = len(rows) > find.MOST or any(one.more for one in found)
-    return find.Found(rows=rows[: find.MOST], at=max(one.at for one in found), more=more)
+    more = len(rows) > find.MAX_RESULTS or any(one.more for one in found)
+    return find.Found(rows=rows[: find.MAX_RESULTS], at=max(one.at for one in found), more=more)
 
 
 def pages(found: Sequence[Page], cursor: str | None, *, size: int = SIZE) -> Page:

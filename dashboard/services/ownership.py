@@ -29,7 +29,7 @@ def of_item(digest: bytes) -> Locator:
     def holds(person: Person) -> Holds:
         if owned_digests([digest]):
             return Holds.OWNER
-        return Holds.COPY if find.current(person.scope, digest) else Holds.NOTHING
+        return Holds.COPY if find.current_digest(person.scope, digest) else Holds.NOTHING
 
     return holds
 

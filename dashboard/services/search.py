@@ -53,7 +53,7 @@ def by_text(caller: Caller, text: str, *, tenant: str | None = None) -> Findings
     """
     if tenant is not None:
         caller = replace(caller, tenant=tenant_named(caller, tenant))
-    wanted = find.read(text)
+    wanted = find.parse_query(text)
     begins = by_digest(caller, wanted) if wanted else None
     if wanted and begins and begins.rows and (wanted.full or wanted.has_prefix):
         return Findings(found=begins, digest=wanted)

@@ -11,7 +11,7 @@ from django.utils.timezone import get_current_timezone, get_current_timezone_nam
 
 from fencewatch.dashboard.templating.typed_times import ZONE, shown_time
 from fencewatch.workitems.features.shadow.facts import format_duration as spell_briefly
-from fencewatch.workitems.queries.common.rows import spell
+from fencewatch.workitems.queries.common.rows import duration_in_words
 from fencewatch.workitems.text.zones import abbreviation, in_zone
 
 register = template.Library()
@@ -24,7 +24,7 @@ SOON_SECONDS = 300
 @register.filter
 def duration(seconds: float | None) -> str:
     """Format seconds as `42 s`, `17 min`, `3 h 22 min` or `2 d 4 h`, and None as ""."""
-    return "" if seconds is None else spell(seconds)
+    return "" if seconds is None else duration_in_words(seconds)
 
 
 @register.filter
@@ -137,7 +137,7 @@ def _time(at: datetime.datetime, *, seconds: float, word: str, count: str) -> Sa
     word = word and escape(word)
     return SafeString(
         f'<time {_attributes(_shown(at))} data-{count}="{int(max(0, seconds))}"'
-        f' data-word="{word}">{f"{spell(seconds)} {word}".rstrip()}</time>'
+        f' data-word="{word}">{f"{duration_in_words(seconds)} {word}".rstrip()}</time>'
     )
 
 

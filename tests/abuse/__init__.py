@@ -23,13 +23,13 @@ What somebody with a database role, a form or a page may try, and the tests that
     tests/abuse/test_writes.py::test_each_role_can_write_only_the_listed_columns
     tests/abuse/test_writes.py::test_each_role_is_refused_dangerous_statements
 27  an action with a stale fence, a double click, the back button, two people at once
-    tests/operations/test_revoke.py::test_a_second_press_and_an_old_page_change_nothing_more
+    tests/operations/test_revoke.py::test_a_repeated_request_and_a_stale_page_change_nothing_more
     tests/operations/test_revoke.py::test_simultaneous_revokes_are_applied_once
 28  an action on another tenant's item
     tests/operations/test_revoke.py::test_another_tenants_item_is_answered_like_a_missing_one
 29  an action without a reason; an unknown item back to the queue without a reconcile
     tests/operations/test_revoke.py::test_a_reason_is_required_and_cannot_name_the_item
-    tests/operations/test_revoke.py::test_the_guard_stops_the_role_of_peoples_verbs_from_changing_an_unknown_item
+    tests/operations/test_revoke.py::test_the_guard_stops_the_role_of_operator_actions_from_changing_an_unknown_item
 30  an edited entry of the audit log
     tests/features/audit/test_seals.py::test_an_altered_entry_is_named_with_its_seal
 31  the log's tail cut, or rewritten to its length

@@ -19,7 +19,7 @@ import pytest
 from django.http import QueryDict
 
 from fencewatch.dashboard.pages.audit.forms import EntryFilterForm
-from fencewatch.dashboard.pages.common.action_forms import expected_state, texts_of
+from fencewatch.dashboard.pages.common.action_forms import expected_state, posted_fields
 from fencewatch.dashboard.processes.request_buffer import Incoming
 from fencewatch.workitems.features.audit.checkpoints import read_published
 from fencewatch.workitems.features.messages import message
@@ -162,7 +162,7 @@ def signed(text: str) -> object:
 def filled_in(data: QueryDict) -> object:
     form = EntryFilterForm(data, tenants=())
     return (
-        texts_of(data),
+        posted_fields(data),
         expected_state(data, user_id=1, verb="revoke", subject="a"),
         form.is_valid(),
         [str(field) for field in form.shown],
@@ -182,7 +182,7 @@ def proof(size: int) -> Any:
 
 def read_in_pieces(data: bytes) -> None:
     """Read a request that arrives byte by byte."""
-    incoming = Incoming(most=len(data))
+    incoming = Incoming(maximum=len(data))
     for place in range(len(data)):
         incoming.add(data[place : place + 1])
 
@@ -214,7 +214,7 @@ PARSERS: Mapping[str, tuple[Callable[[Any], object], Mapping[str, Input]]] = {
         lambda text: handler_errors.masked([text], [text, *text.split(",")]),
         {**TEXTS, "numbers": numbered("%06d"), "one sign": repeated("a")},
     ),
-    "digests that people paste": (find.read, TEXTS),
+    "digests that people paste": (find.parse_query, TEXTS),
     "places in a list": (lambda text: cursors.unseal(text, of_list="work"), TEXTS),
     "forms": (filled_in, FORMS),
     "published checkpoints": (lambda text: read_published([text]), NOTES),

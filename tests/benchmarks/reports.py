@@ -35,14 +35,14 @@ def payments(count: int) -> Iterator[tuple[str, datetime.datetime, float, str, s
         yield key, START + datetime.timedelta(seconds=n), (n % 99_991 + 1) / 100, "EUR", "paid" if n % 50 else "failed"
 
 
-def text(start: str, lines: Iterable[str], end: str = "", *, between: str = "\n", most: int = MAX_BYTES) -> Writer:
+def text(start: str, lines: Iterable[str], end: str = "", *, between: str = "\n", maximum: int = MAX_BYTES) -> Writer:
     """Writes as many of the lines as fit."""
 
     def write(file: IO[bytes]) -> None:
         size = file.write(start.encode()) + len(end)
         for number, line in enumerate(lines):
             data = f"{between if number else ''}{line}".encode()
-            if size + len(data) > most:
+            if size + len(data) > maximum:
                 break
             size += file.write(data)
         file.write(end.encode())
@@ -85,7 +85,7 @@ def beyond_limits() -> dict[str, Writer]:
     headings, line = ",".join(HEADINGS) + "\n", ",".join(map(str, row))
     wide = [f"column {n}" for n in range(10_000)]
     return {
-        "CSV, bytes": text(headings, repeat("x" * 200 + line), most=MAX_BYTES + 1_000),
+        "CSV, bytes": text(headings, repeat("x" * 200 + line), maximum=MAX_BYTES + 1_000),
         "CSV, lines": text(headings, repeat(line, many)),
         "CSV, columns": text("", repeat(",".join(wide), 3)),
         "CSV, one line": text(headings, repeat("x" * 1_000), between=""),

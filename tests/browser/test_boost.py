@@ -37,7 +37,7 @@ def test_an_action_shows_its_answer_in_place_and_focuses_it(page, pages):
     assert page.url == f"{pages.url}/job-types/?type=test.job"
 
 
-def test_a_second_press_sends_nothing_while_the_first_waits(page):
+def test_a_second_click_sends_nothing_while_the_first_waits(page):
     held = []
     page.route(HOLD, lambda route: held.append(route))
     button = fill_hold(page)

@@ -68,7 +68,7 @@ def test_without_the_clipboard_the_text_is_selected_for_the_persons_own_copy(
     expect(page.locator("#find")).to_have_value(unknown.full)
 
 
-def test_one_press_marks_a_refused_message_as_seen(page: Page, pages: Pages, tenants: tuple[str, str]) -> None:
+def test_one_click_marks_a_refused_message_as_seen(page: Page, pages: Pages, tenants: tuple[str, str]) -> None:
     add_job_type()
     for number in range(7):
         protocol.reject_intake(b"%d" % number, source="orders", reason="unparseable", tenant_id=tenants[0])

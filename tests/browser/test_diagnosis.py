@@ -15,7 +15,7 @@ from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 pytestmark = pytest.mark.browser
 
 
-def test_one_press_leads_to_the_differences_and_the_next_to_a_replacement(
+def test_one_click_leads_to_the_differences_and_the_next_to_a_replacement(
     page: Page, pages: Pages, tenants: tuple[str, str]
 ) -> None:
     with registry.isolated():

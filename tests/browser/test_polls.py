@@ -24,9 +24,9 @@ class Server:
         self.page, self.held = page, list[Route]()
         page.route("**/", lambda route: self.held.append(route))
 
-    def seconds_until_poll(self, most: int = 60) -> int | None:
+    def seconds_until_poll(self, maximum: int = 60) -> int | None:
         before = self.page.evaluate("polls")
-        for passed in range(5, most + 1, 5):
+        for passed in range(5, maximum + 1, 5):
             self.page.clock.run_for(POLL_MS)
             if self.page.evaluate("polls") > before:
                 return passed

@@ -12,7 +12,7 @@ from tests.fixtures.readability import assert_fits_and_is_readable
 pytestmark = pytest.mark.browser
 
 
-def test_a_person_confirms_with_one_press_and_sees_new_results_without_a_reload(
+def test_a_person_confirms_with_one_click_and_sees_new_results_without_a_reload(
     page: Page, pages: Pages, tenants: tuple[str, str], superuser: object
 ) -> None:
     add_job_type("billing.refund", owner="Billing")

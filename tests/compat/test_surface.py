@@ -41,10 +41,10 @@ def surfaces(old_checkout: Path, cluster: Cluster) -> Surfaces:
     return json.loads(old.stdout), json.loads(new.stdout)
 
 
-@pytest.mark.parametrize(("kind", "least"), [("modules", 120), ("commands", 600), ("routes", 40), ("tasks", 8)])
-def test_everything_of_a_kind_is_still_there(surfaces: Surfaces, kind: str, least: int) -> None:
+@pytest.mark.parametrize(("kind", "minimum"), [("modules", 120), ("commands", 600), ("routes", 40), ("tasks", 8)])
+def test_everything_of_a_kind_is_still_there(surfaces: Surfaces, kind: str, minimum: int) -> None:
     old, new = (set(surface[kind]) for surface in surfaces)
-    assert len(old) >= least
+    assert len(old) >= minimum
     assert {line for line in old - new if not line.endswith(" is required")} == set()
 
 

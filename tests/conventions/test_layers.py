@@ -38,7 +38,9 @@ UPWARD = {
     ("link_former_names", "set_retention"): "A renamed job type keeps its retention rule from its first item on.",
 }
 
-DEFINITION = re.compile(r"^(?:CREATE OR REPLACE FUNCTION fencewatch\.|CREATE (?:POLICY|TRIGGER) |-- name: )(\w+)", re.M)
+DEFINITION = re.compile(
+    r"^(?:CREATE OR REPLACE FUNCTION fencewatch\.|CREATE (?:POLICY|TRIGGER) |-- name: )(\w+)", re.MULTILINE
+)
 PRIVILEGES = re.compile(r"^(?:GRANT|REVOKE|ALTER FUNCTION)\b[^;]*;", re.MULTILINE)
 
 

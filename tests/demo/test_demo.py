@@ -105,7 +105,7 @@ def test_one_job_type_is_a_go_and_another_becomes_one_by_the_step_that_the_board
 
 
 @pytest.mark.long
-def test_an_outage_is_cleared_with_a_few_presses(demo: Demo, new_page: Callable[..., Page]) -> None:
+def test_an_outage_is_cleared_with_a_few_clicks(demo: Demo, new_page: Callable[..., Page]) -> None:
     assert_many_are_unknown(begin_outage(demo))
     clear_outage(demo, new_page(java_script_enabled=False, viewport={"width": 390, "height": 800}))
 

@@ -10,7 +10,7 @@ from django.db import connections
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
-from fencewatch.workitems.operations.perform import perform_action, request_agreement
+from fencewatch.workitems.operations.perform import perform_action, request_second_approval
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.verbs import VERBS
 from tests.factories import reconciles
@@ -80,7 +80,7 @@ def ask_second_person(
     `body` is the payload of a replacement, `evidence` that of a verdict.
     """
     values = {**(inputs or {}), "evidence": evidence} | ({} if body is None else {"payload": body})
-    return request_agreement(verb, digest, item, values)
+    return request_second_approval(verb, digest, item, values)
 
 
 def answer_check(

@@ -7,13 +7,13 @@ from django.db import connections
 from tests.factories.tombstones import age_items, hour_goes_by
 
 
-def archive_round(superuser: Any, *, most: int = 10_000) -> tuple[int, int]:
+def archive_round(superuser: Any, *, maximum: int = 10_000) -> tuple[int, int]:
     """Run one whole round now. Returns how many items got a tombstone, and how many moved."""
     superuser.execute("UPDATE archive_round SET began_at = '-infinity'")
     steps: list[Any] = []
     with connections["keeper"].cursor() as cursor:
         while not steps or not steps[-1][2]:
-            cursor.execute("SELECT tombstones, moved, is_over FROM fencewatch.archive(%s)", [most])
+            cursor.execute("SELECT tombstones, moved, is_over FROM fencewatch.archive(%s)", [maximum])
             steps.append(cursor.fetchone())
     return sum(step[0] for step in steps), sum(step[1] for step in steps)
 

@@ -2,10 +2,11 @@
 
 from typing import Any
 
-from django.contrib.auth import get_user_model
+from django.contrib.auth import get_backends, get_user_model
 from django.db import connections
 from django.test import Client
 
+from fencewatch.dashboard.people import tokens
 from fencewatch.workitems.db.tenancy import add_membership
 
 PASSWORD = "a long enough password"
@@ -35,3 +36,9 @@ def digest_of(tenant_id: str, operation_id: str = "op-1") -> str:
         )
         (digest,) = cursor.fetchone()
     return str(digest)
+
+
+def user_of_token(token: str) -> Any | None:
+    """The user of a valid personal token that has the full scope."""
+    found = tokens.authenticate(token)
+    return get_backends()[0].get_user(found.user_id) if found and found.may_act and found.tenants is None else None

@@ -35,10 +35,10 @@ def enqueue(tenant: str, number: int) -> list[bytes]:
     return digests
 
 
-def work(most: int, over: Event, superuser: Any) -> None:
+def work(maximum: int, over: Event, superuser: Any) -> None:
     """Complete some items, and let the leases of others run out, which the sweep then puts back into the queue."""
     worked = 0
-    while worked < most and not over.is_set():
+    while worked < maximum and not over.is_set():
         claims = protocol.claim(job_type=JOB_TYPE, worker="host/1/aaaa", limit=10)
         worked += len(claims)
         write_all(Verb.COMPLETE, claims[:7], outcome_code="done")

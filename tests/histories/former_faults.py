@@ -47,7 +47,7 @@ FAULTS = [
         "a plain call that was made without a stamp is made again",
         (
             ("started_unstamped", "item.state = 'claimed'", "false"),
-            (attempt._after, "work.has_started and work.job.target == Target.D", "False"),
+            (attempt._end_after_error, "work.has_started and work.job.target == Target.D", "False"),
         ),
     ),
     Fault(

@@ -23,7 +23,7 @@ from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State
 from tests.factories.actions import EVIDENCE, answer_check, answer_waiting_run, audit_entries
 from tests.factories.items import add_job_type, claim_one, enqueue, make_item, row
-from tests.factories.people import PASSWORD, add_person
+from tests.factories.people import PASSWORD, add_person, user_of_token
 from tests.fixtures.cluster import Database
 from tests.fixtures.warm import run_python
 
@@ -150,17 +150,17 @@ def test_without_a_good_token_nobody_is_anybody(claim: Claim, monkeypatch: pytes
 
 def test_a_token_ends_by_time_and_by_revoking(ada: Any, claim: Claim, superuser: Any) -> None:
     token = os.environ["FENCEWATCH_TOKEN"]
-    assert tokens.user_of(token) == ada
+    assert user_of_token(token) == ada
     assert token not in str(superuser.execute("SELECT * FROM personal_token").fetchall())
     (kept,) = tokens.tokens_of(user_id=ada.pk)
     assert kept.status == "good"
     bob = add_person("bob", claim.tenant_id)
     assert not tokens.revoke(user_id=bob.pk, token_id=kept.token_id)
     superuser.execute("UPDATE personal_token SET expires_at = clock_timestamp()")
-    assert tokens.user_of(token) is None
+    assert user_of_token(token) is None
     superuser.execute("UPDATE personal_token SET expires_at = clock_timestamp() + interval '1 day'")
     assert tokens.revoke(user_id=ada.pk, token_id=kept.token_id)
-    assert tokens.user_of(token) is None
+    assert user_of_token(token) is None
     assert tokens.tokens_of(user_id=ada.pk)[0].status == "revoked"
 
 
@@ -196,13 +196,13 @@ def test_a_persons_tokens_end_with_what_they_rested_on(
     token, others = os.environ["FENCEWATCH_TOKEN"], tokens.make(user=bob, label="", days=1)
     ada.last_login = timezone.now()
     ada.save()
-    assert tokens.user_of(token) == ada, "signing in ends nothing"
+    assert user_of_token(token) == ada, "signing in ends nothing"
     change(ada, claim.tenant_id)
-    assert tokens.user_of(token) is None
+    assert user_of_token(token) is None
     with pytest.raises(CommandError, match="this token is no longer valid"):
         call_command("work", "list")
     assert tokens.tokens_of(user_id=ada.pk)[0].status == status
-    assert tokens.user_of(others) == bob
+    assert user_of_token(others) == bob
     told = superuser.execute("SELECT outcome, subject FROM audit_entry WHERE verb = 'tokens_end'").fetchall()
     assert told == [("applied", {"user_id": ada.pk, "tokens": 1, "because": status})]
 
@@ -216,7 +216,7 @@ def test_no_token_is_made_by_a_password_that_was_changed_meanwhile(ada: Any) -> 
 
 def test_a_token_of_a_deleted_account_is_nobodys(ada: Any, claim: Claim) -> None:
     ada.delete()
-    assert tokens.user_of(os.environ["FENCEWATCH_TOKEN"]) is None
+    assert user_of_token(os.environ["FENCEWATCH_TOKEN"]) is None
 
 
 def test_the_token_command_asks_for_the_password(ada: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -227,7 +227,7 @@ def test_the_token_command_asks_for_the_password(ada: Any, monkeypatch: pytest.M
         return out.getvalue().strip()
 
     made = told("add", "ada", "--label", "laptop")
-    assert tokens.user_of(made) == ada
+    assert user_of_token(made) == ada
     number, status, *_ = told("list", "ada").splitlines()[0].split()
     assert status == "good"
     assert told("revoke", "ada", number) == "Revoked."
@@ -368,7 +368,7 @@ def test_what_a_person_ended_is_listed_by_itself(tenants: tuple[str, str], monke
     assert (ended["digest"], ended["condition"]) == (digest, "closed")
 
 
-def test_an_option_that_a_verb_does_not_have_is_refused_beside_those_that_it_has(ada: Any) -> None:
+def test_an_option_that_a_subcommand_lacks_is_refused_beside_those_that_it_has(ada: Any) -> None:
     with pytest.raises(CommandError, match=r"unknown option --colour red. Options: .*--state, .*--job-type") as refused:
         call_command("work", "list", "--colour", "red")
     assert "--fence" not in str(refused.value)

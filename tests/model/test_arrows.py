@@ -52,7 +52,7 @@ def test_the_model_has_the_arrows_of_the_table() -> None:
     assert {arrow for arrow in marked if arrow != ("from", "verb", "to")} == TABLE
 
 
-def test_the_documents_name_the_verbs_that_lead_out_of_each_state() -> None:
+def test_the_documents_name_the_actions_that_lead_out_of_each_state() -> None:
     rows = re.findall(
         r"^\| `(\w+)` \| [^|]* \| ([^|]*) \|", (ROOT / "docs/reference/states-and-actions.md").read_text(), re.MULTILINE
     )

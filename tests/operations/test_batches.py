@@ -344,7 +344,7 @@ def test_payloads_are_checked_before_they_are_approved(pia: Any, tenants: tuple[
         ("revoke", State.CLAIMED, "operator", "queued"),
     ],
 )
-def test_each_verb_does_for_many_what_it_does_for_one(
+def test_each_action_does_for_many_what_it_does_for_one(
     verb: str, state: State, person: str, left_as: str, tenants: tuple[str, str], superuser: Any
 ) -> None:
     add_job_type()
@@ -360,7 +360,7 @@ def test_each_verb_does_for_many_what_it_does_for_one(
     assert row(tenants[0])["state"] == left_as
 
 
-def test_a_verb_that_is_not_for_many_items_begins_no_batch(ada: Any, pia: Any, tenants: tuple[str, str]) -> None:
+def test_an_action_that_is_not_for_many_items_begins_no_batch(ada: Any, pia: Any, tenants: tuple[str, str]) -> None:
     for person, verb in ((pia, "replace"), (ada, "reveal"), (ada, "approve"), (ada, "start_batch"), (ada, "no verb")):
         with operator_context(person.pk, writes=True):
             assert batches.open_batch(verb, chosen_by={}) is None

@@ -57,7 +57,7 @@ def allow(verb: str, person: Any, keys: list[tuple[str, str]]) -> list[Claim]:
 
 
 @pytest.mark.parametrize("verb", ANSWERS)
-def test_a_verb_changes_one_item(eve: Any, keys: list[tuple[str, str]], verb: str) -> None:
+def test_an_action_leaves_other_items_unchanged(eve: Any, keys: list[tuple[str, str]], verb: str) -> None:
     claim = allow(verb, eve, keys)[-1]
     before = [row(*key) for key in keys]
     assert act(eve, verb, claim.op_digest, seen(claim.tenant_id)).outcome == "applied"

@@ -84,7 +84,7 @@ def test_a_person_gives_back_exactly_one_cause(work: tuple[str, str], superuser:
     assert found == [(ada.pk, 4), (otto.pk, 1)]
 
 
-def test_the_role_of_the_verbs_writes_only_rows_of_the_person(work: tuple[str, str], superuser: Any) -> None:
+def test_the_role_of_operator_actions_writes_only_rows_of_the_person(work: tuple[str, str], superuser: Any) -> None:
     ada, otto = add_person("ada", work[0]), add_person("otto", work[0])
     take_it(ada)
     take_it(otto)
@@ -179,7 +179,7 @@ def test_what_cannot_be_taken_is_refused_and_on_record(
     )
 
 
-def test_each_press_is_in_the_audit_log_without_the_note(work: tuple[str, str], superuser: Any) -> None:
+def test_each_action_is_in_the_audit_log_without_the_note(work: tuple[str, str], superuser: Any) -> None:
     ada = add_person("ada", work[0])
     token = uuid4()
     assert take_it(ada, note="secret", later=4, token=token).outcome == "applied"

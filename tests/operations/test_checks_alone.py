@@ -258,7 +258,7 @@ def test_a_replacement_gets_the_attempts_of_its_own_job_type(tenants: tuple[str,
     assert row(tenants[0], "anew")["max_attempts"] == 6
 
 
-def test_the_role_of_peoples_verbs_writes_only_for_the_tenants_of_its_context(
+def test_the_role_of_operator_actions_writes_only_for_the_tenants_of_its_context(
     tenants: tuple[str, str], superuser: Any
 ) -> None:
     add_job_type()

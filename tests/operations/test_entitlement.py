@@ -23,7 +23,7 @@ ENTITLED = {
 }
 
 
-def test_a_verb_needs_an_active_account_and_a_role_with_that_right_in_the_tenant(
+def test_an_action_needs_an_active_account_and_a_role_with_that_right_in_the_tenant(
     tenants: tuple[str, str], superuser: Any
 ) -> None:
     people = {

@@ -17,12 +17,12 @@ from tests.factories.people import add_person
 FUNCTIONS_OF_PRESSES = "SELECT proname::text FROM pg_proc WHERE 'fencewatch.press'::regtype = ANY (proargtypes)"
 
 
-def test_the_pages_offer_every_verb_about_an_item(superuser: Any) -> None:
+def test_the_pages_offer_every_action_about_an_item(superuser: Any) -> None:
     on_item = superuser.execute("SELECT verb FROM fencewatch.verbs() WHERE on_item").fetchall()
     assert tuple(verb for (verb,) in on_item) == ITEM_VERBS
 
 
-def test_no_function_is_called_that_is_not_a_verb(ada: Any, tenants: tuple[str, str], superuser: Any) -> None:
+def test_no_function_is_called_that_is_not_an_action(ada: Any, tenants: tuple[str, str], superuser: Any) -> None:
     verbs = {verb for (verb,) in superuser.execute("SELECT verb FROM fencewatch.verbs()").fetchall()}
     functions = {name for (name,) in superuser.execute(FUNCTIONS_OF_PRESSES).fetchall()}
     assert verbs < functions
@@ -32,7 +32,7 @@ def test_no_function_is_called_that_is_not_a_verb(ada: Any, tenants: tuple[str, 
     assert superuser.execute("SELECT count(*) FROM audit_entry WHERE actor = %s", [ada.pk]).fetchone() == (0,)
 
 
-def test_a_verb_about_an_item_needs_one(tenants: tuple[str, str], superuser: Any) -> None:
+def test_an_item_action_without_an_item_is_refused(tenants: tuple[str, str], superuser: Any) -> None:
     eve = add_person("eve", None, role="operator")
     for verb in ITEM_VERBS:
         with operator_context(eve.pk, writes=True):
@@ -51,7 +51,7 @@ def test_a_form_cannot_name_a_stored_payload(pia: Any, tenants: tuple[str, str],
     item = make_item(State.QUARANTINED, tenants[0])
     kept = {"operation": "new", "ref": row(tenants[0])["payload_ref"], "hash": HASH.hex()}
     with operator_context(pia.pk, writes=True):
-        answer = submit_item_action("replace", item.op_digest, seen(tenants[0]), given=kept, using="default")
+        answer = submit_item_action("replace", item.op_digest, seen(tenants[0]), inputs=kept, using="default")
     assert (answer.outcome, answer.because) == ("refused", "payload_unfit")
     assert [entry[2:4] for entry in audit_entries(superuser, "replace")] == [("refused", "payload_unfit")]
     assert superuser.execute("SELECT count(*) FROM work_item").fetchone() == (1,)

@@ -131,7 +131,7 @@ def test_a_second_run_that_has_begun_leaves_no_clearance_behind(
     assert claim_one("third").must_reconcile
 
 
-def test_a_verb_that_waits_for_the_outcome_does_nothing(lost: Claim, ada: Any, bob: Any, superuser: Any) -> None:
+def test_an_action_that_waits_for_the_outcome_does_nothing(lost: Claim, ada: Any, bob: Any, superuser: Any) -> None:
     deny(ada, lost)
     request = request_verb(ada, "redrive", lost.tenant_id)
     with transaction.atomic(using="worker"):
@@ -141,7 +141,7 @@ def test_a_verb_that_waits_for_the_outcome_does_nothing(lost: Claim, ada: Any, b
     assert standing(lost) == ("unknown", "late_success")
 
 
-def test_an_outcome_that_waits_for_the_verb_takes_it_back(tenants: tuple[str, str], ada: Any, superuser: Any) -> None:
+def test_an_outcome_that_waits_for_the_action_takes_it_back(tenants: tuple[str, str], ada: Any, superuser: Any) -> None:
     lost = frozen(tenants[0], superuser, target="C")
     reconcile_with(ada, lost, "did_not_happen")
     with operator_context(ada.pk, writes=True):

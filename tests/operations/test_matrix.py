@@ -44,7 +44,7 @@ def expected(verb: str, state: State, role: str) -> tuple[str, str | None]:
 
 
 @pytest.mark.parametrize("role", [*ROLES, "stranger"])
-def test_each_verb_has_the_expected_outcome(role: str, tenants: tuple[str, str], superuser: Any) -> None:
+def test_each_action_has_the_expected_outcome(role: str, tenants: tuple[str, str], superuser: Any) -> None:
     """Several verbs are tried on the same item. After one was applied, the next verb gets a new item."""
     own, foreign = tenants
     person = add_person("ada", *([] if role == "stranger" else [own]), role="viewer" if role == "stranger" else role)

@@ -29,7 +29,7 @@ def many_items(tenants: tuple[str, str], superuser: Any) -> None:
     fill(superuser, rows=ROWS)
 
 
-def test_verbs_and_the_schedule_use_indexes(many_items: None, tenants: tuple[str, str], superuser: Any) -> None:
+def test_actions_and_the_schedule_use_indexes(many_items: None, tenants: tuple[str, str], superuser: Any) -> None:
     ada = add_person("ada", tenants[0])
     add_job_type("plain.call", target="D", max_attempts=1, settle_seconds=0)
     claims = {name: make_item(State.UNKNOWN, tenants[0], name, job_type="plain.call") for name in ("told", "shown")}

@@ -31,7 +31,7 @@ def set_context(superuser: Any, *tenants: str, sees_all: bool = False) -> None:
     superuser.execute("SELECT set_config('fencewatch.context', %s, false)", [context])
 
 
-def test_peoples_verbs_change_only_open_items_of_tenants_that_the_person_sees(
+def test_operator_actions_change_only_open_items_of_tenants_that_the_person_sees(
     tenants: tuple[str, str], superuser: Any
 ) -> None:
     changed = []
@@ -63,7 +63,7 @@ def test_tombstones_are_visible_only_to_people_who_see_their_tenant(tenants: tup
 @pytest.mark.parametrize(
     ("role", "state"), [("fencewatch_actions", "quarantined"), ("fencewatch_reconciling", "quarantined")]
 )
-def test_no_verb_can_set_a_state_of_another_verb(superuser: Any, role: str, state: str) -> None:
+def test_no_action_can_set_a_state_of_another_action(superuser: Any, role: str, state: str) -> None:
     set_context(superuser, sees_all=True)
     with guard_off(superuser):
         superuser.execute(f"SET ROLE {role}")

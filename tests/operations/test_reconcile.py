@@ -51,7 +51,7 @@ def test_a_run_is_taken_with_its_items_data_and_its_own_fence(ada: Any, claim: C
     )  # only one process gets the run
 
 
-def test_while_a_reconcile_runs_other_verbs_are_refused(ada: Any, claim: Claim) -> None:
+def test_while_a_reconcile_runs_other_actions_are_refused(ada: Any, claim: Claim) -> None:
     act(ada, "reconcile", claim.op_digest, seen(claim.tenant_id))
     call_function("SELECT * FROM fencewatch.take_run(%s, 'r')", [JOB_TYPE])
     for verb in ("reconcile", "redrive", "verdict", "abandon"):

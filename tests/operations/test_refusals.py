@@ -112,7 +112,7 @@ def test_messages_that_were_marked_before_are_not_counted_again(
 
 @pytest.mark.parametrize(("table", "line"), [("intake_rejected", {}), ("enqueue_conflict", CONFLICT)])
 @pytest.mark.parametrize("meanwhile", ["last_at = clock_timestamp() + interval '1 hour'", "seen_to_at = '2026-01-01Z'"])
-def test_a_message_that_changed_during_the_press_is_not_marked(
+def test_a_message_that_changed_during_the_action_is_not_marked(
     eva: Any, superuser: Any, digests: tuple[bytes, bytes], table: str, line: dict[str, Any], meanwhile: str
 ) -> None:
     add_message(superuser, "shown", tenant=digests[0])
@@ -123,7 +123,9 @@ def test_a_message_that_changed_during_the_press_is_not_marked(
     assert press.result().outcome == "changed"
 
 
-def test_a_repeated_press_gets_its_first_answer(eva: Any, superuser: Any, digests: tuple[bytes, bytes]) -> None:
+def test_a_repeated_action_request_gets_its_first_answer(
+    eva: Any, superuser: Any, digests: tuple[bytes, bytes]
+) -> None:
     add_message(superuser, "shown", tenant=digests[0])
     first, second, until = uuid4(), uuid4(), datetime.now(UTC)
     assert see_to(eva, digests[0], token=first, shown_until=until).outcome == "applied"
@@ -137,7 +139,7 @@ def test_a_repeated_press_gets_its_first_answer(eva: Any, superuser: Any, digest
     assert [entry[2] for entry in audit_entries(superuser, "see_to")] == ["applied", "changed", "refused"]
 
 
-def test_a_token_of_another_verb_is_refused(eva: Any, superuser: Any, digests: tuple[bytes, bytes]) -> None:
+def test_a_token_of_another_action_is_refused(eva: Any, superuser: Any, digests: tuple[bytes, bytes]) -> None:
     shown = {"token": uuid4(), "shown_until": datetime.now(UTC)}
     see_to(eva, digests[0], **shown)
     superuser.execute("UPDATE action_token SET verb = 'hold'")

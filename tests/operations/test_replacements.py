@@ -8,7 +8,7 @@ import pytest
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
 from fencewatch.workitems.operations import approvals
-from fencewatch.workitems.operations.perform import because_of
+from fencewatch.workitems.operations.perform import explain_refusal
 from fencewatch.workitems.states import QuarantineReason, State
 from tests.factories.actions import act, ask_second_person, audit_entries, seen
 from tests.factories.items import HASH, JOB_TYPE, add_job_type, claim_one, enqueue, make_item, row
@@ -79,7 +79,7 @@ def test_a_new_id_that_misleads_is_refused_by_name_and_with_an_audit_entry(
     }
     for typed, fault in faults.items():
         answer = act(pia, "replace", quarantined.op_digest, seen(tenants[0]), body=BODY, operation_id=typed)
-        assert fault in because_of(answer, quarantined.op_digest, {"operation": typed})
+        assert fault in explain_refusal(answer, quarantined.op_digest, {"operation": typed})
     refused = superuser.execute("SELECT count(*) FROM audit_entry WHERE outcome_reason = 'operation_unfit'")
     assert refused.fetchone() == (len(faults),)
     assert superuser.execute("SELECT count(*) FROM work_item").fetchone() == (1,)

@@ -31,7 +31,7 @@ def items(similar_items: list[tuple[str, str]]) -> None:
         "expires_at = clock_timestamp()",
     ],
 )
-def test_a_request_counts_only_for_the_state_fence_payload_and_verb_that_it_names(
+def test_a_request_counts_only_for_the_state_fence_payload_and_action_that_it_names(
     change: str, items: None, pia: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:
     def alone(operation: str) -> str | None:
@@ -52,7 +52,7 @@ def test_a_request_about_an_item_that_has_changed_does_not_count_for_a_similar_i
     assert act(pia, "reject", row(tenants[0])["op_digest"], seen(tenants[0])).because == "second_person_needed"
 
 
-def test_the_items_own_job_type_decides_whether_a_verb_needs_two_persons(
+def test_the_items_own_job_type_decides_whether_an_action_needs_a_second_approver(
     items: None, pia: Any, tenants: tuple[str, str]
 ) -> None:
     add_job_type("test.other")
@@ -61,7 +61,7 @@ def test_the_items_own_job_type_decides_whether_a_verb_needs_two_persons(
     assert act(pia, "reject", other.op_digest, seen(tenants[0], "op-3")).outcome == "applied"
 
 
-def test_a_person_who_declined_cannot_use_the_verb_alone_in_the_same_transaction(
+def test_a_person_who_declined_cannot_use_the_action_alone_in_the_same_transaction(
     items: None, pia: Any, paul: Any, tenants: tuple[str, str]
 ) -> None:
     request, digest, seen_item = request_verb(pia, "reject", tenants[0]), row(tenants[0])["op_digest"], seen(tenants[0])
@@ -71,7 +71,7 @@ def test_a_person_who_declined_cannot_use_the_verb_alone_in_the_same_transaction
     assert row(tenants[0])["state"] == "quarantined"
 
 
-def test_the_log_names_the_person_who_asked_for_this_verb_on_this_item(
+def test_the_log_names_the_person_who_asked_for_this_action_on_this_item(
     items: None, pia: Any, paul: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:
     petra = add_person("petra", tenants[0], role="approver")

@@ -113,7 +113,7 @@ def test_a_revoked_claim_that_never_began_does_not_use_up_the_attempts(
     protocol.complete(claim_one(), outcome_code="done")
 
 
-def test_a_second_press_and_an_old_page_change_nothing_more(ada: Any, claim: Claim, superuser: Any) -> None:
+def test_a_repeated_request_and_a_stale_page_change_nothing_more(ada: Any, claim: Claim, superuser: Any) -> None:
     first = revoke(ada, claim)
     second = revoke(ada, claim)
     assert (second.outcome, second.because) == ("changed", "changed_meanwhile")
@@ -192,7 +192,7 @@ def test_without_a_signed_context_nothing_can_be_revoked(claim: Claim, superuser
 
 
 @pytest.mark.parametrize("target", ["queued", "claimed", "succeeded", "failed_terminal"])
-def test_the_guard_stops_the_role_of_peoples_verbs_from_changing_an_unknown_item(
+def test_the_guard_stops_the_role_of_operator_actions_from_changing_an_unknown_item(
     tenants: tuple[str, str], superuser: Any, target: str
 ) -> None:
     add_job_type()
@@ -205,7 +205,7 @@ def test_the_guard_stops_the_role_of_peoples_verbs_from_changing_an_unknown_item
         superuser.execute("UPDATE work_item SET state = %s, fence = fence + 1", [target])
 
 
-def test_the_guard_refuses_a_change_that_names_no_verb(claim: Claim, superuser: Any) -> None:
+def test_the_guard_refuses_a_change_that_names_no_action(claim: Claim, superuser: Any) -> None:
     superuser.execute("CREATE POLICY broken_open ON work_item TO fencewatch_actions USING (true) WITH CHECK (true)")
     superuser.execute("SET ROLE fencewatch_actions")
     with pytest.raises(psycopg.Error, match="no arrow from claimed to unknown by this verb"):

@@ -13,7 +13,7 @@ from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.db.tenancy import add_tenant, take_right
 from fencewatch.workitems.identifiers import full, item_digest, show
 from fencewatch.workitems.jobs.registration.job_type_table import sync
-from fencewatch.workitems.operations.search import MOST, Searched, mask, search
+from fencewatch.workitems.operations.search import MAX_RESULTS, Searched, mask, search
 from tests.factories.audit_log import as_superuser_without_guards
 from tests.factories.items import add_job_type, enqueue, guard_off
 from tests.factories.people import add_person, signed_in
@@ -248,12 +248,12 @@ def test_a_raw_id_that_looks_like_a_digest_is_found_and_appears_in_no_address(
 
 def test_a_long_list_of_found_items_is_cut_with_a_note(database: Any, superuser: Any) -> None:
     add_job_type()
-    for number in range(MOST + 2):
+    for number in range(MAX_RESULTS + 2):
         add_tenant(tenant_id=f"tenant-{number}", label=f"T{number}")
         enqueue(f"tenant-{number}", RAW)
     sam = add_person("sam", None)
     body = signed_in(sam).post(reverse("find"), {"q": RAW}).content.decode()
-    assert f"{MOST}+ items found" in body
+    assert f"{MAX_RESULTS}+ items found" in body
     assert RAW not in body
 
 

@@ -226,7 +226,7 @@ def test_of_two_simultaneous_decisions_only_one_counts(
     ).fetchone() == (9,)
 
 
-def test_two_simultaneous_agreements_apply_the_verb_once(
+def test_two_simultaneous_agreements_apply_the_action_once(
     ada: Any, bob: Any, request_id: UUID, tenants: tuple[str, str], superuser: Any, at_once: AtOnce
 ) -> None:
     eve = add_person("eve", tenants[0])
@@ -241,7 +241,7 @@ def test_a_decision_that_is_sent_twice_counts_once(bob: Any, request_id: UUID) -
     assert (first.outcome, second.outcome, second.repeated) == ("applied", "applied", True)
 
 
-def test_a_job_type_may_demand_two_persons_for_any_verb(
+def test_a_job_type_may_demand_a_second_approver_for_any_action(
     ada: Any, bob: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:
     add_job_type(

@@ -38,7 +38,7 @@ def refusal(superuser: Any, verb: str, digest: bytes) -> str | None:
     return superuser.execute("SELECT fencewatch.refusal(%s, %s)", [verb, digest]).fetchone()[0]  # type: ignore[no-any-return]
 
 
-def test_the_rule_refuses_unknown_verbs_and_items(ada: Any, claim: Claim, superuser: Any) -> None:
+def test_the_rule_refuses_unknown_actions_and_items(ada: Any, claim: Claim, superuser: Any) -> None:
     reconcile_with(ada, claim, "did_not_happen")
     refusals = {verb: refusal(superuser, verb, claim.op_digest) for verb in ("redrive", "reveal", "bury")}
     assert refusals == {"redrive": None, "reveal": None, "bury": "no_such_verb"}
@@ -136,7 +136,7 @@ def test_an_operation_id_of_few_letters_may_occur_in_a_reason(ada: Any, tenants:
 # -- runs and answers of the item itself ------------------------------------------------------------------------------
 
 
-def test_a_waiting_run_blocks_every_verb_except_a_verdict(ada: Any, claim: Claim) -> None:
+def test_a_waiting_run_blocks_every_action_except_a_verdict(ada: Any, claim: Claim) -> None:
     reconcile_with(ada, claim, "did_not_happen")
     assert act_on(ada, "reconcile", claim).outcome == "applied"
     for verb in ("reconcile", "redrive", "abandon"):

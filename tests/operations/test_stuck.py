@@ -227,7 +227,7 @@ def test_an_item_that_was_claimed_meanwhile_is_not_abandoned(ada: Any, tenants: 
 
 
 @pytest.mark.parametrize("verb", ["redrive", "reconcile", "verdict", "revoke", None])
-def test_the_guard_lets_no_other_verb_end_a_queued_item(
+def test_the_guard_lets_no_other_action_end_a_queued_item(
     tenants: tuple[str, str], superuser: Any, verb: str | None
 ) -> None:
     add_job_type()

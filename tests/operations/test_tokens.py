@@ -28,7 +28,7 @@ def claim(tenants: tuple[str, str]) -> Claim:
     return claim_one()
 
 
-def test_a_repeated_press_gets_the_first_answer_although_the_item_has_changed(
+def test_a_repeated_action_request_gets_the_first_answer_although_the_item_has_changed(
     ada: Any, claim: Claim, superuser: Any
 ) -> None:
     seen_item = seen(claim.tenant_id)
@@ -82,12 +82,12 @@ def test_a_token_reveals_one_field(ada: Any, claim: Claim) -> None:
     assert act(ada, "reveal", claim.op_digest, seen_item, field="tenant_id").because == "token_reused"
 
 
-def test_a_verb_without_an_item_needs_a_person_too(claim: Claim) -> None:
+def test_an_action_without_an_item_needs_a_person_too(claim: Claim) -> None:
     answer = actions.hold(claim.job_type, seen_until=None, hours=1, reason="a look", token=uuid4())
     assert (answer.outcome, answer.because) == ("refused", "no_such_item")
 
 
-def test_a_token_belongs_to_one_verb_one_item_and_one_person(
+def test_a_token_belongs_to_one_action_one_item_and_one_person(
     ada: Any, claim: Claim, tenants: tuple[str, str], superuser: Any
 ) -> None:
     seen_item = seen(claim.tenant_id)
@@ -122,7 +122,7 @@ def test_after_busy_the_same_token_can_be_used_again(ada: Any, claim: Claim) -> 
     assert act(ada, "revoke", claim.op_digest, seen_item).outcome == "applied"
 
 
-def test_simultaneous_presses_with_one_token_act_once(ada: Any, claim: Claim, superuser: Any, at_once: AtOnce) -> None:
+def test_simultaneous_requests_with_one_token_act_once(ada: Any, claim: Claim, superuser: Any, at_once: AtOnce) -> None:
     seen_item = seen(claim.tenant_id)
     answers = at_once(*[lambda: act(ada, "revoke", claim.op_digest, seen_item)] * 4, using="default")
     assert {answer.outcome for answer in answers} == {"applied"}
@@ -130,7 +130,7 @@ def test_simultaneous_presses_with_one_token_act_once(ada: Any, claim: Claim, su
     assert len(audit_entries(superuser, "revoke")) == 1
 
 
-def test_a_repeated_press_gets_the_first_refusal(ada: Any, tenants: tuple[str, str]) -> None:
+def test_a_repeated_action_request_gets_the_first_refusal(ada: Any, tenants: tuple[str, str]) -> None:
     add_job_type(settle_seconds=0)
     claim = make_item(State.UNKNOWN, tenants[0])
     seen_item = seen(tenants[0])

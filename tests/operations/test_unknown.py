@@ -165,7 +165,7 @@ def test_the_guard_refuses_every_redrive_without_an_answer(
 # -- abandon ----------------------------------------------------------------------------------------------------------
 
 
-def test_after_abandon_no_other_verb_is_possible(ada: Any, claim: Claim) -> None:
+def test_after_abandon_no_other_action_is_possible(ada: Any, claim: Claim) -> None:
     reconcile_with(ada, claim, "did_not_happen")
     assert act(ada, "abandon", claim.op_digest, seen(claim.tenant_id)).state_now == "failed_terminal"
     assert row(claim.tenant_id)["outcome_code"] == "abandoned"

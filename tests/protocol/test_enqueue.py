@@ -243,7 +243,9 @@ def test_the_sql_function_compares_with_the_row_of_its_own_tenant(database: Any,
 
 
 def test_enqueue_many_gives_each_item_the_attempts_of_its_job_type(database: Any, tenants: tuple[str, str]) -> None:
-    attempts = {add_job_type(f"test.{most}", max_attempts=most, ceiling=most): most for most in (1, 3, 9)}
+    attempts = {
+        add_job_type(f"test.{maximum}", max_attempts=maximum, ceiling=maximum): maximum for maximum in (1, 3, 9)
+    }
     protocol.enqueue_many([replace(item(tenants[0], name), job_type=name) for name in attempts])
     assert {name: row(tenants[0], name)["max_attempts"] for name in attempts} == attempts
 

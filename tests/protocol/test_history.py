@@ -9,7 +9,7 @@ from tests.factories.items import WORKER_VERBS, add_job_type, claim_one, enqueue
 from tests.fixtures.cluster import Database
 
 
-def test_the_history_names_the_verb_of_each_write(
+def test_the_history_names_the_kind_of_each_write(
     database: Any, superuser: Any, tenants: tuple[str, str], verbs_of: Any
 ) -> None:
     add_job_type()
@@ -56,7 +56,7 @@ def test_only_the_end_of_an_item_adds_an_outcome_to_the_outbox(unprotected_items
         assert superuser.execute(outcomes).fetchone() == (["succeeded"],)
 
 
-def test_a_worker_cannot_write_entries_of_a_persons_verb(
+def test_a_worker_cannot_write_entries_of_an_operator_action(
     database: Any, superuser: Any, tenants: tuple[str, str]
 ) -> None:
     add_job_type()

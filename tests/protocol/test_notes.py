@@ -56,7 +56,7 @@ def test_under_an_earlier_fence_a_worker_can_write_only_a_late_outcome(
 
 
 @pytest.mark.parametrize(("verb", "detail"), [("claim", "{}"), ("check", f'{{"found": "{"x" * 8_000}"}}')])
-def test_a_note_has_one_of_two_verbs_and_a_limited_length(verb: str, detail: str, claims: list[Claim]) -> None:
+def test_a_note_has_one_of_two_kinds_and_a_limited_length(verb: str, detail: str, claims: list[Claim]) -> None:
     key = [claims[0].tenant_id, claims[0].operation_id, claims[0].fence, claims[0].worker]
     with (
         connections["worker"].cursor() as cursor,

@@ -112,9 +112,9 @@ def test_a_webhook_and_a_probe_read_few_pages_of_a_large_table(tenants, superuse
         "known_effects('test.job')": 300,
     }
     worker = connections["worker"].cursor()  # a superuser has every role of the server, and each costs a look-up
-    for call, most in calls.items():
+    for call, maximum in calls.items():
         for _ in range(2):  # the first call also reads the catalog
             ((found,),) = worker.execute(f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) SELECT fencewatch.{call}")
         pages = found[0]["Plan"]["Shared Hit Blocks"] + found[0]["Plan"]["Shared Read Blocks"]
         print(f"{pages:6} pages {found[0]['Execution Time']:8.2f} ms  {call[:70]}")
-        assert pages < most, call
+        assert pages < maximum, call

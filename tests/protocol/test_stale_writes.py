@@ -49,7 +49,7 @@ def test_in_a_batch_only_the_lost_claim_is_refused(
 
 
 @pytest.mark.parametrize("verb", WORKER_VERBS)
-def test_every_verb_of_a_worker_works_on_a_claimed_item(verb: str, database: Any, tenants: tuple[str, str]) -> None:
+def test_every_write_of_a_worker_works_on_a_claimed_item(verb: str, database: Any, tenants: tuple[str, str]) -> None:
     add_job_type()
     WORKER_VERBS[verb](make_item(State.CLAIMED, tenants[0]))
 
@@ -70,7 +70,7 @@ def ended(cluster: Cluster) -> Iterator[ClaimOutcome]:
 
 @pytest.mark.parametrize("verb", WORKER_VERBS)
 @pytest.mark.parametrize("state", [state for state in State if state is not State.CLAIMED])
-def test_no_verb_of_a_worker_works_in_another_state(state: State, verb: str, ended: ClaimOutcome) -> None:
+def test_no_write_of_a_worker_works_in_another_state(state: State, verb: str, ended: ClaimOutcome) -> None:
     database, claims = ended
     point_aliases_at(database.name)  # another test may have changed the aliases
     claim = claims[state]

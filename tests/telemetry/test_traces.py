@@ -245,7 +245,7 @@ def test_what_the_producer_does_not_record_is_not_recorded_by_workers(
     assert usual.all() == []
 
 
-def test_a_verb_belongs_to_the_trace_of_its_request_and_names_that_of_the_item(
+def test_an_action_belongs_to_the_trace_of_its_request_and_names_that_of_the_item(
     spans: Spans, tenants: tuple[str, str]
 ) -> None:
     job = define_and_sync(Target.C)

@@ -83,9 +83,9 @@ class Worker:
     def _work(self, slot):
         self._after(self.kinds[slot.lane.name].seconds(self.now), lambda: self._finished(slot))
 
-    def _claimed(self, lane, most):
+    def _claimed(self, lane, maximum):
         kind, self.is_claiming = self.kinds[lane.name], False
-        items = min(most, kind.queued)
+        items = min(maximum, kind.queued)
         kind.queued -= items
         kind.claims += 1
         self.scheduler.add(lane, [self.now] * items, self.now)

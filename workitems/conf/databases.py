@@ -110,7 +110,10 @@ def replicas_of(primaries: dict[str, dict[str, Any]]) -> dict[str, dict[str, Any
 def replica_lag_seconds() -> int:
     """Return the replication lag, in seconds, above which the dashboard stops reading a replica."""
     return environment.number(
-        "FENCEWATCH_REPLICA_LAG_SECONDS", "dashboard: replication lag above which a replica is not read", 10, most=300
+        "FENCEWATCH_REPLICA_LAG_SECONDS",
+        "dashboard: replication lag above which a replica is not read",
+        10,
+        maximum=300,
     )
 
 

@@ -80,11 +80,11 @@ def optional_flag(name: str, about: str) -> bool | None:
     return flag(name) if text(name, about) else None
 
 
-def number(name: str, about: str = "", default: int = 1, *, least: int = 1, most: int = 3600) -> int:
-    """Parse the environment variable `name` as an integer from `least` to `most`, inclusive."""
+def number(name: str, about: str = "", default: int = 1, *, minimum: int = 1, maximum: int = 3600) -> int:
+    """Parse the environment variable `name` as an integer from `minimum` to `maximum`, inclusive."""
     value = text(name, about, str(default))
-    if not re.fullmatch(r"[0-9]{1,9}", value) or not least <= int(value) <= most:
-        raise ImproperlyConfigured(f"{name} must be a whole number from {least} to {most}.")
+    if not re.fullmatch(r"[0-9]{1,9}", value) or not minimum <= int(value) <= maximum:
+        raise ImproperlyConfigured(f"{name} must be a whole number from {minimum} to {maximum}.")
     return int(value)
 
 

@@ -56,8 +56,8 @@ def read(*, insecure_http: bool, people_table: str, serves_pages: bool) -> tuple
         "FENCEWATCH_OIDC_MAX_AGE_HOURS",
         "dashboard: how long tokens and rights from groups work after a user's last single sign-on",
         24,
-        least=10,  # five sixths of it outlast a session
-        most=720,
+        minimum=10,  # five sixths of it outlast a session
+        maximum=720,
     )
     needs_auth_time = environment.flag(
         "FENCEWATCH_OIDC_REQUIRE_AUTH_TIME",

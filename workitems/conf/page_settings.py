@@ -12,7 +12,7 @@ ROOT = Path(__file__).resolve().parents[2]
 INSECURE_HTTP = environment.flag("FENCEWATCH_INSECURE_HTTP", "demo, tests: 1 allows plain http on the loopback address")
 # With a pool size of 0 the dashboard keeps no session state, so it works behind a pooler in transaction mode.
 POOL_SIZE = environment.number(
-    "FENCEWATCH_POOL_SIZE", "dashboard: pool size per role and process; 0 behind PgBouncer", 8, least=0, most=100
+    "FENCEWATCH_POOL_SIZE", "dashboard: pool size per role and process; 0 behind PgBouncer", 8, minimum=0, maximum=100
 )
 REPLICA_LAG_SECONDS = databases.replica_lag_seconds()
 SECRET_KEY = environment.text("FENCEWATCH_SECRET_KEY", "dashboard: Django's `SECRET_KEY`, 50 characters or more")
@@ -39,12 +39,12 @@ TRACE_URL = environment.address(
     holds="{trace_id}",
 )
 _SHARED = environment.number(
-    "FENCEWATCH_SHARED_MILLISECONDS", "dashboard: cache lifetime of statistics", 1000, least=0, most=1000
+    "FENCEWATCH_SHARED_MILLISECONDS", "dashboard: cache lifetime of statistics", 1000, minimum=0, maximum=1000
 )
 SHARED_SECONDS = _SHARED / 1000
 PROXIES = environment.networks(
     "FENCEWATCH_PROXY_ADDRESSES", "dashboard, HTTP intake: IP addresses or networks of trusted proxies", "127.0.0.1,::1"
 )
 API_REQUESTS_PER_MINUTE = environment.number(
-    "FENCEWATCH_API_REQUESTS_PER_MINUTE", "dashboard: each user's rate limit in the HTTP API", 600, most=1_000_000
+    "FENCEWATCH_API_REQUESTS_PER_MINUTE", "dashboard: each user's rate limit in the HTTP API", 600, maximum=1_000_000
 )

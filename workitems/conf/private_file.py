@@ -42,15 +42,15 @@ def named_entries[T](
     *,
     kind: str,
     name_is: re.Pattern[str],
-    most: int,
+    maximum: int,
 ) -> tuple[T, ...]:
     """Convert each table of a TOML array with `make`. Each needs a unique `name` that matches `name_is`.
 
-    Raise BadFile for a missing or duplicate name, and for more than `most` entries. A BadFile from `make` is raised
+    Raise BadFile for a missing or duplicate name, and for more than `maximum` entries. A BadFile from `make` is raised
     again with the entry's number and name. `kind` is the word for an entry in these messages.
     """
-    if len(entries) > most:
-        raise BadFile(f"has more than {most} {kind}s.")
+    if len(entries) > maximum:
+        raise BadFile(f"has more than {maximum} {kind}s.")
     names: list[str] = []
     made: list[T] = []
     for number, entry in enumerate(entries, start=1):

@@ -5,8 +5,8 @@ from django.core.exceptions import ImproperlyConfigured
 from fencewatch.workitems.conf import environment
 
 
-def _interval(name: str, of: str, default: int, *, most: int = 3600, read_by: str = "keeper, workers, beat") -> int:
-    return environment.number(name, f"{read_by}: seconds between {of}", default, most=most)
+def _interval(name: str, of: str, default: int, *, maximum: int = 3600, read_by: str = "keeper, workers, beat") -> int:
+    return environment.number(name, f"{read_by}: seconds between {of}", default, maximum=maximum)
 
 
 JOB_MODULES = environment.words("FENCEWATCH_JOB_MODULES", "workers: modules with job types, comma separated")
@@ -14,10 +14,10 @@ WORKER_QUEUES = environment.words(
     "FENCEWATCH_WORKER_QUEUES", "workers: the queues of django.tasks to serve, comma separated; empty for all"
 )
 WORKER_CONCURRENCY = environment.number(
-    "FENCEWATCH_WORKER_CONCURRENCY", "workers: concurrent handlers per process", 50, most=10_000
+    "FENCEWATCH_WORKER_CONCURRENCY", "workers: concurrent handlers per process", 50, maximum=10_000
 )
 WORKER_CONNECTIONS = environment.number(
-    "FENCEWATCH_WORKER_CONNECTIONS", "workers: handlers per process that may use a database at once", 10, most=10_000
+    "FENCEWATCH_WORKER_CONNECTIONS", "workers: handlers per process that may use a database at once", 10, maximum=10_000
 )
 RELEASE = environment.release(
     "FENCEWATCH_RELEASE",
@@ -33,14 +33,14 @@ CHECK_EVERY_SECONDS = _interval("FENCEWATCH_CHECK_EVERY_SECONDS", "rounds of pay
 RECONCILE_EVERY_SECONDS = _interval("FENCEWATCH_RECONCILE_EVERY_SECONDS", "rounds of reconciles", 5)
 PROVE_EVERY_SECONDS = _interval("FENCEWATCH_PROVE_EVERY_SECONDS", "readiness polls", 5, read_by="workers, beat")
 # Each maximum is half of the age at which a seal, or its publication, is reported as late.
-SEAL_EVERY_SECONDS = _interval("FENCEWATCH_SEAL_EVERY_SECONDS", "seals of the audit log", 10, most=60)
-PUBLISH_EVERY_SECONDS = _interval("FENCEWATCH_PUBLISH_EVERY_SECONDS", "published seals", 60, most=300)
+SEAL_EVERY_SECONDS = _interval("FENCEWATCH_SEAL_EVERY_SECONDS", "seals of the audit log", 10, maximum=60)
+PUBLISH_EVERY_SECONDS = _interval("FENCEWATCH_PUBLISH_EVERY_SECONDS", "published seals", 60, maximum=300)
 NOTIFY_EVERY_SECONDS = _interval("FENCEWATCH_NOTIFY_EVERY_SECONDS", "rounds of notifications", 60)
 RELAY_EVERY_SECONDS = _interval("FENCEWATCH_RELAY_EVERY_SECONDS", "runs of the outbox relay", 2)
 FORGET_EVERY_SECONDS = 60
 RETAIN_EVERY_SECONDS = 2
 RETAIN_PERCENT = environment.number(
-    "FENCEWATCH_RETAIN_PERCENT", "keeper, workers: percentage of time spent on removing old items", 10, most=80
+    "FENCEWATCH_RETAIN_PERCENT", "keeper, workers: percentage of time spent on removing old items", 10, maximum=80
 )
 ARCHIVE_EVERY_SECONDS = 2
 ERASE_EVERY_SECONDS = 5

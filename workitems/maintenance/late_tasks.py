@@ -8,7 +8,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.maintenance.periodic_tasks import TASKS, PeriodicTask
-from fencewatch.workitems.queries.common.situations import spell
+from fencewatch.workitems.queries.common.situations import duration_in_words
 
 NOT_RUN = "last ran"  # all that is known: its process may be gone, or only slow
 COUNT = "count"  # the task that maintains the rates and the charts
@@ -74,7 +74,7 @@ def cause_of_delay(runs: Mapping[str, Run], *, at: datetime.datetime) -> str:
     if run is None:
         return "maintenance has not run yet"
     if not run.is_recent(at):
-        return f"maintenance {NOT_RUN} {spell((at - run.seen_at).total_seconds())} ago"
+        return f"maintenance {NOT_RUN} {duration_in_words((at - run.seen_at).total_seconds())} ago"
     if run.running_since:
         return "maintenance is still under way"
     return f"maintenance fails with {run.error}" if run.error else "maintenance is behind"

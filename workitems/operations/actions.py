@@ -130,16 +130,16 @@ def offers(op_digest: bytes, *, using: str = DASHBOARD) -> tuple[Offer, ...]:
     return tuple(Offer(verb=verb, because=because, settles_at=at) for verb, because, at in rows)
 
 
-def submit_item_action(verb: str, op_digest: bytes, seen: ExpectedState, **more: Any) -> ActionResult:
-    """Perform the action `verb` on an item, if the item still has the state and fence that the user saw (`seen`)."""
+def submit_item_action(verb: str, op_digest: bytes, expected: ExpectedState, **more: Any) -> ActionResult:
+    """Perform the action `verb` on an item, if the item still has the state and fence that the user saw (`expected`)."""
     return submit_action(
         verb,
         item=op_digest,
-        state=seen.state,
-        fence=seen.fence,
-        revision=seen.revision,
-        reason=seen.reason,
-        token=seen.token,
+        state=expected.state,
+        fence=expected.fence,
+        revision=expected.revision,
+        reason=expected.reason,
+        token=expected.token,
         **more,
     )
 

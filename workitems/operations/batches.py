@@ -13,7 +13,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.operations.actions import ActionResult, submit_action
 
-MOST = 100_000  # maximum items in a batch
+MAX_ITEMS = 100_000  # maximum items in a batch
 STEP = 10_000  # items added per statement
 EXAMINED_AT_ONCE = 500  # items forecast during the request; the keeper forecasts the rest
 

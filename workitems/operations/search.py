@@ -14,7 +14,7 @@ from fencewatch.workitems.text.invisible import plain, visible
 from fencewatch.workitems.text.pasted import trimmed
 
 LABEL = b"fencewatch/search/1"
-MOST = 20
+MAX_RESULTS = 20
 _BLOCK = 32  # bytes of keystream from one HMAC-SHA256
 _NONCE = 16
 _FORMS = 8  # `fencewatch.search` takes this many spellings as typed, and as many without punctuation
@@ -22,7 +22,7 @@ _FORMS = 8  # `fencewatch.search` takes this many spellings as typed, and as man
 
 @dataclass(frozen=True, kw_only=True)
 class Searched:
-    """The result of a search for items by a real id, with the digests of up to `MOST` matches.
+    """The result of a search for items by a real id, with the digests of up to `MAX_RESULTS` matches.
 
     `outcome` is `applied`, `refused` or `busy`, and `because` is a reason code. `ended_state` and `ended_at` are set if
     the item was found but retention has already removed it.
@@ -37,14 +37,14 @@ class Searched:
 
 
 def search(text: str, *, key: bytes, using: str = DASHBOARD) -> Searched:
-    """Find items by a pasted id, key or reference. Try each spelling from `forms_of`, then those from `trimmed`.
+    """Find items by a pasted id, key or reference. Try each spelling from `forms_for_item`, then those from `trimmed`.
 
     `key`, the dashboard's signing key, encrypts the id on its way to the database. Call inside
     `operator_context(writes=True)`, because the search is audited. Raises BadIdentifier, without echoing the text, if
     it cannot be an operation id.
     """
     nonce = secrets.token_bytes(_NONCE)
-    typed = forms_of(text)
+    typed = forms_for_item(text)
     others = [form for form in trimmed(text) if form not in typed]
     forms = [*typed, *[""] * (_FORMS - len(typed)), *others[:_FORMS]]
     masked = [mask(form, key=key, nonce=nonce, place=place) or None for place, form in enumerate(forms, start=1)]
@@ -53,8 +53,8 @@ def search(text: str, *, key: bytes, using: str = DASHBOARD) -> Searched:
     return Searched(
         outcome=outcome,
         because=because,
-        digests=tuple(bytes(digest) for digest in hits[:MOST]),
-        more=len(hits) > MOST,
+        digests=tuple(bytes(digest) for digest in hits[:MAX_RESULTS]),
+        more=len(hits) > MAX_RESULTS,
         ended_state=ended_state,
         ended_at=ended_at,
     )
@@ -71,7 +71,7 @@ def mask(text: str, *, key: bytes, nonce: bytes, place: int) -> bytes:
     return bytes(byte ^ key for byte, key in zip(octets, stream, strict=False))
 
 
-def forms_of(text: str) -> list[str]:
+def forms_for_item(text: str) -> list[str]:
     """Return up to eight spellings under which a pasted operation id may be stored, the literal one first.
 
     They differ in Unicode normalisation, whitespace and invisible characters. Raises BadIdentifier.

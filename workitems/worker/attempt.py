@@ -18,7 +18,7 @@ from fencewatch.workitems.jobs.payloads import NotUnderstood
 from fencewatch.workitems.jobs.reconcile import ask, clearance_holds, earlier_effect_possible, may_send_again
 from fencewatch.workitems.jobs.runtime import children, cycle, fresh_thread, job_connections
 from fencewatch.workitems.jobs.runtime.cycle import in_empty_context
-from fencewatch.workitems.jobs.runtime.raised import NotSent, ordinary, unwrapped
+from fencewatch.workitems.jobs.runtime.raised import BrokerAway, ordinary, unwrapped
 from fencewatch.workitems.jobs.runtime.watchdog import StoodStill, watchdog
 from fencewatch.workitems.jobs.stores import StoreUnreachable
 from fencewatch.workitems.jobs.targets.same_database import run_and_complete
@@ -63,10 +63,10 @@ def carry_out_in_engine(work: Work, last_writes: LastWrites) -> ClaimOutcome:
 def _run_in_worker(work: Work, end: End = write) -> ClaimOutcome:
     try:
         return _run(work, end)
-    except Exception:  # from `settle` itself
+    except Exception:  # from `handle_error` itself
         raise
     except BaseException as error:  # noqa: BLE001 - a worker handles its signals, so the job has raised this
-        return settle(ordinary(error), work)
+        return handle_error(ordinary(error), work)
 
 
 def _attempt(work: Work, run: Callable[[Work], ClaimOutcome]) -> ClaimOutcome:
@@ -91,12 +91,12 @@ def _run(work: Work, end: End = write) -> ClaimOutcome:
         if work.job.target == Target.A:
             _in_transaction([work])
             return ClaimOutcome.COMPLETED
-        admit(work)
-        return end(work, outcome(work, cycle.run(_start, work, only_waits=work.job.is_async)))
-    except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
+        reserve_connections(work)
+        return end(work, last_write_for(work, cycle.run(_start, work, only_waits=work.job.is_async)))
+    except Exception as error:  # noqa: BLE001 - `handle_error` handles every kind of failure
         if isinstance(error, StoodStill) and work.job.target == Target.A and fresh_thread.is_any_abandoned():
             return ClaimOutcome.LEFT  # its transaction locks the item until this process exits
-        return settle(error, work)
+        return handle_error(error, work)
 
 
 def reconcile_first(work: Work) -> ClaimOutcome | None:
@@ -164,14 +164,14 @@ def _in_transaction(works: Sequence[Work]) -> list[Work]:
             return run_and_complete(works, run)
 
     cycle.begin_attempt(works[0].run)
-    admit(works[0])
+    reserve_connections(works[0])
     held, code = cycle.apart(run_in_cycle, works)
     for work in held:
         traces.outcome(work, code)
     return held
 
 
-def admit(work: Work) -> None:
+def reserve_connections(work: Work) -> None:
     """Open the sessions that an item will need, if its engine has given it a connection. Raises: OwnershipLost."""
     if work.run is not None and work.run.host.has_connection(work.run):
         job_connections.reserve(work.run, need_of(work.job).aliases(work.using))
@@ -190,7 +190,7 @@ def _call(work: Work) -> object:
     return async_work.run(handler, work) if work.job.is_async else handler(work)
 
 
-def outcome(work: Work, returned: object) -> Write:
+def last_write_for(work: Work, returned: object) -> Write:
     """Return the database write that finishes an item, given the outcome code that its handler `returned`.
 
     Raises: the error of the handler's API call, even if the handler caught it. BadHandler for an invalid code.
@@ -221,7 +221,7 @@ def _code(code: object) -> str:
     raise BadHandler("an outcome code is 1 to 100 characters of A-Z, a-z, 0-9 and _.:-, and names no person or item.")
 
 
-def settle(error: Exception, work: Work) -> ClaimOutcome:
+def handle_error(error: Exception, work: Work) -> ClaimOutcome:
     """Write the item's outcome after `error` was raised while processing it.
 
     Only Terminal marks the item as failed. After another error, the item is requeued if the handler cannot have had an
@@ -244,7 +244,7 @@ def settle(error: Exception, work: Work) -> ClaimOutcome:
             return _quarantine(work, work.refusal(error))
         if isinstance(work.call.error, Terminal) and not isinstance(error, Terminal):
             error = work.call.error  # the provider's refusal overrides what the handler raised
-        ended = _after(error, work)
+        ended = _end_after_error(error, work)
     except OwnershipLost:
         late_reports.keep_loss(work)
         return ClaimOutcome.LOST
@@ -253,14 +253,14 @@ def settle(error: Exception, work: Work) -> ClaimOutcome:
     return ended
 
 
-def _after(error: Exception, work: Work) -> ClaimOutcome:
+def _end_after_error(error: Exception, work: Work) -> ClaimOutcome:
     _reset_connection(work.using)
     if work.is_lost:
         raise OwnershipLost
     is_final = isinstance(error, Terminal) and is_code(error.outcome_code)
     if isinstance(error, pauses.Paused) or provider_steps.is_asked_to_wait(work):
         log.info("%s of %s waits for its provider", show(work.claim.op_digest), work.job.name)
-    elif not work.has_started or isinstance(error, NotSent):
+    elif not work.has_started or isinstance(error, BrokerAway):
         log.warning("%s of %s raised", show(work.claim.op_digest), work.job.name, exc_info=error)
     elif not is_final or (error.__cause__ or error.__context__) is not None:  # otherwise the outcome code says it all
         handler_errors.keep(error, work, work.job.handler)
@@ -320,7 +320,7 @@ def _run_to_the_end(work: Work) -> ClaimOutcome:
     """
     work.call = ApiCall(found=work.call.found, stamps=work.call.stamps)
     try:
-        last = outcome(work, cycle.run(_call, work, only_waits=work.job.is_async))
+        last = last_write_for(work, cycle.run(_call, work, only_waits=work.job.is_async))
     except OwnershipLost:
         raise
     except Terminal as error:
@@ -346,8 +346,8 @@ def _outage(error: Exception, work: Work) -> str | None:
     """Return the kind of outage that `error` indicates: "code", "broker", "payloads", "database", or None if none."""
     if isinstance(error, ImportError):  # a module is missing in this release
         return "code"
-    if isinstance(error, NotSent):
-        return error.outage
+    if isinstance(error, BrokerAway):
+        return "broker"
     if work.has_started:
         return None
     # Before the handler starts, only the payload store can be so slow that the watchdog raises StoodStill.

@@ -58,13 +58,13 @@ class ClaimCursor:
         `is_idle`. `seconds_ago` is passed to `protocol.due`.
         """
         since = {name: self.since.get(name) for name in names}
-        pace = most = None
+        pace = maximum = None
         if not self.whole.is_throttled() or (is_idle and self.whole.seconds < QUICK_SECONDS):
             pace, since = self.whole, dict.fromkeys(since)
-            most = RECOUNTED if any(self.backlogs[name].exceeds(COUNTED) for name in since) else None
+            maximum = RECOUNTED if any(self.backlogs[name].exceeds(COUNTED) for name in since) else None
         elif not self.recent.is_throttled() or is_idle:
             pace, since = self.recent, {name: at and at - RECENT for name, at in since.items()}
-        found = protocol.due(since, seconds_ago=seconds_ago, most=most, using=using)
+        found = protocol.due(since, seconds_ago=seconds_ago, most=maximum, using=using)
         if pace is not None:
             pace.took(max((due.seconds for due in found.values()), default=0.0))
         for name, due in found.items():

@@ -20,7 +20,7 @@ from fencewatch.workitems.jobs.work import SlotUse, Work
 from fencewatch.workitems.protocol import Claim, Verb, Write
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces
-from fencewatch.workitems.worker.attempt import ClaimOutcome, settle
+from fencewatch.workitems.worker.attempt import ClaimOutcome, handle_error
 from fencewatch.workitems.worker.batch_writer import BatchWriter
 from fencewatch.workitems.worker.event_loop import Loop
 from fencewatch.workitems.worker.final_write import write_late
@@ -149,7 +149,7 @@ class Claims:
             # At target A the transaction locks the item. The server times it out, and a later claim reruns the item.
             if work.job.target != Target.A:
                 cycle.begin_attempt(work.run)
-                ended = settle(StoodStill(), work)
+                ended = handle_error(StoodStill(), work)
         finally:
             job_connections.close_all()
             self.end(work, ended)

@@ -141,8 +141,8 @@ class Delays(Thread):
     def _owe(self, work: Work, seconds: float) -> None:
         if seconds >= SHORTEST_SECONDS:
             # A lease that has run out is owed more, but unused time must not pile up.
-            most = work.claim.lease_seconds + max(0.0, -work.seconds_left())
-            self._owed[work] = min(self._owed.get(work, MARGIN_SECONDS) + seconds, most)
+            maximum = work.claim.lease_seconds + max(0.0, -work.seconds_left())
+            self._owed[work] = min(self._owed.get(work, MARGIN_SECONDS) + seconds, maximum)
 
     def _extend(self, work: Work) -> None:
         if work.is_lost or work.slot == SlotUse.RETURNED or work in self._extending:

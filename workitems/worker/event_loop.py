@@ -19,7 +19,7 @@ from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.protocol import Write
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.telemetry import traces
-from fencewatch.workitems.worker.attempt import admit, outcome, reconcile_first, settle
+from fencewatch.workitems.worker.attempt import handle_error, last_write_for, reconcile_first, reserve_connections
 from fencewatch.workitems.worker.batch_writer import BatchWriter
 from fencewatch.workitems.worker.final_write import ClaimOutcome, LastWrites, write
 
@@ -96,12 +96,12 @@ class Loop:
             if work.claim.payload is None:
                 await self._in_thread(work, attrgetter("payload"))
             _ = work.payload
-            last = outcome(work, await cycle.run_async(self._start, work))
+            last = last_write_for(work, await cycle.run_async(self._start, work))
         except asyncio.CancelledError:
             self._tasks.pop(work, None)  # after an interrupt, a cancellation may still be on its way
-            return await self._in_thread(work, partial(settle, StoodStill()))
-        except Exception as error:  # noqa: BLE001 - `settle` handles every kind of failure
-            return await self._in_thread(work, partial(settle, error))
+            return await self._in_thread(work, partial(handle_error, StoodStill()))
+        except Exception as error:  # noqa: BLE001 - `handle_error` handles every kind of failure
+            return await self._in_thread(work, partial(handle_error, error))
         self._begin_burst()
         if self._last_writes.take(work, last):
             return ClaimOutcome.COMPLETED
@@ -173,5 +173,5 @@ class Loop:
 
 
 def _admit_and_start(work: Work) -> None:
-    admit(work)
+    reserve_connections(work)
     work.start()

@@ -27,7 +27,7 @@ from fencewatch.dashboard.services.caller import Caller
 from fencewatch.dashboard.templatetags.batches import became, kind_word, stage_of, will_be
 from fencewatch.dashboard.templatetags.verbs import verdict_word
 from fencewatch.workitems.management.arguments import pasted_uuid
-from fencewatch.workitems.operations.batches import MOST
+from fencewatch.workitems.operations.batches import MAX_ITEMS
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.verbs import FOR_MANY, ON_BATCHES, VERBS
 
@@ -42,7 +42,9 @@ class Command(UserCommand):
         new = actions.add_parser("new", help="select items, oldest first, and preview the result; nothing changes")
         new.add_argument("verb", choices=FOR_MANY)
         add_filter_flags(new, without=("pending", "closed"))  # such items need no action
-        new.add_argument("--limit", type=int, default=MOST, help=f"the maximum number of items (default: {MOST:,})")
+        new.add_argument(
+            "--limit", type=int, default=MAX_ITEMS, help=f"the maximum number of items (default: {MAX_ITEMS:,})"
+        )
         for name, verb in DECISIONS.items():
             decision = actions.add_parser(name, help=verb.command)
             decision.add_argument("batch", type=pasted_uuid)

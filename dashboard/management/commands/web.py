@@ -65,7 +65,7 @@ class Command(PlainCommand):
         """Return the variables that move the dashboard to PORT. An exported FENCEWATCH_BIND wins, and a stored one not."""
         if BIND in environment.EXPORTED or not environment.text("PORT"):
             return {}
-        port = environment.number("PORT", most=65535)
+        port = environment.number("PORT", maximum=65535)
         if not settings.INSECURE_HTTP:
             self.stdout.write(
                 f"PORT is set, so the dashboard listens on 0.0.0.0:{port}. It takes only HTTPS requests, from a proxy in"

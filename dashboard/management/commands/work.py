@@ -35,7 +35,7 @@ from fencewatch.dashboard.management.item_output import (
 from fencewatch.dashboard.management.list_options import add_filter_flags, filters_of
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.services import actions, items
-from fencewatch.dashboard.services.actions import Acted
+from fencewatch.dashboard.services.actions import ActionReport
 from fencewatch.dashboard.services.caller import Caller, NotAdmitted
 from fencewatch.dashboard.services.shapes import item_as_json, mirror_as_json, request_as_json, row_as_json
 from fencewatch.workitems.features.audit.id_export import Selection
@@ -45,7 +45,7 @@ from fencewatch.workitems.jobs.payloads.json_errors import why_unparseable
 from fencewatch.workitems.management.arguments import pasted_uuid
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.operations.perform import Given
+from fencewatch.workitems.operations.perform import Inputs
 from fencewatch.workitems.queries.approvals.approval_requests import requests
 from fencewatch.workitems.queries.common.scope import SORTS
 from fencewatch.workitems.queries.work import find as finding
@@ -181,7 +181,7 @@ class Command(UserCommand):
         try:
             acted = _perform(caller, options, token=once)
         except NotAdmitted as error:
-            acted = Acted(answer=ActionResult(outcome="refused", because="not_permitted"), message=str(error))
+            acted = ActionReport(answer=ActionResult(outcome="refused", because="not_permitted"), message=str(error))
         return self._answer(options, acted.answer, about | ({"sentence": acted.message} if acted.message else {}))
 
     def _answer(self, options: dict[str, Any], answer: ActionResult, about: dict[str, Any]) -> int:
@@ -207,10 +207,10 @@ class Command(UserCommand):
         return code
 
 
-def _perform(caller: Caller, options: dict[str, Any], *, token: UUID) -> Acted:
+def _perform(caller: Caller, options: dict[str, Any], *, token: UUID) -> ActionReport:
     code, reason = options["verb"], options["reason"]
     if code in DECISIONS:
-        return Acted(answer=actions.decide_request(caller, options["request"], code, reason=reason, token=token))
+        return ActionReport(answer=actions.decide_request(caller, options["request"], code, reason=reason, token=token))
     seen = ExpectedState(
         state=options["state"], fence=options["fence"], reason=reason, token=token, revision=options["revision"]
     )
@@ -247,7 +247,7 @@ def _add_options(parser: ArgumentParser, verb: Verb) -> None:
         )
 
 
-def _given(verb: Verb, options: dict[str, Any]) -> Given:
+def _given(verb: Verb, options: dict[str, Any]) -> Inputs:
     """Return an operator action's inputs from the command-line options."""
     # Payloads and ids are read from files, because other users can see command-line arguments with `ps`.
     return {field.name: _read(field, options[field.name]) for field in verb.inputs}
@@ -295,6 +295,6 @@ def _fence(text: str) -> int:
 
 
 def _digest(text: str) -> bytes:
-    if not (pasted := finding.read(text)) or not pasted.full:
+    if not (pasted := finding.parse_query(text)) or not pasted.full:
         raise CommandError("a full digest has 64 hexadecimal digits. `work list` prints it.")
     return bytes.fromhex(pasted.full)

@@ -12,10 +12,10 @@ from django.views.decorators.http import require_safe
 from fencewatch.dashboard.pages.common.action_forms import (
     ActionForm,
     form_done,
-    orphaned_texts,
+    posted_fields,
     posted_token,
     refusal_context,
-    texts_of,
+    text_to_copy,
     token_for,
 )
 from fencewatch.dashboard.pages.common.context import PersonRequest, caller_of, fans_out, request_context
@@ -56,7 +56,7 @@ class Card:
 @post_only
 def decide(request: Any, decision: str) -> HttpResponse:
     """Approve, decline or withdraw an approval request."""
-    of, texts = request.POST.get("of", "")[:36], texts_of(request.POST)
+    of, texts = request.POST.get("of", "")[:36], posted_fields(request.POST)
     token = posted_token(request, decision, of)
     try:
         request_id = UUID(of)
@@ -72,7 +72,7 @@ def decide(request: Any, decision: str) -> HttpResponse:
         context, _ = _context(request, tried=(of, decision), answer=answer, given=texts)
         forms = [form for part in ("yours", "asked") for card in context[part] for form in card.forms]
         context |= refusal_context(decision, answer)
-        context |= {"typed": orphaned_texts(texts, forms), "live_url": reverse("requests")}
+        context |= {"typed": text_to_copy(texts, forms), "live_url": reverse("requests")}
         return page(request, "approvals/requests", context, status=status_of(answer))
 
 

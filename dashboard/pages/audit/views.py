@@ -118,7 +118,7 @@ def log(request: PersonRequest, parts: Parts[_Read | None]) -> HttpResponse:
     first = next(iter(read.values()))
     scope, form, asked = first.scope, first.form, request.GET
     # Sign-ins belong to no tenant, so only users who see all tenants may see them.
-    failed = latest_failures(most=FAILURES_SHOWN) if scope.sees_all else []
+    failed = latest_failures(maximum=FAILURES_SHOWN) if scope.sees_all else []
     context = {
         "form": form,
         "presets": [

@@ -13,9 +13,9 @@ from fencewatch.dashboard.pages.common.action_forms import (
     ActionForm,
     batch_actions,
     form_done,
+    posted_fields,
     posted_token,
     refusal_context,
-    texts_of,
     token_for,
 )
 from fencewatch.dashboard.pages.common.context import PersonRequest, caller_of, fans_out, operator_view, request_context
@@ -98,7 +98,7 @@ def batch(request: PersonRequest, batch_id: UUID) -> HttpResponse:
 @post_only
 def decide(request: Any, batch_id: UUID, verb: str) -> HttpResponse:
     """Start, approve, pause, resume or cancel a batch."""
-    texts, shown = texts_of(request.POST), request.POST.get("hash", "")[:64]
+    texts, shown = posted_fields(request.POST), request.POST.get("hash", "")[:64]
     token = posted_token(request, verb, f"{batch_id}/{shown}")
     offered = [str(number) for number in (*dict(SPEEDS), *FIRST)]
     answer = service.decide(

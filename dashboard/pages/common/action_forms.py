@@ -16,7 +16,7 @@ from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.models import ActionToken
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, Offer
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.operations.perform import Given
+from fencewatch.workitems.operations.perform import Inputs
 from fencewatch.workitems.queries.inbox import inbox
 from fencewatch.workitems.queries.work.double_effects import may_close_double
 from fencewatch.workitems.queries.work.item import Item
@@ -25,11 +25,11 @@ from fencewatch.workitems.verbs import CLOSE_DOUBLE, ON_ITEMS, VERBS
 from fencewatch.workitems.verbs.row import Input, Verb
 
 INPUTS = {field.name: field for verb in VERBS.values() for field in verb.inputs}
-TEXTS = ("reason", *INPUTS)
+_TEXT_FIELDS = ("reason", *INPUTS)
 _FIELD_OF = {"reason_missing": "reason", "reason_names_the_item": "reason"} | {
     because: field.name for verb in VERBS.values() for field in verb.inputs for because in field.refusals
 }
-SECOND_PERSON_NEEDED = "second_person_needed"
+SECOND_APPROVER_NEEDED = "second_person_needed"
 _SETTLING = ("not_settled", "looked_before_settled")
 # For foreign workers' job types without a lookup, the verdict form is offered as "Reconcile".
 _MANUAL_RECONCILE = replace(
@@ -72,7 +72,7 @@ class ActionForm:
     is_open: bool = False
     fault: str = ""
     wrong: str = ""  # the field that the error message in `fault` refers to, if any
-    given: Mapping[str, str] = field(default_factory=dict)
+    submitted: Mapping[str, str] = field(default_factory=dict)
     is_request: bool = False  # the form requests a second approver instead of acting
     url: str = ""
     caution: str = ""
@@ -85,16 +85,16 @@ class ActionForm:
     @property
     def fields(self) -> tuple[tuple[Input, str], ...]:
         """The action's inputs other than the reason, each with the text submitted before."""
-        return tuple((input_, self.given.get(input_.name, "")) for input_ in self.verb.inputs)
+        return tuple((input_, self.submitted.get(input_.name, "")) for input_ in self.verb.inputs)
 
-    def refused(self, because: str | None, texts: Mapping[str, str] | None) -> "ActionForm":
-        """Return a copy of this form that shows the error for the refusal code `because`, and keeps `texts`."""
+    def refused(self, because: str | None, fields: Mapping[str, str] | None) -> "ActionForm":
+        """Return a copy of this form that shows the error for the refusal code `because`, and keeps `fields`."""
         return replace(
-            self, is_open=True, fault=refusal_message(because), wrong=wrong_field(because), given=texts or {}
+            self, is_open=True, fault=refusal_message(because), wrong=wrong_field(because), submitted=fields or {}
         )
 
 
-def forms_of(
+def forms_for_item(
     item: Item,
     offers: Sequence[Offer],
     *,
@@ -102,16 +102,16 @@ def forms_of(
     tried: str = "",
     fault: str = "",
     wrong: str = "",
-    given: Mapping[str, str] | None = None,
+    submitted: Mapping[str, str] | None = None,
 ) -> tuple[ActionForm, ...]:
     """Build a form for each operator action in `offers` that applies to the item.
 
     After a refused submission, `tried` names the action. Its form is shown open, with the error message `fault`, the
-    invalid field `wrong` and the submitted texts `given`.
+    invalid field `wrong` and the `submitted` fields.
     """
 
     def form(offer: Offer) -> ActionForm:
-        is_request = offer.because == SECOND_PERSON_NEEDED
+        is_request = offer.because == SECOND_APPROVER_NEEDED
         subject = request_subject(item.full, offer.verb) if is_request else item.full
         caution = item.facts.caution(offer.verb, claims=item.attempts, begun=item.begun)
         return ActionForm(
@@ -126,7 +126,7 @@ def forms_of(
             is_open=offer.verb == tried and (is_request or offer.because is None),
             fault=fault if offer.verb == tried else "",
             wrong=wrong,
-            given=(given or {}) if offer.verb == tried else {},
+            submitted=(submitted or {}) if offer.verb == tried else {},
             is_request=is_request,
             url=reverse("request" if is_request else "act", args=[item.full, offer.verb]),
         )
@@ -138,7 +138,7 @@ def forms_of(
 
 
 def closing_form(
-    item: Item, *, user_id: int, tried: str, fault: str, wrong: str, given: Mapping[str, str] | None
+    item: Item, *, user_id: int, tried: str, fault: str, wrong: str, submitted: Mapping[str, str] | None
 ) -> ActionForm | None:
     """Build the form that marks an item's duplicate effect as dealt with, or return None if no duplicate is open."""
     if item.double is None or not item.double.is_open:
@@ -155,7 +155,7 @@ def closing_form(
         is_open=is_tried and may,
         fault=fault if is_tried else "",
         wrong=wrong,
-        given=(given or {}) if is_tried else {},
+        submitted=(submitted or {}) if is_tried else {},
         url=reverse("close-double", args=[item.full]),
     )
 
@@ -217,14 +217,14 @@ def _signature(token: UUID, user_id: int, verb: str, subject: str, state: str, f
     return Signer(salt="fencewatch.action").signature(f"{token}|{user_id}|{verb}|{subject}|{state}|{fence}")
 
 
-def texts_of(data: QueryDict) -> dict[str, str]:
+def posted_fields(data: QueryDict) -> dict[str, str]:
     """Return a form's free-text fields with NUL replaced. The payload field is left unchanged."""
-    return {name: posted_text(data, name) for name in TEXTS} | {"payload": data.get("payload", "")}
+    return {name: posted_text(data, name) for name in _TEXT_FIELDS} | {"payload": data.get("payload", "")}
 
 
-def given_to(verb: Verb, texts: Mapping[str, str]) -> Given:
-    """Parse `texts`, a submitted form's fields by name, into the input values of the operator action `verb`."""
-    return {field.name: field.read(texts[field.name]) for field in verb.inputs}
+def parse_inputs(verb: Verb, fields: Mapping[str, str]) -> Inputs:
+    """Parse `fields`, a submitted form's fields by name, into the input values of the operator action `verb`."""
+    return {field.name: field.read(fields[field.name]) for field in verb.inputs}
 
 
 def form_done(request: HttpRequest, **about: Any) -> ActionToken | None:
@@ -236,12 +236,12 @@ def form_done(request: HttpRequest, **about: Any) -> ActionToken | None:
     return ActionToken.objects.filter(token=token, outcome="applied", **about).first()
 
 
-def orphaned_texts(texts: Mapping[str, str], forms: Iterable[ActionForm]) -> tuple[str, ...]:
+def text_to_copy(fields: Mapping[str, str], forms: Iterable[ActionForm]) -> tuple[str, ...]:
     """Return the texts of a refused form, so that the user can copy them. Return () if the form is shown again."""
     if any(form.is_open for form in forms):
         return ()
     names = ("reason", *(name for name, field in INPUTS.items() if field.kind in ("text", "long_text", "payload")))
-    return tuple(texts[name] for name in names if texts[name].strip())
+    return tuple(fields[name] for name in names if fields[name].strip())
 
 
 def expected_state(data: QueryDict, *, user_id: int, verb: str, subject: str) -> ExpectedState:
@@ -250,7 +250,7 @@ def expected_state(data: QueryDict, *, user_id: int, verb: str, subject: str) ->
     state, fence = posted_text(data, "state"), _number(data.get("fence", ""), otherwise=-1)
     token = read_token(data.get("token", ""), user_id=user_id, verb=verb, subject=subject, state=state, fence=fence)
     revision = _number(data.get("revision", ""), otherwise=None)
-    return ExpectedState(state=state, fence=fence, reason=texts_of(data)["reason"], token=token, revision=revision)
+    return ExpectedState(state=state, fence=fence, reason=posted_fields(data)["reason"], token=token, revision=revision)
 
 
 def _number[Default](text: str, *, otherwise: Default) -> int | Default:
@@ -273,7 +273,7 @@ def job_type_submission(request: HttpRequest, verb: str) -> JobTypeSubmission:
     token = posted_token(request, verb, name, state)
     # A valid token proves that the server rendered this state, so it parses as a timestamp.
     seen_at = parse_datetime(state) if state and token else None
-    return JobTypeSubmission(name=name, texts=texts_of(request.POST), seen_at=seen_at, token=token)
+    return JobTypeSubmission(name=name, texts=posted_fields(request.POST), seen_at=seen_at, token=token)
 
 
 def batch_actions(states: Sequence[State]) -> list[Verb]:

@@ -22,7 +22,7 @@ from django.views.decorators.debug import sensitive_post_parameters, sensitive_v
 from django_htmx.http import HttpResponseClientRedirect
 from django_htmx.middleware import HtmxDetails
 
-from fencewatch.dashboard.pages.common.action_forms import given_to, read_token, texts_of
+from fencewatch.dashboard.pages.common.action_forms import parse_inputs, posted_fields, read_token
 from fencewatch.dashboard.pages.common.context import caller_of, request_context
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
 from fencewatch.dashboard.pages.inbox.editor_page import Editing, editor_context, replace_form
@@ -30,7 +30,7 @@ from fencewatch.dashboard.pages.inbox.payload_text import Original, original_of
 from fencewatch.dashboard.pages.inbox.series import Series, advance, new_series, posted_series
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.services import actions
-from fencewatch.dashboard.services.actions import Acted
+from fencewatch.dashboard.services.actions import ActionReport
 from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.operations.actions import ExpectedState
@@ -46,22 +46,22 @@ _NONE_LEFT = "No further item can be replaced: each was decided, waits for a sec
 
 @sensitive_post_parameters()
 @sensitive_variables()
-def edit(request: HttpRequest, digest: bytes, seen: ExpectedState, *, is_request: bool) -> HttpResponse:
+def edit(request: HttpRequest, digest: bytes, expected: ExpectedState, *, is_request: bool) -> HttpResponse:
     """Take one step of replacing an item. `is_request`: sending asks for a second approver."""
     if "start" in request.POST:
         return _start(request)
     step, series = request.POST.get("step"), posted_series(request.POST)
     original = Original.read(request.POST.get("original", ""), digest.hex())
-    editing = Editing(texts=texts_of(request.POST), original=original, series=series)
+    editing = Editing(texts=posted_fields(request.POST), original=original, series=series)
     if step == "reveal":
-        return _open(request, digest, editing, token=seen.token)
+        return _open(request, digest, editing, token=expected.token)
     if step == "empty":
         return _show(request, digest, editing)
     if step == "skip" and series:
-        return _open_next(request, series, token=seen.token)
-    editing, sends = replace(editing, seen=seen), step in ("send", "next")
+        return _open_next(request, series, token=expected.token)
+    editing, sends = replace(editing, expected=expected), step in ("send", "next")
     if step is None or (sends and request.POST.get("compared") == editing.fingerprint):
-        return _send(request, digest, seen, editing, is_request=is_request)
+        return _send(request, digest, expected, editing, is_request=is_request)
     return _show(request, digest, replace(editing, is_held_back=sends))
 
 
@@ -76,23 +76,23 @@ def _start(request: HttpRequest) -> HttpResponse:
 
 
 def _send(
-    request: HttpRequest, digest: bytes, seen: ExpectedState, editing: Editing, *, is_request: bool
+    request: HttpRequest, digest: bytes, expected: ExpectedState, editing: Editing, *, is_request: bool
 ) -> HttpResponse:
     send = actions.request_approval if is_request else actions.perform
-    acted = send(caller_of(request), "replace", digest, seen, given_to(VERBS["replace"], editing.texts))
-    if acted.answer.outcome != "applied":
-        return _show(request, digest, replace(editing, refused=acted))
+    report = send(caller_of(request), "replace", digest, expected, parse_inputs(VERBS["replace"], editing.texts))
+    if report.answer.outcome != "applied":
+        return _show(request, digest, replace(editing, refused=report))
     if editing.series is None:
-        return _leave(request, f"{reverse('item', args=[digest.hex()])}?did={seen.token}")
+        return _leave(request, f"{reverse('item', args=[digest.hex()])}?did={expected.token}")
     series = editing.series if request.POST.get("step") == "next" else replace(editing.series, rest=())
-    return _open_next(request, series, token=seen.token, done=_done(digest, acted, is_request=is_request))
+    return _open_next(request, series, token=expected.token, done=_done(digest, report, is_request=is_request))
 
 
-def _done(digest: bytes, acted: Acted, *, is_request: bool) -> str:
+def _done(digest: bytes, report: ActionReport, *, is_request: bool) -> str:
     if is_request:
         return f"The replacement of {show(digest)} waits for a second approver."
-    unknown = " The old item is now unknown, since it may have acted." * (acted.answer.state_now == State.UNKNOWN)
-    return f"Replaced {show(digest)}. A new operation is queued.{unknown} {acted.message}".rstrip()
+    unknown = " The old item is now unknown, since it may have acted." * (report.answer.state_now == State.UNKNOWN)
+    return f"Replaced {show(digest)}. A new operation is queued.{unknown} {report.message}".rstrip()
 
 
 def _open_next(request: HttpRequest, series: Series, *, token: UUID | None, done: str = "") -> HttpResponse:
@@ -105,7 +105,7 @@ def _open_next(request: HttpRequest, series: Series, *, token: UUID | None, done
         if series.rest or not done:
             messages.warning(request, _NONE_LEFT)
         return _leave(request, series.url)
-    texts = texts_of(request.POST) | {"payload": "", "operation": ""}
+    texts = posted_fields(request.POST) | {"payload": "", "operation": ""}
     return _open(request, found[0], Editing(texts=texts, series=found[1], done=done), token=token)
 
 
@@ -121,7 +121,7 @@ def _open(request: HttpRequest, digest: bytes, editing: Editing, *, token: UUID 
     token = token and uuid5(token, item.full)
     found = actions.reveal(caller_of(request), digest, field="payload", reason=editing.texts["reason"], token=token)
     if found.answer.outcome != "applied":
-        refused = Acted(answer=found.answer, message=refusal_message(found.answer.because))
+        refused = ActionReport(answer=found.answer, message=refusal_message(found.answer.because))
         return _show(request, digest, replace(editing, refused=refused, tried="reveal"))
     original = original_of(found, payload_hash=item.payload_hash)
     texts = {**editing.texts, "payload": editing.texts["payload"] or original.text or ""}
@@ -146,4 +146,4 @@ def _leave(request: HttpRequest, url: str) -> HttpResponse:
 
 
 def _item(person: Person, digest: bytes) -> Item | None:
-    return read_item(person.scope, find.current(person.scope, digest) or digest)
+    return read_item(person.scope, find.current_digest(person.scope, digest) or digest)

@@ -9,14 +9,20 @@ from typing import Any
 
 from django.urls import reverse
 
-from fencewatch.dashboard.pages.common.action_forms import INPUTS, ActionForm, forms_of, refusal_context, wrong_field
+from fencewatch.dashboard.pages.common.action_forms import (
+    INPUTS,
+    ActionForm,
+    forms_for_item,
+    refusal_context,
+    wrong_field,
+)
 from fencewatch.dashboard.pages.common.context import PersonRequest
 from fencewatch.dashboard.pages.inbox.payload_changes import changes, pointer
 from fencewatch.dashboard.pages.inbox.payload_text import Original
 from fencewatch.dashboard.pages.inbox.series import Series
 from fencewatch.dashboard.pages.inbox.tables import ChangesTable, DifferencesTable
 from fencewatch.dashboard.people.names import names_of
-from fencewatch.dashboard.services.actions import Acted
+from fencewatch.dashboard.services.actions import ActionReport
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, LIMIT_FAULTS, JsonSchema, Unparseable, parse, version_of
 from fencewatch.workitems.jobs.payloads.json_errors import first_fault
 from fencewatch.workitems.jobs.payloads.validator import broken_rules
@@ -39,8 +45,8 @@ class Editing:
     texts: Mapping[str, str]
     original: Original = field(default_factory=Original)
     series: Series | None = None
-    seen: ExpectedState | None = None  # as the form was sent; None if the editor has just opened
-    refused: Acted | None = None
+    expected: ExpectedState | None = None  # as the form was sent; None if the editor has just opened
+    refused: ActionReport | None = None
     tried: str = "replace"  # the action that was refused
     done: str = ""  # what became of the item before this one
     is_held_back: bool = False  # it was sent before its difference had been shown
@@ -61,7 +67,7 @@ class Editing:
 def replace_form(item: Item, *, user_id: int) -> tuple[ActionForm | None, str]:
     """Return the form that replaces an item, or None and the reason against it. Call this inside `operator_context`."""
     offers = [offer for offer in actions.offers(item.digest) if offer.verb == "replace"]
-    form = next(iter(forms_of(item, offers, user_id=user_id)), None)
+    form = next(iter(forms_for_item(item, offers, user_id=user_id)), None)
     if form is None:
         return None, refusal_message(offers[0].because if offers else "no_such_item")
     return (form, "") if form.offered else (None, form.why_not)
@@ -72,7 +78,7 @@ def editor_context(request: PersonRequest, item: Item, editing: Editing) -> dict
     form, why_not = replace_form(item, user_id=request.person.user_id)
     diagnosis, series = diagnose([item.payload_check]), editing.series
     back = series.url if series else reverse("item", args=[item.full])
-    newer = item.since_seen(state=editing.seen.state, fence=editing.seen.fence) if editing.seen else ()
+    newer = item.since_seen(state=editing.expected.state, fence=editing.expected.fence) if editing.expected else ()
     if editing.refused and editing.refused.answer.because == "not_seen":  # state and fence are the same
         newer = item.events[:3]
     context = {
@@ -87,7 +93,7 @@ def editor_context(request: PersonRequest, item: Item, editing: Editing) -> dict
         "may_reveal": inbox.may_reveal_payloads(item.tenant_digest),
         "diagnosis": diagnosis,
         "differences": lambda: DifferencesTable(diagnosis),
-        "seen": editing.seen,
+        "expected": editing.expected,
         "newer": newer,
         "names": names_of([item.facts.held_by, *(event.by for event in newer)]),
     }
@@ -97,10 +103,14 @@ def editor_context(request: PersonRequest, item: Item, editing: Editing) -> dict
     if form is None:
         typed = tuple(editing.texts[name] for name in ("reason", "payload", "operation") if editing.texts[name].strip())
         posted = {name: request.POST.get(name, "") for name in ("token", "state", "fence")}
-        return context | {"typed": typed if editing.seen else (), "posted": posted}
-    form = replace(form, given=editing.texts, wrong=wrong, fault=editing.refused.message if editing.refused else "")
-    if editing.seen and not editing.refused:  # nothing was sent, so the form stays bound to what the user first saw
-        kept = {"token": request.POST.get("token", ""), "state": editing.seen.state, "fence": editing.seen.fence}
+        return context | {"typed": typed if editing.expected else (), "posted": posted}
+    form = replace(form, submitted=editing.texts, wrong=wrong, fault=editing.refused.message if editing.refused else "")
+    if editing.expected and not editing.refused:  # nothing was sent, so the form stays bound to what the user first saw
+        kept = {
+            "token": request.POST.get("token", ""),
+            "state": editing.expected.state,
+            "fence": editing.expected.fence,
+        }
         form = replace(form, url=request.path, **kept)  # type: ignore[arg-type]
         context["original"] = request.POST.get("original", "")  # signed for that address, even after a key rotation
     schemas = schemas_of(item.job_type)

@@ -74,8 +74,8 @@ def _traits(group: Members, *, many_tenants: bool) -> Iterator[tuple[str, str]]:
         if values := [str(check.findings[name]) for check in checks if name in check.findings]:
             yield name.capitalize(), _counted(values)
     if sizes := [check.size_bytes for check in checks if check.size_bytes is not None]:
-        least, most = min(sizes), max(sizes)
-        yield "Size", f"{least:,} bytes" if least == most else f"{least:,} to {most:,} bytes"
+        minimum, maximum = min(sizes), max(sizes)
+        yield "Size", f"{minimum:,} bytes" if minimum == maximum else f"{minimum:,} to {maximum:,} bytes"
     if 0 < (distinct := len({check.hash_found for check in checks})) < len(checks):
         yield "Content", "the same in all" if distinct == 1 else f"{distinct} different payloads"
 

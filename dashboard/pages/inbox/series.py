@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 
 from django.http import QueryDict
 
-from fencewatch.dashboard.pages.common.action_forms import SECOND_PERSON_NEEDED
+from fencewatch.dashboard.pages.common.action_forms import SECOND_APPROVER_NEEDED
 from fencewatch.dashboard.pages.inbox.views import group_in, group_url
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.queries.common.reading import items_clock
@@ -61,6 +61,6 @@ def advance(series: Series) -> tuple[bytes, Series] | None:
     waiting = {row.digest for row in rows_of(rest, at=items_clock()) if row.state is State.QUARANTINED}
     for place, digest in enumerate(rest, start=1):
         offers = actions.offers(digest) if digest in waiting else ()
-        if any(offer.verb == "replace" and offer.because in (None, SECOND_PERSON_NEEDED) for offer in offers):
+        if any(offer.verb == "replace" and offer.because in (None, SECOND_APPROVER_NEEDED) for offer in offers):
             return digest, replace(series, rest=rest[place:])
     return None

@@ -12,8 +12,8 @@ from django.views.decorators.http import require_safe
 from fencewatch.dashboard.pages.common.action_forms import (
     ActionForm,
     job_type_submission,
-    orphaned_texts,
     refusal_context,
+    text_to_copy,
     token_for,
 )
 from fencewatch.dashboard.pages.common.context import PersonRequest, operator_view
@@ -84,7 +84,7 @@ def _page(request: PersonRequest, context: dict[str, Any], texts: Mapping[str, s
             form = form.refused(answer.because, texts)
         listed.append(Entry(job=job, form=form))
     shown = {"listed": listed, "at": at, "may_switch": may}
-    shown["typed"] = orphaned_texts(texts, [entry.form for entry in listed]) if texts else ()
+    shown["typed"] = text_to_copy(texts, [entry.form for entry in listed]) if texts else ()
     return page(request, "job_types/cut_overs", context | shown, status=status_of(answer) if answer else 200)
 
 

@@ -57,8 +57,12 @@ class Pauses:
     def refused(self, verb: str, tenant: str, because: str | None, texts: Mapping[str, str]) -> "Pauses":
         """Return a copy whose submitted form shows its refusal and keeps `texts`, if that form is still offered."""
         if verb == "hold":
-            given = {**texts, "tenant": tenant or ALL}
-            return replace(self, form=self.form.refused(because, given)) if given["tenant"] in self.choices else self
+            submitted = {**texts, "tenant": tenant or ALL}
+            return (
+                replace(self, form=self.form.refused(because, submitted))
+                if submitted["tenant"] in self.choices
+                else self
+            )
         in_force = [
             replace(one, form=one.form.refused(because, texts)) if one.tenant == tenant else one
             for one in self.in_force
@@ -96,5 +100,5 @@ def pauses_of(
             in_force.append(Pause(tenant=tenant, label=one.label, until=until, by=by_whom, reason=why, form=resume))
         elif one.may_pause:
             choices[tenant or ALL] = one.label if tenant else "All tenants"
-    new = replace(form("hold", facts.held_until, is_permitted=bool(choices)), given={"reason": reason})
+    new = replace(form("hold", facts.held_until, is_permitted=bool(choices)), submitted={"reason": reason})
     return Pauses(name=facts.name, in_force=in_force, form=new, choices=choices)

@@ -10,12 +10,12 @@ from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import (
-    given_to,
     job_type_submission,
-    orphaned_texts,
+    parse_inputs,
+    posted_fields,
     posted_text,
     refusal_context,
-    texts_of,
+    text_to_copy,
 )
 from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.context import PersonRequest, caller_of, fans_out, operator_view, request_context
@@ -82,7 +82,7 @@ def export(request: PersonRequest) -> HttpResponse:
 @post_only
 def hold(request: HttpRequest) -> HttpResponse:
     """Pause a job type for the submitted number of hours: for all tenants, or for the submitted one."""
-    return _act(request, "hold", hours=int(given_to(VERBS["hold"], texts_of(request.POST))["hours"]))
+    return _act(request, "hold", hours=int(parse_inputs(VERBS["hold"], posted_fields(request.POST))["hours"]))
 
 
 @post_only
@@ -127,7 +127,7 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
         if "pauses" in context:
             context["pauses"] = context["pauses"].refused(verb, chosen, changed.answer.because, sent.texts)
             context["own_address"], forms = own_address, context["pauses"].forms
-        context["typed"] = orphaned_texts(sent.texts, forms)
+        context["typed"] = text_to_copy(sent.texts, forms)
         return page(request, "job_types/job_type", context, status=status_of(changed.answer))
 
 

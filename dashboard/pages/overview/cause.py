@@ -11,11 +11,11 @@ from django.urls import reverse
 from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.action_forms import (
-    given_to,
+    parse_inputs,
+    posted_fields,
     posted_text,
     posted_token,
     refusal_context,
-    texts_of,
     token_for,
 )
 from fencewatch.dashboard.pages.common.cache import cached
@@ -64,7 +64,7 @@ def cause_page(request: PersonRequest) -> HttpResponse:
 @operator_view
 def take_cause(request: PersonRequest) -> HttpResponse:
     """Assign a cause to the user, so colleagues see who handles it."""
-    given = given_to(VERBS["take"], texts_of(request.POST))
+    given = parse_inputs(VERBS["take"], posted_fields(request.POST))
     return _act(request, "take", take, note=given["note"], later=given["later"])
 
 

@@ -14,7 +14,7 @@ from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.queries.overview.cause_history import Key
 from fencewatch.workitems.queries.trends import trends
 
-MOST = 200  # entries per process
+MAX_ENTRIES = 200  # entries per process
 
 _lock = threading.Lock()
 _kept: dict[Hashable, Any] = {}  # oldest first
@@ -71,7 +71,7 @@ def _once[Found](name: Hashable, reads: Callable[[], Found], may_keep: Callable[
     if may_keep(found):
         with _lock:
             _kept[key] = found
-            if len(_kept) > MOST:
+            if len(_kept) > MAX_ENTRIES:
                 del _kept[next(iter(_kept))]
     return found
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from fencewatch.workitems.maintenance.late_tasks import LateTasks
-from fencewatch.workitems.queries.common.situations import spell
+from fencewatch.workitems.queries.common.situations import duration_in_words
 
 SHOWN = 3  # headlines in the line; the others are counted
 
@@ -73,5 +73,5 @@ def _of_maintenance(tasks: Sequence[LateTasks], at: datetime.datetime) -> str:
     if not all(late.has_not_run for late in tasks):
         return "Some maintenance fails or hangs"
     last = max((late.since for late in tasks if late.since), default=None)
-    when = f"last ran {spell((at - last).total_seconds())} ago" if last else "has not run yet"
+    when = f"last ran {duration_in_words((at - last).total_seconds())} ago" if last else "has not run yet"
     return f"Some maintenance {when}"

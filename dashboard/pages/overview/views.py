@@ -62,26 +62,26 @@ def _figures(request: PersonRequest, found: Snapshot) -> SafeString:
 
 
 def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], shows: dict[str, Any]) -> str:
-    seen, mirror = found.overview, mirror_status(request)  # the cache keeps a snapshot only for one status
+    overview, mirror = found.overview, mirror_status(request)  # the cache keeps a snapshot only for one status
     is_partial = any(one["left_out"] or one.get("is_suspended") for one in found.warnings)
     context = {
         "request": request,  # only for the table's sort links
         "csrf": _CSRF,
-        "overview": seen,
-        "at": seen.at,
+        "overview": overview,
+        "at": overview.at,
         "names": found.names,
         "warnings": [
-            render_to_string("dashboard/overview/_warnings.html", one | {"at": seen.at}) for one in found.warnings
+            render_to_string("dashboard/overview/_warnings.html", one | {"at": overview.at}) for one in found.warnings
         ],
-        "status": status_line(found.warnings, at=seen.at),
+        "status": status_line(found.warnings, at=overview.at),
         "is_partial": shows["lacks"] or is_partial or (mirror and mirror.is_uncertain),
         "mirror": mirror,
         "has_problems": any(one["problems"] or one["tasks"] or one["batches"] for one in found.warnings),
         "has_doubles": any(one["doubles"] for one in found.warnings),
         "has_ended_key": any(key.is_over for one in found.warnings for key in one["ending_keys"]),
-        "signals": signals(seen, found.hour, found.delays),
+        "signals": signals(overview, found.hour, found.delays),
         "charts_delay": found.delays.get("charts"),
-        "table": CausesTable(causes, at=seen.at, charts=found.charts, reader=shows["reader"]).sorted_for(request),
-        "more": len(seen.causes) - len(causes),
+        "table": CausesTable(causes, at=overview.at, charts=found.charts, reader=shows["reader"]).sorted_for(request),
+        "more": len(overview.causes) - len(causes),
     }
     return render_to_string("dashboard/overview/_figures.html", shows | context)

@@ -9,7 +9,7 @@ from django.http import HttpResponse, HttpResponseRedirect
 from django.urls import reverse
 from django.views.decorators.http import require_http_methods, require_safe
 
-from fencewatch.dashboard.pages.common.action_forms import texts_of
+from fencewatch.dashboard.pages.common.action_forms import posted_fields
 from fencewatch.dashboard.pages.common.context import PersonRequest, operator_view
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page
@@ -72,7 +72,7 @@ def place_hold(request: PersonRequest) -> HttpResponse:
         fault = "Choose a tenant." if tenant is None else "Enter the full digest: 64 characters from the item's page."
         return _data(request, {"fault": fault, "of": "hold"}, status=422)
     item = bytes.fromhex(digest) if digest else None
-    answer = erasures.place_hold(tenant.digest, item, reason=texts_of(request.POST)["reason"])
+    answer = erasures.place_hold(tenant.digest, item, reason=posted_fields(request.POST)["reason"])
     return _answered(request, answer, "hold", "On legal hold.")
 
 
@@ -80,7 +80,7 @@ def place_hold(request: PersonRequest) -> HttpResponse:
 @operator_view
 def lift_hold(request: PersonRequest, hold: int) -> HttpResponse:
     """End a legal hold."""
-    answer = erasures.lift_hold(hold, reason=texts_of(request.POST)["reason"])
+    answer = erasures.lift_hold(hold, reason=posted_fields(request.POST)["reason"])
     return _answered(request, answer, f"lift-{hold}", "The legal hold has ended.")
 
 
@@ -113,14 +113,18 @@ def record_file(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
 @operator_view
 def start(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
     """Start an erasure. For a whole tenant, request a second approver instead."""
-    return _decided(request, erasure_id, lambda: erasures.start(erasure_id, reason=texts_of(request.POST)["reason"]))
+    return _decided(
+        request, erasure_id, lambda: erasures.start(erasure_id, reason=posted_fields(request.POST)["reason"])
+    )
 
 
 @post_only
 @operator_view
 def agree(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
     """Approve another user's erasure of a tenant."""
-    return _decided(request, erasure_id, lambda: erasures.agree(erasure_id, reason=texts_of(request.POST)["reason"]))
+    return _decided(
+        request, erasure_id, lambda: erasures.agree(erasure_id, reason=posted_fields(request.POST)["reason"])
+    )
 
 
 @post_only

@@ -16,7 +16,7 @@ from fencewatch.dashboard.templating.typed_times import PLACEHOLDER, named_time,
 from fencewatch.workitems.conf.mirror import is_mirror, is_watching
 from fencewatch.workitems.queries.common.job_facts import registered_targets
 from fencewatch.workitems.queries.common.scope import FILTERS, WINDOWS
-from fencewatch.workitems.queries.work.lists import spell_window
+from fencewatch.workitems.queries.work.lists import window_in_words
 from fencewatch.workitems.states import State
 
 CAUSE = ("because", "fault")
@@ -42,7 +42,7 @@ class FilterBar:
         """`cause` has the words for the cause that the filters select, if they select one."""
         self.query, self.targets, self._cause = query, registered_targets(), cause
         self.many_tenants = len(person.tenants) > 1
-        hours = [(str(hours), spell_window(hours)) for hours in WINDOWS]
+        hours = [(str(hours), window_in_words(hours)) for hours in WINDOWS]
         default = hours[-1 if any(query.get(one.name) for one in FILTERS.values() if one.looks_back) else 0]
         self._choices = {
             "type": [("", "Any"), *((name, name) for name in self.targets)],

@@ -9,7 +9,7 @@ from fencewatch.dashboard.pages.common.action_forms import (
     applicable_actions,
     closing_form,
     form_done,
-    forms_of,
+    forms_for_item,
     inapplicable_actions,
 )
 from fencewatch.dashboard.pages.common.context import PersonRequest
@@ -38,7 +38,7 @@ def item_context(
     tried: str = "",
     fault: str = "",
     wrong: str = "",
-    given: Mapping[str, str] | None = None,
+    submitted: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
     """Build the context for item.html, including its action forms. Call this inside `operator_context`."""
     with in_parts() as parts:  # if the details timed out, the page offers no actions
@@ -50,7 +50,7 @@ def item_context(
     own = reverse("item", args=[item.full])
     user_id = request.person.user_id
     trace_id = traces.trace_id(item.stored.traceparent)
-    forms = forms_of(item, offers, user_id=user_id, tried=tried, fault=fault, wrong=wrong, given=given)
+    forms = forms_for_item(item, offers, user_id=user_id, tried=tried, fault=fault, wrong=wrong, submitted=submitted)
     diagnosis = diagnose([item.payload_check])
     primary = primary_action(item, forms, diagnosis)
     refusal, others = refusals(forms, inapplicable_actions(item, offers), said=fault)
@@ -64,7 +64,7 @@ def item_context(
         "diagnosis": diagnosis,
         "differences": lambda: DifferencesTable(diagnosis),
         "history": lambda: HistoryTable(item.lines, exclude=unknown),
-        "close_double": closing_form(item, user_id=user_id, tried=tried, fault=fault, wrong=wrong, given=given),
+        "close_double": closing_form(item, user_id=user_id, tried=tried, fault=fault, wrong=wrong, submitted=submitted),
         "others": others,
         "left_out": item.left_out + (parts.left_out if item.has_details else (_OFFERS,)),
         "is_read_only": bool(offers) and all(offer.because == "not_permitted" for offer in offers),

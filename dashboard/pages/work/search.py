@@ -24,7 +24,7 @@ def search_page(request: HttpRequest) -> HttpResponseBase:
 
 
 def _by_digest(request: HttpRequest) -> HttpResponseBase:
-    wanted = find.read(request.GET.get("q", ""))
+    wanted = find.parse_query(request.GET.get("q", ""))
     found = search.by_digest(caller_of(request), wanted) if wanted else None
     if wanted and found and wanted.short:
         return _page(request, {"asked": wanted.short, "searched_for": wanted.short, "found": found, "at": found.at})

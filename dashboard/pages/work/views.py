@@ -33,7 +33,7 @@ from fencewatch.workitems.queries.work.lists import Page
 
 def _read(request: PersonRequest) -> Page | Exception | None:
     try:
-        return cached(request, request.get_full_path(), lambda: _listed(request))
+        return cached(request, request.get_full_path(), lambda: _read_page(request))
     except (BadFilter, BadCursor) as error:
         return error
 
@@ -59,9 +59,9 @@ def work(request: PersonRequest, parts: Parts[Page | Exception | None]) -> HttpR
     cause = cause_of(found.filters)
     context = _filter_bar(request, cause=cause.words if cause else "")
     form = context["form"]
-    able, mirror = batch_actions(found.filters.wanted), mirror_status(request)
+    batch_choices, mirror = batch_actions(found.filters.wanted), mirror_status(request)
     context |= {
-        "able": able,
+        "able": batch_choices,
         "chosen": pairs_in(request.GET),
         "page": found,
         "cause": None if found.filters.searches else cause,
@@ -71,7 +71,7 @@ def work(request: PersonRequest, parts: Parts[Page | Exception | None]) -> HttpR
         "table": WorkTable(
             found,
             many_tenants=form.many_tenants,
-            can_pick=bool(able),
+            can_pick=bool(batch_choices),
             query=changed(request.GET, worker=""),
             absent=mirror.absent if mirror else (),
         ),
@@ -81,7 +81,7 @@ def work(request: PersonRequest, parts: Parts[Page | Exception | None]) -> HttpR
     return live(request, "work/work", context, stamp=found.stamp)
 
 
-def _listed(request: PersonRequest) -> Page | None:
+def _read_page(request: PersonRequest) -> Page | None:
     """Return the page of work items that the request's filters and cursor select, or None if the query times out."""
     return page_in_time(request.person.scope, parse_filters(request.GET), request.GET.get("cursor") or None)
 
@@ -111,13 +111,13 @@ def item(request: PersonRequest, digest: bytes) -> HttpResponse:
     read = functools.cache(
         lambda: read_item(request.person.scope, digest, before_event=int(before) if before else None)
     )
-    seen = cached(request, request.get_full_path(), read)
-    if seen and seen.requests:  # approval requests differ per user, so bypass the cache
-        seen = read()
-    if seen is None:
-        now = find.current(request.person.scope, digest)
-        return missing(request) if now is None else redirect("item", digest=full(now))
-    if is_unchanged(request, seen.stamp):
-        return not_modified(request, seen.stamp, at=seen.at)
-    context = item_context(request, seen) | {"before": before}
-    return live(request, "work/item", context, stamp=f"{seen.stamp}-partly" if context["left_out"] else seen.stamp)
+    found = cached(request, request.get_full_path(), read)
+    if found and found.requests:  # approval requests differ per user, so bypass the cache
+        found = read()
+    if found is None:
+        current = find.current_digest(request.person.scope, digest)
+        return missing(request) if current is None else redirect("item", digest=full(current))
+    if is_unchanged(request, found.stamp):
+        return not_modified(request, found.stamp, at=found.at)
+    context = item_context(request, found) | {"before": before}
+    return live(request, "work/item", context, stamp=f"{found.stamp}-partly" if context["left_out"] else found.stamp)

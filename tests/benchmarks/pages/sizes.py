@@ -84,15 +84,15 @@ def table(times: Times, *, titles: Mapping[str, str]) -> str:
 def misses(times: Times, *, is_shared: bool) -> Iterator[str]:
     """A line for each limit that is not kept. Where nothing is shared, most pages have one only for their growth."""
     for name in [name for name in times if name != "plain"]:
-        of, most = times[name], PAGES[name][1] if name in PAGES else POLL_AT_MOST
-        most = most if is_shared else ALONE_AT_MOST.get(name, most)
+        of, maximum = times[name], PAGES[name][1] if name in PAGES else POLL_AT_MOST
+        maximum = maximum if is_shared else ALONE_AT_MOST.get(name, maximum)
         if name.startswith("filter:"):  # it may grow within its limit
-            if (ratio := of[LARGE] / times["plain"][LARGE]) > most:
-                yield f"{name}, {LARGE}: {ratio:.2f} times the plain page, limit {most}"
+            if (ratio := of[LARGE] / times["plain"][LARGE]) > maximum:
+                yield f"{name}, {LARGE}: {ratio:.2f} times the plain page, limit {maximum}"
             continue
         for size in (SMALL, LARGE):
-            if (is_shared or name in ALONE_AT_MOST) and (ratio := of[size] / times["plain"][size]) > most:
-                yield f"{name}, {size}: {ratio:.2f} times the plain page, limit {most}"
+            if (is_shared or name in ALONE_AT_MOST) and (ratio := of[size] / times["plain"][size]) > maximum:
+                yield f"{name}, {size}: {ratio:.2f} times the plain page, limit {maximum}"
         for size, limit in GROWTH_AT_MOST.items():
             if (is_shared or size == LARGE) and (ratio := of[size] / of[SMALL]) > limit:
                 yield f"{name}, {size}: {ratio:.2f} times the small database, limit {limit}"

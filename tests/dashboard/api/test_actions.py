@@ -193,7 +193,7 @@ print(json.dumps(document()["components"]["schemas"]["HurryUp"], sort_keys=True)
 
 
 @pytest.mark.programs
-def test_a_new_verb_gets_its_endpoint_and_schema(database: Any) -> None:
+def test_a_new_action_gets_its_endpoint_and_schema(database: Any) -> None:
     environment = database.environment | {"DJANGO_SETTINGS_MODULE": "fencewatch.dashboard.settings"}
     ran = subprocess.run(
         [sys.executable, "-c", _WITH_A_NEW_VERB], env=environment, capture_output=True, text=True, check=False

@@ -1,7 +1,7 @@
 """`POST /items/find` with a tenant."""
 
 from fencewatch.workitems.db.tenancy import add_tenant
-from fencewatch.workitems.operations.search import MOST
+from fencewatch.workitems.operations.search import MAX_RESULTS
 from tests.factories.api_client import api_of, problem
 from tests.factories.items import add_job_type, enqueue
 from tests.factories.people import add_person, digest_of
@@ -9,7 +9,7 @@ from tests.factories.people import add_person, digest_of
 
 def test_a_tenant_finds_its_item_however_many_share_the_id(database, superuser):
     add_job_type()
-    names = [f"shop-{number}" for number in range(MOST + 3)]
+    names = [f"shop-{number}" for number in range(MAX_RESULTS + 3)]
     for name in names:
         add_tenant(tenant_id=name, label=name.upper())
         enqueue(name, "order-1")

@@ -43,7 +43,7 @@ def operations() -> list[tuple[str, str, str]]:
 
 
 @pytest.mark.usefixtures("database")
-def test_every_verb_has_an_endpoint_or_is_known_to_have_none() -> None:
+def test_every_action_has_an_endpoint_or_is_known_to_have_none() -> None:
     named = {name for _, _, name in operations()}
     assert named == set(ENDPOINTS)
     assert {f"{verb}_item" for verb in ITEM_VERBS} <= named

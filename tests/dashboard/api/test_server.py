@@ -87,7 +87,7 @@ def test_what_the_server_refuses_is_a_problem_too(tenants: tuple[str, str], page
 
 
 def test_a_request_that_does_not_arrive_gets_a_problem() -> None:
-    incoming = Incoming(most=100)
+    incoming = Incoming(maximum=100)
     assert not incoming.add(b"POST /api/v1/items/find HT")
     server, client = socket.socketpair()
     with server, client:

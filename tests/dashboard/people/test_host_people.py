@@ -20,7 +20,7 @@ from fencewatch.workitems.db.guards import drift
 from fencewatch.workitems.db.guards.host_user_grants import grant_statements
 from fencewatch.workitems.errors import PeopleUnreadable
 from fencewatch.workitems.features.accounts import host_users, passwords
-from tests.factories.people import add_person
+from tests.factories.people import add_person, user_of_token
 from tests.fixtures.cluster import Database, signed_in_as
 from tests.fixtures.threads import AtOnce
 
@@ -149,9 +149,9 @@ def test_closed_accounts_accounts_without_password_and_shared_names_get_nobody_i
 def test_a_closed_or_deleted_account_ends_sessions_and_tokens(change: str, add: Add, superuser: Any) -> None:
     add()
     client, token = signed_in(), make_token()
-    assert tokens.user_of(token).username == ADA
+    assert user_of_token(token).username == ADA
     superuser.execute(change)
-    assert tokens.user_of(token) is None
+    assert user_of_token(token) is None
     assert not is_open(client)
     assert superuser.execute("SELECT is_active FROM auth_user").fetchall() == [(False,)]
     assert superuser.execute("SELECT ended_as FROM personal_token").fetchall() == [("account closed",)]
@@ -165,7 +165,7 @@ def test_a_new_password_ends_sessions_and_tokens(add: Add, superuser: Any) -> No
     add()
     client, token = signed_in(), make_token()
     superuser.execute("UPDATE accounts_user SET password = %s", [make_password("another one 8")])
-    assert tokens.user_of(token) is None
+    assert user_of_token(token) is None
     assert not is_open(client)
     assert attempt()[1] == 200
     assert is_open(signed_in(password="another one 8"))

@@ -188,12 +188,12 @@ def test_while_too_many_passwords_wait_unknown_browsers_are_refused_and_known_on
 
 def test_only_one_password_is_hashed_at_a_time(database: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     person = add_person("noor")
-    at_once, most = [0], [0]
+    at_once, maximum = [0], [0]
     verify = Argon2PasswordHasher.verify
 
     def watched(self: Any, password: str, encoded: str) -> bool:
         at_once[0] += 1
-        most[0] = max(most[0], at_once[0])
+        maximum[0] = max(maximum[0], at_once[0])
         threading.Event().wait(0.001)  # lets the other threads run
         at_once[0] -= 1
         return bool(verify(self, password, encoded))
@@ -201,7 +201,7 @@ def test_only_one_password_is_hashed_at_a_time(database: Any, monkeypatch: pytes
     monkeypatch.setattr(Argon2PasswordHasher, "verify", watched)
     with ThreadPoolExecutor(8) as threads:
         assert all(threads.map(person.check_password, [PASSWORD] * 16))
-    assert most == [1]
+    assert maximum == [1]
 
 
 def test_failed_sign_ins_are_shown_to_the_person_once_and_to_auditors_of_all_tenants(

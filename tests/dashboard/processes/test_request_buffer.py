@@ -21,7 +21,7 @@ CHUNKED = HEAD + b"Transfer-Encoding: chunked\r\n\r\n"
     ],
 )
 def test_a_request_is_complete_at_its_last_byte_and_not_before(request_bytes: bytes) -> None:
-    one_by_one, at_once = Incoming(most=100), Incoming(most=100)
+    one_by_one, at_once = Incoming(maximum=100), Incoming(maximum=100)
 
     assert [one_by_one.add(bytes([byte])) for byte in request_bytes] == [False] * (len(request_bytes) - 1) + [True]
     assert at_once.add(request_bytes + b"GET /")
@@ -42,14 +42,14 @@ def test_a_request_is_complete_at_its_last_byte_and_not_before(request_bytes: by
     ],
 )
 def test_a_request_that_is_too_long_or_invalid_ends_the_waiting(request_bytes: bytes) -> None:
-    incoming = Incoming(most=100)
+    incoming = Incoming(maximum=100)
 
     assert incoming.add(request_bytes)
     assert not incoming.is_whole
 
 
 def test_a_body_with_too_many_chunks_ends_the_waiting() -> None:
-    incoming = Incoming(most=1_000_000)
+    incoming = Incoming(maximum=1_000_000)
 
     assert not incoming.add(CHUNKED + b"1\r\na\r\n" * MAX_CHUNKS)
     assert incoming.add(b"1\r\na\r\n")
@@ -58,6 +58,6 @@ def test_a_body_with_too_many_chunks_ends_the_waiting() -> None:
 
 def test_only_files_of_providers_may_be_larger_than_other_requests() -> None:
     rest = b"Host: a\r\nContent-Length: 1000000\r\n\r\n"
-    assert not Incoming(most=100).add(b"POST /reports/ HTTP/1.1\r\n" + rest)
-    assert Incoming(most=100).add(b"POST /reports/x HTTP/1.1\r\n" + rest)
-    assert Incoming(most=100).add(b"POST /reports/ HTTP/1.1\r\n" + rest.replace(b"1000000", b"100000000"))
+    assert not Incoming(maximum=100).add(b"POST /reports/ HTTP/1.1\r\n" + rest)
+    assert Incoming(maximum=100).add(b"POST /reports/x HTTP/1.1\r\n" + rest)
+    assert Incoming(maximum=100).add(b"POST /reports/ HTTP/1.1\r\n" + rest.replace(b"1000000", b"100000000"))

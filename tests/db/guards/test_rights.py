@@ -5,7 +5,7 @@ from typing import Any
 from fencewatch.workitems.db.guards import install
 
 
-def test_an_upgrade_adds_only_the_rights_of_new_verbs(superuser: Any) -> None:
+def test_an_upgrade_adds_only_the_rights_of_new_actions(superuser: Any) -> None:
     def rights() -> list[tuple[str, str]]:
         return list(superuser.execute("SELECT role, verb FROM verb_right ORDER BY 1, 2").fetchall())
 

@@ -109,7 +109,7 @@ def test_an_answer_that_was_under_way_runs_nothing_again(north: str, superuser: 
     assert reconciles.land(run, "did_not_happen") == "unknown"
 
 
-def test_verbs_on_items_are_refused_and_logged_and_enqueues_go_on(north: str, ada: Any, superuser: Any) -> None:
+def test_actions_on_items_are_refused_and_logged_and_enqueues_go_on(north: str, ada: Any, superuser: Any) -> None:
     unknown = parked(north, second_person=["abandon"], settle_seconds=0)
     claimed, bad = make_item(State.CLAIMED, north, "claimed"), make_item(State.QUARANTINED, north, "bad")
     pia = add_person("pia", north, role="approver")

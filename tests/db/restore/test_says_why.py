@@ -33,7 +33,7 @@ def wrong() -> dict[str, str]:
     return {about: f"{one.says} {one.run}" for about, one in run_checks() if one.mark == "WRONG"}
 
 
-def test_every_page_has_the_banner_and_an_item_offers_no_verb(ada: Client, tenants: Any, superuser: Any) -> None:
+def test_every_page_has_the_banner_and_an_item_offers_no_action(ada: Client, tenants: Any, superuser: Any) -> None:
     parked(tenants[0])
     item = f"/work/{digest_of(tenants[0])}/"
     pages = ("/", "/work/", item, "/inbox/", "/requests/", "/batches/", "/job-types/", "/workers/")

@@ -121,9 +121,9 @@ def test_a_long_queue_behind_a_limit_hides_no_other_job_type(people: tuple[str, 
         ]
 
 
-@pytest.mark.parametrize(("drained_ago", "least", "most"), [(None, 3_600, 3_700), (400, 399, 500), (-5, 1, 1)])
+@pytest.mark.parametrize(("drained_ago", "minimum", "maximum"), [(None, 3_600, 3_700), (400, 399, 500), (-5, 1, 1)])
 def test_wait_times_leave_out_the_wait_for_a_limit(
-    running: Any, superuser: Any, drained_ago: int | None, least: int, most: int
+    running: Any, superuser: Any, drained_ago: int | None, minimum: int, maximum: int
 ) -> None:
     count()
     before = metric("waited_seconds_sum")
@@ -132,9 +132,9 @@ def test_wait_times_leave_out_the_wait_for_a_limit(
     if drained_ago:
         drain(superuser, seconds_ago=drained_ago)
     count()
-    assert least <= round(metric("waited_seconds_sum") - before, 3) <= most
+    assert minimum <= round(metric("waited_seconds_sum") - before, 3) <= maximum
     charted = "SELECT waited FROM rollup_delta UNION ALL SELECT waited FROM rollup WHERE waits > 0"
-    assert least <= superuser.execute(charted).fetchone()[0] <= most
+    assert minimum <= superuser.execute(charted).fetchone()[0] <= maximum
 
 
 def test_a_takeover_that_waits_for_a_limit_is_not_late(running: Any, superuser: Any) -> None:

@@ -121,7 +121,7 @@ def test_the_commands_of_a_person_find_items_in_every_database(three: Three, mon
         assert "no longer valid" in run("work list")
 
 
-def test_a_press_about_a_job_type_counts_everywhere(three: Three) -> None:
+def test_an_action_on_a_job_type_applies_on_every_shard(three: Three) -> None:
     add_job_type(target="E", side_effect="reversible")
     paths = [json.dumps({"name": JOB_TYPE, "target": target}) for target in "FE"]
     three.superusers["main"].execute("INSERT INTO replaced_task VALUES (%s, 'task', %s, %s)", [JOB_TYPE, *paths])

@@ -20,7 +20,7 @@ from fencewatch.workitems.features.retention import erasures, tasks
 from fencewatch.workitems.jobs.http import webhook_tokens
 from fencewatch.workitems.jobs.registration.job_type_table import release_hold
 from tests.factories.items import JOB_TYPE, add_job_type, claim_one, enqueue, row
-from tests.factories.people import add_person
+from tests.factories.people import add_person, user_of_token
 from tests.features.cluster.comparing import TABLES, call, hold_in, holds, in_each, unequal_tables
 from tests.fixtures.several import Three
 
@@ -51,7 +51,7 @@ def test_all_that_main_decides_reaches_a_database_that_was_away_by_the_keeper_al
     assert unequal_tables(three) == list(TABLES)
     with shards.on_shard("west"):
         carry()
-        assert tokens.user_of(token) == ada
+        assert user_of_token(token) == ada
     assert unequal_tables(three) == []
 
     tenancy.remove_membership(user_id=ada.pk, tenant_id="tenant-far", role="operator")

@@ -23,7 +23,7 @@ from fencewatch.workitems.states import State
 from tests.factories import restores
 from tests.factories.actions import act, seen
 from tests.factories.items import JOB_TYPE, add_job_type, claim_one, enqueue, let_leases_run_out, make_item, row
-from tests.factories.people import add_person
+from tests.factories.people import add_person, user_of_token
 from tests.features.cluster.comparing import call, hold_in, holds, in_each, let_pass, run, unequal_tables
 from tests.features.cluster.moving import NORTH, SOUTH, contents, fill_every_table, homes, move
 from tests.features.cluster.restoring import back_up, restored
@@ -223,7 +223,7 @@ def test_no_withdrawn_right_comes_back_with_a_restore(three: Three, name: str, w
         tenancy.add_to_team(user_id=ben.pk, team="later")
     let_pass(three, 3, "east", "west")
     assert "are synced from" in restored(name)
-    assert (in_each(three, roles), holds(three), tokens.user_of(token)) == ([[ben.pk]] * 3, [""] * 3, None)
+    assert (in_each(three, roles), holds(three), user_of_token(token)) == ([[ben.pk]] * 3, [""] * 3, None)
     assert add_person("cleo", None).pk > ben.pk
     carry()
     assert (unequal_tables(three), findings()) == ([], "")

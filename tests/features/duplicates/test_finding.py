@@ -90,7 +90,9 @@ def test_a_search_that_takes_too_long_does_not_keep_the_next_one_from_its_work(
     assert found(superuser) == {("second", "first")}
 
 
-def test_an_equal_request_after_more_than_an_hour_is_no_twin(tenants: tuple[str, str], superuser: Any) -> None:
+def test_an_equal_request_after_more_than_an_hour_is_no_suspected_duplicate(
+    tenants: tuple[str, str], superuser: Any
+) -> None:
     add_job_type()
     enqueue(tenants[0], "first")
     let_pass(superuser, 70)
@@ -112,7 +114,7 @@ def test_an_old_item_that_changes_again_is_not_taken_for_the_first_one(
     assert found(superuser) == {("second", "first")}
 
 
-def test_an_item_that_is_being_erased_is_no_twin(tenants: tuple[str, str], superuser: Any) -> None:
+def test_an_item_that_is_being_erased_is_no_suspected_duplicate(tenants: tuple[str, str], superuser: Any) -> None:
     add_job_type()
     for name in ("first", "second", "third"):
         enqueue(tenants[0], name)
@@ -139,7 +141,9 @@ def test_harmless_work_and_what_a_person_replaced_do_not_count(
     assert claim_one().payload_ref.startswith("replacement/")
 
 
-def test_twins_are_forgotten_after_a_week_unless_they_still_wait(tenants: tuple[str, str], superuser: Any) -> None:
+def test_suspected_duplicates_are_forgotten_after_a_week_unless_they_still_wait(
+    tenants: tuple[str, str], superuser: Any
+) -> None:
     add_job_type(hold_twins_seconds=60)
     add_job_type("free.job")
     for number in (1, 2):
@@ -155,7 +159,9 @@ def test_twins_are_forgotten_after_a_week_unless_they_still_wait(tenants: tuple[
     assert superuser.execute("SELECT count(*) FROM payload_seen").fetchone() == (0,)
 
 
-def test_a_search_does_not_end_the_time_in_which_twins_are_held(tenants: tuple[str, str], superuser: Any) -> None:
+def test_a_search_does_not_end_the_time_in_which_suspected_duplicates_are_held(
+    tenants: tuple[str, str], superuser: Any
+) -> None:
     add_job_type(hold_twins_seconds=60)
     enqueue(tenants[0], "first")
     find_twins()
@@ -163,7 +169,9 @@ def test_a_search_does_not_end_the_time_in_which_twins_are_held(tenants: tuple[s
     assert row(tenants[0], "second")["start_when_approved"] is not None
 
 
-def test_after_a_rotation_twins_still_lead_to_the_first_item(tenants: tuple[str, str], superuser: Any) -> None:
+def test_after_a_rotation_suspected_duplicates_still_lead_to_the_first_item(
+    tenants: tuple[str, str], superuser: Any
+) -> None:
     add_job_type(hold_twins_seconds=60)
 
     def enqueue_each(number: int) -> None:
@@ -238,7 +246,9 @@ def pair(tenants: tuple[str, str]) -> tuple[str, str]:
     return digest_of(tenants[0], "op-1"), digest_of(tenants[0], "op-2")
 
 
-def test_the_inbox_leads_to_the_twins_and_the_page_says_what_to_do(pia: Any, pair: tuple[str, str]) -> None:
+def test_the_inbox_leads_to_the_suspected_duplicates_and_the_page_says_what_to_do(
+    pia: Any, pair: tuple[str, str]
+) -> None:
     client = signed_in(pia)
     inbox = client.get("/inbox/")
     assert "1 test.job probably sent twice, waits for approval" in text(inbox)
@@ -258,7 +268,7 @@ def test_the_item_says_why_it_waits_and_links_to_the_earlier_one(pia: Any, pair:
     assert "probably sent twice" in text(client.get("/work/?state=queued"))
 
 
-def test_people_of_another_tenant_see_no_twins(pair: tuple[str, str], tenants: tuple[str, str]) -> None:
+def test_people_of_another_tenant_see_no_suspected_duplicates(pair: tuple[str, str], tenants: tuple[str, str]) -> None:
     stranger = signed_in(add_person("sue", tenants[1], role="approver"))
     assert "Suspected duplicates" not in text(stranger.get("/inbox/"))
     assert "No suspected duplicates" in text(stranger.get("/inbox/twins/"))

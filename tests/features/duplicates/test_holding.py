@@ -44,7 +44,7 @@ def test_the_second_item_with_the_same_payload_waits_for_a_person(held: str, pia
     assert claimed() == ["second"]
 
 
-def test_a_replay_is_no_twin_and_neither_are_other_payloads_tenants_and_job_types(
+def test_a_replay_is_no_suspected_duplicate_and_neither_are_other_payloads_tenants_and_job_types(
     held: str, tenants: tuple[str, str]
 ) -> None:
     add_job_type("other.job", hold_twins_seconds=3600)
@@ -60,7 +60,7 @@ def test_a_replay_is_no_twin_and_neither_are_other_payloads_tenants_and_job_type
     assert not [where for where in [*found, (tenants[1], "first")] if waits(*where)]
 
 
-def test_a_conflict_does_not_make_a_later_item_a_twin(held: str) -> None:
+def test_a_conflict_does_not_make_a_later_item_a_suspected_duplicate(held: str) -> None:
     enqueue(held, "first")
     assert enqueue(held, "first", payload_hash=b"\1" * 32).outcome == Answer.CONFLICT
     enqueue(held, "second", payload_hash=b"\1" * 32)
@@ -76,7 +76,9 @@ def test_of_many_items_in_one_statement_only_the_first_runs(held: str) -> None:
     assert [waits(held, name) for name in ("a", "b", "c")] == [False, True, True]
 
 
-def test_only_twins_of_such_job_types_wait_if_a_statement_has_others_too(held: str, tenants: tuple[str, str]) -> None:
+def test_only_suspected_duplicates_of_such_job_types_wait_if_a_statement_has_others_too(
+    held: str, tenants: tuple[str, str]
+) -> None:
     add_job_type("free.job")
     enqueue(held, "first")
     items = [(tenants[1], "same", JOB_TYPE), (held, "same", JOB_TYPE), *((held, name, "free.job") for name in "ab")]
@@ -89,14 +91,16 @@ def test_only_twins_of_such_job_types_wait_if_a_statement_has_others_too(held: s
     assert [waits(tenant, name) for tenant, name, _ in items] == [False, True, False, False]
 
 
-def test_an_approved_twin_starts_when_it_was_to_start_if_every_first_run_waits(tenants: tuple[str, str]) -> None:
+def test_an_approved_suspected_duplicate_starts_when_it_was_to_start_if_every_first_run_waits(
+    tenants: tuple[str, str],
+) -> None:
     add_job_type(hold_twins_seconds=3600, approve_first_run=True)
     enqueue(tenants[0], "first")
     enqueue(tenants[0], "second")
     assert row(tenants[0], "second")["start_when_approved"] <= datetime.now(UTC)
 
 
-def test_a_payload_that_was_not_accepted_makes_no_twin(held: str, database: Database) -> None:
+def test_a_payload_that_was_not_accepted_makes_no_suspected_duplicate(held: str, database: Database) -> None:
     with signed_in_as("worker", database) as producer:
         producer.execute(
             "INSERT INTO fencewatch.work_item (tenant_id, operation_id, payload_hash, payload_ref, job_type, state,"
@@ -168,7 +172,7 @@ def await_lock(superuser: Any, waiting: psycopg.Connection[Any]) -> None:
         ({"hold_twins": timedelta(hours=1), "target": Target.E}, "hold_twins is of no use"),
     ],
 )
-def test_a_definition_that_cannot_hold_twins_is_refused(more: dict[str, Any], says: str) -> None:
+def test_a_definition_that_cannot_hold_suspected_duplicates_is_refused(more: dict[str, Any], says: str) -> None:
     usual = {"target": Target.A, "side_effect": SideEffect.IDEMPOTENT, "owner": "billing", "lease": 60}
     with isolated(), pytest.raises(BadJobType, match=says):
         job_type("a.job", **usual | {"max_attempts": 1, "schema": {1: {"type": "object"}}} | more)(lambda work: "done")

@@ -40,8 +40,8 @@ def test_a_batch_has_a_limited_size_and_no_message_is_left_out() -> None:
 def test_random_pauses_grow_up_to_half_a_minute_and_can_be_reset() -> None:
     pause = Backoff()
     longest = [0.5 * 2**number for number in range(6)]
-    for most in longest:
-        assert most / 2 <= pause.next() <= most
+    for maximum in longest:
+        assert maximum / 2 <= pause.next() <= maximum
     for _ in range(50):
         assert LONGEST_PAUSE_SECONDS / 2 <= pause.next() <= LONGEST_PAUSE_SECONDS
     pause.reset()

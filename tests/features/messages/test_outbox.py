@@ -192,9 +192,9 @@ def test_a_failed_item_that_is_replaced_is_in_the_outbox_again_with_a_higher_fen
 # ---------------------------------------------------------------------------------------------------------------------
 # The functions of the relay
 # ---------------------------------------------------------------------------------------------------------------------
-def take(most: int = 10, *, using: str = "keeper") -> list[int]:
+def take(maximum: int = 10, *, using: str = "keeper") -> list[int]:
     with connections[using].cursor() as cursor:
-        cursor.execute("SELECT outbox_id FROM fencewatch.take_outcomes(%s, 60) ORDER BY 1", [most])
+        cursor.execute("SELECT outbox_id FROM fencewatch.take_outcomes(%s, 60) ORDER BY 1", [maximum])
         return [number for (number,) in cursor.fetchall()]
 
 

@@ -55,11 +55,11 @@ class Line:
 
 
 def filtered(lines, dice):
-    least, status, at = dice.randint(100, 9_000), dice.choice(["paid", "failed"]), AT + dice.randint(-60, 60) * HOUR
+    minimum, status, at = dice.randint(100, 9_000), dice.choice(["paid", "failed"]), AT + dice.randint(-60, 60) * HOUR
     keep = dice.choice(
         [
             lambda one: one.status == status,
-            lambda one: one.cents > least,
+            lambda one: one.cents > minimum,
             lambda one: one.at > at,
             lambda one: one.at < at,
             lambda one: dice.random() < 0.9,

@@ -77,8 +77,8 @@ def found(superuser: Any, table: str, column: str) -> set[tuple[str, str]]:
     return set(superuser.execute(f"SELECT tenant_id, {column} FROM {table}"))
 
 
-def leftovers(most: int = 1000) -> set[tuple[str, str]]:
+def leftovers(maximum: int = 1000) -> set[tuple[str, str]]:
     """What the keeper may delete from the bucket now."""
     with connections["keeper"].cursor() as cursor:
-        cursor.execute("SELECT tenant_id, payload_ref FROM fencewatch.payload_leftovers(%s)", [most])
+        cursor.execute("SELECT tenant_id, payload_ref FROM fencewatch.payload_leftovers(%s)", [maximum])
         return set(cursor.fetchall())

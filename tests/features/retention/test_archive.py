@@ -34,10 +34,10 @@ def archived(superuser: Any) -> set[tuple[str, str]]:
     return found(superuser, "archived_item", "operation_id")
 
 
-def step(most: int = 100) -> tuple[int, int, bool]:
+def step(maximum: int = 100) -> tuple[int, int, bool]:
     """One step of the keeper: tombstones, moved items, and whether the round is over."""
     with connections["keeper"].cursor() as cursor:
-        cursor.execute("SELECT * FROM fencewatch.archive(%s)", [most])
+        cursor.execute("SELECT * FROM fencewatch.archive(%s)", [maximum])
         tombstones, moved, is_over = cursor.fetchone()
     return tombstones, moved, is_over
 
@@ -59,7 +59,9 @@ def plain_insert(tenant: str) -> int:
         return int(cursor.rowcount)
 
 
-def test_only_what_no_verb_can_change_moves_and_it_keeps_every_column(tenants: tuple[str, str], superuser: Any) -> None:
+def test_only_what_no_action_can_change_moves_and_it_keeps_every_column(
+    tenants: tuple[str, str], superuser: Any
+) -> None:
     north, south = tenants
     paula = add_person("paula", north, role="approver")
     for state in (State.SUCCEEDED, State.FAILED_TERMINAL, State.UNKNOWN, State.QUARANTINED, State.CLAIMED):
@@ -71,7 +73,7 @@ def test_only_what_no_verb_can_change_moves_and_it_keeps_every_column(tenants: t
     assert act_on(paula, "reject", rejected).outcome == act_on(paula, "replace", replaced).outcome == "applied"
     make_ready(superuser)
     before = set(superuser.execute("SELECT to_jsonb(w)::text FROM work_item w"))
-    assert archive_round(superuser, most=1) == (0, 2)
+    assert archive_round(superuser, maximum=1) == (0, 2)
     assert archived(superuser) == {(north, "succeeded"), (north, "replaced")}
     after = superuser.execute(
         "SELECT to_jsonb(w)::text FROM work_item w UNION ALL SELECT (to_jsonb(a) - 'archived_at')::text FROM archived_item a"

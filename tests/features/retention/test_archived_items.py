@@ -49,7 +49,7 @@ def test_people_find_it_only_in_their_own_tenants(ada: Any, tenants: tuple[str, 
     assert act(ada, "reveal", foreign.op_digest, as_shown(superuser, foreign)).because == "no_such_item"
 
 
-def test_every_verb_that_would_change_it_is_refused(ada: Any, tenants: tuple[str, str], superuser: Any) -> None:
+def test_every_action_that_would_change_it_is_refused(ada: Any, tenants: tuple[str, str], superuser: Any) -> None:
     paula = add_person("paula", tenants[0], role="approver")
     paid = pay(tenants[0], "op-1")
     archive_items(superuser)

@@ -58,7 +58,7 @@ def test_objects_that_new_work_needs_are_never_deleted_from_the_bucket(
     superuser.execute("UPDATE payload_leftover SET due_at = due_at - interval '25 hours'")
     for name in names[:2]:
         enqueue(tenants[0], f"new {name}", payload_ref=name)
-    assert leftovers(most=1) | leftovers(most=1) | leftovers(most=1) == {(tenants[0], names[2])}
+    assert leftovers(maximum=1) | leftovers(maximum=1) | leftovers(maximum=1) == {(tenants[0], names[2])}
 
 
 def test_work_that_has_not_ended_keeps_its_payload_however_old_it_is(tenants: tuple[str, str], superuser: Any) -> None:

@@ -64,9 +64,9 @@ def test_the_erasure_of_a_tenant(olga: Any, otto: Any, tenants: tuple[str, str],
     assert [start(olga, erasure), agree(otto, erasure)] == ["Done."] * 2
     let_leases_run_out(superuser)
     with connections["keeper"].cursor() as cursor:
-        for most in (ITEMS, 500):  # first the items, then all else
+        for maximum in (ITEMS, 500):  # first the items, then all else
             superuser.execute("VACUUM ANALYZE work_item")
             before = rows_read(superuser)
             for _ in range(8):
-                cursor.execute("SELECT fencewatch.erase(%s, false)", [most])
+                cursor.execute("SELECT fencewatch.erase(%s, false)", [maximum])
             assert rows_read(superuser) == before

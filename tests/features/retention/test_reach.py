@@ -19,7 +19,7 @@ from fencewatch.workitems.states import State
 from tests.factories import batches
 from tests.factories.actions import WHY, act, ask_second_person, seen
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, make_item, quarantine
-from tests.factories.people import add_person
+from tests.factories.people import add_person, user_of_token
 from tests.factories.second_person import decide, newest_request, request_verb
 from tests.factories.tombstones import age_items, hour_goes_by, retire
 from tests.features.retention.erasing import agree, digest, keeper_works, paid_with_traces, preview, read, start
@@ -312,7 +312,7 @@ def test_what_people_do_for_several_tenants_goes_on_for_the_others(
     assert [start(olga, erasure), agree(otto, erasure)] == ["Done."] * 2
     keeper_works(superuser)
     assert (read(olga, erasure).stage, read(olga, erasure).erased.get("requests")) == ("ended", None)
-    assert tokens.user_of(token) == ada
+    assert user_of_token(token) == ada
     with operator_context(sam.pk) as reader:
         (cause,) = overview(reader.scope).causes
     assert [mark.note for mark in cause.marks] == [""]

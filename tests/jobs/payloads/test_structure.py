@@ -140,11 +140,11 @@ VALUE = st.recursive(
 )
 
 
-def texts_of(value: Any) -> list[str]:
+def posted_fields(value: Any) -> list[str]:
     if isinstance(value, dict):
-        return [*value, *(text for inner in value.values() for text in texts_of(inner))]
+        return [*value, *(text for inner in value.values() for text in posted_fields(inner))]
     if isinstance(value, list):
-        return [text for inner in value for text in texts_of(inner)]
+        return [text for inner in value for text in posted_fields(inner)]
     return [str(value)]
 
 
@@ -153,7 +153,7 @@ def test_no_value_and_no_undeclared_key_is_ever_in_a_preview(value: Any) -> None
     body = json.dumps({"version": 1, "amount": value}, ensure_ascii=False).encode()
     for shown in (preview(body, SCHEMA), preview(body[:-1], SCHEMA), preview(body, {})):
         text = repr(shown) + json.dumps(shown.structure)
-        assert not [secret for secret in texts_of(value) if secret in text]
+        assert not [secret for secret in posted_fields(value) if secret in text]
 
 
 @given(st.binary(max_size=200))

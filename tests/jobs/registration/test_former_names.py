@@ -210,7 +210,7 @@ def test_a_key_must_fit_under_each_name(release):
         release(B, C).enqueue("x" * (999 - len(B)))
 
 
-def test_a_twin_is_held_across_the_rename(release, superuser):
+def test_a_suspected_duplicate_is_held_across_the_rename(release, superuser):
     twins = {"hold_twins": timedelta(hours=1)}
     release(A, **twins).start_workers().enqueue("1")
     new = release(B, A, **twins)
@@ -220,7 +220,7 @@ def test_a_twin_is_held_across_the_rename(release, superuser):
     assert held == [(False,), (True,), (True,)]
 
 
-def test_the_keeper_finds_a_twin_across_the_rename(release, superuser):
+def test_the_keeper_finds_a_suspected_duplicate_across_the_rename(release, superuser):
     release(A).start_workers().enqueue("1")
     release(B, A).start_workers().enqueue("2")
     assert superuser.execute("SELECT fencewatch.find_twins(now() - interval '1 hour')").fetchone() == (1,)

@@ -8,7 +8,7 @@ from django.db import connections
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.queries.common.scope import Filters
-from fencewatch.workitems.queries.common.waiting import MOST
+from fencewatch.workitems.queries.common.waiting import MAX_TALLIES
 from fencewatch.workitems.queries.overview import overview as figures
 from fencewatch.workitems.queries.overview.causes import Waiting, cause_of, for_person
 from fencewatch.workitems.queries.overview.overview import overview
@@ -207,7 +207,7 @@ def test_a_number_that_may_be_higher_is_marked(
 def test_a_job_type_with_an_outcome_code_for_each_item_hides_no_other_cause(
     superuser: Any, people: tuple[str, str]
 ) -> None:
-    fill(superuser, rows=2 * MOST + 200)
+    fill(superuser, rows=2 * MAX_TALLIES + 200)
     with guard_off(superuser):
         superuser.execute(
             "UPDATE work_item SET state = 'unknown', outcome_code = item_id / 2 WHERE state = 'succeeded'"
@@ -229,11 +229,11 @@ def test_invented_job_types_of_one_tenant_hide_nothing_of_another(superuser: Any
         "INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref, state, outcome_code, job_type)"
         " SELECT %s, n::text, sha256(''), n::text, 'quarantined', 'unparseable', 'junk.t' || n / 2"
         " FROM generate_series(1, %s::int) n",
-        [people[1], 3 * MOST],
+        [people[1], 3 * MAX_TALLIES],
     )
     with reading_as(EVERYBODY) as person:
         seen = overview(person.scope)
-    assert (seen.tile("unknown").count, seen.tile("quarantined").count) == (1, 3 * MOST + 1)
+    assert (seen.tile("unknown").count, seen.tile("quarantined").count) == (1, 3 * MAX_TALLIES + 1)
     assert {one.state for one in seen.causes if one.facts.name == JOB_TYPE} == {"unknown", "quarantined"}
 
 

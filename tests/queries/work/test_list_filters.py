@@ -114,7 +114,7 @@ def found(user_id: int = EVERYBODY, **filters: Any) -> set[str]:
     """The items of a list. Its count, with and without further pages, and a batch must agree with them."""
     with reading_as(user_id) as person:
         page, short = (read_items(person.scope, Filters(**filters), size=size) for size in (50, 1))
-        chunks = list(lists.digests(person.scope, Filters(**filters), most=50, step=50))
+        chunks = list(lists.digests(person.scope, Filters(**filters), maximum=50, step=50))
     assert page.count == short.count == len(page.rows)
     assert [digest for chunk in chunks for digest in chunk] == [row.digest for row in page.rows]
     return set(names(page))

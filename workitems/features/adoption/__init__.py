@@ -91,7 +91,7 @@ def _convert(workers: tuple[str, ...], *, using: str, say: Say) -> None:
         inspection.require_handed_over(cursor, workers=workers)
         say("reading each row once before the table is converted")
         inspection.inspect(cursor, workers=workers)
-        (most,) = cursor.execute("SELECT coalesce(max(max_attempts), 1) FROM public.work_item").fetchone()
+        (maximum,) = cursor.execute("SELECT coalesce(max(max_attempts), 1) FROM public.work_item").fetchone()
         others = inspection.readers(cursor, workers=workers)
         if extra := [name for name in inspection.columns(cursor) if name not in inspection.COLUMNS]:
             say(f"columns that stay, although Fencewatch does not use them: {', '.join(extra)}")
@@ -104,7 +104,7 @@ def _convert(workers: tuple[str, ...], *, using: str, say: Say) -> None:
     execute(
         "INSERT INTO fencewatch.adoption (workers, most_attempts) VALUES (%s::name[], %s)"
         " ON CONFLICT (only_row) DO UPDATE SET workers = excluded.workers, most_attempts = excluded.most_attempts",
-        [list(workers), most],
+        [list(workers), maximum],
         using=using,
     )
     if is_again or not is_past_first:

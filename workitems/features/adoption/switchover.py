@@ -102,11 +102,11 @@ def _make_identity(cursor: Any) -> None:
 
 def _raise_ceiling(cursor: Any, *, using: str) -> None:
     """Raise the attempt limits of `legacy`, the job type of adopted rows, to the highest max_attempts among them."""
-    (most,) = cursor.execute("SELECT most_attempts FROM fencewatch.adoption").fetchone()
+    (maximum,) = cursor.execute("SELECT most_attempts FROM fencewatch.adoption").fetchone()
     (allowed,) = cursor.execute("SELECT max_attempts FROM fencewatch.job_type WHERE name = 'legacy'").fetchone()
-    if most > allowed:
+    if maximum > allowed:
         with audit_context(reason="adoption: the attempts that the table's producers grant", using=using):
             cursor.execute(
                 "SELECT fencewatch.put_job_type(%s::jsonb)",
-                [json.dumps({"name": "legacy", "max_attempts": most, "attempts_ceiling": most})],
+                [json.dumps({"name": "legacy", "max_attempts": maximum, "attempts_ceiling": maximum})],
             )

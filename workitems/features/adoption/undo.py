@@ -229,7 +229,7 @@ def _move_out(found: AdoptionState, *, using: str, say: Say) -> None:
         cursor.execute(f"SET LOCAL lock_timeout = {locks.LOCK_MILLISECONDS}")  # for Fencewatch's other tables
         _require_undoable(cursor, found, is_locked=True)
         if found.is_guarded:
-            undo_table.bring_back(cursor, most=None)
+            undo_table.bring_back(cursor, maximum=None)
             with audit_context(reason="the table goes back to its owner", using=using):
                 cursor.execute(
                     "SELECT fencewatch.enter('adopt_undo', 'applied', why => fencewatch.reason_given(),"

@@ -52,7 +52,7 @@ def empty_archive(*, using: str, say: Say) -> None:
     def step() -> int:
         with transaction.atomic(using=using), connections[using].cursor() as cursor:
             cursor.execute("SET LOCAL lock_timeout = '300ms'")
-            return bring_back(cursor, most=BATCH)
+            return bring_back(cursor, maximum=BATCH)
 
     total, reported_at = 0, time.monotonic()
     while True:
@@ -67,8 +67,8 @@ def empty_archive(*, using: str, say: Say) -> None:
         time.sleep(PAUSE * (time.monotonic() - started))
 
 
-def bring_back(cursor: Any, *, most: int | None) -> int:
-    """Move up to `most` archived rows into the work table and return their count. Pauses archiving for an hour."""
+def bring_back(cursor: Any, *, maximum: int | None) -> int:
+    """Move up to `maximum` archived rows into the work table and return their count. Pauses archiving for an hour."""
     cursor.execute("UPDATE fencewatch.archive_round SET began_at = clock_timestamp(), after_end = NULL")
     cursor.execute(
         "SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute"
@@ -82,7 +82,7 @@ def bring_back(cursor: Any, *, most: int | None) -> int:
         "WITH gone AS (DELETE FROM fencewatch.archived_item"
         "               WHERE ctid = ANY (ARRAY(SELECT ctid FROM fencewatch.archived_item LIMIT %s)) RETURNING *)"
         f" INSERT INTO {TABLE} ({names}) OVERRIDING SYSTEM VALUE SELECT {names} FROM gone",
-        [most],
+        [maximum],
     )
     moved = int(cursor.rowcount)
     cursor.execute("ALTER TABLE fencewatch.archived_item ENABLE ALWAYS TRIGGER require_tombstone")

@@ -22,11 +22,11 @@ from fencewatch.workitems.queries.common.scope import Filters, Scope
 from fencewatch.workitems.queries.work import lists
 from fencewatch.workitems.queries.work.find import current_digests
 
-MOST = 10_000  # items in one export; `fencewatch.export_ids_refusal` has the same limit
+MAX_ITEMS = 10_000  # items in one export; `fencewatch.export_ids_refusal` has the same limit
 REFUSALS = {
     "not_permitted": "You may not reveal the ids of all these items. Filter by a tenant in which you may, or ask an"
     " administrator.",
-    "too_many_items": f"An export holds at most {MOST:,} items. Filter by a shorter time, a job type or a tenant.",
+    "too_many_items": f"An export holds at most {MAX_ITEMS:,} items. Filter by a shorter time, a job type or a tenant.",
     "sign_in_not_recent": "The job type of some of these items needs a recent sign-in. Confirm your sign-in, then"
     " export again. A command takes --sign-in NAME.",
     "no_items": "There are no such items.",
@@ -85,7 +85,7 @@ class Selection:
 
 @dataclass(frozen=True, kw_only=True)
 class Part:
-    """The selected items on one shard, up to one more than `MOST`. `wanted` also has those that it does not hold."""
+    """The selected items on one shard, up to one more than `MAX_ITEMS`. `wanted` also has those that it does not hold."""
 
     shard: str
     wanted: frozenset[bytes]
@@ -96,11 +96,15 @@ class Part:
 def part_of(selection: Selection, scope: Scope) -> Part:
     """Return the selected items that the current shard holds. Call it inside `operator_context`."""
     if selection.filters:
-        wanted = [one for some in lists.digests(scope, selection.filters, most=MOST + 1, step=MOST + 1) for one in some]
+        wanted = [
+            one
+            for some in lists.digests(scope, selection.filters, maximum=MAX_ITEMS + 1, step=MAX_ITEMS + 1)
+            for one in some
+        ]
         found = dict(zip(wanted, wanted, strict=True))
     else:
         members = BatchItem.objects.filter(batch_id__in=[selection.batch]).values_list("op_digest", flat=True)
-        wanted = [bytes(digest) for digest in (members if selection.batch else selection.digests)[: MOST + 1]]
+        wanted = [bytes(digest) for digest in (members if selection.batch else selection.digests)[: MAX_ITEMS + 1]]
         found = current_digests(wanted)
     sql = "SELECT fencewatch.export_ids_refusal(%s::bytea[], %s)"
     because = fetch_value(sql, [list(found.values()), len(wanted)], using=DASHBOARD)
@@ -108,7 +112,7 @@ def part_of(selection: Selection, scope: Scope) -> Part:
 
 
 def count_of(parts: Collection[Part]) -> int:
-    """Count the selected items of all shards. A result above `MOST` means at least that many."""
+    """Count the selected items of all shards. A result above `MAX_ITEMS` means at least that many."""
     return len({digest for part in parts for digest in part.wanted})
 
 
@@ -117,7 +121,7 @@ def refusal_of(selection: Selection, parts: Collection[Part], *, shard_count: in
     reasons = {part.because for part in parts}
     if "not_permitted" in reasons:
         return "not_permitted"
-    if count_of(parts) > MOST:
+    if count_of(parts) > MAX_ITEMS:
         return "too_many_items"
     if len(parts) < shard_count and (selection.filters or not count_of(parts) or _not_found(parts)):
         return "not_all_seen"

@@ -15,9 +15,11 @@ from uuid import UUID
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.payloads import JsonSchema
-from fencewatch.workitems.jobs.runtime.raised import NotSent
+from fencewatch.workitems.jobs.runtime.raised import BrokerAway
 from fencewatch.workitems.jobs.work import Work
 from fencewatch.workitems.states import Target
+
+__all__ = ["BrokerAway", "in_place_of"]
 
 HANDED_OVER = "handed_over"
 """The outcome code of an operation that was sent to Celery. It says nothing about the task's result."""
@@ -33,12 +35,6 @@ _OPTIONS = {
     "socket_connect_timeout": _ANSWER_SECONDS,
     "retry_on_timeout": False,
 }
-
-
-class BrokerAway(NotSent):
-    """The Celery task's broker is not accepting messages. Nothing was sent, and the item will be retried."""
-
-    outage = "broker"
 
 
 def in_place_of(job: JobType, task: object) -> dict[str, Any]:

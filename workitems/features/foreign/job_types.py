@@ -133,7 +133,7 @@ def _columns(table: Table) -> dict[str, Any]:
     target = TARGETS[table.choice("target", TARGETS)]
     row: dict[str, Any] = {key: _prefix(table, key) for key in _PREFIXES}
     row |= {key: unicodedata.normalize("NFC", table.text(key)) for key in (*_OWNERS, "runbook") if key in table}
-    row |= {column: table.seconds(key, most="1d") for key, column in _DURATIONS.items() if key in table}
+    row |= {column: table.seconds(key, maximum="1d") for key, column in _DURATIONS.items() if key in table}
     row |= {"target": str(target), "second_person": sorted(set(table.texts("second_person")))}
     if "runbook" in row and not is_address(row["runbook"]):
         table.refuse("runbook", "must be a URL that begins with https:// or http://.")
@@ -142,17 +142,17 @@ def _columns(table: Table) -> dict[str, Any]:
     if "side_effect" in table:
         row["side_effect"] = table.choice("side_effect", [str(kind) for kind in SideEffect])
     if "attempts_ceiling" in table:
-        row["attempts_ceiling"] = table.number("attempts_ceiling", 1, most=1_000_000)
+        row["attempts_ceiling"] = table.number("attempts_ceiling", 1, maximum=1_000_000)
     if "recent_sign_in" in table:
-        row["recent_sign_in_seconds"] = table.seconds("recent_sign_in", least="1m", most="8h")
+        row["recent_sign_in_seconds"] = table.seconds("recent_sign_in", minimum="1m", maximum="8h")
     if "settle_time" in table:
-        row["settle_seconds"] = table.seconds("settle_time", most="30d")
+        row["settle_seconds"] = table.seconds("settle_time", maximum="30d")
     if target == Target.C and "remembers_keys" not in table:
         table.refuse("target", 'needs the time for which it drops a repeat, such as remembers_keys = "24h".')
     if "remembers_keys" in table:
         if target != Target.C:
             table.refuse("remembers_keys", 'has no effect without target = "drops repeats".')
-        row["key_window_seconds"] = table.seconds("remembers_keys", most="36500d")
+        row["key_window_seconds"] = table.seconds("remembers_keys", maximum="36500d")
     return row
 
 

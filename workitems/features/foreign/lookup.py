@@ -94,7 +94,7 @@ class LookUp:
         identifiers = {"tenant_id": tenant_id, "operation_id": operation_id}
         try:
             if isinstance(self.source, Query):
-                return self._of_rows(*self.source.records(identifiers, most=_MAX_ROWS))
+                return self._of_rows(*self.source.records(identifiers, maximum=_MAX_ROWS))
             reply = self.source.get(identifiers, limit=MAX_REPLY_BYTES)
         except (SourceError, NotSent) as error:
             return cannot_tell(error=str(error))

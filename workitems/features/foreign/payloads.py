@@ -57,7 +57,7 @@ class Payloads:
             strip_prefix=table.text("strip_prefix"),
             algorithm=table.choice("hash", HASHES),
             schema=_schema(table) if "schema" in table else None,
-            max_bytes=table.number("max_bytes", LIMIT_BYTES, most=16 * LIMIT_BYTES),
+            max_bytes=table.number("max_bytes", LIMIT_BYTES, maximum=16 * LIMIT_BYTES),
         )
 
     def check(self, taken: TakenCheck) -> Checked:
@@ -136,7 +136,7 @@ def _schema(table: Table) -> JsonSchema:
 
 
 def _text_of_file(table: Table) -> str:
-    path = table.path.parent / table.text("schema", most=1_000)
+    path = table.path.parent / table.text("schema", maximum=1_000)
     try:
         return read_text(path)
     except BadFile as error:

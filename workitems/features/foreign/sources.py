@@ -135,19 +135,19 @@ class Query:
         """The names of the placeholders, such as `:operation_id`, that this SQL query uses."""
         return set(self.parameters)
 
-    def records(self, identifiers: Identifiers, *, most: int) -> tuple[list[Any], str]:
-        """Run the query, and return up to `most` rows as JSON objects, plus a caveat or "". Raises SourceError.
+    def records(self, identifiers: Identifiers, *, maximum: int) -> tuple[list[Any], str]:
+        """Run the query, and return up to `maximum` rows as JSON objects, plus a caveat or "". Raises SourceError.
 
         The caveat says why rows may be missing: the database is a replica, or row-level security may hide them.
         """
         with self._cursor() as cursor:
-            rows = self._run(cursor, identifiers, "to_json(answer.*)", limit=most).fetchall()
+            rows = self._run(cursor, identifiers, "to_json(answer.*)", limit=maximum).fetchall()
             if cursor.execute("SELECT pg_is_in_recovery()").fetchone() == (True,):
                 return [row[0] for row in rows], "the database is a replica, which may be behind"
             if not rows:
                 cursor.execute("SET LOCAL row_security = off")  # a policy that hides rows now raises an error
                 try:
-                    rows = self._run(cursor, identifiers, "to_json(answer.*)", limit=most).fetchall()
+                    rows = self._run(cursor, identifiers, "to_json(answer.*)", limit=maximum).fetchall()
                 except psycopg.errors.InsufficientPrivilege:
                     return [], "row-level security may hide the row from this role"
             return [row[0] for row in rows], ""
@@ -249,7 +249,7 @@ def source_in(table: Table, kinds: Collection[str], allowed: Collection[str]) ->
             table.refuse(key, f"has no effect without {kind}.")
     sources: Mapping[str, type[Url | Query | Bucket]] = {"url": Url, "query": Query, "bucket": Bucket}
     # A reconcile run has at least 30 seconds.
-    return sources[named[0]].read(table, allowed, table.seconds("timeout", "10s", most="25s"))
+    return sources[named[0]].read(table, allowed, table.seconds("timeout", "10s", maximum="25s"))
 
 
 def _url(table: Table, key: str, allowed: Collection[str]) -> Template:

@@ -31,7 +31,7 @@ class Template:
     def read(cls, table: Table, key: str, allowed: Collection[str] = ()) -> Self:
         """Parse the template at `key` in a TOML section. `allowed` names the valid placeholders. Raises BadFile."""
         texts, placeholders = [""], []
-        for place, part in enumerate(_MARK.split(table.text(key, most=2_000).strip())):
+        for place, part in enumerate(_MARK.split(table.text(key, maximum=2_000).strip())):
             if place % 2 == 0:
                 texts[-1] += part
             elif part.startswith("$"):

@@ -93,13 +93,13 @@ class Table:
         """Return the nested table at `key`, or an empty one if it is missing."""
         return Table(self.path, self.source, (*self.keys, key), self.get(key, dict, {}))
 
-    def text(self, key: str, default: str = "", *, most: int = 200) -> str:
-        """Return the string at `key`, which must be one printable line of at most `most` characters."""
+    def text(self, key: str, default: str = "", *, maximum: int = 200) -> str:
+        """Return the string at `key`, which must be one printable line of at most `maximum` characters."""
         value = self.get(key, str, default)
         if sign := next((sign for sign in value if not (sign.isascii() or sign.isprintable())), ""):
             self.refuse(key, f"has an unusual space or an invisible character (U+{ord(sign):04X}). Type it again.")
-        if key in self and not (value.strip() and len(value) <= most and value.isprintable()):
-            self.refuse(key, f"must be one line of 1 to {most:,} characters.")
+        if key in self and not (value.strip() and len(value) <= maximum and value.isprintable()):
+            self.refuse(key, f"must be one line of 1 to {maximum:,} characters.")
         return value
 
     def texts(self, key: str) -> list[str]:
@@ -117,20 +117,20 @@ class Table:
             self.refuse(key, f"""must be one of {", ".join(f'"{choice}"' for choice in choices)}.""")
         return found[0]
 
-    def number(self, key: str, default: int, *, most: int) -> int:
-        """Return the integer at `key`, which must be from 1 to `most`."""
+    def number(self, key: str, default: int, *, maximum: int) -> int:
+        """Return the integer at `key`, which must be from 1 to `maximum`."""
         value = self.get(key, int, default)
-        if not 1 <= value <= most:
-            self.refuse(key, f"must be from 1 to {most:,}.")
+        if not 1 <= value <= maximum:
+            self.refuse(key, f"must be from 1 to {maximum:,}.")
         return value
 
-    def seconds(self, key: str, default: str = "", *, least: str = "1s", most: str = "365d") -> int:
+    def seconds(self, key: str, default: str = "", *, minimum: str = "1s", maximum: str = "365d") -> int:
         """Return the duration at `key`, such as "90s", in seconds."""
         value = _seconds(str(self.values.get(key, default)))
         if value is None:
             self.refuse(key, 'must be a duration with its unit, such as "30s", "5m", "24h" or "7d".')
-        if not (_seconds(least) or 0) <= value <= (_seconds(most) or 0):
-            self.refuse(key, f"must be from {least} to {most}.")
+        if not (_seconds(minimum) or 0) <= value <= (_seconds(maximum) or 0):
+            self.refuse(key, f"must be from {minimum} to {maximum}.")
         return value
 
 

@@ -81,7 +81,7 @@ def read(path: Path) -> Configuration:
 def _sources(entries: Any) -> tuple[Source, ...]:
     if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
         raise BadFile("must write each source as a [[source]] entry.")
-    return named_entries(entries, _source, kind="source", name_is=_NAME, most=MAX_SOURCES)
+    return named_entries(entries, _source, kind="source", name_is=_NAME, maximum=MAX_SOURCES)
 
 
 def _source(entry: Mapping[str, Any]) -> Source:

@@ -8,7 +8,7 @@ from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.features.readiness.board import MEANS, MEANS_NOT, ORDER, Readiness, board
 from fencewatch.workitems.models import Drill, JobType
 from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of
-from fencewatch.workitems.queries.common.rows import spell
+from fencewatch.workitems.queries.common.rows import duration_in_words
 from fencewatch.workitems.states import SideEffect
 from fencewatch.workitems.text.spreadsheets import csv_lines
 
@@ -88,6 +88,6 @@ def _cells(one: Listed) -> tuple[object, ...]:
         *(facts.side_effect, facts.name, "no-go" if missing else "go", "; ".join(found.title for found in missing)),
         *(facts.duplicate_risk, f"{facts.target}: {facts.target_name}"),
         *(facts.owner, facts.producer_team, facts.system_owner, facts.max_attempts, facts.attempts_ceiling),
-        spell(facts.lease_seconds or 0),
+        duration_in_words(facts.lease_seconds or 0),
         *((f"{one.drill.ended_at:%Y-%m-%d}", one.drill.place, one.drill.word) if one.drill else ("never", "", "")),
     )

@@ -174,11 +174,11 @@ class _Reader:
         first, last = self._first, self._last
         if _says(last, _NEXT) or "next" in last.get("links.rel", "").split(", "):
             return "The last page in the file says that more follow."
-        if _says(first, _PREVIOUS) or _most(first, _PAGE) > 1 or "prev" in first.get("links.rel", ""):
+        if _says(first, _PREVIOUS) or _maximum(first, _PAGE) > 1 or "prev" in first.get("links.rel", ""):
             return "The first page in the file says that others come before it."
-        if (pages := _most(first, _PAGES)) > self._pages:
+        if (pages := _maximum(first, _PAGES)) > self._pages:
             return f"The file has {self._pages:,} of {pages:,} pages."
-        if (total := _most(first, _TOTAL)) > self._count:
+        if (total := _maximum(first, _TOTAL)) > self._count:
             return f"The file has {self._count:,} of {total:,} objects."
         return ""
 
@@ -288,6 +288,6 @@ def _says(fields: dict[str, str], names: re.Pattern[str]) -> bool:
     return any(text not in ("", "false", "0") and names.fullmatch(name) for name, text in fields.items())
 
 
-def _most(fields: dict[str, str], names: re.Pattern[str]) -> int:
+def _maximum(fields: dict[str, str], names: re.Pattern[str]) -> int:
     numbers = (text for name, text in fields.items() if text.isdecimal() and len(text) < 16 and names.fullmatch(name))
     return max(map(int, numbers), default=0)

@@ -39,8 +39,8 @@ class TableProfile:
     """
 
     def __init__(self, rows: Sequence[Sequence[str]], width: int) -> None:
-        most = sorted(sum(map(bool, fields)) for fields in rows)[-1:]
-        full = [fields for fields in rows if 2 * sum(map(bool, fields)) > most[0]]
+        maximum = sorted(sum(map(bool, fields)) for fields in rows)[-1:]
+        full = [fields for fields in rows if 2 * sum(map(bool, fields)) > maximum[0]]
         self.rows = ([fields for fields in full if not _is_labelled(fields)] or full)[:50]
         self.kinds: list[Kind] = []
         for column in range(width):

@@ -46,9 +46,9 @@ def _send(message: list[Any]) -> None:
     sys.stdout.buffer.writelines((len(data).to_bytes(4), data))
 
 
-def _limit(kind: int, most: int) -> None:
+def _limit(kind: int, maximum: int) -> None:
     with suppress(ValueError, OSError):  # a lower limit already applies, or the system lacks this one
-        resource.setrlimit(kind, (most, most))
+        resource.setrlimit(kind, (maximum, maximum))
 
 
 def main(most_bytes: int) -> None:

@@ -17,7 +17,7 @@ from typing import IO
 
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.identifiers import check_operation_id
-from fencewatch.workitems.operations.search import forms_of
+from fencewatch.workitems.operations.search import forms_for_item
 from fencewatch.workitems.text.files import BadText, encoding_of, read_text
 from fencewatch.workitems.text.invisible import plain, visible, with_codes
 
@@ -213,7 +213,7 @@ def _listed(row: _Row) -> Listed:
             raise BadIdentifier(f"Line {row.line}: {error} {doubt}".rstrip()) from None
     literal = [row.whole, row.whole.strip(" "), row.cell, row.cell.strip(), *_unquoted(visible(row.cell))]
     forms = [text for text in literal if _may_be_id(text)]
-    forms += [form for text in dict.fromkeys(literal[2:]) if _may_be_id(text) for form in forms_of(text)]
+    forms += [form for text in dict.fromkeys(literal[2:]) if _may_be_id(text) for form in forms_for_item(text)]
     return Listed(
         line=row.line, forms=tuple(dict.fromkeys(forms)), written=written, doubt=doubt, is_layout=row.is_layout
     )

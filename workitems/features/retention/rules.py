@@ -63,9 +63,9 @@ class Rule:
 def set_rule(rule: Rule, *, reason: str, using: str = "owner") -> bool:
     """Set a retention rule, with immediate effect. Return False if it was unchanged. Raises BadRule."""
     _check(rule.kind, rule.job_type, rule.state)
-    least = 0 if rule.kind == "session" else 1
-    if rule.keep_days is not None and not least <= rule.keep_days <= 36_500:
-        raise BadRule(f"--days must be from {least} to 36,500, or `{FOREVER}`.")
+    minimum = 0 if rule.kind == "session" else 1
+    if rule.keep_days is not None and not minimum <= rule.keep_days <= 36_500:
+        raise BadRule(f"--days must be from {minimum} to 36,500, or `{FOREVER}`.")
     given = [rule.kind, rule.job_type, rule.state, rule.keep_days, rule.owner]
     try:
         with audit_context(reason=reason, using=using):

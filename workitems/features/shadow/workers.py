@@ -24,20 +24,20 @@ class Clock:
     the least latency, so it serves as the offset.
     """
 
-    least: float = float("inf")
+    minimum: float = float("inf")
     least_before: float = float("inf")
     measured_since: float = 0.0
 
     def ours(self, written_at: float, *, arrived_at: float) -> float:
         """Refine the clock offset with an event's timestamp, `written_at`. Return that time on this process's clock."""
         if arrived_at - self.measured_since > CLOCK_SECONDS:
-            self.least_before, self.least, self.measured_since = self.least, float("inf"), arrived_at
-        self.least = min(self.least, arrived_at - written_at)
+            self.least_before, self.minimum, self.measured_since = self.minimum, float("inf"), arrived_at
+        self.minimum = min(self.minimum, arrived_at - written_at)
         return self.convert(written_at)
 
     def convert(self, written_at: float) -> float:
         """Convert a Celery worker's timestamp to this process's clock."""
-        return written_at + min(self.least, self.least_before)
+        return written_at + min(self.minimum, self.least_before)
 
 
 @dataclass(slots=True, eq=False)

@@ -158,17 +158,17 @@ def _attempt(work: InlineWork) -> Exception | None:
             work.start()
             if work.job.target == Target.A:
                 with _one_transaction(hooks):
-                    last = attempt.outcome(work, _call(work))
+                    last = attempt.last_write_for(work, _call(work))
             else:
                 with _as_in_autocommit():
                     returned = _call(work)
-                last = attempt.outcome(work, returned)
+                last = attempt.last_write_for(work, returned)
             write(work, last)
         except (Exception, SystemExit) as raised:  # noqa: BLE001 - `settle` handles every kind of failure
             error = ordinary(raised)
             is_providers, must_wait = error is work.call.error, provider_steps.is_asked_to_wait(work)
             with _as_in_autocommit():  # it may run the handler again
-                attempt.settle(error, work)
+                attempt.handle_error(error, work)
             if isinstance(error, OwnershipLost) and not work.item.is_waiting:  # a webhook has finished it
                 return None
             return None if is_providers and (must_wait or work.item.state == State.SUCCEEDED) else error

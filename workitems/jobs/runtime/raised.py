@@ -15,10 +15,8 @@ class Aborted(InDoubt):
         return f"the job raised {self.kind}"
 
 
-class NotSent(FencewatchError):
-    """A handler of Fencewatch's own could not reach its target, and sent nothing. The item loses no attempt."""
-
-    outage: str  # what is down, for the outcome code
+class BrokerAway(FencewatchError):
+    """The Celery task's broker is not accepting messages. Nothing was sent, and the item will be retried."""
 
 
 def ordinary(error: BaseException) -> Exception:

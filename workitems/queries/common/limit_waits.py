@@ -19,7 +19,7 @@ class Rule:
     """
 
     by: str
-    most: int
+    maximum: int
     seconds: float | None = None
     argument: str = ""
 
@@ -27,8 +27,8 @@ class Rule:
         """Return words such as `2 running at once for each tenant` or `100 starts per minute`."""
         scope = {"tenant": " for each tenant", "argument": f" for each “{self.argument}”"}.get(self.by, "")
         if self.seconds is None:
-            return f"{self.most:,} running at once{scope}"
-        return f"{self.most:,} start{'s' * (self.most > 1)} per {_period(self.seconds)}{scope}"
+            return f"{self.maximum:,} running at once{scope}"
+        return f"{self.maximum:,} start{'s' * (self.maximum > 1)} per {_period(self.seconds)}{scope}"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,13 +51,17 @@ def limit_waits(limits: Mapping[bytes, Mapping[str, Any]]) -> dict[bytes, LimitW
     """Return the standing of some items by digest. `limits` has the value of job_type.limits for each of them."""
     sql = "SELECT * FROM fencewatch.limit_waits(%b::bytea[])"
     return {
-        digest: LimitWait(full=by and _rule(limits[digest], by, most, seconds), opens_at=opens_at, drained_at=drained)
-        for digest, drained, by, most, seconds, opens_at in fetch_all(sql, [list(limits)], using=DASHBOARD)
+        digest: LimitWait(
+            full=by and _rule(limits[digest], by, maximum, seconds), opens_at=opens_at, drained_at=drained
+        )
+        for digest, drained, by, maximum, seconds, opens_at in fetch_all(sql, [list(limits)], using=DASHBOARD)
     }
 
 
-def _rule(limits: Mapping[str, Any], by: str, most: int, seconds: float | None) -> Rule:
-    return Rule(by=by, most=most, seconds=seconds, argument=limits["argument"]["name"] if by == "argument" else "")
+def _rule(limits: Mapping[str, Any], by: str, maximum: int, seconds: float | None) -> Rule:
+    return Rule(
+        by=by, maximum=maximum, seconds=seconds, argument=limits["argument"]["name"] if by == "argument" else ""
+    )
 
 
 def _period(seconds: float) -> str:

@@ -12,7 +12,7 @@ from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.queries.common import situations
 from fencewatch.workitems.queries.common.cause_labels import went_wrong
 from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of
-from fencewatch.workitems.queries.common.situations import spell as spell
+from fencewatch.workitems.queries.common.situations import duration_in_words as duration_in_words
 from fencewatch.workitems.queries.common.stored import stored_items
 from fencewatch.workitems.states import MirrorState, State, Target, state_of
 

@@ -31,7 +31,7 @@ _ENDED = {
 }
 
 
-def spell(seconds: float) -> str:
+def duration_in_words(seconds: float) -> str:
     """Format a duration with at most two units: `45 s`, `12 min`, `3 h 5 min`, `2 d 4 h`."""
     whole = max(0, int(seconds))
     if whole < 60:
@@ -105,7 +105,7 @@ def reason(item: Any, *, state: State | MirrorState, facts: JobFacts, lapsed: bo
         case MirrorState.GONE:
             return _GONE
         case State.QUEUED if is_mirror():
-            return f"Queued for your workers. Its row last changed {spell(item.age)} ago."
+            return f"Queued for your workers. Its row last changed {duration_in_words(item.age)} ago."
         case State.CLAIMED if is_mirror():
             return _mirrored_claim_reason(item, facts=facts)
         case State.CLAIMED:
@@ -146,8 +146,8 @@ def _queued_reason(item: Any, *, facts: JobFacts) -> str:
     if waits_for_pause(item):
         return f"{_paused(item)} After that, a worker claims it automatically.{free}"
     if waits_for_limit(item):
-        return f"Waiting for a limit for {spell(item.age)}. {_limit(item)}"
-    when = f"in {spell(-item.age)}" if item.age < 0 else "as soon as a worker is free"
+        return f"Waiting for a limit for {duration_in_words(item.age)}. {_limit(item)}"
+    when = f"in {duration_in_words(-item.age)}" if item.age < 0 else "as soon as a worker is free"
     if item.outcome_code == RATE_LIMITED:
         return f"The provider has asked for a pause. It runs again {when}.{free}"
     if item.outcome_code == RETRY and item.age < LONG_DUE:
@@ -155,14 +155,15 @@ def _queued_reason(item: Any, *, facts: JobFacts) -> str:
     if item.outcome_code in AWAY:
         return f"{AWAY[item.outcome_code]}, so it did not run. It runs again {when}. This does not count as an attempt."
     if item.age < 0:
-        return f"Due in {spell(-item.age)}.{' It backs off after its last attempt.' if item.attempts else ''}"
-    if _was_limited(item):
         return (
-            f"Waiting for {spell(item.age)}: first for a limit, and for {spell(waited_for_worker(item))} for a worker."
+            f"Due in {duration_in_words(-item.age)}.{' It backs off after its last attempt.' if item.attempts else ''}"
         )
+    if _was_limited(item):
+        in_all, for_worker = duration_in_words(item.age), duration_in_words(waited_for_worker(item))
+        return f"Waiting for {in_all}: first for a limit, and for {for_worker} for a worker."
     if item.age < LONG_DUE:
-        return f"Waiting for a worker for {spell(item.age)}."
-    return f"Waiting for {spell(item.age)}, and no worker has claimed it."
+        return f"Waiting for a worker for {duration_in_words(item.age)}."
+    return f"Waiting for {duration_in_words(item.age)}, and no worker has claimed it."
 
 
 def _limit(item: Any) -> str:
@@ -170,7 +171,9 @@ def _limit(item: Any) -> str:
     if wait.full is None:
         return "A place has just come free, and goes to the next item in line."
     room = (
-        f" It has room again in {spell(max(1, (wait.opens_at - item.clock).total_seconds()))}." if wait.opens_at else ""
+        f" It has room again in {duration_in_words(max(1, (wait.opens_at - item.clock).total_seconds()))}."
+        if wait.opens_at
+        else ""
     )
     return f"The limit of {wait.full} is full.{room}"
 
@@ -191,11 +194,11 @@ def _mirrored_claim_reason(item: Any, *, facts: JobFacts) -> str:
     if has_no_lease(item):
         return f"Its row is claimed, but has no lease; {acted(item)}."
     if item.is_lapsed:
-        return f"Its lease ran out {spell(-item.lease_left)} ago; {acted(item)}."
+        return f"Its lease ran out {duration_in_words(-item.lease_left)} ago; {acted(item)}."
     if item.is_without_progress:
-        limit = spell(facts.progress_seconds or 0)
+        limit = duration_in_words(facts.progress_seconds or 0)
         return f"Its lease is valid, but it seems to be claimed for longer than the limit of {limit}; {acted(item)}."
-    return f"Claimed by one of your workers. Its lease runs out in {spell(item.lease_left)}."
+    return f"Claimed by one of your workers. Its lease runs out in {duration_in_words(item.lease_left)}."
 
 
 def _claimed_reason(item: Any, *, facts: JobFacts, lapsed: bool) -> str:
@@ -207,15 +210,15 @@ def _claimed_reason(item: Any, *, facts: JobFacts, lapsed: bool) -> str:
             blocked = f" Its takeover waits for a limit. {_limit(item)}"
         if facts.key_is_over(item.clock):
             blocked = f" No worker takes it over: {_key_is_over(facts)}"
-        return f"Its lease ran out {spell(-item.lease_left)} ago; {acted(item)}.{blocked}"
+        return f"Its lease ran out {duration_in_words(-item.lease_left)} ago; {acted(item)}.{blocked}"
     if item.is_without_progress:
         return (
-            f"Its worker is alive, but made no progress for {spell(item.silent_for)}"
-            f" (limit {spell(facts.progress_seconds or 0)}); {acted(item)}."
+            f"Its worker is alive, but made no progress for {duration_in_words(item.silent_for)}"
+            f" (limit {duration_in_words(facts.progress_seconds or 0)}); {acted(item)}."
         )
     if item.waiting_in_worker:
         return "Claimed, but its handler has not started."
-    return f"A worker is on it. Its lease runs out in {spell(item.lease_left or 0)}."
+    return f"A worker is on it. Its lease runs out in {duration_in_words(item.lease_left or 0)}."
 
 
 def key_window_left(item: Any, facts: JobFacts) -> float | None:
@@ -254,7 +257,7 @@ def _next_ask(item: Any, *, facts: JobFacts) -> str:
     if waits_for_limit(item):
         return f"The next poll waits for a limit. {_limit(item)}"
     due_in = (max(item.available_at, item.paused_until or item.clock) - item.clock).total_seconds()
-    return f"Fencewatch asks again in {spell(due_in)}." if due_in >= 1 else "The next poll is due."
+    return f"Fencewatch asks again in {duration_in_words(due_in)}." if due_in >= 1 else "The next poll is due."
 
 
 def _paused(item: Any) -> str:

@@ -10,7 +10,7 @@ from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.states import State
 
-MOST = 300  # maximum tallies per state, since every item may have its own outcome code
+MAX_TALLIES = 300  # maximum tallies per state, since every item may have its own outcome code
 FEW = 5  # oldest unknown items per job type whose reconcile schedule is looked up
 
 _SQL = Path(__file__).with_name("waiting.sql")
@@ -45,13 +45,15 @@ class Total:
     begun: int = 0
 
 
-def tallies(scope: Scope, states: Sequence[State], *, most: int = MOST) -> tuple[list[Tally], dict[str, Total]]:
-    """Count items by state, job type and error. Return up to `most` groups per state, and each state's total."""
+def tallies(
+    scope: Scope, states: Sequence[State], *, maximum: int = MAX_TALLIES
+) -> tuple[list[Tally], dict[str, Total]]:
+    """Count items by state, job type and error. Return up to `maximum` groups per state, and each state's total."""
     ranges = "(VALUES (1)) AS t (everybody)" if scope.sees_all else "unnest(c.tenants) AS t (digest)"
     sql = statements(_SQL)["tallies"].format(
         own=scope.condition, ranges=ranges, within="i.attempts >= 0" if scope.sees_all else "i.tenant_digest = t.digest"
     )
     rows = fetch_all(
-        sql, scope.params | {"states": [state.value for state in states], "most": most, "few": FEW}, using=DASHBOARD
+        sql, scope.params | {"states": [state.value for state in states], "most": maximum, "few": FEW}, using=DASHBOARD
     )
     return [Tally(*row[:-2]) for row in rows], {row[0]: Total(count=row[-2], begun=row[-1]) for row in rows}

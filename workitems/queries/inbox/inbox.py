@@ -146,7 +146,7 @@ def inbox(scope: Scope, teams: tuple[str, ...] = ()) -> Inbox:
 
 def _quarantined(scope: Scope) -> list[tuple[Any, ...]]:
     """Count quarantined items by job type and error, as rows with the same columns as the SQL query `first_runs`."""
-    found, _ = tallies(scope, [State.QUARANTINED], most=HOPS)
+    found, _ = tallies(scope, [State.QUARANTINED], maximum=HOPS)
     reasons = {NO_CODE: ""}
     return [
         (t.job_type, reasons.get(t.because, t.because), t.fault, t.count, t.since, len(t.tenants), False) for t in found

@@ -387,8 +387,8 @@ def _next_asks(items: list[bytes]) -> dict[bytes, NextReconcile | None]:
     """Return each item's next scheduled reconcile, or None for an item that awaits a user's decision."""
     rows = _query("next_asks", {"items": items}) if items else []
     return {
-        bytes(item): None if at is None else NextReconcile(due_at=at, number=number, at_most=most)
-        for item, at, number, most in rows
+        bytes(item): None if at is None else NextReconcile(due_at=at, number=number, at_most=maximum)
+        for item, at, number, maximum in rows
     }
 
 

@@ -14,7 +14,7 @@ from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.text.invisible import plain
 from fencewatch.workitems.text.pasted import bare_of
 
-MOST = 20
+MAX_RESULTS = 20
 _ALPHABET = "ABCDEFGHIJKLMNOPQRSTUVWXYZ234567"
 _BITS = 256
 _SHORT = re.compile(r"(?:OP_)?([A-Z2-7]{4,16})")
@@ -47,14 +47,14 @@ class DigestQuery:
 
 @dataclass(frozen=True, kw_only=True)
 class Found:
-    """Up to `MOST` items that match a search. `more` is true if further matches exist."""
+    """Up to `MAX_RESULTS` items that match a search. `more` is true if further matches exist."""
 
     rows: tuple[Row, ...]
     at: datetime.datetime
     more: bool
 
 
-def read(text: str) -> DigestQuery | None:
+def parse_query(text: str) -> DigestQuery | None:
     """Parse a pasted digest or a link to an item, with any punctuation around it. Return None if it is neither.
 
     A digest among other words, or part of one beside punctuation, may belong to a real id, so it lacks `has_prefix`.
@@ -83,7 +83,7 @@ def _digest(text: str) -> DigestQuery | None:
     return DigestQuery(short="op_" + "-".join(groups), has_prefix=bare.upper().startswith("OP_"))
 
 
-def current(scope: Scope, digest: bytes) -> bytes | None:
+def current_digest(scope: Scope, digest: bytes) -> bytes | None:
     """Return an item's current digest, or None if it is not in `scope`. `digest` may predate a recent key rotation."""
     if _whose(scope).filter(op_digest=digest).exists():
         return digest
@@ -115,15 +115,15 @@ def find(scope: Scope, wanted: DigestQuery) -> Found:
     """
     first, last = wanted.range
     inside = _whose(scope).filter(op_digest__gte=first, op_digest__lte=last).order_by("op_digest")
-    digests = [bytes(digest) for digest in inside.values_list("op_digest", flat=True)[: MOST + 1]]
-    return listed(digests[:MOST], more=len(digests) > MOST)
+    digests = [bytes(digest) for digest in inside.values_list("op_digest", flat=True)[: MAX_RESULTS + 1]]
+    return listed(digests[:MAX_RESULTS], more=len(digests) > MAX_RESULTS)
 
 
 def named_by(scope: Scope, wanted: DigestQuery | None) -> Found:
     """Return the items that a full digest, or the start of one, names."""
     if wanted and wanted.short:
         return find(scope, wanted)
-    known = current(scope, bytes.fromhex(wanted.full)) if wanted else None
+    known = current_digest(scope, bytes.fromhex(wanted.full)) if wanted else None
     return listed([known] if known else [], more=False)
 
 

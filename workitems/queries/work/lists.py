@@ -115,11 +115,11 @@ def read_items(scope: Scope, filters: Filters, cursor: str | None = None, size: 
     )
 
 
-def digests(scope: Scope, filters: Filters, *, most: int, step: int) -> Iterator[list[bytes]]:
-    """Yield the digests of up to `most` items that match `filters`, in the order of time and in chunks of `step`."""
+def digests(scope: Scope, filters: Filters, *, maximum: int, step: int) -> Iterator[list[bytes]]:
+    """Yield the digests of up to `maximum` items that match `filters`, in the order of time and in chunks of `step`."""
     at, filters = items_clock(), replace(filters, sort=None)
     ranges, params = _ranges(scope.only(filters.tenant), filters, at=at)
-    position, left = None, most
+    position, left = None, maximum
     while left > 0:
         found = _places(ranges, filters, params, position=position, take=min(step, left))
         if not found:
@@ -246,7 +246,7 @@ def count_arm(index_range: IndexRange, conditions: Sequence[str], *, cap: int = 
     return index_range.each("1 AS one", conditions, f"ORDER BY {index_range.order()} LIMIT (SELECT {cap + 1})")
 
 
-def spell_window(hours: int) -> str:
+def window_in_words(hours: int) -> str:
     """Format a list's time window as `24 h`, `7 d` or `Any time`."""
     if hours == ANY_TIME:
         return "Any time"
@@ -261,7 +261,7 @@ def _note(filters: Filters) -> str:
     if is_mirror() and (State.SUCCEEDED in filters.wanted or filters.looks_back):
         return "Not all finished work is here: only what once needed a person, and the last few that scans saw finish."
     if State.SUCCEEDED in filters.wanted and filters.hours != ANY_TIME:
-        return f"Finished items of the last {spell_window(filters.hours)}. Choose a longer time to see older ones."
+        return f"Finished items of the last {window_in_words(filters.hours)}. Choose a longer time to see older ones."
     if filters.of_any_state:
         return "In any state, shown as they are now."
     if not filters.states and not filters.stalled and not filters.without_progress:

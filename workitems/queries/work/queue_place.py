@@ -8,7 +8,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_row, statements
 from fencewatch.workitems.queries.common.rows import Row
 
-MOST = 1_000  # counts of items that come first stop here
+MAX_COUNTED = 1_000  # counts of items that come first stop here
 
 _SQL = Path(__file__).with_name("queue_place.sql")
 _OBSTACLES = {
@@ -49,10 +49,10 @@ def queue_place(row: Row, *, at: datetime.datetime) -> QueuePlace:
         "priority": row.priority,
         "due": row.stored.available_at,
         "at": at,
-        "most": MOST + 1,
+        "most": MAX_COUNTED + 1,
     }
     return QueuePlace(*fetch_row(statements(_SQL)["place"], params, using=DASHBOARD))
 
 
 def _items(count: int) -> str:
-    return f"over {MOST:,} items" if count > MOST else f"{count:,} item{'s' * (count > 1)}"
+    return f"over {MAX_COUNTED:,} items" if count > MAX_COUNTED else f"{count:,} item{'s' * (count > 1)}"

@@ -16,9 +16,9 @@ from fencewatch.dashboard.pages.batches import create
 from fencewatch.dashboard.pages.common.action_forms import (
     _signature,
     expected_state,
+    posted_fields,
     read_token,
     request_subject,
-    texts_of,
 )
 from fencewatch.dashboard.pages.common.context import caller_of, request_context
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
@@ -71,7 +71,7 @@ def _decide(request: HttpRequest, decision: str) -> HttpResponseBase:
         return decide(request, decision)
 
     def act(caller: Caller, key: str, fence: int, token: UUID) -> ActionResult:
-        return decide_request(caller, UUID(key), decision, reason=texts_of(request.POST)["reason"], token=token)
+        return decide_request(caller, UUID(key), decision, reason=posted_fields(request.POST)["reason"], token=token)
 
     return _each(request, ticks, act, form=form, then=reverse("requests"))
 
@@ -87,14 +87,14 @@ def _group(request: HttpRequest, verb: str) -> HttpResponseBase:
     if form is None:
         _change_form(request, verb=verb, of="group")
         fields = request.POST.copy()
-        for name in ("token", *texts_of(request.POST)):  # a preview would refuse them as unknown filters
+        for name in ("token", *posted_fields(request.POST)):  # a preview would refuse them as unknown filters
             fields.pop(name, None)
         request.POST = fields  # type: ignore[assignment]
         return create.new(request)
 
     def act(caller: Caller, key: str, fence: int, token: UUID) -> ActionResult:
         state, digest = "queued" if group.first_run else "quarantined", bytes.fromhex(key)
-        seen = ExpectedState(state=state, fence=fence, reason=texts_of(request.POST)["reason"], token=token)
+        seen = ExpectedState(state=state, fence=fence, reason=posted_fields(request.POST)["reason"], token=token)
         return (request_approval if asks else perform)(caller, verb, digest, seen).answer
 
     return _each(request, ticks, act, form=form, then=f"{reverse('group')}?{query}")

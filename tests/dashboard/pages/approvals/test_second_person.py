@@ -178,7 +178,7 @@ def test_not_yours_to_decide_instead_of_a_dead_button(ada: Any, digest: str, ten
     assert digest not in stranger.get("/requests/").content.decode()
 
 
-def test_a_strangers_press_is_answered_as_if_there_was_nothing(
+def test_a_strangers_action_is_answered_as_if_the_object_did_not_exist(
     ada: Any, bob: Any, digest: str, tenants: tuple[str, str]
 ) -> None:
     ask(signed_in(ada), digest, "redrive")

@@ -36,7 +36,7 @@ def press(client: Any, address: str, verb: str) -> Any:
     return client.post(f"{address}{verb}/", dict(re.findall(r'name="(\w+)" value="([^"]*)"', form[1])))
 
 
-def test_a_whole_list_is_cleared_with_two_presses_and_one_reason(
+def test_a_whole_list_is_cleared_with_two_clicks_and_one_reason(
     ada: Any, digests: list[bytes], tenants: tuple[str, str], superuser: Any
 ) -> None:
     client = signed_in(ada)

@@ -120,7 +120,7 @@ def test_the_primary_action_follows_checks_and_deploys(job: JobType, pia: Any, t
     assert primary() == (["Approve"], ["approve"])
 
 
-def test_one_press_checks_only_what_the_user_may_check_and_only_once(
+def test_one_click_checks_only_what_the_user_may_check_and_only_once(
     job: JobType, pia: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:
     for tenant in tenants:

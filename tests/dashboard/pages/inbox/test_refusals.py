@@ -57,9 +57,7 @@ def test_a_message_and_a_conflict_wait_until_somebody_marks_them_as_seen(
     assert "Nothing to decide" not in page
 
 
-def test_one_press_takes_a_line_off_the_list_and_is_on_record(
-    pia: Any, tenants: tuple[str, str], superuser: Any
-) -> None:
+def test_one_click_takes_a_line_off_the_list_and_is_audited(pia: Any, tenants: tuple[str, str], superuser: Any) -> None:
     add_job_type()
     for number in range(7):
         reject(tenants[0], b"%d" % number)
@@ -101,7 +99,7 @@ def test_what_came_after_the_page_was_made_stays_and_so_does_what_came_again(
     assert len(forms(pia)) == 1
 
 
-def test_a_double_press_gets_the_first_answer_and_a_late_one_is_told(
+def test_a_double_click_gets_the_first_answer_and_a_stale_form_is_refused(
     pia: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:
     reject(tenants[0])
@@ -158,5 +156,5 @@ def test_messages_without_a_tenant_are_marked_by_people_of_all_tenants(tenants: 
     assert forms(eva) == []
 
 
-def test_the_address_of_the_press_leads_to_the_inbox(pia: Any) -> None:
+def test_a_get_of_the_action_url_redirects_to_the_inbox(pia: Any) -> None:
     assert pia.get("/inbox/mark-as-seen/")["Location"] == "/inbox/"

@@ -64,7 +64,7 @@ def newest(superuser: Any) -> dict[tuple[str, str], str]:
     return {(name, kind): says for name, kind, says in rows}
 
 
-def test_one_press_states_what_fencewatch_knows_about_every_job_type(omar: Client, superuser: Any) -> None:
+def test_one_click_states_what_fencewatch_knows_about_every_job_type(omar: Client, superuser: Any) -> None:
     assert send(omar, form(omar)).status_code == 303
     found = newest(superuser)
     assert {name: says for (name, kind), says in found.items() if kind == "end_to_end_owner"} == {

@@ -24,7 +24,7 @@ def ada(tenants: tuple[str, str]) -> Any:
     return signed_in(add_person("ada", tenants[0]))
 
 
-def test_a_file_is_compared_after_one_press_and_the_next_one_without(
+def test_a_file_is_compared_after_one_click_and_the_next_file_without_any(
     ada: Any, superuser: Any, tenants: tuple[str, str]
 ) -> None:
     keys = unknown_payments(superuser, tenants[0], "op-1", "op-2", "op-3")

@@ -46,7 +46,7 @@ def everything(superuser: Any) -> list[Any]:
 
 
 @pytest.mark.parametrize("method", ["get", "head"])
-def test_an_items_verb_that_is_opened_leads_to_the_item_and_changes_nothing(
+def test_a_get_of_an_items_action_url_redirects_to_the_item_and_changes_nothing(
     digest: str, tenants: tuple[str, str], superuser: Any, method: str
 ) -> None:
     client, before = signed_in(add_person("ada", tenants[0])), everything(superuser)
@@ -58,7 +58,9 @@ def test_an_items_verb_that_is_opened_leads_to_the_item_and_changes_nothing(
 
 
 @pytest.mark.parametrize("method", ["get", "head"])
-def test_any_other_verb_that_is_opened_leads_to_the_page_of_its_form(digest: str, superuser: Any, method: str) -> None:
+def test_a_get_of_any_other_action_url_redirects_to_the_page_of_its_form(
+    digest: str, superuser: Any, method: str
+) -> None:
     client, before = signed_in(add_person("omar", None)), everything(superuser)
     for address, page in ELSEWHERE.items():
         answer = getattr(client, method)(address)
@@ -67,7 +69,9 @@ def test_any_other_verb_that_is_opened_leads_to_the_page_of_its_form(digest: str
     assert everything(superuser) == before
 
 
-def test_who_may_not_see_the_item_gets_the_same_404_by_its_verbs_address(digest: str, tenants: tuple[str, str]) -> None:
+def test_a_user_who_may_not_see_the_item_gets_the_same_404_from_its_action_url(
+    digest: str, tenants: tuple[str, str]
+) -> None:
     client = signed_in(add_person("sol", tenants[1]))
 
     def seen(of: str) -> tuple[int, bytes]:
@@ -78,7 +82,7 @@ def test_who_may_not_see_the_item_gets_the_same_404_by_its_verbs_address(digest:
     assert seen(digest)[0] == 404
 
 
-def test_whoever_signs_in_on_the_way_lands_on_the_item_and_not_on_its_verb(
+def test_signing_in_on_the_way_leads_to_the_item_and_not_to_its_action_url(
     digest: str, tenants: tuple[str, str]
 ) -> None:
     add_person("ada", tenants[0])
@@ -90,7 +94,7 @@ def test_whoever_signs_in_on_the_way_lands_on_the_item_and_not_on_its_verb(
     assert landed.status_code == 200
 
 
-def test_a_press_after_the_session_ended_leads_back_to_the_page_of_its_form() -> None:
+def test_a_form_sent_after_the_session_ended_leads_back_to_its_page() -> None:
     for address, page in ELSEWHERE.items():
         if not address.startswith("/sign-out/"):
             asked = urlsplit(Client().post(address)["Location"])

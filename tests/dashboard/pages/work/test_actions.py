@@ -55,7 +55,7 @@ def body(response: Any) -> str:
 
 
 @pytest.mark.parametrize("role", [*ROLES, "stranger"])
-def test_what_each_press_answers(role: str, tenants: tuple[str, str]) -> None:
+def test_each_action_request_has_the_expected_answer(role: str, tenants: tuple[str, str]) -> None:
     """Every action is tried on an item in every state. After an action that was applied, the test makes a new item."""
     own, foreign = tenants
     person = add_person("ada", *([] if role == "stranger" else [own]), role="viewer" if role == "stranger" else role)
@@ -98,7 +98,7 @@ def test_what_each_press_answers(role: str, tenants: tuple[str, str]) -> None:
 
 
 @pytest.mark.parametrize("verb", ITEM_VERBS)
-def test_a_verbs_address_takes_nothing_but_a_press(ada: Any, claim: Claim, verb: str) -> None:
+def test_an_action_url_accepts_only_post(ada: Any, claim: Claim, verb: str) -> None:
     client = signed_in(ada)
     for method in ("put", "delete"):
         assert getattr(client, method)(f"/work/{claim.op_digest.hex()}/{verb}/").status_code == 405
@@ -207,7 +207,7 @@ def test_what_is_not_offered_says_why(ada: Any, tenants: tuple[str, str]) -> Non
     assert "Take from worker No worker has claimed it." in said
 
 
-def test_under_a_sub_path_a_press_goes_and_leads_below_it(ada: Any, claim: Claim) -> None:
+def test_action_urls_keep_the_path_prefix(ada: Any, claim: Claim) -> None:
     client, digest = signed_in(ada), claim.op_digest.hex()
     set_script_prefix("/ops/")  # a server does so for each request, the test client does not
     try:
@@ -359,7 +359,7 @@ def test_a_run_whose_process_died_is_offered_again(ada: Any, tenants: tuple[str,
     assert press(client, digest, "reconcile").status_code == 303
 
 
-def test_a_press_whose_answer_got_lost_is_sent_again_and_answered(
+def test_an_action_request_whose_answer_got_lost_is_sent_again_and_answered(
     ada: Any, claim: Claim, monkeypatch: pytest.MonkeyPatch, superuser: Any
 ) -> None:
     """The action is committed but its answer is lost. If the person sends the form again, the answer says what happened."""

@@ -169,7 +169,11 @@ def test_values_need_a_committed_entry_the_same_user_and_the_right(ada: Any, nor
 
 
 def test_too_many_items_are_refused_and_never_cut(ada: Any, north: str, superuser: Any) -> None:
-    for total, because in ((id_export.MOST, None), (id_export.MOST + 1, "too_many_items"), (None, "not_all_seen")):
+    for total, because in (
+        (id_export.MAX_ITEMS, None),
+        (id_export.MAX_ITEMS + 1, "too_many_items"),
+        (None, "not_all_seen"),
+    ):
         with operator_context(ada.pk, writes=True), connection.cursor() as cursor:
             sql = "SELECT fencewatch.export_ids(%s, %s, 'list', 'why', %s)"
             cursor.execute(sql, [[bytes.fromhex(north)], total, uuid4()])

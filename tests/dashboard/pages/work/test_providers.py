@@ -19,7 +19,7 @@ from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.features.alerting.notifications.channels import Channel, Message, Sent
 from fencewatch.workitems.features.alerting.notifications.notifier import notify
 from fencewatch.workitems.queries.common.cause_labels import went_wrong
-from fencewatch.workitems.queries.overview import overview as figures
+from fencewatch.workitems.queries.work.item import Item, read_item
 from tests.factories.api_jobs import DAY, Shop, acts_and_answers
 from tests.factories.items import claim_one, guard_off, let_leases_run_out
 from tests.factories.jobs import make_due
@@ -63,9 +63,9 @@ def address(shop: Shop) -> str:
     return f"/work/{digest_of(shop.tenant, 'shop.pay/1')}/"
 
 
-def read(shop: Shop, person: Any, **more: Any) -> figures.Item:
+def read(shop: Shop, person: Any, **more: Any) -> Item:
     with operator_context(person.pk) as seen:
-        found = figures.item(seen.scope, bytes(shop.row()["op_digest"]), **more)
+        found = read_item(seen.scope, bytes(shop.row()["op_digest"]), **more)
     assert found is not None
     return found
 

@@ -44,21 +44,21 @@ def ada(tenants: tuple[str, str]) -> Any:
 
 @pytest.mark.parametrize("pasted", LINKS)
 def test_a_link_or_a_marked_full_digest_is_read(pasted: str) -> None:
-    assert find.read(pasted) == find.DigestQuery(full=FULL)
+    assert find.parse_query(pasted) == find.DigestQuery(full=FULL)
 
 
 @pytest.mark.parametrize("pattern", MARKED)
 def test_a_short_digest_is_read_amid_punctuation(pattern: str) -> None:
     for short in (SHORT, SHORT.lower(), SHORT.upper()):
-        assert find.read(pattern.format(short)) == find.DigestQuery(short=SHORT, has_prefix=True)
+        assert find.parse_query(pattern.format(short)) == find.DigestQuery(short=SHORT, has_prefix=True)
 
 
 def test_text_that_may_be_a_real_id_is_not_taken_for_a_digest() -> None:
-    assert [find.read(one) for one in ("abcd.", f"refund/{FULL}", f"/work/{FULL}0/", "https://example.com/a")] == [
-        None
-    ] * 4
-    assert find.read(f"retry of {SHORT}") == find.DigestQuery(short=SHORT, has_prefix=False)
-    assert find.read("op_abcd.") == find.DigestQuery(short="op_ABCD", has_prefix=False)
+    assert [
+        find.parse_query(one) for one in ("abcd.", f"refund/{FULL}", f"/work/{FULL}0/", "https://example.com/a")
+    ] == [None] * 4
+    assert find.parse_query(f"retry of {SHORT}") == find.DigestQuery(short=SHORT, has_prefix=False)
+    assert find.parse_query("op_abcd.") == find.DigestQuery(short="op_ABCD", has_prefix=False)
 
 
 def test_the_box_leads_to_the_item_and_only_for_its_tenant(ada: Any, superuser: Any) -> None:

@@ -40,11 +40,11 @@ def run_one(tenant: str) -> protocol.Claim:
 @pytest.mark.parametrize(
     ("rule", "words"),
     [
-        (Rule(by="job_type", most=1_000), "1,000 running at once"),
-        (Rule(by="tenant", most=1, seconds=60), "1 start per minute for each tenant"),
-        (Rule(by="argument", most=5, seconds=7_200, argument="account"), "5 starts per 2 hours for each “account”"),
-        (Rule(by="job_type", most=5, seconds=90), "5 starts per 90 seconds"),
-        (Rule(by="job_type", most=5, seconds=1.5), "5 starts per 1.5 seconds"),
+        (Rule(by="job_type", maximum=1_000), "1,000 running at once"),
+        (Rule(by="tenant", maximum=1, seconds=60), "1 start per minute for each tenant"),
+        (Rule(by="argument", maximum=5, seconds=7_200, argument="account"), "5 starts per 2 hours for each “account”"),
+        (Rule(by="job_type", maximum=5, seconds=90), "5 starts per 90 seconds"),
+        (Rule(by="job_type", maximum=5, seconds=1.5), "5 starts per 1.5 seconds"),
     ],
 )
 def test_a_limit_in_words(rule: Rule, words: str) -> None:
@@ -154,7 +154,7 @@ def test_an_item_counts_only_its_own_tenants_due_items_that_come_first(
         "In its tenant, it is behind 3 items with a higher priority and 1 item that was due earlier." in seen().reason
     )
     assert seen("higher 8").place == queue_place.QueuePlace(None, 0, 0)
-    monkeypatch.setattr(queue_place, "MOST", 2)
+    monkeypatch.setattr(queue_place, "MAX_COUNTED", 2)
     assert "over 2 items with a higher priority" in seen().reason
 
 

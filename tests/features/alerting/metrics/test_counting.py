@@ -37,7 +37,7 @@ def enqueue_in(connection: psycopg.Connection[Any], tenant: str, operation: str)
     )
 
 
-def test_each_change_is_counted_by_job_type_and_verb(tenants: tuple[str, str], superuser: Any) -> None:
+def test_each_change_is_counted_by_job_type_and_kind_of_event(tenants: tuple[str, str], superuser: Any) -> None:
     add_job_type()
     for tenant in tenants:
         enqueue(tenant)

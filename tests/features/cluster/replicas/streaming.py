@@ -126,7 +126,7 @@ def replicas_at(addresses: str) -> Iterator[None]:
         try:
             yield
         finally:
-            monitor.stop_monitors()
+            _stop_monitors()
             for alias in added:
                 connections[alias].close()
                 del connections[alias], connections.settings[alias]
@@ -155,3 +155,11 @@ def send(client: Any, page: Any, ending: str, **given: Any) -> Any:
     """Send the form of this page whose address has this last part."""
     ((to, fields),) = [(to, fields) for to, fields in forms(page).items() if to.endswith(f"/{ending}/")]
     return client.post(to, fields | {"reason": WHY} | given)
+
+
+def _stop_monitors() -> None:
+    with monitor._lock:
+        while monitor._monitors:
+            _, thread = monitor._monitors.popitem()
+            thread.ends_at = 0
+            thread.join()

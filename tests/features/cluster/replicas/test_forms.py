@@ -66,7 +66,7 @@ def test_heartbeats_and_other_items_stop_no_form(replica: Standby, ada: Any, cla
         assert send(ada, from_replica(ada, claim), "revoke").status_code == 303
 
 
-def test_what_was_written_before_the_page_and_commits_while_the_verb_waits_is_unseen(
+def test_what_was_written_before_the_page_and_commits_while_the_action_waits_is_unseen(
     replica: Standby, ada: Any, claim: Any, superuser: Any
 ) -> None:
     with transaction.atomic(using="worker"):

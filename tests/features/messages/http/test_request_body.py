@@ -30,29 +30,29 @@ def test_no_more_is_read_than_the_length_says(length: str, body: bytes) -> None:
     expected = body[: int(length or 0)]
     if len(expected) < int(length or 0):
         with pytest.raises(CutShort):
-            read_body(request, most=3)
+            read_body(request, maximum=3)
     else:
-        assert read_body(request, most=3) == expected
+        assert read_body(request, maximum=3) == expected
 
 
 @pytest.mark.parametrize("length", ["-1", "1e3", "٣", "0x3", "3, 3", "9" * 30])
 def test_a_length_that_is_no_number_is_refused(length: str) -> None:
     with pytest.raises(CutShort):
-        read_body(environ(b"abc", CONTENT_LENGTH=length), most=3)
+        read_body(environ(b"abc", CONTENT_LENGTH=length), maximum=3)
 
 
 def test_without_a_length_the_server_knows_the_end() -> None:
     ends = {"wsgi.input_terminated": True}
-    assert read_body(environ(b"abc", **ends), most=3) == b"abc"
+    assert read_body(environ(b"abc", **ends), maximum=3) == b"abc"
     with pytest.raises(TooLarge):
-        read_body(environ(b"abcd", **ends), most=3)
+        read_body(environ(b"abcd", **ends), maximum=3)
 
 
 def test_of_an_endless_body_only_a_limited_part_is_read() -> None:
     for length in ({}, {"CONTENT_LENGTH": str(10**15)}):
         endless = Endless()
         with pytest.raises(TooLarge):
-            read_body({"wsgi.input": endless, "wsgi.input_terminated": True, **length}, most=1_000)
+            read_body({"wsgi.input": endless, "wsgi.input_terminated": True, **length}, maximum=1_000)
         assert endless.given <= 1_001
 
 
@@ -62,4 +62,4 @@ def test_any_error_of_the_servers_reader_means_an_incomplete_body() -> None:
             raise ValueError("no chunk")
 
     with pytest.raises(CutShort):
-        read_body({"wsgi.input": Broken(), "CONTENT_LENGTH": "3"}, most=3)
+        read_body({"wsgi.input": Broken(), "CONTENT_LENGTH": "3"}, maximum=3)

@@ -114,22 +114,22 @@ def _channels(found: Mapping[str, Any]) -> tuple[Channel, ...]:
     entries = found.get("channel")
     if set(found) - {"channel"} or not isinstance(entries, list) or not all(isinstance(e, dict) for e in entries):
         raise BadFile("must hold [[channel]] entries and nothing else.")
-    return named_entries(entries, _channel, kind="channel", name_is=_NAME, most=MAX_CHANNELS)
+    return named_entries(entries, _channel, kind="channel", name_is=_NAME, maximum=MAX_CHANNELS)
 
 
 def _channel(entry: Mapping[str, Any]) -> Channel:
     if set(entry) - _KEYS:
         raise BadFile(f"has a key that is none of {', '.join(sorted(_KEYS))}.")
-    urls = _words(entry, "urls", most=MAX_URLS)
+    urls = _words(entry, "urls", maximum=MAX_URLS)
     for place, url in enumerate(urls, start=1):
         if _scheme(url) == "?" or apprise.Apprise.instantiate(url, asset=_ASSET) is None:
             raise BadFile(f"has a URL, number {place} of its urls, that apprise does not accept.")
-    states = _words(entry, "states", most=len(STATES))
+    states = _words(entry, "states", maximum=len(STATES))
     if set(states) - set(STATES):
         raise BadFile(f"has a state that is none of {', '.join(STATES)}.")
     if not isinstance(entry.get("trouble", True), bool):
         raise BadFile("needs trouble: true or false.")
-    tenants = _words(entry, "tenants", most=MAX_WORDS, default=())
+    tenants = _words(entry, "tenants", maximum=MAX_WORDS, default=())
     if any(re.fullmatch(r"[0-9a-f]{64}", digest) is None for digest in tenants):
         raise BadFile("has a tenant that is no digest of 64 hexadecimal digits.")
     return Channel(
@@ -137,28 +137,34 @@ def _channel(entry: Mapping[str, Any]) -> Channel:
         urls=urls,
         states=states,
         trouble=entry.get("trouble", True),
-        job_types=_words(entry, "job_types", most=MAX_WORDS, default=("*",)),
+        job_types=_words(entry, "job_types", maximum=MAX_WORDS, default=("*",)),
         tenants=tuple(sorted(bytes.fromhex(digest) for digest in tenants)),
-        remind_hours=_number(entry, "remind_hours", default=24, most=7 * 24),
-        quiet_minutes=_number(entry, "quiet_minutes", default=5, most=24 * 60),
+        remind_hours=_number(entry, "remind_hours", default=24, maximum=7 * 24),
+        quiet_minutes=_number(entry, "quiet_minutes", default=5, maximum=24 * 60),
     )
 
 
-def _words(entry: Mapping[str, Any], key: str, *, most: int, default: tuple[str, ...] | None = None) -> tuple[str, ...]:
+def _words(
+    entry: Mapping[str, Any], key: str, *, maximum: int, default: tuple[str, ...] | None = None
+) -> tuple[str, ...]:
     if key not in entry and default is not None:
         return default
     given = entry.get(key)
-    if not isinstance(given, list) or not 1 <= len(given) <= most or not all(isinstance(v, str) and v for v in given):
-        raise BadFile(f"needs {key}: a list of 1 to {most} texts.")
+    if (
+        not isinstance(given, list)
+        or not 1 <= len(given) <= maximum
+        or not all(isinstance(v, str) and v for v in given)
+    ):
+        raise BadFile(f"needs {key}: a list of 1 to {maximum} texts.")
     if key == "job_types" and any(word != visible(word) for word in given):  # it would silently match nothing
         raise BadFile("has a job type with an invisible character, or a space around it. Type it again.")
     return tuple(dict.fromkeys(given))
 
 
-def _number(entry: Mapping[str, Any], key: str, *, default: int, most: int) -> int:
+def _number(entry: Mapping[str, Any], key: str, *, default: int, maximum: int) -> int:
     given = entry.get(key, default)
-    if isinstance(given, bool) or not isinstance(given, int) or not 1 <= given <= most:
-        raise BadFile(f"needs {key}: a whole number from 1 to {most}, without quotes.")
+    if isinstance(given, bool) or not isinstance(given, int) or not 1 <= given <= maximum:
+        raise BadFile(f"needs {key}: a whole number from 1 to {maximum}, without quotes.")
     return given
 
 

@@ -16,7 +16,7 @@ from fencewatch.workitems.features.alerting.notifications.health import HealthPr
 from fencewatch.workitems.features.alerting.notifications.plain_text import plain_words, printable
 from fencewatch.workitems.features.alerting.runbooks import runbook_url, shard_site, site
 from fencewatch.workitems.identifiers import full, show
-from fencewatch.workitems.queries.common.rows import spell
+from fencewatch.workitems.queries.common.rows import duration_in_words
 from fencewatch.workitems.queries.common.scope import CAP
 from fencewatch.workitems.queries.work.double_effects import RUNBOOK, OpenDoubles
 from fencewatch.workitems.states import State
@@ -80,7 +80,7 @@ class Line:
             return self._of_key_record
         if self.state == ATTESTATION:
             return AttestationsLine(lines=(self,)).text
-        age = spell((self.checked_at - self.oldest_at).total_seconds())
+        age = duration_in_words((self.checked_at - self.oldest_at).total_seconds())
         when = f"in the last day, the first {age} ago" if self.state in _ENDED else f"waiting, the oldest for {age}"
         causes = ", ".join(f"{words} ({count:,})" for words, count in self.causes)
         digests = ", ".join(show(digest) for digest in self.oldest)

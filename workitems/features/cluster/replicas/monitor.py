@@ -116,12 +116,3 @@ def monitor_of(database: str) -> Monitor:
         monitor.ends_at = time.monotonic() + IDLE_SECONDS
     monitor.has_checked.wait(FIRST_SECONDS)
     return monitor
-
-
-def stop_monitors() -> None:
-    """Stop all monitor threads and close their connections."""
-    with _lock:
-        while _monitors:
-            _, monitor = _monitors.popitem()
-            monitor.ends_at = 0
-            monitor.join()

@@ -12,16 +12,16 @@ class CutShort(Exception):
     """The request body is truncated, or its HTTP framing is invalid."""
 
 
-def read_body(environ: Mapping[str, Any], *, most: int) -> bytes:
-    """Return the body of a WSGI request, of at most `most` bytes. Raises TooLarge or CutShort."""
+def read_body(environ: Mapping[str, Any], *, maximum: int) -> bytes:
+    """Return the body of a WSGI request, of at most `maximum` bytes. Raises TooLarge or CutShort."""
     length = _length(environ)
-    if length is not None and length > most:
+    if length is not None and length > maximum:
         raise TooLarge
     try:
-        body: bytes = environ["wsgi.input"].read(most + 1 if length is None else length)
+        body: bytes = environ["wsgi.input"].read(maximum + 1 if length is None else length)
     except Exception as error:
         raise CutShort from error
-    if len(body) > most:
+    if len(body) > maximum:
         raise TooLarge
     if length is not None and len(body) < length:
         raise CutShort

@@ -117,7 +117,7 @@ def _serve(request: HttpRequest, respond: Callable[[HttpRequest, bytes], JsonRes
 
 def _body(request: HttpRequest) -> bytes:
     try:
-        return read_body(request.META, most=LIMIT_BYTES)
+        return read_body(request.META, maximum=LIMIT_BYTES)
     except TooLarge:
         detail = (
             f"A message has {LIMIT_BYTES:,} bytes at most:"

@@ -30,7 +30,7 @@ POLL_SECONDS = 0.25
 # kombu puts a message with a priority into a list with one of these suffixes. By default it uses only 3, 6 and 9.
 _PRIORITIES = [f"\x06\x16{priority}" for priority in range(1, 10)]
 
-# Take up to `most` messages: first those whose visibility timeout has passed, then new ones from the right end of each
+# Take up to `maximum` messages: first those whose visibility timeout has passed, then new ones from the right end of each
 # list. Each popped message is atomically recorded under a new id, with the server's time.
 _TAKE = """
 local lent, since, number = KEYS[1], KEYS[2], KEYS[3]
@@ -126,8 +126,8 @@ class RedisList:
             self.close()
             raise
 
-    def _take(self, most: int) -> Any:
-        return self._script(keys=self._notes + self._lists, args=[most, self._source.redeliver_seconds])
+    def _take(self, maximum: int) -> Any:
+        return self._script(keys=self._notes + self._lists, args=[maximum, self._source.redeliver_seconds])
 
     @contextmanager
     def _translate_errors(self) -> Iterator[None]:

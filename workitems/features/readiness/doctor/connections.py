@@ -4,7 +4,7 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.features.readiness.doctor.findings import Finding, Findings, ask
 from fencewatch.workitems.maintenance.worker_process import connections_of_leader, connections_of_worker
 
-MOST = 0.75  # of the server's connections
+MAX_SHARE = 0.75  # of the server's connections
 
 _COUNTS = """
 SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int
@@ -21,7 +21,7 @@ def connection_budget() -> Findings:
     needed = sum(each or [connections_of_worker(min(options.WORKER_CONCURRENCY, options.WORKER_CONNECTIONS))])
     needed += connections_of_leader()
     says = f"{f'{len(each)} workers' if len(each) > 1 else 'one worker'} may open {needed} of the server's {allowed}"
-    if needed <= allowed * MOST:
+    if needed <= allowed * MAX_SHARE:
         yield Finding("ok", says)
     else:
         yield Finding(

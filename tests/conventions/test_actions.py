@@ -24,13 +24,13 @@ WITHOUT_BUTTON = {
 }  # the verbs about failovers have none either
 
 
-def test_every_verb_and_every_state_has_its_template() -> None:
+def test_every_action_and_every_state_has_its_template() -> None:
     named = {verb.template for verb in ON_ITEMS if verb.template}
     assert {path.name for path in (TEMPLATES / "work/actions").iterdir()} == named
     assert {path.stem for path in (TEMPLATES / "work/states").iterdir()} == set(State)
 
 
-def test_every_verb_with_a_form_explains_its_consequences() -> None:
+def test_every_action_with_a_form_explains_its_consequences() -> None:
     assert [verb.code for verb in ON_ITEMS if bool(verb.template) == bool(verb.consequences)] == []
 
 
@@ -44,7 +44,7 @@ def test_every_reason_for_a_refusal_has_exactly_one_sentence() -> None:
     assert all(refusal_message(reason) == sentence for group in refusals for reason, sentence in group.items())
 
 
-def test_the_documents_have_the_table_of_the_verbs() -> None:
+def test_the_documents_have_the_table_of_actions() -> None:
     """If this fails, the table has changed since the document was written. `make manifest` writes it again."""
     documents = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
     (document,) = [path for path in documents if BEGIN in path.read_text()]
@@ -56,7 +56,7 @@ def test_the_documents_have_the_table_of_the_verbs() -> None:
     assert document.read_text() == wanted
 
 
-def test_a_fresh_database_has_the_rights_of_the_table_of_verbs(superuser: Any) -> None:
+def test_a_fresh_database_has_the_rights_of_the_table_of_actions(superuser: Any) -> None:
     given = set(superuser.execute("SELECT verb, role FROM verb_right").fetchall())
     with_button = {(verb, role) for verb, role in given if verb not in WITHOUT_BUTTON and "lossless" not in verb}
     assert with_button == {(verb.code, role) for verb in VERBS.values() for role in verb.roles}
