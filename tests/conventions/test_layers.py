@@ -132,3 +132,14 @@ def test_a_planted_import_breaks_its_contract(contract: str, importer: str, impo
 def test_every_package_outside_features_is_core_or_starts_processes() -> None:
     core = {name.rpartition(".")[2] for name in CONTRACTS["core"]["source_modules"]}
     assert HEIGHT.keys() - core == {"features", "maintenance", "management", "migrations", "apps", "settings"}
+
+
+def test_the_core_that_the_manual_leads_through_is_short_and_under_a_contract() -> None:
+    page = (ROOT / "docs/internals/architecture.md").read_text().partition("## The core")[2].partition("###")[0]
+    rows = re.findall(r"^\|[^|]*\| `(\S+/)` \| (.*) \|$", page, re.MULTILINE)
+    files = [folder + name for folder, names in rows for name in re.findall(r"`(\S+)`", names)]
+    assert 35 <= len(files) <= 45
+    assert [file for file in files if not (ROOT / file).is_file()] == []
+    closed = tuple(f"{name}." for contract in ("core", "button") for name in CONTRACTS[contract]["source_modules"])
+    modules = [f"fencewatch.{file.replace('/', '.')}" for file in files if file.endswith(".py")]
+    assert [module for module in modules if not module.startswith(closed)] == []

@@ -45,9 +45,24 @@ def test_every_target_type_has_a_name_and_a_duplicate_risk_without_overpromising
 
 def test_the_documents_name_every_folder() -> None:
     page = (ROOT / "docs/internals/architecture.md").read_text()
-    folders = {path.parent.relative_to(ROOT) for path in MODULES}
-    of_django = {"commands", "management", "migrations", "templatetags"}
-    missing = sorted(
-        f"{folder}/" for folder in folders if not of_django & set(folder.parts) and f"`{folder}/`" not in page
-    )
+    folders = [
+        prefix + path.parent.name
+        for top, prefix in (("workitems", "workitems/"), ("workitems/features", ""), ("dashboard", "dashboard/"))
+        for path in (ROOT / top).glob("*/__init__.py")
+        if path.parent.name not in ("migrations", "templatetags")
+    ]
+    assert len(folders) > 40
+    missing = sorted(f"{folder}/" for folder in folders if f"`{folder}/`" not in page)
     assert not missing, f"docs/internals/architecture.md does not name {missing}"
+
+
+def test_every_package_says_what_it_holds() -> None:
+    packages = [
+        path
+        for path in MODULES
+        if path.name == "__init__.py" and path.parent.name not in ("commands", "management", "migrations")
+    ]
+    assert packages
+    assert [
+        str(path.relative_to(ROOT)) for path in packages if not ast.get_docstring(ast.parse(path.read_text()))
+    ] == []

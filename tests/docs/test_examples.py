@@ -1,6 +1,5 @@
 """The code in the documents runs unchanged against a real server, and what they say about the SQL is true."""
 
-import ast
 import json
 import re
 import threading
@@ -107,17 +106,6 @@ def test_the_example_reconciles_after_a_worker_died_between_effect_and_completio
     with connections["worker"].cursor() as cursor:
         cursor.execute("SELECT state, outcome_code, attempts FROM work_item")
         assert cursor.fetchall() == [("succeeded", "paid", 2)]
-
-
-def test_the_readme_shows_the_same_jobs_as_the_page_that_a_shop_follows() -> None:
-    """tests/features/project runs that page. There, comments and docstrings say more."""
-
-    def statements(page: str) -> list[str]:
-        (jobs,) = re.findall(r"```python\n(# billing/jobs.py\n.*?)```", (ROOT / page).read_text(), re.DOTALL)
-        tree = ast.parse(re.sub(r'^ +""".*?"""\n', "", jobs, flags=re.MULTILINE))
-        return [ast.unparse(node) for node in tree.body]
-
-    assert statements("README.md") == statements("docs/start/your-project.md")
 
 
 def test_the_examples_for_handlers_and_payloads_run() -> None:

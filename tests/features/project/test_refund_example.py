@@ -1,4 +1,4 @@
-"""The README's jobs as they stand, on a real worker: the invoice's status and the amount that Stripe gets."""
+"""The jobs of docs/start/your-project.md as they stand, on a real worker: the invoice's status and the amount that Stripe gets."""
 
 import json
 import re
@@ -13,12 +13,9 @@ from tests.factories.jobs import make_due
 from tests.factories.lossy_proxy import Exchange, LossyProxy
 from tests.features.project.shop import YOUR_PROJECT, at_address
 from tests.fixtures.host import Host
-from tests.fixtures.processes import ROOT
 from tests.fixtures.stripe_mock import StripeMock
 
 pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("project")]
-
-README = ROOT / "README.md"
 
 
 def code_of(page: Path, file: str) -> str:
@@ -80,7 +77,7 @@ def sale(host: Host, stripe_mock: StripeMock, stripe_proxy: LossyProxy) -> Sale:
     """The charge has room for a hundred times the invoice, so that Stripe would pay a wrong amount."""
     made = Sale(host=host, stripe=stripe_mock, charge=stripe_mock.charge(50_000, currency="jpy"))
     stripe_proxy.meanwhile = made.report_status
-    host.write("billing/jobs.py", at_address(code_of(README, "billing/jobs.py"), stripe_proxy.url))
+    host.write("billing/jobs.py", at_address(code_of(YOUR_PROJECT, "billing/jobs.py"), stripe_proxy.url))
     host.sql("INSERT INTO tenant (name) VALUES ('somebody')")
     host.sql(
         "INSERT INTO billing_invoice (tenant_id, amount, status, charge) SELECT id, 500, 'paid', %s FROM tenant",
