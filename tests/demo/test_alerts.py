@@ -12,7 +12,7 @@ from tests.demo.prometheus import prometheus
 from tests.demo.running import Demo, assert_many_are_unknown, begin_outage
 from tests.factories.dashboard import queries
 
-pytestmark = [pytest.mark.programs, pytest.mark.long, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.programs, pytest.mark.long, pytest.mark.timeout(1800)]
 
 QUIET_SECONDS = 90  # the longest `for` of an alert about work is 15 minutes, here ten times as short
 OUTAGE = ("FencewatchManyUnknown", "payout.send")
@@ -65,7 +65,8 @@ def follow_runbook(page: Page, address: str, demo: Demo) -> None:
     page.fill("[name=reason]", "The payment API works again")
     page.locator("button", has_text=re.compile(run.replace("…", ".+"))).click()
     expect(page.locator(".answer")).to_contain_text("Started")
-    deadline = time.monotonic() + 240
+    # The demo's provider keeps some payments pending. A batch follows such an item for five minutes: a canary, then others.
+    deadline = time.monotonic() + 2 * 300 + 120
     while not (stage := page.locator(".batch h2").inner_text()).startswith("Finished"):
         assert time.monotonic() < deadline, stage
         if stage.startswith("Stopped"):
