@@ -1,7 +1,7 @@
 """Personal access tokens for the command line and the HTTP API. A token is shown once, and only its hash is stored.
 
 The database revokes a token when the password changes, the account is closed or a role is removed
-(operations/administration.sql). It also enforces a token's scope (features/accounts/tokens.sql).
+(operations/administration.sql). It also enforces a token's scope (db/guards/rights.sql).
 """
 
 import datetime

@@ -1,4 +1,4 @@
--- SQL support for moving a tenant, besides the gate (gate.sql). The steps are in move.py.
+-- SQL support for moving a tenant, besides the gate (db/guards/tenant_home.sql). The steps are in move.py.
 
 -- Translate an item's two server-specific columns for the target server. `here` and `there` are the two servers'
 -- timelines, and `safe` lists the timelines since which nothing was lost here. The fence itself never changes.
