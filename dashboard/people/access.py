@@ -197,7 +197,7 @@ class Person:
             return parts.read("requests", requests_to_decide)
 
 
-def mint(
+def sign_context(
     *,
     key: bytes,
     user_id: int,
@@ -276,7 +276,7 @@ def operator_context(
             sources.set_position(source, writes=writes)
 
             signed = functools.partial(
-                mint,
+                sign_context,
                 key=options.CONTEXT_KEY or b"",  # the dashboard's settings require a key
                 user_id=user_id,
                 expires_at=expires_at,

@@ -27,7 +27,7 @@ from fencewatch.workitems.queries.work.item import read_item
 from fencewatch.workitems.states import State, Target
 from fencewatch.workitems.verbs import VERBS
 from fencewatch.workitems.verbs.row import Process
-from fencewatch.workitems.worker.on_commit import ask_on_commit, check_on_commit, wake_on_commit
+from fencewatch.workitems.worker.tasks import ask_on_commit, check_on_commit, wake_on_commit
 
 UNCHECKED_PAYLOAD = "A worker checks the new payload before it runs."
 

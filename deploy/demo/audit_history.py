@@ -16,7 +16,7 @@ from uuid import UUID
 import psycopg
 from django.conf import settings
 
-from fencewatch.dashboard.people.access import mint
+from fencewatch.dashboard.people.access import sign_context
 from fencewatch.demo.company import PEOPLE, TENANTS
 from fencewatch.version import __version__
 from fencewatch.workitems.features.audit import checkpoints, publication
@@ -189,7 +189,7 @@ class _Writer:
         context = request = ""
         if user:
             signed = {"sees_all": True, "tenants": (), "expires_at": 10**11, "backend_pid": self._pid}
-            context = mint(key=settings.CONTEXT_KEY or b"", user_id=self._users[user], **signed)  # type: ignore[arg-type]
+            context = sign_context(key=settings.CONTEXT_KEY or b"", user_id=self._users[user], **signed)  # type: ignore[arg-type]
             request = str(UUID(bytes=self._random.randbytes(16), version=4))
         self._set({"demo.role": "fencewatch_web" if user else "fencewatch_worker", "fencewatch.os_user": ""})
         self._set({"fencewatch.context": context, "fencewatch.request_id": request})

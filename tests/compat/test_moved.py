@@ -26,7 +26,7 @@ from fencewatch.workitems.worker import runner
 assert install.__name__ == "fencewatch.workitems.db.guards.install"
 assert compare is import_module("fencewatch.workitems.db.guards.drift").compare
 assert worker is runner
-assert fencewatch.workitems.jobs.tasks.wake.__module__ == "fencewatch.workitems.worker.tasks"
+assert fencewatch.workitems.jobs.tasks.wake_on_commit.__module__ == "fencewatch.workitems.worker.tasks"
 with mock.patch("fencewatch.workitems.jobs.worker.run_one") as patched:
     assert runner.run_one is patched
 for old, new in MOVED.items():

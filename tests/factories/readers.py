@@ -7,7 +7,7 @@ from typing import Any
 from django.conf import settings
 from django.utils import timezone
 
-from fencewatch.dashboard.people.access import Person, mint, operator_context
+from fencewatch.dashboard.people.access import Person, operator_context, sign_context
 from fencewatch.workitems.db.tenancy import add_membership
 
 NORTH, SOUTH, EVERYBODY, NOBODY, BOTH = 11, 12, 13, 14, 15
@@ -43,4 +43,4 @@ def context(pid: int, **overrides: Any) -> str:
         "expires_at": now() + 30,
         "backend_pid": pid,
     }
-    return mint(**{**content, **overrides})
+    return sign_context(**{**content, **overrides})

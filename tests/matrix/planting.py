@@ -63,7 +63,7 @@ def write_on_job_types(chief: Any) -> None:
     """Hold a job type in which both tenants have work, and attest its owner."""
     with operator_context(chief.pk, writes=True):
         held = actions.submit_action(
-            "hold", subject=HELD_TYPE, given={"hours": 5}, reason=marked("hold"), token=uuid4(), using="default"
+            "hold", subject=HELD_TYPE, inputs={"hours": 5}, reason=marked("hold"), token=uuid4(), using="default"
         )
         said = [Attestation(job_type=HELD_TYPE, kind="end_to_end_owner", says=PUBLISHED)]
         assert (held.outcome, confirm(said, months=3, seen=0, token=uuid4()).outcome) == ("applied", "applied")

@@ -42,7 +42,7 @@ def test_an_item_action_without_an_item_is_refused(tenants: tuple[str, str], sup
 
 def test_input_with_a_nul_is_refused_before_it_reaches_the_server(ada: Any, tenants: tuple[str, str]) -> None:
     with pytest.raises(DataError, match="cannot contain NUL"), operator_context(ada.pk, writes=True):
-        submit_action("replace", given={"operation": "order-4711\0"}, reason=WHY, token=uuid4(), using="default")
+        submit_action("replace", inputs={"operation": "order-4711\0"}, reason=WHY, token=uuid4(), using="default")
 
 
 def test_a_form_cannot_name_a_stored_payload(pia: Any, tenants: tuple[str, str], superuser: Any) -> None:
@@ -65,7 +65,7 @@ def test_an_item_gives_no_right_over_its_whole_job_type(tenants: tuple[str, str]
     for verb, given in (("hold", {"hours": 4}), ("release_hold", {})):
         with operator_context(otto.pk, writes=True):
             answer = submit_action(
-                verb, item=item.op_digest, subject=JOB_TYPE, given=given, reason=WHY, token=uuid4(), using="default"
+                verb, item=item.op_digest, subject=JOB_TYPE, inputs=given, reason=WHY, token=uuid4(), using="default"
             )
         assert (answer.outcome, answer.because) == ("refused", "not_permitted"), verb
     assert superuser.execute("SELECT count(*) FROM job_type WHERE held_until IS NOT NULL").fetchone() == (0,)
@@ -87,7 +87,7 @@ def test_an_item_gives_no_right_over_another_teams_refusals(tenants: tuple[str, 
             "see_to",
             item=item.op_digest,
             subject="other.job",
-            given={"tenant": tenant},
+            inputs={"tenant": tenant},
             reason="about op-1",
             token=uuid4(),
             using="default",

@@ -114,7 +114,7 @@ def _by_function(call: str) -> Callable[[str, bytes], str | None]:
 
 def _by_action(verb: str, **given: Any) -> Callable[[str, bytes], str | None]:
     return lambda text, tenant: (
-        actions.submit_action(verb, subject=JOB_TYPE, given=given, reason=text, token=uuid4(), using="default").because
+        actions.submit_action(verb, subject=JOB_TYPE, inputs=given, reason=text, token=uuid4(), using="default").because
     )
 
 

@@ -6,7 +6,7 @@ import psycopg
 import pytest
 from django.conf import settings
 
-from fencewatch.dashboard.people.access import mint
+from fencewatch.dashboard.people.access import sign_context
 from fencewatch.workitems.states import State
 from tests.factories.items import add_job_type, guard_off, make_item, row
 
@@ -25,7 +25,7 @@ def set_context(superuser: Any, *tenants: str, sees_all: bool = False) -> None:
         "SELECT pg_backend_pid(), floor(extract(epoch FROM clock_timestamp()))::bigint + 30"
     ).fetchone()
     digests = [bytes(row(tenant)["tenant_digest"]) for tenant in tenants]
-    context = mint(
+    context = sign_context(
         key=settings.CONTEXT_KEY, user_id=1, sees_all=sees_all, tenants=digests, expires_at=soon, backend_pid=pid
     )
     superuser.execute("SELECT set_config('fencewatch.context', %s, false)", [context])

@@ -106,8 +106,8 @@ def hold(
     `seen_until` is the end of the current pause as the user saw it, or None. If that has changed, nothing happens.
     With the digest of a `tenant`, only that tenant's items wait.
     """
-    given = {"seen_until": seen_until, "hours": hours} | ({} if tenant is None else {"tenant": tenant.hex()})
-    return submit_action("hold", subject=job_type, given=given, reason=reason, token=token, using=using)
+    inputs = {"seen_until": seen_until, "hours": hours} | ({} if tenant is None else {"tenant": tenant.hex()})
+    return submit_action("hold", subject=job_type, inputs=inputs, reason=reason, token=token, using=using)
 
 
 def release_hold(
@@ -120,8 +120,8 @@ def release_hold(
     using: str = DASHBOARD,
 ) -> ActionResult:
     """End a job type's pause, or that of one `tenant`. If its end is no longer `seen_until`, nothing happens."""
-    given = {"seen_until": seen_until} | ({} if tenant is None else {"tenant": tenant.hex()})
-    return submit_action("release_hold", subject=job_type, given=given, reason=reason, token=token, using=using)
+    inputs = {"seen_until": seen_until} | ({} if tenant is None else {"tenant": tenant.hex()})
+    return submit_action("release_hold", subject=job_type, inputs=inputs, reason=reason, token=token, using=using)
 
 
 def offers(op_digest: bytes, *, using: str = DASHBOARD) -> tuple[Offer, ...]:
@@ -152,7 +152,7 @@ def submit_action(
     fence: int | None = None,
     revision: int | None = None,
     subject: str | None = None,
-    given: Mapping[str, Any] | None = None,
+    inputs: Mapping[str, Any] | None = None,
     body: bytes | None = None,
     reason: str | None,
     evidence: str | None = None,
@@ -160,8 +160,8 @@ def submit_action(
     using: str,
 ) -> ActionResult:
     """Perform the operator action `verb` through the SQL function `fencewatch.act`. act.sql explains the arguments."""
-    inputs = [None if text is None else str(text) for pair in (given or {}).items() for text in pair]
-    values = [verb, item, state, fence, subject, inputs, body, reason, evidence, token]
+    pairs = [None if text is None else str(text) for pair in (inputs or {}).items() for text in pair]
+    values = [verb, item, state, fence, subject, pairs, body, reason, evidence, token]
     with _span(verb, item, using=using) as span:
         try:
             answer = write_through(

@@ -59,4 +59,4 @@ def decide(request_id: UUID, decision: str, *, reason: str, token: UUID | None, 
     """
     if decision not in DECISIONS:
         return ActionResult(outcome="refused", because="no_such_request")
-    return submit_action(decision, given={"request": request_id}, reason=reason, token=token, using=using)
+    return submit_action(decision, inputs={"request": request_id}, reason=reason, token=token, using=using)

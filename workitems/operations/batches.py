@@ -69,4 +69,4 @@ def decide(
     inputs = dict(given or {})
     evidence = inputs.pop("evidence", None)
     inputs |= {"batch": batch, "hash": items_hash}
-    return submit_action(verb, given=inputs, reason=reason, evidence=evidence, token=token, using=using)
+    return submit_action(verb, inputs=inputs, reason=reason, evidence=evidence, token=token, using=using)

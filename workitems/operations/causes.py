@@ -23,7 +23,7 @@ def take(
     snoozes it: it moves to the end of the overview for that many hours (0 for no snooze).
     """
     given = {"state": state, "because": because, "fault": fault, "note": note, "later": later}
-    return submit_action("take", subject=job_type, given=given, reason=None, token=token, using=using)
+    return submit_action("take", subject=job_type, inputs=given, reason=None, token=token, using=using)
 
 
 def assign(
@@ -39,7 +39,7 @@ def assign(
 ) -> ActionResult:
     """Hand a cause over to the colleague with the user id `assignee`. The keeper then notifies the colleague."""
     given = {"state": state, "because": because, "fault": fault, "assignee": assignee, "note": note}
-    return submit_action("assign", subject=job_type, given=given, reason=None, token=token, using=using)
+    return submit_action("assign", subject=job_type, inputs=given, reason=None, token=token, using=using)
 
 
 def leave(
@@ -47,4 +47,4 @@ def leave(
 ) -> ActionResult:
     """Undo `take` or `assign`: end this user's assignment to a cause, and any hand-over from or to this user."""
     given = {"state": state, "because": because, "fault": fault}
-    return submit_action("leave", subject=job_type, given=given, reason=None, token=token, using=using)
+    return submit_action("leave", subject=job_type, inputs=given, reason=None, token=token, using=using)

@@ -91,7 +91,7 @@ def locked_by_worker(*, is_stalled: bool) -> str:
     return "Its worker locks it while it writes, so nothing was done. Try again in a few seconds."
 
 
-def unfit(faults: Sequence[str]) -> str:
+def invalid_payload_message(faults: Sequence[str]) -> str:
     """Return a message that tells a user why a replacement payload was rejected, listing its first few `faults`."""
     if not faults:
         return refusal_message("payload_unfit")

@@ -7,7 +7,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, submit_item_action
 from fencewatch.workitems.operations.approvals import payload_faults
-from fencewatch.workitems.operations.messages import refusal_message, unfit
+from fencewatch.workitems.operations.messages import invalid_payload_message, refusal_message
 from fencewatch.workitems.text.invisible import misleading_in
 
 type Inputs = Mapping[str, str | int | bytes]
@@ -35,7 +35,7 @@ def explain_refusal(answer: ActionResult, op_digest: bytes, inputs: Inputs) -> s
     """Return a message saying why an action was refused, with any errors in its submitted payload or operation id."""
     body = inputs.get("payload")
     if answer.because == "payload_unfit" and isinstance(body, bytes) and len(body) <= LIMIT_BYTES:
-        return unfit(payload_faults(op_digest, body))
+        return invalid_payload_message(payload_faults(op_digest, body))
     if answer.because == "operation_unfit" and (fault := _problem_with_id(inputs)):
         return f"The new operation id has {fault}. Enter the id alone, or type it again."
     return refusal_message(answer.because)
@@ -46,7 +46,7 @@ def _problem_with_id(inputs: Inputs) -> str:
 
 
 def _split_inputs(op_digest: bytes, inputs: Inputs, *, using: str) -> dict[str, Any]:
-    """Split an action's inputs into the `given`, `body` and `evidence` arguments of `submit_action`.
+    """Split an action's inputs into the `inputs`, `body` and `evidence` arguments of `submit_action`.
 
     Invalid input is not rejected here, because the database must audit the refusal. Instead it is replaced by input
     that the database is sure to refuse: empty bytes for a payload, a space for an operation id.
@@ -57,4 +57,4 @@ def _split_inputs(op_digest: bytes, inputs: Inputs, *, using: str) -> dict[str, 
         body = b""
     if _problem_with_id(inputs):
         rest["operation"] = " "
-    return {"given": rest, "body": body, "evidence": evidence}
+    return {"inputs": rest, "body": body, "evidence": evidence}

@@ -30,4 +30,4 @@ def see_to(
         "shown": shown,
         "shown_until": shown_until,
     }
-    return submit_action("see_to", subject=job_type, given=given, reason=None, token=token, using=using)
+    return submit_action("see_to", subject=job_type, inputs=given, reason=None, token=token, using=using)

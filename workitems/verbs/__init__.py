@@ -24,10 +24,10 @@ VERBS: Mapping[str, Verb] = {
 ITEM_VERBS = tuple(verb.code for verb in ON_ITEMS)
 """The codes of the actions on a single item."""
 
-TAKES_TWO = tuple(verb.code for verb in ON_ITEMS if verb.for_two)
+TAKES_TWO = tuple(verb.code for verb in ON_ITEMS if verb.allows_second_approver)
 """The codes of the actions for which a job type can require two-person approval."""
 
-FOR_MANY = tuple(verb.code for verb in ON_ITEMS if verb.for_many)
+FOR_MANY = tuple(verb.code for verb in ON_ITEMS if verb.allows_batch)
 """The codes of the actions that a batch can apply."""
 
 NOT_ON_MIRROR = (

@@ -146,8 +146,8 @@ class Verb:
     roles: tuple[str, ...] = ()  # roles permitted by default; `fencewatch right` changes this
     by_team: bool = False  # restricted to the producer team, in the tenants that are reserved to it
     is_destructive: bool = False  # its button is red
-    for_two: bool = False  # a job type can require two-person approval
-    for_many: bool = False  # can be applied in a batch
+    allows_second_approver: bool = False  # a job type can require two-person approval
+    allows_batch: bool = False  # can be applied in a batch
     takes_reason: bool = True
     command: str = ""  # command-line help; empty if there is no command
     wakes: Process | None = None

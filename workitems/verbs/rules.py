@@ -24,7 +24,7 @@ def verbs_function() -> str:
     rows = (
         f"('{verb.code}', {verb in ON_ITEMS}, {_array(verb.states)}, nullif('{verb.wrong_state}', ''),"
         f" {_array(verb.leads_to)}, {_array(verb.changes)}, {verb.by_team},"
-        f" {bool(verb.leads_to) or verb in ON_JOB_TYPES}, {verb.takes_reason}, {verb.for_many}, {verb in ON_BATCHES})"
+        f" {bool(verb.leads_to) or verb in ON_JOB_TYPES}, {verb.takes_reason}, {verb.allows_batch}, {verb in ON_BATCHES})"
         for verb in VERBS.values()
     )
     return _FUNCTION.format(rows=",\n           ".join(rows))

@@ -1,7 +1,7 @@
-"""The Celery tasks that wake workers. They carry no data, because the work table says what is due.
+"""Wake-ups for workers, and the functions that they run. They carry no data, because the work table says what is due.
 
-Celery beat sends them periodically, so a lost message only delays work, and a duplicate finds nothing to do. They are
-therefore acknowledged early, never retried and have no result, and an unreachable broker stops no process.
+Under Celery, beat sends them periodically, so a lost message only delays work, and a duplicate finds nothing to do.
+They are therefore acknowledged early, never retried and have no result, and an unreachable broker stops no process.
 """
 
 import logging
@@ -10,34 +10,20 @@ import time
 from collections.abc import Callable
 from threading import Lock
 
-from django.db import connections
+from django.db import connections, transaction
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf import options, wake_ups
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.registration import registry
 from fencewatch.workitems.worker import failures, payload_checker, reconciler
 from fencewatch.workitems.worker.claim_cursor import ClaimCursor, Throttle
-from fencewatch.workitems.worker.on_commit import Publisher, ask_on_commit, check_on_commit, wake_on_commit
-from fencewatch.workitems.worker.on_commit import publish as publish
-from fencewatch.workitems.worker.on_commit import publish_check as publish_check
-from fencewatch.workitems.worker.on_commit import publish_reconcile as publish_reconcile
 from fencewatch.workitems.worker.runner import never, work_until_idle
-
-__all__ = [
-    "Publisher",
-    "SideWork",
-    "ask_on_commit",
-    "check",
-    "check_on_commit",
-    "reconcile",
-    "sweep",
-    "wake",
-    "wake_on_commit",
-]
 
 log = logging.getLogger(__name__)
 
+BROKER_REST_SECONDS = 5.0  # the pause after a failure, so that enqueues do not wait for the broker
 SWEEP_ROWS = 1_000
 SWEEP_ROUNDS = 20
 SLOW_SWEEP_SECONDS = 0.15  # an empty sweep is this slow only under an old snapshot (claim_cursor.py)
@@ -49,6 +35,53 @@ _sweeps = Throttle()
 # Hooks that the worker process sets: whether it is shutting down, and a counter of finished items.
 shutting_down: Callable[[], bool] = never
 count_ended: Callable[[int], None] | None = None
+
+
+class Publisher:
+    """A callable that sends the Celery task `task` to wake a worker. `unsent` counts the wakeups that were not sent."""
+
+    def __init__(self, task: str) -> None:
+        self.unsent = 0
+        self._task = task
+        self._paused_until = 0.0
+        self._lock = Lock()
+
+    def __call__(self) -> None:
+        with self._lock:
+            resting = wake_ups.send is None or time.monotonic() < self._paused_until
+            self.unsent += resting
+        if wake_ups.send is None or resting:
+            return
+        try:
+            wake_ups.send(self._task)
+        except Exception as error:  # noqa: BLE001 - whatever a broker's driver raises, the commit is done
+            with self._lock:
+                self.unsent += 1
+                self._paused_until = time.monotonic() + BROKER_REST_SECONDS
+            log.warning("wake-up not sent; the next beat finds the work (%s)", type(error).__name__)
+
+
+publish = Publisher("wake")
+publish_reconcile = Publisher("reconcile")
+publish_check = Publisher("check")
+
+
+def wake_on_commit(*, using: str = "worker") -> None:
+    """Wake a worker when the transaction on `using` commits, or at once if none is open.
+
+    This never raises or blocks for long. If the broker is down, Celery beat's next periodic wakeup finds the work.
+    """
+    transaction.on_commit(publish, using=using, robust=True)
+
+
+def ask_on_commit(*, using: str = DASHBOARD) -> None:
+    """Wake a worker to run reconciles when the transaction on `using` commits, without waiting for Celery beat."""
+    transaction.on_commit(publish_reconcile, using=using, robust=True)
+
+
+def check_on_commit(*, using: str = DASHBOARD) -> None:
+    """Wake a worker to validate payloads when the transaction on `using` commits, without waiting for Celery beat."""
+    transaction.on_commit(publish_check, using=using, robust=True)
 
 
 def _shuffled() -> dict[str, JobType]:

@@ -233,7 +233,7 @@ def _add_options(parser: ArgumentParser, verb: Verb) -> None:
     )
     parser.add_argument("--reason", required=True)
     parser.add_argument("--once", type=pasted_uuid, metavar="UUID", help=ONCE_HELP)
-    if verb.for_two:
+    if verb.allows_second_approver:
         parser.add_argument("--request", action="store_true", help="request a second approver")
         old.add_flags("work", parser)
     for field in verb.inputs:

@@ -27,7 +27,7 @@ from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.services.actions import decide_request
 from fencewatch.dashboard.services.fan_out import Parts
 from fencewatch.dashboard.services.statuses import status_of
-from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.features.retention.kept import erasures_asked
 from fencewatch.workitems.operations import approvals
 from fencewatch.workitems.operations.actions import ActionResult
@@ -93,7 +93,7 @@ def _context(
             verb=VERBS[decision],
             token=token_for(request.person.user_id, decision, card_id),
             reasons=VERBS[decision].reasons,
-            url=shard_url(shards.shown_name(), "decide", decision),
+            url=shard_url(shown_name(), "decide", decision),
         )
         return form.refused(answer.because, given) if answer and tried == (card_id, decision) else form
 

@@ -28,6 +28,7 @@ from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.services import merging
 from fencewatch.dashboard.services.fan_out import Parts
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.features.audit import exports
 from fencewatch.workitems.features.audit.entries import (
     COMMAND,
@@ -46,7 +47,6 @@ from fencewatch.workitems.features.audit.restores import REDO
 from fencewatch.workitems.features.audit.seal_status import SealStatus, seal_status
 from fencewatch.workitems.features.audit.short_ids import Match
 from fencewatch.workitems.features.audit.sign_offs import Calendar, Standing
-from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.queries.common.cursors import BadCursor
 from fencewatch.workitems.queries.common.reading import database_clock
 from fencewatch.workitems.queries.common.scope import BadFilter, Scope
@@ -217,7 +217,7 @@ def export(request: HttpRequest) -> HttpResponseBase:
                 return _not_exported(request, begun.because or "", asked)
         export_file = ExportFile(begun, filters, **asked, person=person, slot=slot)
     answer = StreamingHttpResponse(export_file, content_type="application/zip")
-    name = "-".join(filter(None, ["audit", shards.shown_name(), f"{begun.at:%Y%m%d-%H%M%S}", asked["form"]]))
+    name = "-".join(filter(None, ["audit", shown_name(), f"{begun.at:%Y%m%d-%H%M%S}", asked["form"]]))
     answer["Content-Disposition"] = f'attachment; filename="{name}.zip"'
     return answer
 

@@ -281,7 +281,7 @@ def batch_actions(states: Sequence[State]) -> list[Verb]:
     fitting = [
         verb
         for verb in ON_ITEMS
-        if verb.for_many and (set(verb.states) & set(states) or (verb.before_first_run and State.QUEUED in states))
+        if verb.allows_batch and (set(verb.states) & set(states) or (verb.before_first_run and State.QUEUED in states))
     ]
     permitted = inbox.permitted([verb.code for verb in fitting])
     allowed = [verb for verb in fitting if verb.code in permitted]

@@ -15,7 +15,7 @@ from fencewatch.dashboard.pages.common.rendering import mirror_status
 from fencewatch.dashboard.people import sources
 from fencewatch.dashboard.people.sessions import has_just_acted
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.db.current_database import current_shard
 
 _lock = threading.Lock()
 _read: dict[Hashable, tuple[float, Future[Any]]] = {}  # each with a time no later than its snapshot
@@ -40,7 +40,7 @@ def cached[Found](request: PersonRequest, name: Hashable, reads: Callable[[], Fo
         for key in [key for key, (read_at, old) in _read.items() if read_at <= oldest and old.done()]:
             del _read[key]
         request.read_at, answer = _read.setdefault(
-            (shards.current_shard(), request.person.scope, name), (request.read_at, own)
+            (current_shard(), request.person.scope, name), (request.read_at, own)
         )
     if answer is own:
         try:

@@ -20,9 +20,9 @@ from fencewatch.dashboard.templatetags.durations import exact
 from fencewatch.dashboard.templating import render, render_to_string
 from fencewatch.version import __version__
 from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.features.alerting.notifications.descriptions import SUSPENDED
 from fencewatch.workitems.features.alerting.notifications.health import HealthProblem
-from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.features.mirror import status as mirror
 from fencewatch.workitems.queries.approvals.approval_requests import requests_to_decide_at_end
 
@@ -65,7 +65,7 @@ def live(request: PersonRequest, name: str, context: dict[str, Any], *, stamp: s
 def _suspensions(request: Any) -> dict[str, str]:
     """Return the reason for each shard's suspension (as after a restore), by shard name. It is empty before sign-in."""
     sharding, person = shard_state_of(request), getattr(request, "person", None)
-    own = {shards.shown_name(): person.suspension} if person and person.suspension else {}
+    own = {shown_name(): person.suspension} if person and person.suspension else {}
     return (sharding.suspensions if sharding else {}) | own
 
 

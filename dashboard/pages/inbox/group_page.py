@@ -15,7 +15,7 @@ from fencewatch.workitems.queries.inbox.inbox import Members
 from fencewatch.workitems.verbs import VERBS
 from fencewatch.workitems.verbs.payloads import ON_PAYLOADS
 
-_VERBS = tuple(verb.code for verb in ON_PAYLOADS if verb.for_many or verb.code == "replace")
+_VERBS = tuple(verb.code for verb in ON_PAYLOADS if verb.allows_batch or verb.code == "replace")
 _TO_REVEAL = ("reveal", "reveal_payload")
 _NAMED = 3  # variants of one trait
 

@@ -8,7 +8,7 @@ from fencewatch.dashboard.pages.common.action_forms import ActionForm, token_for
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.templatetags.people import named
-from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.common.job_facts import JobFacts
 from fencewatch.workitems.queries.job_types.holds import Standing
@@ -85,7 +85,7 @@ def pauses_of(
             token=token_for(user_id, verb, facts.name, state),
             state=state,
             reasons=(*facts.reasons, *VERBS[verb].reasons),
-            url=shard_url(shards.shown_name(), verb),  # a tenant's pause goes on to that tenant's shard
+            url=shard_url(shown_name(), verb),  # a tenant's pause goes on to that tenant's shard
         )
 
     in_force, choices = [], {}

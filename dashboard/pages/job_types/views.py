@@ -31,7 +31,7 @@ from fencewatch.dashboard.services.fan_out import Parts
 from fencewatch.dashboard.services.holds import set_hold
 from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.dashboard.templatetags.figures import type_query
-from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.features.cluster.sharding.metadata_sync import not_yet
 from fencewatch.workitems.features.periodic.schedule_facts import schedules
 from fencewatch.workitems.features.readiness.inventory import as_csv, inventory
@@ -116,7 +116,7 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
         if changed.not_reached:
             messages.warning(request, not_yet(changed.not_reached))
         cause = QueryDict(posted_text(request.POST, "cause")).urlencode()
-        return SeeOther(f"{shard_url(shards.shown_name(), 'cause')}?{cause}" if cause else own_address)
+        return SeeOther(f"{shard_url(shown_name(), 'cause')}?{cause}" if cause else own_address)
     with request_context(request):
         context = (
             _details(request, sent.name, holds.standings(sent.name))

@@ -9,7 +9,7 @@ from typing import Any, cast
 from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.templatetags.charts import sparkbars
-from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.db.current_database import current_shard
 from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.queries.overview.cause_history import Key
 from fencewatch.workitems.queries.trends import trends
@@ -64,7 +64,7 @@ def forget() -> None:
 
 
 def _once[Found](name: Hashable, reads: Callable[[], Found], may_keep: Callable[[Found], bool]) -> Found:
-    key = (shards.current_shard(), name)
+    key = (current_shard(), name)
     if (kept := _kept.get(key)) is not None:
         return cast(Found, kept)
     found = reads()

@@ -8,13 +8,13 @@ from fencewatch.dashboard.pages.overview.charts import Hour, cause_charts, last_
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.services import merging
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.features.alerting.notifications.descriptions import OF_SCANS
 from fencewatch.workitems.features.alerting.notifications.health import (
     health_problems,
     is_suspended,
     problems_outside_work_table,
 )
-from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.features.mirror import status as mirror
 from fencewatch.workitems.features.readiness.attestations import expiring
 from fencewatch.workitems.maintenance.late_tasks import COUNT, cause_of_delay, late_tasks, recorded_runs
@@ -46,7 +46,7 @@ class Snapshot:
 
 def snapshot(scope: Scope) -> Snapshot:
     """Read the current shard's overview for the tenants in `scope`."""
-    seen, database = overview(scope), shards.shown_name()
+    seen, database = overview(scope), shown_name()
     status = mirror.status_if_any()
     seen = status.corrected(seen) if status else seen
     first_seen = {cause.identity: cause.since for cause in seen.causes}

@@ -31,7 +31,7 @@ from fencewatch.dashboard.services.report_preview import (
     why_not_absent,
     why_not_understood,
 )
-from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.db.current_database import is_sharded
 from fencewatch.workitems.features.reports import comparison
 from fencewatch.workitems.features.reports.columns import guessed, lines_of, read
 from fencewatch.workitems.features.reports.provider_file import describe, spooled
@@ -209,7 +209,7 @@ def _missing(request: PersonRequest) -> HttpResponse:
 def _file_form(person: Person, *data: Any, **more: Any) -> FileForm:
     job_types = tuple(facts.name for facts in all_job_facts() if facts.target in TARGETS)
     tenants = person.tenants
-    if shards.is_sharded():
+    if is_sharded():
         elsewhere = {bytes(row.tenant_digest) for row in Tenant.objects.filter(lives_in__isnull=False)}
         tenants = tuple(one for one in tenants if one.digest not in elsewhere)
     return FileForm(*data, job_types=job_types, tenants=tenants, **more)

@@ -22,6 +22,7 @@ from fencewatch.dashboard.pages.reviews.selection import selection
 from fencewatch.dashboard.pages.reviews.tables import ActivitiesTable, PeriodsTable, ReviewedTable
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
+from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.features.audit import bundles, exports, reviews, sign_offs
 from fencewatch.workitems.features.audit.entries import COMMAND, EntryFilters, audit_scope, entries
 from fencewatch.workitems.features.audit.kinds import KINDS
@@ -30,7 +31,6 @@ from fencewatch.workitems.features.audit.restores import REDO
 from fencewatch.workitems.features.audit.reviews import EXCEPTIONS, MARKS, MOST_MARKED, Mark, ReviewFilters
 from fencewatch.workitems.features.audit.seal_status import seal_status
 from fencewatch.workitems.features.audit.sign_offs import GRACE, Calendar
-from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.features.retention.kept import may
 from fencewatch.workitems.queries.common.cursors import BadCursor
 from fencewatch.workitems.queries.common.reading import database_clock, in_parts
@@ -134,7 +134,7 @@ def bundle(request: HttpRequest, period: Period) -> HttpResponseBase:
                 return _review(request, period, refused=("bundle", *NOT_EXPORTED[because]))  # type: ignore[arg-type]
         file = BundleFile(begun, period, reason=reason, person=person, slot=slot)
     answer = StreamingHttpResponse(file, content_type="application/zip")
-    name = "-".join(filter(None, ["review", shards.shown_name(), period.code]))
+    name = "-".join(filter(None, ["review", shown_name(), period.code]))
     answer["Content-Disposition"] = f'attachment; filename="{name}.zip"'
     return answer
 

@@ -11,8 +11,8 @@ from django.views.decorators.http import require_safe
 from fencewatch.dashboard.people import high_water
 from fencewatch.dashboard.services.database_errors import UNKNOWN_PROBLEM, database_problem
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.db.current_database import current_shard
 from fencewatch.workitems.features.alerting.metrics.exposition import CONTENT_TYPE, exposition
-from fencewatch.workitems.features.cluster import shards
 
 CACHE_SECONDS = 5
 
@@ -26,7 +26,7 @@ class _Cache:
 
     def answer(self) -> tuple[int, str]:
         """Return the HTTP status and body of the current shard's metrics. Concurrent callers share one query."""
-        name = shards.current_shard()
+        name = current_shard()
         with self._locks.setdefault(name, Lock()):
             status, body, until = self._last.get(name, (0, "", 0.0))
             if time.monotonic() >= until:

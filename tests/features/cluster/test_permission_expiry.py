@@ -7,7 +7,7 @@ from django.conf import settings
 from django.db import connections, transaction
 
 from fencewatch.dashboard.people import tokens
-from fencewatch.dashboard.people.access import mint
+from fencewatch.dashboard.people.access import sign_context
 from fencewatch.dashboard.services import fan_out
 from fencewatch.dashboard.services.database_errors import PERMISSIONS_EXPIRED
 from fencewatch.workitems import protocol
@@ -33,7 +33,7 @@ def honoured(person: Any) -> tuple[Any, ...]:
     with connections["default"].cursor() as cursor:
         cursor.execute("SELECT pg_backend_pid()")
         signed = {"user_id": person.pk, "sees_all": True, "tenants": (), "backend_pid": cursor.fetchone()[0]}
-        context = mint(key=settings.CONTEXT_KEY or b"", expires_at=10**11, **signed)
+        context = sign_context(key=settings.CONTEXT_KEY or b"", expires_at=10**11, **signed)
         cursor.execute(
             "SELECT (SELECT count(*) FROM fencewatch.work_item), fencewatch.person_may('reveal', NULL),"
             " fencewatch.may_somewhere('redrive') FROM set_config('fencewatch.context', %s, true)",

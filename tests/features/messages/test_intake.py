@@ -21,7 +21,7 @@ from fencewatch.workitems.features.messages.intake import (
 from fencewatch.workitems.jobs.s3_payloads import S3Payloads
 from fencewatch.workitems.jobs.stores import PostgresPayloads, StoreUnreachable
 from fencewatch.workitems.states import State
-from fencewatch.workitems.worker import on_commit
+from fencewatch.workitems.worker import tasks
 from tests.factories.items import add_job_type, claim_one, enqueue, row
 from tests.factories.messages import JOB, items, message, register_job_type, rejected, take_in
 from tests.factories.tombstones import age_items, hour_goes_by, retire
@@ -277,7 +277,7 @@ def test_workers_are_woken_after_the_commit_and_only_for_work(
 ) -> None:
     register_job_type()
     seen: list[int] = []
-    monkeypatch.setattr(on_commit, "publish", lambda: seen.append(len(items(superuser))))
+    monkeypatch.setattr(tasks, "publish", lambda: seen.append(len(items(superuser))))
 
     take_in(b"{", message(tenants[0], payload=...))
     take_in(message(tenants[0], "op-2"), message(tenants[0], "op-3"))

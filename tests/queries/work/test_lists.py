@@ -146,9 +146,9 @@ def test_a_count_above_the_limit_is_marked_unless_the_database_keeps_it(monkeypa
 
 @pytest.mark.usefixtures("thousand")
 def test_a_list_leaves_out_a_count_that_takes_too_long(monkeypatch: pytest.MonkeyPatch) -> None:
-    real = lists.count_arm
+    real = lists.capped_count_sql
     endless = "SELECT 1 AS one FROM generate_series(1, 1000000000000) n WHERE n < 0"
-    monkeypatch.setattr(lists, "count_arm", lambda *args, **cap: f"{real(*args, **cap)} UNION ALL {endless}")
+    monkeypatch.setattr(lists, "capped_count_sql", lambda *args, **cap: f"{real(*args, **cap)} UNION ALL {endless}")
     monkeypatch.setattr(reading, "PART_MILLISECONDS", 50)
     with reading_as(BOTH) as person:
         page = read_items(person.scope, Filters())

@@ -51,7 +51,7 @@ def switch(
     overrides unmet preconditions.
     """
     given = {"seen_at": seen_at, "anyway": anyway}
-    return submit_action(verb, subject=job_type, given=given, reason=reason, token=token, using=DASHBOARD)
+    return submit_action(verb, subject=job_type, inputs=given, reason=reason, token=token, using=DASHBOARD)
 
 
 def switch_by_command(job_type: str, *, to_old: bool, anyway: bool, reason: str, using: str = "owner") -> str | None:

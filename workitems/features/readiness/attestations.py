@@ -101,7 +101,7 @@ def confirm(
     names = list(dict.fromkeys(one.job_type for one in said))
     subject = f"{names[0]} and {len(names) - 1} more" if len(names) > 1 else "".join(names)
     given = {"said": _listed(said), "months": months, "seen": seen}
-    return submit_action("confirm", subject=subject, given=given, reason=None, token=token, using=using)
+    return submit_action("confirm", subject=subject, inputs=given, reason=None, token=token, using=using)
 
 
 def prove(job_type: str, *, token: UUID | None, using: str = DASHBOARD) -> ActionResult:

@@ -1,4 +1,4 @@
-"""The stand-in queue's side for producers: what submit.sql, cancellation.sql and webhooks.sql in jobs/ do."""
+"""The stand-in queue's side for producers: what submit.sql, cancellation.sql and webhooks.sql do."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import astuple

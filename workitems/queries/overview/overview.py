@@ -24,7 +24,7 @@ from fencewatch.workitems.queries.common.scope import (
 from fencewatch.workitems.queries.common.waiting import Tally, Total, tallies
 from fencewatch.workitems.queries.overview.causes import Waiting, causes
 from fencewatch.workitems.queries.overview.rates import Rates, rates
-from fencewatch.workitems.queries.work.lists import count_arm, open_kinds
+from fencewatch.workitems.queries.work.lists import capped_count_sql, open_job_types
 from fencewatch.workitems.states import State
 
 OF_EACH_TYPE = 100  # stalled claims read per job type, even if other types have used up the cap
@@ -116,7 +116,7 @@ type _Counted = tuple[list[Tile], list[Tally]]
 def overview(scope: Scope) -> Overview:
     """Return the overview page's data for the tenants in `scope`. `causes.for_person` adapts it to a user."""
     at = items_clock()
-    params = functools.cache(lambda: scope.params | {"at": at, "kinds": open_kinds() if scope.sees_all else []})
+    params = functools.cache(lambda: scope.params | {"at": at, "kinds": open_job_types() if scope.sees_all else []})
     # A generic plan does not know the tenants, and can be slow if they have many claims.
     with in_parts(generic_plans=scope.sees_all) as parts:
         waiting = parts.read("unknown, quarantined and failed items", lambda: _waiting(scope, at=at)) or ([], [])
@@ -167,7 +167,7 @@ def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
         return replace(whole, waits_for_limits=whole.over_threshold and not is_late)
 
     oldest = flight.each("i.claimed_at AS since", (), "ORDER BY i.claimed_at LIMIT 1")
-    sql = statements(_SQL)["claimed"].format(claimed=count_arm(flight, ()), oldest=oldest)
+    sql = statements(_SQL)["claimed"].format(claimed=capped_count_sql(flight, ()), oldest=oldest)
     ((count, since),) = fetch_all(sql, params | {"cap": CAP}, using=DASHBOARD)
     tiles = [
         tile("stalled", found),
@@ -184,10 +184,10 @@ def _queued(scope: Scope, params: dict[str, Any]) -> list[Tile]:
     unregistered = "NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.name = part.kind)"
     pending, asked = pending_range(State.QUEUED, scope), pending_range(State.CLAIMED, scope)
     sql = statements(_SQL)["queue"].format(
-        pending=count_arm(pending, ()),
+        pending=capped_count_sql(pending, ()),
         oldest_pending=pending.each(f"{pending.since} AS since", (), f"ORDER BY {pending.since} LIMIT 1"),
         asked=asked.each(f"{asked.since} AS since", (), f"ORDER BY i.claimed_at LIMIT {CAP + 1}"),
-        queued=count_arm(queue, ()),
+        queued=capped_count_sql(queue, ()),
         oldest_queued=queue.each(f"{queue.since} AS since", (), f"ORDER BY {queue.since} LIMIT 1"),
         unregistered=queue.each(
             f"i.job_type, {queue.since} AS since",

@@ -13,7 +13,7 @@ from fencewatch.workitems.models import WorkerPresence
 from fencewatch.workitems.queries.common.reading import database_clock, in_parts
 from fencewatch.workitems.queries.common.scope import CAP, Scope, range_of
 from fencewatch.workitems.queries.status.worker_usage import Shortage, Usage, parse_usage, shortages
-from fencewatch.workitems.queries.work.lists import open_kinds
+from fencewatch.workitems.queries.work.lists import open_job_types
 from fencewatch.workitems.states import State
 
 SILENT_AFTER = datetime.timedelta(seconds=20)  # workers report every 5 seconds
@@ -132,7 +132,7 @@ def workers(scope: Scope) -> Workers:
 def _claims(scope: Scope) -> list[tuple[Any, ...]]:
     """Count the claims by worker and job type, and find the foreign workers, in one statement."""
     claimed = range_of(State.CLAIMED, scope).head(columns="i.lease_owner, i.job_type", take=str(CAP))
-    params = scope.params | ({"kinds": open_kinds()} if scope.sees_all else {})
+    params = scope.params | ({"kinds": open_job_types()} if scope.sees_all else {})
     return fetch_all(_CLAIMS.format(claimed=claimed), params, using=DASHBOARD)
 
 

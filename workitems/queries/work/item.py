@@ -170,11 +170,11 @@ class Item(Row):
         more = (self.facts.held_until, self.next_ask, self.provider_references, self.batch, self.left_out)
         beside = (self.stored.paused_until, self.place, self.double, self.earlier_workers)
         what = (self.digest, self.state, newest, self.effect_at, self.outcome_code, self.replaced_by, self.revision)
-        step = 5 if self._ages else 60
+        step = 5 if self._changes_with_time else 60
         return stamp_of(self.at, *what, asked, looked, requested, beside, *shown, *more, bucket_seconds=step)
 
     @property
-    def _ages(self) -> bool:
+    def _changes_with_time(self) -> bool:
         """True if the item's page can change without a write: it shows durations, or an action unlocks after a wait."""
         if self.state is State.UNKNOWN:
             settles = (self.facts.lease_seconds or 0) + (self.facts.settle_seconds or 60)
@@ -244,7 +244,7 @@ def read_item(scope: Scope, digest: bytes, *, before_event: int | None = None) -
         lines=tuple(lines),
         older_events=lines[-1].first.event_id if lines and lines[-1].first is not shown[-1] else None,
         contradiction=contradiction,
-        late_outcome=_bearing(most_significant_outcome(newest), row, newest),
+        late_outcome=_relevant_late_outcome(most_significant_outcome(newest), row, newest),
         has_errors=any(event.verb == "error" for event in newest),
         began_before_history=history is not None
         and len(newest) <= EVENTS_READ
@@ -257,7 +257,7 @@ def _revision(digest: bytes) -> int | None:
     return found
 
 
-def _bearing(late: Event | None, row: Row, events: Sequence[Event]) -> Event | None:
+def _relevant_late_outcome(late: Event | None, row: Row, events: Sequence[Event]) -> Event | None:
     """Return `late`, an outcome reported by a worker that had lost its claim, if it deserves a warning.
 
     It deserves none if that worker could do no harm, or if the outcome agrees with how the item ended.

@@ -88,7 +88,7 @@ def read_items(scope: Scope, filters: Filters, cursor: str | None = None, size: 
     ranges, params = _ranges(allowed, filters, at=at)
     # Such a search is too slow to repeat, so the first page reads as far as its count would.
     reach = max(size, HISTORY_CAP) if position is None and _cap(filters) == HISTORY_CAP else size
-    found = _places(ranges, filters, params, position=position, take=reach + 1)
+    found = _sort_keys(ranges, filters, params, position=position, take=reach + 1)
     total: tuple[int, bool] | None = (min(len(found), reach), len(found) > reach)
     is_counted = position is None and (reach == _cap(filters) or (filters.searches and len(found) <= reach))
     back = position is not None and position.back
@@ -121,7 +121,7 @@ def digests(scope: Scope, filters: Filters, *, maximum: int, step: int) -> Itera
     ranges, params = _ranges(scope.only(filters.tenant), filters, at=at)
     position, left = None, maximum
     while left > 0:
-        found = _places(ranges, filters, params, position=position, take=min(step, left))
+        found = _sort_keys(ranges, filters, params, position=position, take=min(step, left))
         if not found:
             return
         yield [place.digest for place in found]
@@ -136,9 +136,9 @@ def counted(scope: Scope, filters: Filters, *, at: datetime.datetime) -> int:
     return count + are_more
 
 
-def open_kinds() -> list[str]:
+def open_job_types() -> list[str]:
     """Return the job types, registered or not, that have queued or claimed items."""
-    return [kind for (kind,) in fetch_all(statements(_SQL)["open_kinds"], using=DASHBOARD)]
+    return [kind for (kind,) in fetch_all(statements(_SQL)["open_job_types"], using=DASHBOARD)]
 
 
 def _without_clock(row: Row) -> tuple[object, ...]:
@@ -164,7 +164,7 @@ def _ranges(scope: Scope, filters: Filters, *, at: datetime.datetime) -> tuple[l
         ranges = error_filter.narrow(ranges, params, scope, filters.error)
     ranges = past.narrow(ranges, params, scope, filters)
     if scope.sees_all and any(found.state in OPEN for found in ranges):
-        params["kinds"] = list(filters.job_types) or open_kinds()
+        params["kinds"] = list(filters.job_types) or open_job_types()
     return ranges, params
 
 
@@ -185,7 +185,7 @@ def _of_types(filters: Filters) -> tuple[str, list[str]]:
     return "i.job_type = ANY (%(types)s::text[])", names
 
 
-def _places(
+def _sort_keys(
     ranges: Iterable[IndexRange], filters: Filters, params: dict[str, Any], *, position: Position | None, take: int
 ) -> list[Position]:
     """Return the sort keys of the next `take` items of a list, in the direction of `position`."""
@@ -227,7 +227,7 @@ def _count(scope: Scope, ranges: Sequence[IndexRange], filters: Filters, params:
             where = " AND ".join((f"i.state = '{found.state}'", scope.condition, *found.conditions))
             kept.append(f"(SELECT coalesce(sum(i.items), 0) FROM ({_KEPT}) i WHERE {where})")  # noqa: S608
         else:
-            arms.append(f"({count_arm(found, (), cap=cap)})")
+            arms.append(f"({capped_count_sql(found, (), cap=cap)})")
     others = f"SELECT FROM ({' UNION ALL '.join(arms)}) i LIMIT {cap + 1}" if arms else "SELECT WHERE false"
     sql = f"SELECT ({' + '.join(kept)})::bigint, count(*) FROM ({others}) i"  # noqa: S608
     waiting, rows = fetch_row(sql, params, using=DASHBOARD)
@@ -240,7 +240,7 @@ def _cap(filters: Filters) -> int:
     return SEARCH_CAP if filters.looks_back or filters.attempts else CAP
 
 
-def count_arm(index_range: IndexRange, conditions: Sequence[str], *, cap: int = CAP) -> str:
+def capped_count_sql(index_range: IndexRange, conditions: Sequence[str], *, cap: int = CAP) -> str:
     """Return SQL that selects at most `cap` + 1 items per scan of `index_range`, so that counting them stays cheap."""
     # The ORDER BY and a LIMIT hidden in a subquery make the planner use an index scan that stops early.
     return index_range.each("1 AS one", conditions, f"ORDER BY {index_range.order()} LIMIT (SELECT {cap + 1})")

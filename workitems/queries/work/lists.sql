@@ -1,6 +1,6 @@
 -- Queries for the work list.
 
--- name: open_kinds
+-- name: open_job_types
 -- The job types, registered or not, that have queued or claimed items. Skip-scans the two indexes that start with the
 -- job type.
 (WITH RECURSIVE walk (kind) AS (

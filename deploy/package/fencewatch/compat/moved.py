@@ -81,6 +81,7 @@ MOVED = {
     **_work("protocol", "db", "statements"),
     **_work("queries", "features", mirror="mirror.status", periodic_jobs="periodic.schedule_facts"),
     **{old: new for page, names in _QUERIES.items() for old, new in _work("queries", f"queries.{page}", names).items()},
+    "fencewatch.workitems.queries.merging": "fencewatch.dashboard.services.merging",
     **_work("worker", "features.periodic", "periodic_jobs"),
 }
 """Old module path to new path. A package's entry also covers its submodules."""
