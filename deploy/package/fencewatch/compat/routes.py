@@ -117,7 +117,7 @@ def _each(request: Any, ticks: dict[str, int], act: Act, *, form: UUID, then: st
 
 def _refused(request: Any, text: str, *, status: int) -> HttpResponseBase:
     with request_context(request):
-        return page(request, "batch_refused", {"why": text}, status=status)
+        return page(request, "batches/batch_refused", {"why": text}, status=status)
 
 
 def _ticks(data: QueryDict, key: str) -> dict[str, int]:
