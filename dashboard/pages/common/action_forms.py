@@ -25,7 +25,7 @@ from fencewatch.workitems.verbs import CLOSE_DOUBLE, ON_ITEMS, VERBS
 from fencewatch.workitems.verbs.row import Input, Verb
 
 INPUTS = {field.name: field for verb in VERBS.values() for field in verb.inputs}
-_TEXT_FIELDS = ("reason", *INPUTS)
+TEXTS = ("reason", *INPUTS)
 _FIELD_OF = {"reason_missing": "reason", "reason_names_the_item": "reason"} | {
     because: field.name for verb in VERBS.values() for field in verb.inputs for because in field.refusals
 }
@@ -219,7 +219,7 @@ def _signature(token: UUID, user_id: int, verb: str, subject: str, state: str, f
 
 def posted_fields(data: QueryDict) -> dict[str, str]:
     """Return a form's free-text fields with NUL replaced. The payload field is left unchanged."""
-    return {name: posted_text(data, name) for name in _TEXT_FIELDS} | {"payload": data.get("payload", "")}
+    return {name: posted_text(data, name) for name in TEXTS} | {"payload": data.get("payload", "")}
 
 
 def parse_inputs(verb: Verb, fields: Mapping[str, str]) -> Inputs:

@@ -10,7 +10,7 @@ from django.conf import settings
 from fencewatch.dashboard.people import tokens
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
-from fencewatch.workitems.db import tenancy
+from fencewatch.workitems.db import current_database, tenancy
 from fencewatch.workitems.errors import LivesElsewhere
 from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.features.cluster.moving.move import Move
@@ -301,7 +301,8 @@ def test_a_suspended_database_sends_nothing_and_takes_part_in_no_move(three: Thr
 
 def test_a_restore_refuses_to_go_on_with_settings_that_lack_a_database(three: Three, monkeypatch: Any) -> None:
     three.add_tenant("tenant-far", label="Far", to="east")
-    monkeypatch.setattr(shards, "names", lambda: ("main",))
+    for module in (current_database, shards):
+        monkeypatch.setattr(module, "names", lambda: ("main",))
     assert "FENCEWATCH_OTHER_DATABASES lacks east" in restored("main")
     three.superusers["main"].execute("DELETE FROM tenant WHERE label = 'Far'")
     assert "FENCEWATCH_OTHER_DATABASES is not set" in restored("main")

@@ -1,6 +1,6 @@
 # promtool runs these tests of deploy/monitoring/alerts.yml. All series belong to the scrape job "shop".
 # fencewatch_counted_until_timestamp_seconds moves on with the clock (0+60x60), or the metrics would be missing.
-rule_files: [../../../deploy/monitoring/alerts.yml]
+rule_files: [../../../../deploy/monitoring/alerts.yml]
 evaluation_interval: 1m
 tests:
   - name: a quiet installation has no alert
