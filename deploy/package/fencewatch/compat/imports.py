@@ -53,7 +53,9 @@ def alias(package: str) -> None:
         # A Celery process of format 1 ran one handler at a time, so its handlers need not be thread-safe.
         os.environ.setdefault("FENCEWATCH_WORKER_CONCURRENCY", "1")
     if _FINDER not in sys.meta_path:
-        sys.meta_path[:0] = [_EXTENDER, _FINDER]
+        sys.meta_path.insert(0, _FINDER)
+        names.install()
+        names.AFTER_IMPORT.update(dict.fromkeys(_EXTENDED, _extend))
         for name in [name for name in _EXTENDED if name in sys.modules]:
             _extend(sys.modules[name])
     register(package, f"fencewatch.{package}")
@@ -88,4 +90,3 @@ class _Finder(MetaPathFinder):
 
 _EXTENDED = {current(f"fencewatch.{name}"): name for name in (*names.NAMES, *CLASHES)}
 _FINDER = _Finder()
-_EXTENDER = names.AfterImport(_EXTENDED, _extend)

@@ -1,7 +1,7 @@
 """Module attributes that were renamed or moved since the first release. A module `__getattr__` resolves them."""
 
 import sys
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from copy import copy
 from functools import partial
 from importlib.abc import MetaPathFinder
@@ -64,16 +64,13 @@ NAMES: dict[str, dict[str, str | tuple[str, str]]] = {
 """By module and old name, the object's current path below `fencewatch`. A pair also names the recommended replacement."""
 # These keep their old attributes under their current path too. The others get them once a program uses an old path.
 _PUBLIC = ("protocol", "jobs.stores", "jobs.tasks", "jobs.work", "jobs.worker")
+AFTER_IMPORT: dict[str, Callable[[ModuleType], None]] = {}
+"""By module, the function that extends it once it has run. So the module itself need not import this package."""
 
 
-class AfterImport(MetaPathFinder):
-    """An import hook that calls `extend` with each of the named modules once it has run, so that they need not."""
-
-    def __init__(self, modules: Collection[str], extend: Callable[[ModuleType], None]) -> None:
-        self._modules, self._extend = modules, extend
-
+class _Extender(MetaPathFinder):
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
-        spec = PathFinder.find_spec(name, path) if name in self._modules else None
+        spec = PathFinder.find_spec(name, path) if name in AFTER_IMPORT else None
         if spec is not None:
             loader: Any = copy(spec.loader)
             loader.exec_module = partial(self._run, loader.exec_module)
@@ -82,12 +79,14 @@ class AfterImport(MetaPathFinder):
 
     def _run(self, execute: Callable[[ModuleType], None], module: ModuleType) -> None:
         execute(module)
-        self._extend(module)
+        AFTER_IMPORT[module.__name__](module)
 
 
 def install() -> None:
-    """Install the import hook that gives public modules their old attributes. It must precede Python's own finder."""
-    sys.meta_path.insert(0, AfterImport({current(f"fencewatch.workitems.{name}") for name in _PUBLIC}, restore))
+    """Install the import hook for `AFTER_IMPORT` ahead of Python's own finder, unless that has been done."""
+    if not AFTER_IMPORT:
+        AFTER_IMPORT.update({current(f"fencewatch.workitems.{name}"): restore for name in _PUBLIC})
+        sys.meta_path.insert(0, _Extender())
 
 
 def restore(module: ModuleType) -> None:
