@@ -40,12 +40,14 @@ def main() -> int:
         for file in FILE.parent.glob(FILE.name + "*"):
             file.unlink()
     all_mutants = [mutant for definition in definitions() for mutant in definition.mutants()]
-    sql = hashlib.sha256("".join(mutant.key for mutant in all_mutants).encode()).hexdigest()[:16]
     wanted = _of_files(all_mutants, arguments.files)
+    # Only the wanted conditions are watched, because watching slows every test. So a record holds for those files only.
+    keys = [*(mutant.key for mutant in all_mutants), *sorted(mutant.key for mutant in wanted)]
+    sql = hashlib.sha256("".join(keys).encode()).hexdigest()[:16]
     if arguments.step:
         step, share = arguments.step
         Trying.seconds = arguments.seconds
-        return _work(step, share, Ledger(sql=sql), all_mutants if step == "record" else wanted, tests=arguments.tests)
+        return _work(step, share, Ledger(sql=sql), wanted, tests=arguments.tests)
     for step in STEPS:
         if not _run_in_parallel(
             step,

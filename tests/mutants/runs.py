@@ -56,6 +56,10 @@ def watched(definition: Definition, mutants: Sequence[tuple[int, Mutant]]) -> st
     edits: list[tuple[int, tuple[int, ...], int, str]] = []
     for ((start, end), instead), operands in groups.items():
         is_one = int(len(operands) == 1)
+        if instead == "true" and _planner_needs(definition.text, start):
+            reached = (f" AND NOT mutants.decides('{{{number}}}', true, ARRAY[false])" for number, _ in operands)
+            edits += [(start, (2, -end, -is_one), start, "("), (end, (0, -start, is_one), end, f"){''.join(reached)}")]
+            continue
         numbers = ",".join(str(number) for number, _ in operands)
         edits.append((start, (2, -end, -is_one), start, f"mutants.decides('{{{numbers}}}', {instead}, ARRAY["))
         edits.append((end, (0, -start, is_one), end, "]::boolean[])"))
@@ -65,6 +69,15 @@ def watched(definition: Definition, mutants: Sequence[tuple[int, Mutant]]) -> st
         text += definition.text[done:place] + new
         done = up_to
     return text + definition.text[done:]
+
+
+def _planner_needs(text: str, start: int) -> bool:
+    """
+    Whether the condition at ``start`` must stay visible: a FULL JOIN is refused without its keys, and a query of the
+    catalog's columns takes minutes without its index. Each test in which it is true then counts as able to notice it.
+    """
+    before = text[:start]
+    return bool(re.search(r"FULL JOIN\b(?:(?!\bON\b).)*\bON\s+$|FROM pg_attribute \w+\s+WHERE\s+$", before, re.DOTALL))
 
 
 def put(definition: Definition, text: str) -> None:

@@ -63,3 +63,28 @@ def test_a_replaced_statement_is_the_one_that_the_product_runs() -> None:
         assert PROTOCOL["finish"] == writes._text("finish", waits=False) == "SELECT 'mutant'"
     finally:
         put(finish, original)
+
+
+@pytest.mark.parametrize(
+    ("query", "count"),
+    [
+        (
+            "SELECT count(*) FROM (VALUES (1, 1)) a (x, y) FULL JOIN (VALUES (1, 1), (1, 2)) b (x, y) ON a.x = b.x AND a.y = b.y",
+            2,
+        ),
+        ("SELECT count(*) FROM pg_attribute a WHERE a.attrelid = 'pg_am'::regclass AND a.attname = 'amname'", 1),
+    ],
+    ids=["full join", "catalog"],
+)
+def test_a_condition_that_the_planner_needs_is_watched_and_stays_visible(
+    database: Database, query: str, count: int
+) -> None:
+    superuser, notices = database.superuser, []
+    statement = Definition(file="f.sql", name="query", text=query, is_statement=True)
+    text = watched(statement, list(enumerate(statement.mutants()))).encode()
+    superuser.execute(WATCH + "SET client_min_messages = log")
+    superuser.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+    assert superuser.execute(text).fetchone() == (count,)
+    assert sorted(notices) == ["reached mutant 0", "reached mutant 1"]
+    plan = "\n".join(line for (line,) in superuser.execute(b"EXPLAIN " + text))
+    assert "Full Join" in plan or "Index Cond" in plan
