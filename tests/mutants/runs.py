@@ -44,6 +44,8 @@ BEGIN
 END $$;
 GRANT EXECUTE ON FUNCTION mutants.decides TO PUBLIC;
 """
+# pytest's time limit does not reach a statement that one of a test's threads has sent.
+TIME_LIMIT = "DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET statement_timeout = 30000', current_database()); END $$"
 REACHED = re.compile(rb"reached mutant (\d+)")
 
 
@@ -100,7 +102,7 @@ class Run:
     def __init__(self, *, ledger: Ledger, mutants: Sequence[Mutant], share: tuple[int, int], out: IO[str]) -> None:
         self.ledger, self.mutants, self.share, self.out = ledger, mutants, share, out
         self.cluster: Any = None
-        self.changes: list[str] = []
+        self.changes = [TIME_LIMIT]
         self._failed = False
 
     @pytest.hookimpl(wrapper=True)
@@ -160,7 +162,7 @@ class Recording(Run):
         of_definition: dict[Definition, list[tuple[int, Mutant]]] = {}
         for number, mutant in enumerate(self.mutants):
             of_definition.setdefault(mutant.definition, []).append((number, mutant))
-        self.changes = [WATCH]
+        self.changes = [TIME_LIMIT, WATCH]
         for definition, mutants in of_definition.items():
             if definition.is_statement:
                 put(definition, watched(definition, mutants))
@@ -229,10 +231,10 @@ class Trying(Run):
             return
         if self.cluster is None:
             self.fails(first, self._nothing)  # starts the server
-        self.cluster.change([mutant.text])
+        self.cluster.change([*self.changes, mutant.text])
         try:
             with self.cluster.database():  # raises the error if PostgreSQL refuses the mutant
                 pass
             yield
         finally:
-            self.cluster.change([])
+            self.cluster.change(self.changes)
