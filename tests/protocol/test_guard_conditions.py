@@ -14,39 +14,31 @@ import pytest
 
 from fencewatch.workitems.states import State
 from tests.fixtures.cluster import TENANTS, Database
-from tests.protocol.writes import SUPERUSER, Write, changed_item, write_row
-
-LEASED = {"lease_owner": "'w'", "lease_expires_at": "clock_timestamp() + interval '1 minute'"}
-LEASE_OVER = {"lease_expires_at": "clock_timestamp() - interval '1 second'"}
-STARTED_UNSTAMPED = {"job_type": "'of.type.d'"}
-ONE_MORE = {"fence": "fence + 1", "attempts": "attempts + 1"}
-
-CLAIM = Write(item=State.QUEUED, changes={"state": "'claimed'", "stamping_fence": "fence + 1", **ONE_MORE, **LEASED})
-TAKEOVER = Write(item=State.CLAIMED, before=LEASE_OVER, changes={"stamping_fence": "fence + 1", **ONE_MORE, **LEASED})
-HEARTBEAT = Write(item=State.CLAIMED, changes={"progress": "progress + 1"})
-PARK = Write(item=State.CLAIMED, changes={"state": "'unknown'"})
-RELEASE = Write(item=State.CLAIMED, changes={"state": "'queued'"})
-NEW_DIGEST = Write(
-    role="fencewatch_owner", item=State.QUEUED, changes={"op_digest": "sha256('x')", "digest_key_version": "2"}
-)
-REVOKE = Write(
-    role="fencewatch_actions", verb="revoke", item=State.CLAIMED, changes={"state": "'unknown'", "fence": "fence + 1"}
-)
-REVOKE_TO_QUEUE = REVOKE.with_changes(state="'queued'")
-REDRIVE = replace(REVOKE_TO_QUEUE, verb="redrive", item=State.UNKNOWN)
-VERDICT = replace(REVOKE, verb="verdict", item=State.UNKNOWN)
-APPROVE = replace(REVOKE_TO_QUEUE, verb="approve", item=State.QUARANTINED)
-APPROVE_UNBEGUN = APPROVE.with_changes(unspent_attempts="unspent_attempts + 1")
-ABANDON = replace(REVOKE, verb="abandon", item=State.QUEUED).with_changes(state="'failed_terminal'")
-REPLACE = replace(ABANDON, verb="replace", item=State.FAILED_TERMINAL)
-HOLD_FIRST_RUN = Write(
-    role="fencewatch_owner",
-    item=State.QUEUED,
-    before={"fence": "0"},
-    changes={"available_at": "'8999-12-31 00:00Z'", "start_when_approved": "available_at"},
-)
-PUT_OFF = Write(
-    role="fencewatch_owner", item=State.QUEUED, changes={"available_at": "available_at + interval '2 hours'"}
+from tests.protocol.writes import (
+    ABANDON,
+    APPROVE,
+    APPROVE_UNBEGUN,
+    CLAIM,
+    HEARTBEAT,
+    HOLD_FIRST_RUN,
+    LEASE_OVER,
+    LEASED,
+    NEW_DIGEST,
+    ONE_MORE,
+    PARK,
+    PUT_OFF,
+    REDRIVE,
+    RELEASE,
+    REPLACE,
+    REVOKE,
+    REVOKE_TO_QUEUE,
+    STARTED_UNSTAMPED,
+    SUPERUSER,
+    TAKEOVER,
+    VERDICT,
+    Write,
+    changed_item,
+    write_row,
 )
 
 ALLOWED = {
