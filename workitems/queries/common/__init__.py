@@ -1,1 +1,1 @@
-"""What the queries of several pages share. Start with scope.py."""
+"""Tenant scope, filters, cursors and display rows, shared by the queries of several pages. Start with scope.py."""
