@@ -1,7 +1,7 @@
 """The work table, its protocol, job types and operator actions, without the dashboard's views.
 
-Everything optional is in features/, which the core never imports. maintenance/ and management/ start processes and
-commands from both. All other packages are the core: docs/internals/architecture.md leads through it.
+Everything optional is in features/. The core imports it only where pyproject.toml lists an exception. maintenance/ and
+management/ start processes and commands from both. The rest is the core: see docs/internals/architecture.md.
 """
 
 if __name__ == "workitems":  # format 1's name, in a checkout

@@ -1,1 +1,1 @@
-"""Optional features, one package each. They import the core, and the core does not import them."""
+"""Optional features, one package each. They import the core; pyproject.toml lists the few imports the other way."""
