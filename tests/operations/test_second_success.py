@@ -1,0 +1,72 @@
+"""A completion is a double effect if an earlier claim has already reported a success late."""
+
+from typing import Any
+
+import pytest
+
+from fencewatch.workitems import protocol
+from fencewatch.workitems.states import State
+from tests.factories import plain_worker
+from tests.factories.items import add_job_type, claim_one, enqueue, let_leases_run_out, make_item
+from tests.factories.late_outcomes import begin_again, doubles, thaw
+from tests.factories.restores import restore
+from tests.factories.second_person import decide, request_verb
+
+
+@pytest.mark.parametrize("have_begun", [True, False])
+def test_two_successes_count_only_if_a_claim_has_begun(
+    tenants: tuple[str, str], superuser: Any, have_begun: bool
+) -> None:
+    add_job_type(drops_repeats=False)
+    first = make_item(State.CLAIMED, tenants[0])
+    if have_begun:
+        protocol.begin(first)
+    let_leases_run_out(superuser)
+    second = claim_one("second")
+    thaw(first)
+    if have_begun:
+        protocol.begin(second)
+    protocol.complete(second, outcome_code="sent")
+    assert doubles(superuser) == [(2, True)] * have_begun
+
+
+def test_the_successes_of_foreign_workers_count_without_a_stamp(
+    tenants: tuple[str, str], foreign: Any, superuser: Any
+) -> None:
+    first = plain_worker.claimed_by(foreign, tenants[0])
+    foreign.execute(f"UPDATE work_item SET state = 'queued' {plain_worker.MINE}", first)
+    foreign.execute(
+        "SELECT fencewatch.note_rejected(%(tenant)s, %(operation)s, %(fence)s, %(worker)s, 'complete')", first
+    )
+    assert doubles(superuser) == []
+    foreign.execute(plain_worker.COMPLETE, plain_worker.claimed_by(foreign, tenants[0]))
+    assert doubles(superuser) == [(2, True)]
+
+
+def test_a_first_attempt_is_the_second_effect_if_a_restore_has_lost_a_claim(
+    tenants: tuple[str, str], superuser: Any
+) -> None:
+    add_job_type(target="D", max_attempts=1)
+    lost = make_item(State.CLAIMED, tenants[0], "before")._replace(operation_id="op-1")
+    restore(resend_hours=0)
+    enqueue(tenants[0])  # its producer sends it again
+    second = begin_again()
+    thaw(lost)
+    assert doubles(superuser) == []
+    protocol.complete(second, outcome_code="sent")
+    assert doubles(superuser) == [(2, True)]
+
+
+def test_a_replacement_made_after_a_late_success_is_the_second_effect(
+    tenants: tuple[str, str], pia: Any, paul: Any, superuser: Any
+) -> None:
+    add_job_type()
+    first = make_item(State.CLAIMED, tenants[0])
+    protocol.begin(first)
+    let_leases_run_out(superuser)
+    protocol.fail(claim_one("second"), outcome_code="refused")
+    thaw(first)
+    assert decide(paul, request_verb(pia, "replace", tenants[0], "op-1")).outcome == "applied"
+    assert doubles(superuser) == []
+    protocol.complete(begin_again(), outcome_code="sent")
+    assert doubles(superuser) == [(2, True)]

@@ -1,0 +1,61 @@
+"""A webhook that arrives before its reference is compared with the item once for each change of state."""
+
+from typing import Any
+
+import pytest
+
+from fencewatch.workitems import protocol
+from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.protocol import Claim, Verb
+from fencewatch.workitems.states import State
+from tests.factories.actions import act_on
+from tests.factories.items import add_job_type, make_item, row, write_all
+from tests.factories.people import add_person
+
+
+def keep(claim: Claim, *results: State) -> None:
+    """Let webhooks report these results, and then let the claim record their reference."""
+    settle = "SELECT outcome FROM fencewatch.settle(%s, %s, NULL, 're_1', %s, 'reported')"
+    for result in results:
+        assert fetch_value(settle, [claim.tenant_id, claim.job_type, str(result)], using="worker") == "kept"
+    protocol.refer(claim, reference="re_1")
+
+
+def contradicted_states(superuser: Any) -> list[str]:
+    entries = "SELECT state_after FROM audit_entry WHERE outcome_reason = 'contradicts' ORDER BY entry_id"
+    return [state for (state,) in superuser.execute(entries)]
+
+
+def test_an_undecided_job_proceeds_only_after_a_webhook_has_reported_success(claims: list[Claim]) -> None:
+    keep(claims[0], State.SUCCEEDED)
+    keep(claims[1], State.FAILED_TERMINAL)
+    assert write_all(Verb.PROCEED, claims, if_webhook=True) == [State.CLAIMED, None, None]
+
+
+def test_a_failure_in_a_batch_is_contradicted_once(claims: list[Claim], superuser: Any) -> None:
+    keep(claims[0], State.SUCCEEDED)
+    write_all(Verb.FAIL, claims, outcome_code="refused")
+    assert contradicted_states(superuser) == ["failed_terminal"]
+
+
+@pytest.mark.parametrize("has_provider", [True, False])
+def test_a_workers_success_is_contradicted_only_if_it_called_a_provider(
+    tenants: tuple[str, str], superuser: Any, has_provider: bool
+) -> None:
+    add_job_type(target="C" if has_provider else "A")
+    claim = make_item(State.CLAIMED, tenants[0])
+    if has_provider:
+        protocol.begin(claim)
+    keep(claim, State.FAILED_TERMINAL)
+    protocol.complete(claim, outcome_code="done")
+    assert contradicted_states(superuser) == ["succeeded"] * has_provider
+
+
+def test_a_verdict_is_contradicted_even_if_the_item_has_no_stamp(tenants: tuple[str, str], superuser: Any) -> None:
+    add_job_type(settle_seconds=0, reconciles=False, no_reconciler_because="no look-up")
+    claim = make_item(State.CLAIMED, tenants[0])
+    keep(claim, State.SUCCEEDED, State.FAILED_TERMINAL)
+    protocol.park(claim, outcome_code="timeout")
+    assert row(tenants[0])["effect_fence"] is None
+    assert act_on(add_person("ada", tenants[0]), "verdict", claim, verdict="happened").outcome == "applied"
+    assert contradicted_states(superuser) == ["unknown", "succeeded"]
