@@ -142,3 +142,9 @@ def test_an_entry_mentions_unmet_preconditions_only_if_there_were_any(
         add_job_type()
     newest = "SELECT subject - '{of,was,is}'::text[] FROM audit_entry ORDER BY entry_id DESC LIMIT 1"
     assert superuser.execute(newest).fetchone() == (expected,)
+
+
+def test_an_entry_about_no_account_may_be_without_details(superuser: Any) -> None:
+    subject = json.dumps({"was": None, "is": None})
+    fetch_value("SELECT fencewatch.enter('account_test', 'applied', of_subject => %s::jsonb)", [subject], using="owner")
+    assert filed_under(superuser) == [None]
