@@ -2,7 +2,8 @@
 
 import hashlib
 import sqlite3
-from collections.abc import Iterable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -18,12 +19,9 @@ CREATE TABLE IF NOT EXISTS tried (
 ) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS refused (mutant text PRIMARY KEY, because text);
 """
-# Quick tests come first, and before them the tests that noticed other mutants of the same definition.
-TESTS = """
-SELECT test, version FROM reached JOIN recorded USING (test)
- WHERE mutant = ? AND passed
- ORDER BY seconds / (1 + (SELECT count(*) FROM tried t WHERE t.test = recorded.test AND failed AND t.mutant IN ({})))
-"""
+TESTS = "SELECT test, version, seconds FROM reached JOIN recorded USING (test) WHERE mutant = ? AND passed"
+NOTICED = "SELECT test FROM tried WHERE failed AND mutant IN ({})"
+TURN_SECONDS = 0.25
 
 
 @cache
@@ -33,9 +31,25 @@ def version(test: str) -> str:
     return hashlib.sha256(path.read_bytes()).hexdigest()[:16] if path.is_file() else ""
 
 
+def in_order(seconds: Mapping[str, float], noticed: Counter[str]) -> list[str]:
+    """
+    Sort tests so that one fails early: quick ones first, and before them those that ``noticed`` similar mutants.
+
+    Files take turns of doubling length. So one large file delays no other, and a file's fixtures are seldom rebuilt.
+    """
+    spent: dict[str, float] = {}
+    position = {}
+    for test in sorted(seconds, key=lambda test: seconds[test] / (1 + 4 * noticed[test])):
+        file = test.partition("::")[0]
+        turn = int(spent.setdefault(file, 0) / TURN_SECONDS).bit_length()
+        position[test] = turn, list(spent).index(file)
+        spent[file] += seconds[test]
+    return sorted(position, key=position.__getitem__)
+
+
 @dataclass(frozen=True, kw_only=True)
 class Findings:
-    """The results for one mutant. ``tests``: those that can notice it, in the order in which to run them."""
+    """The results for one mutant. ``tests``: those that can notice it, in order; none once it is noticed."""
 
     refused: str | None
     tests: list[str]
@@ -74,14 +88,13 @@ class Ledger:
 
     def findings(self, mutant: str, *, siblings: Sequence[str] = ()) -> Findings:
         """``siblings``: other mutants of the same definition."""
-        tests = self._rows(TESTS.format(", ".join("?" * len(siblings))), [mutant, *siblings])
-        tried = self._rows("SELECT test, version, failed FROM tried WHERE mutant = ?", [mutant])
+        results = self._rows("SELECT test, version, failed FROM tried WHERE mutant = ?", [mutant])
+        tried = {test: bool(failed) for test, seen, failed in results if seen == version(test)}
         refused = [because for (because,) in self._rows("SELECT because FROM refused WHERE mutant = ?", [mutant])]
-        return Findings(
-            refused=refused[0] if refused else None,
-            tests=[test for test, seen in tests if seen == version(test) + self._sql],
-            tried={test: bool(failed) for test, seen, failed in tried if seen == version(test)},
-        )
+        recorded = [] if any(tried.values()) else self._rows(TESTS, [mutant])
+        seconds = {test: float(took) for test, seen, took in recorded if seen == version(test) + self._sql}
+        noticed = Counter(test for (test,) in self._rows(NOTICED.format(", ".join("?" * len(siblings))), siblings))
+        return Findings(refused=refused[0] if refused else None, tests=in_order(seconds, noticed), tried=tried)
 
     def note(self, mutant: str, test: str, *, failed: bool) -> None:
         self._file.execute("INSERT OR REPLACE INTO tried VALUES (?, ?, ?, ?)", [mutant, test, version(test), failed])

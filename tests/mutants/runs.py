@@ -3,9 +3,10 @@ Plugins for pytest that run the tests of one process: first with every condition
 """
 
 import re
+import threading
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from itertools import pairwise
 from typing import IO, Any
 
@@ -15,6 +16,7 @@ from hypothesis import Phase, settings
 
 from fencewatch.workitems.db.statements import statements
 from fencewatch.workitems.protocol import lease, writes
+from tests.mutants.accepted import accepted
 from tests.mutants.conditions import Condition
 from tests.mutants.definitions import FOLDER, Definition, Mutant
 from tests.mutants.ledger import Ledger
@@ -44,9 +46,9 @@ BEGIN
 END $$;
 GRANT EXECUTE ON FUNCTION mutants.decides TO PUBLIC;
 """
-# pytest's time limit does not reach a statement that one of a test's threads has sent.
-TIME_LIMIT = "DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET statement_timeout = 30000', current_database()); END $$"
+CANCEL = "SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE state = 'active' AND datname ^@ %s"
 REACHED = re.compile(rb"reached mutant (\d+)")
+TESTS_OF_ACCEPTED = 10  # a shortcut of the guard decides in thousands of tests, and none can notice it
 
 
 def watched(definition: Definition, mutants: Sequence[tuple[int, Mutant]]) -> str:
@@ -89,6 +91,27 @@ def put(definition: Definition, text: str) -> None:
     lease._claim_text.cache_clear()
 
 
+@contextmanager
+def cancelling(cluster: Any, *, after: float) -> Iterator[None]:
+    """Cancel the test's statements once ``after`` seconds are over. pytest's time limit does not reach its threads."""
+    from tests.fixtures.cluster import RUN
+
+    ended = threading.Event()
+
+    def cancel() -> None:
+        ended.wait(after)
+        while not ended.wait(0.05):
+            cluster.dba.execute(CANCEL, [f"fencewatch_{RUN}_"])
+
+    thread = threading.Thread(target=cancel)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        thread.join()
+
+
 class _Nothing(pytest.Item):
     """An item after the last test. Because of it pytest keeps the fixtures of the session."""
 
@@ -99,10 +122,12 @@ class _Nothing(pytest.Item):
 class Run:
     """The common part of both runs. ``share``: the number of this process, and the number of all processes."""
 
+    seconds_per_test = 45
+
     def __init__(self, *, ledger: Ledger, mutants: Sequence[Mutant], share: tuple[int, int], out: IO[str]) -> None:
         self.ledger, self.mutants, self.share, self.out = ledger, mutants, share, out
         self.cluster: Any = None
-        self.changes = [TIME_LIMIT]
+        self.changes: list[str] = []
         self._failed = False
 
     @pytest.hookimpl(wrapper=True)
@@ -112,6 +137,11 @@ class Run:
             self.cluster = value
             self.cluster.change(self.changes)
         return value
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_runtest_call(self) -> Iterator[None]:
+        with cancelling(self.cluster, after=self.seconds_per_test) if self.cluster else nullcontext():
+            return (yield)
 
     def pytest_sessionstart(self) -> None:
         # Nobody reads the counterexamples of these runs, so hypothesis need not shrink or store them.
@@ -134,6 +164,8 @@ class Recording(Run):
     """
     Runs each test once with every condition watched. Tests that read definitions or plans fail then and are left out.
     """
+
+    seconds_per_test = 6  # a watched condition uses no index, so a test with many rows would take minutes
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
         from tests.fixtures.cluster import FOLDER as SERVER
@@ -162,7 +194,7 @@ class Recording(Run):
         of_definition: dict[Definition, list[tuple[int, Mutant]]] = {}
         for number, mutant in enumerate(self.mutants):
             of_definition.setdefault(mutant.definition, []).append((number, mutant))
-        self.changes = [TIME_LIMIT, WATCH]
+        self.changes = [WATCH]
         for definition, mutants in of_definition.items():
             if definition.is_statement:
                 put(definition, watched(definition, mutants))
@@ -188,12 +220,15 @@ class Trying(Run):
         self._nothing = _Nothing.from_parent(session, name="nothing")
         number, of = self.share
         mine = self.mutants[number - 1 :: of]
+        allowed = accepted()
         siblings: dict[Definition, list[str]] = {}
         for mutant in self.mutants:
             siblings.setdefault(mutant.definition, []).append(mutant.key)
         for place, mutant in enumerate(mine, start=1):
             findings = self.ledger.findings(mutant.key, siblings=siblings[mutant.definition])
             tests = [self._items[test] for test in findings.untried if test in self._items]
+            if mutant.place in allowed:
+                tests = tests[: max(0, TESTS_OF_ACCEPTED - len(findings.tried))]
             if findings.refused or findings.noticed_by or not tests:
                 continue
             start = time.perf_counter()

@@ -1,5 +1,8 @@
 """The changed definitions in the databases of the tests: with every condition watched, or with one removed."""
 
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+
 import psycopg
 import pytest
 
@@ -7,7 +10,8 @@ from fencewatch.workitems.protocol import writes
 from fencewatch.workitems.protocol.lease import PROTOCOL
 from tests.fixtures.cluster import Cluster, Database
 from tests.mutants.definitions import Definition, definitions
-from tests.mutants.runs import WATCH, put, watched
+from tests.mutants.ledger import in_order
+from tests.mutants.runs import WATCH, cancelling, put, watched
 
 CALL = "SELECT fencewatch.verdict_fault('happened', '')"
 
@@ -88,3 +92,15 @@ def test_a_condition_that_the_planner_needs_is_watched_and_stays_visible(
     assert sorted(notices) == ["reached mutant 0", "reached mutant 1"]
     plan = "\n".join(line for (line,) in superuser.execute(b"EXPLAIN " + text))
     assert "Full Join" in plan or "Index Cond" in plan
+
+
+def test_the_time_limit_cancels_each_further_statement_of_a_tests_thread(cluster: Cluster, database: Database) -> None:
+    with cancelling(cluster, after=0), ThreadPoolExecutor(1) as thread:
+        sleeps = [thread.submit(database.superuser.execute, "SELECT pg_sleep(60)") for _ in range(2)]
+    assert [type(sleep.exception()) for sleep in sleeps] == [psycopg.errors.QueryCanceled] * 2
+
+
+def test_files_take_turns_and_a_test_that_noticed_a_similar_mutant_comes_first() -> None:
+    seconds = {"a::1": 0.10, "b::1": 0.11, "a::2": 0.20, "a::3": 0.21, "c::1": 0.40}
+    assert in_order(seconds, Counter()) == ["a::1", "a::2", "b::1", "c::1", "a::3"]
+    assert in_order(seconds, Counter(["c::1"]))[0] == "c::1"
