@@ -25,3 +25,8 @@ def lossless(people: tuple[Any, Any], since: int, until: int) -> int:
     made = propose(people[0], since, until).failover_id
     assert confirm(people[1], made).outcome == "applied"
     return made or 0
+
+
+def redefine(superuser: Any, function: str, value: int) -> None:
+    """Let `timeline` or `fence_base` return this value. A higher timeline looks like a failover."""
+    superuser.execute(f"CREATE OR REPLACE FUNCTION fencewatch.{function}() RETURNS bigint RETURN {value}::bigint")

@@ -5,20 +5,12 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.protocol import Claim, Verb
 from fencewatch.workitems.states import State
 from tests.factories.actions import act_on
 from tests.factories.items import add_job_type, make_item, row, write_all
+from tests.factories.kept_webhooks import keep
 from tests.factories.people import add_person
-
-
-def keep(claim: Claim, *results: State) -> None:
-    """Let webhooks report these results, and then let the claim record their reference."""
-    settle = "SELECT outcome FROM fencewatch.settle(%s, %s, NULL, 're_1', %s, 'reported')"
-    for result in results:
-        assert fetch_value(settle, [claim.tenant_id, claim.job_type, str(result)], using="worker") == "kept"
-    protocol.refer(claim, reference="re_1")
 
 
 def contradicted_states(superuser: Any) -> list[str]:

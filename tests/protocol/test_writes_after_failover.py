@@ -10,7 +10,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.errors import OwnershipLost
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State
-from tests.factories.failovers import lossless
+from tests.factories.failovers import lossless, redefine
 from tests.factories.items import WORKER_VERBS, add_job_type, claim_one, enqueue, row
 from tests.factories.people import add_person
 from tests.factories.restores import suspend
@@ -29,10 +29,6 @@ def claimed(tenant: str, operation: str = "op-1", *, target: str = "D") -> Claim
     add_job_type(target=target, max_attempts=1)
     enqueue(tenant, operation)
     return claim_one()
-
-
-def redefine(superuser: Any, function: str, value: int) -> None:
-    superuser.execute(f"CREATE OR REPLACE FUNCTION fencewatch.{function}() RETURNS bigint RETURN {value}::bigint")
 
 
 def test_a_claim_from_before_a_failover_goes_on_once_that_is_confirmed_as_lossless(
