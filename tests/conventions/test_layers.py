@@ -140,6 +140,8 @@ def test_the_core_that_the_manual_leads_through_is_short_and_under_a_contract() 
     files = [folder + name for folder, names in rows for name in re.findall(r"`(\S+)`", names)]
     assert 35 <= len(files) <= 45
     assert [file for file in files if not (ROOT / file).is_file()] == []
+    mutated = {line for line in (ROOT / "tests/mutants/core.txt").read_text().split() if line.endswith(".sql")}
+    assert mutated == {file for file in files if file.endswith(".sql") and "/migrations/" not in file}
     closed = tuple(f"{name}." for contract in ("core", "button") for name in CONTRACTS[contract]["source_modules"])
     modules = [f"fencewatch.{file.replace('/', '.')}" for file in files if file.endswith(".py")]
     assert [module for module in modules if not module.startswith(closed)] == []

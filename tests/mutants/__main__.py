@@ -26,7 +26,7 @@ STEPS = {"record": Recording, "try": Trying}
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="make mutate")
+    parser = argparse.ArgumentParser(prog="make mutate", fromfile_prefix_chars="@")
     parser.add_argument("files", nargs="*", help="SQL files, in the order in which to test them (default: all)")
     parser.add_argument("--jobs", type=int, default=2, help="the number of parallel processes")
     parser.add_argument(

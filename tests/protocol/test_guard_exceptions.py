@@ -21,8 +21,10 @@ from tests.protocol.writes import (
     RELEASE,
     REVOKE,
     REVOKE_TO_QUEUE,
+    STARTED_UNSTAMPED,
     SUPERUSER,
     TAKEOVER,
+    VERDICT,
     Write,
     write_row,
 )
@@ -60,6 +62,7 @@ COMPLETE = PARK.with_changes(
     updated_at="clock_timestamp()",
 )
 VOID = replace(REVOKE, role=OWNER, verb="void")
+VOID_FAILURE = replace(VOID, item=State.FAILED_TERMINAL).with_changes(state="'failed_terminal'")
 WEBHOOK = replace(REVOKE, role=OWNER, verb="webhook").with_changes(state="'succeeded'")
 CANCEL, SWEEP = replace(ABANDON, role=OWNER, verb="cancel"), replace(REVOKE, role=OWNER, verb="sweep")
 OWNER_ABANDONS = ABANDON.with_changes(role=OWNER)
@@ -99,6 +102,9 @@ REFUSED = {
     ],
     "neither released nor quarantined": [RETRY.with_changes(outcome_code="'other'")],
     "one back at most": [COMPLETE.with_changes(unspent_attempts="unspent_attempts + 1")],
+    "leaves attempts, stamps and identity alone": [
+        replace(APPROVE, item=State.UNKNOWN).with_changes(unspent_attempts="unspent_attempts + 1")
+    ],
     "by a late outcome": [VOID.with_changes(attempts="attempts + 1")],
     "only a claim moves the fence": [
         *(write.with_changes(role=SUPERUSER) for write in (VOID, WEBHOOK, CANCEL, SWEEP, WITHOUT_CODE)),
@@ -187,6 +193,9 @@ LAST_ATTEMPT = {"max_attempts": "attempts"}
         # A failure that no person has decided still needs its owner.
         (ABANDON, "closed", True),
         (WEBHOOK.with_changes(state="'failed_terminal'"), "closed", False),
+        # A late outcome reopens no failed item, and stamps a handler of type D that has started.
+        (VOID_FAILURE.with_changes(before={"closed": "true"}), "closed", True),
+        (VOID.with_changes(before=STARTED_UNSTAMPED), "effect_system", "desk"),
     ],
 )
 def test_the_guard_fills_in_what_the_writer_left_out(write, column, value, unprotected_items):
@@ -201,7 +210,6 @@ def test_only_an_adopted_tables_programs_may_delay_a_row_by_its_time_of_change(u
 
 def test_an_item_stays_pending_unless_it_is_redriven(unprotected_items):
     pending = {"pending_since": "now()"}
-    revoked, redriven = (
-        write_row(write.with_changes(before=pending), unprotected_items) for write in (REVOKE_TO_QUEUE, REDRIVE)
-    )
-    assert (revoked["pending_since"] is None, redriven["pending_since"] is None) == (False, True)
+    writes = (REVOKE_TO_QUEUE, VERDICT, REDRIVE)
+    rows = [write_row(write.with_changes(before=pending), unprotected_items) for write in writes]
+    assert [row["pending_since"] is None for row in rows] == [False, False, True]
