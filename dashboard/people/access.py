@@ -172,11 +172,11 @@ class Person:
         It searches all of the user's tenants, not only those that `tenants` lists. Call it inside `operator_context`.
         """
         is_cut = len(self.tenants) == TENANTS_LISTED
-        seen = (
+        visible = (
             [tenant_of(bytes(row.tenant_digest), row.label) for row in self._tenant_rows()] if is_cut else self.tenants
         )
-        found = [tenant for tenant in seen if named in (tenant.label, tenant.short, tenant.full)] or [
-            tenant for tenant in seen if plain(named) in (plain(tenant.label), tenant.short, tenant.full)
+        found = [tenant for tenant in visible if named in (tenant.label, tenant.short, tenant.full)] or [
+            tenant for tenant in visible if plain(named) in (plain(tenant.label), tenant.short, tenant.full)
         ]
         return found[0] if len(found) == 1 else None
 

@@ -188,11 +188,12 @@ def _freeze(person: Person, verb: str, selection: Selection, chosen_by: Mapping[
     return batch_id
 
 
-def _changed(batch_id: UUID, seen: Mapping[bytes, Seen]) -> list[bytes]:
+def _changed(batch_id: UUID, expected: Mapping[bytes, Seen]) -> list[bytes]:
     """Return the digests of the items that a batch holds with another state or fence than the caller saw."""
     rows = BatchItem.objects.filter(batch_id=batch_id).values_list("op_digest", "state", "fence")
     frozen = {bytes(digest): (state, fence) for digest, state, fence in rows}
-    return [given for given, now in owned_digests([*seen]).items() if frozen.get(now, seen[given]) != seen[given]]
+    owned = owned_digests([*expected])
+    return [digest for digest, current in owned.items() if current in frozen and frozen[current] != expected[digest]]
 
 
 def _require_same_input(earlier: Batch, once: Once | None) -> None:

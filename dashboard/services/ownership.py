@@ -60,4 +60,4 @@ def owned_digests(digests: Sequence[bytes]) -> dict[bytes, bytes]:
     tenants = Tenant.objects.for_all().filter(lives_in=None).values("tenant_digest")
     keys = ItemKey.objects.for_all().filter(op_digest__in=current.values(), tenant_digest__in=tenants)
     owned = set(map(bytes, keys.values_list("op_digest", flat=True)))
-    return {digest: now for digest, now in current.items() if now in owned}
+    return {given: digest for given, digest in current.items() if digest in owned}

@@ -123,10 +123,6 @@ class WorkItemQuerySet[Row: models.Model](TenantQuerySet[Row]):
         """Filter to the items of these job types."""
         return self.filter(job_type__in=names)
 
-    def of_target(self, *targets: str) -> Self:
-        """Filter to items whose job type has one of these target types (`A` to `F`)."""
-        return self.filter(registered__target__in=targets)
-
 
 def _clock(at: datetime.datetime | None) -> Any:
     return DatabaseClock() if at is None else Value(at, output_field=models.DateTimeField())

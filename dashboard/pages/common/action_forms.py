@@ -262,7 +262,7 @@ class JobTypeSubmission:
     """The parsed fields of a submitted form that acts on a job type, for example to pause it."""
 
     name: str
-    texts: Mapping[str, str]
+    fields: Mapping[str, str]
     seen_at: datetime.datetime | None  # the timestamp that the page showed, to detect concurrent changes
     token: UUID | None
 
@@ -273,7 +273,7 @@ def job_type_submission(request: HttpRequest, verb: str) -> JobTypeSubmission:
     token = posted_token(request, verb, name, state)
     # A valid token proves that the server rendered this state, so it parses as a timestamp.
     seen_at = parse_datetime(state) if state and token else None
-    return JobTypeSubmission(name=name, texts=posted_fields(request.POST), seen_at=seen_at, token=token)
+    return JobTypeSubmission(name=name, fields=posted_fields(request.POST), seen_at=seen_at, token=token)
 
 
 def batch_actions(states: Sequence[State]) -> list[Verb]:

@@ -65,14 +65,14 @@ def _act(request: PersonRequest, verb: str) -> HttpResponse:
         verb,
         sent.name,
         seen_at=sent.seen_at,
-        anyway=sent.texts["anyway"],
-        reason=sent.texts["reason"],
+        anyway=sent.fields["anyway"],
+        reason=sent.fields["reason"],
         token=sent.token,
     )
     if answer.outcome == "applied":
         messages.success(request, f"{VERBS[verb].done}: {sent.name}.")
         return SeeOther(f"{reverse('cut-overs')}#t-{sent.name}")
-    return _page(request, refusal_context(verb, answer) | {"verb": verb, "about": sent.name}, sent.texts)
+    return _page(request, refusal_context(verb, answer) | {"verb": verb, "about": sent.name}, sent.fields)
 
 
 def _page(request: PersonRequest, context: dict[str, Any], texts: Mapping[str, str] | None = None) -> HttpResponse:

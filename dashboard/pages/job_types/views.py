@@ -101,7 +101,7 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
         hours=hours,
         # The form for a new pause carries the state of the whole job type, and offers only tenants that have none.
         seen_until=None if tenant and verb == "hold" else sent.seen_at,
-        reason=sent.texts["reason"],
+        reason=sent.fields["reason"],
         token=sent.token,
         tenant=tenant,
     )
@@ -125,9 +125,9 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
         )
         forms = []
         if "pauses" in context:
-            context["pauses"] = context["pauses"].refused(verb, chosen, changed.answer.because, sent.texts)
+            context["pauses"] = context["pauses"].refused(verb, chosen, changed.answer.because, sent.fields)
             context["own_address"], forms = own_address, context["pauses"].forms
-        context["typed"] = text_to_copy(sent.texts, forms)
+        context["typed"] = text_to_copy(sent.fields, forms)
         return page(request, "job_types/job_type", context, status=status_of(changed.answer))
 
 

@@ -38,16 +38,16 @@ class Signal:
     stale: Stale | None = None
 
 
-def signals(seen: Overview, hour: Hour | None, delays: Mapping[str, str]) -> list[Signal]:
-    """Return the signals that `seen` has figures for. `delays` says why the `rates` or the `charts` are late."""
-    tiles, found = {tile.key: tile for tile in seen.tiles}, []
+def signals(overview: Overview, hour: Hour | None, delays: Mapping[str, str]) -> list[Signal]:
+    """Return the signals that `overview` has figures for. `delays` says why the `rates` or the `charts` are late."""
+    tiles, found = {tile.key: tile for tile in overview.tiles}, []
     if tile := tiles.get("stalled"):
         found.append(_of_tile(tile, "stalled", "Stalled", "count"))
     if tile := tiles.get("unknown"):
         found.append(_of_tile(tile, "unknown_age", "Oldest unknown", "seconds"))
-    if rates := seen.rates:
+    if rates := overview.rates:
         stale = Stale(what="", since=rates.late_since, why=delays["rates"]) if "rates" in delays else None
-        first_minute = seen.at.astimezone(datetime.UTC) - datetime.timedelta(minutes=59)  # as the rates count
+        first_minute = overview.at.astimezone(datetime.UTC) - datetime.timedelta(minutes=59)  # as the rates count
         since = f"since={first_minute:%Y-%m-%dT%H:%MZ}"
         found.append(_of_rate(rates.quarantines, "quarantine", "quarantined", since, stale))
         found.append(_of_rate(rates.takeovers, "takeover", "claimed", since, stale))

@@ -46,40 +46,42 @@ class Snapshot:
 
 def snapshot(scope: Scope) -> Snapshot:
     """Read the current shard's overview for the tenants in `scope`."""
-    seen, database = overview(scope), shown_name()
+    summary, database = overview(scope), shown_name()
     status = mirror.status_if_any()
-    seen = status.corrected(seen) if status else seen
-    first_seen = {cause.identity: cause.since for cause in seen.causes}
+    summary = status.corrected(summary) if status else summary
+    first_seen = {cause.identity: cause.since for cause in summary.causes}
     with in_parts() as parts:
-        warnings = _warnings(scope, seen, parts)
+        warnings = _warnings(scope, summary, parts)
         runs = parts.read("late tasks", recorded_runs) or {}
-        hour = parts.read("the charts", lambda: last_hour(scope, at=seen.at))
+        hour = parts.read("the charts", lambda: last_hour(scope, at=summary.at))
         charts = hour and parts.read("the causes' charts", lambda: cause_charts(scope, first_seen, hour))
     warnings |= {
         "database": database,
-        "tasks": late_tasks(runs, at=seen.at),
-        "left_out": seen.left_out + parts.left_out,
+        "tasks": late_tasks(runs, at=summary.at),
+        "left_out": summary.left_out + parts.left_out,
     }
     if status:  # its banner is on every page
         warnings["problems"] = [one for one in warnings["problems"] or () if one.kind not in OF_SCANS]
     if is_suspended(warnings["problems"] or ()):  # a banner reports it; other warnings would mislead
         warnings |= {"is_suspended": True, "problems": (), "silent": [], "late": None, "tasks": (), "batches": ()}
-        seen = replace(seen, causes=())  # nobody can act on them now; the tiles still count their items
+        summary = replace(summary, causes=())  # nobody can act on them now; the tiles still count their items
     run, rollups = runs.get(COUNT), hour and hour.rollups
-    is_first_minute = rollups and rollups.recorded_until is None and run and run.is_recent(seen.at) and not run.error
+    is_first_minute = rollups and rollups.recorded_until is None and run and run.is_recent(summary.at) and not run.error
     delays = {
-        name: cause_of_delay(runs, at=seen.at) + (f" in {database}" if database else "")
-        for name, figures in (("rates", seen.rates), ("charts", None if is_first_minute else rollups))
+        name: cause_of_delay(runs, at=summary.at) + (f" in {database}" if database else "")
+        for name, figures in (("rates", summary.rates), ("charts", None if is_first_minute else rollups))
         if figures and figures.is_late
     }
     return Snapshot(
-        overview=seen,
+        overview=summary,
         warnings=[warnings],
         hour=hour,
         charts={(database, key): one for key, one in (charts or {}).items()},
         delays=delays,
-        names=dict(names_of(person for cause in seen.causes for person in cause.people)),
-        stamp=stamp_of(seen.at, seen.stamp, warnings, delays, rollups and rollups.recorded_until, bucket_seconds=60),
+        names=dict(names_of(person for cause in summary.causes for person in cause.people)),
+        stamp=stamp_of(
+            summary.at, summary.stamp, warnings, delays, rollups and rollups.recorded_until, bucket_seconds=60
+        ),
     )
 
 
@@ -87,20 +89,20 @@ def merged(parts: Sequence[Snapshot]) -> Snapshot:
     """Merge the shards' snapshots."""
     if len(parts) == 1:
         return parts[0]
-    seen = merging.overviews([part.overview for part in parts])
+    summary = merging.overviews([part.overview for part in parts])
     hours = [part.hour.rollups for part in parts if part.hour]
     return Snapshot(
-        overview=seen,
+        overview=summary,
         warnings=[*parts[0].warnings, *(_shard_specific(one) for part in parts[1:] for one in part.warnings)],
         hour=Hour.of(trends.merged(hours)) if len(hours) == len(parts) else None,
         charts={key: one for part in parts for key, one in part.charts.items()},
         delays={name: why for part in reversed(parts) for name, why in part.delays.items()},
         names={number: name for part in parts for number, name in part.names.items()},
-        stamp=stamp_of(seen.at, [part.stamp for part in parts], bucket_seconds=60),
+        stamp=stamp_of(summary.at, [part.stamp for part in parts], bucket_seconds=60),
     )
 
 
-def _warnings(scope: Scope, seen: Overview, parts: Parts) -> dict[str, Any]:
+def _warnings(scope: Scope, summary: Overview, parts: Parts) -> dict[str, Any]:
     tenants = None if scope.sees_all else list(scope.tenants)
     wrong = parts.read("which work is late", lambda: health_problems(scope))
     both = parts.read("outcomes that were not sent", lambda: with_open_doubles(tenants))
@@ -111,8 +113,8 @@ def _warnings(scope: Scope, seen: Overview, parts: Parts) -> dict[str, Any]:
         "silent": parts.read("failing notifications", _failing_channels) or [],
         "late": late,
         "batches": parts.read("batches that do not move", stuck_batches) or (),
-        "ending_keys": parts.read("key records", lambda: ending_keys(scope, at=seen.at)) or (),
-        "statements": parts.read("expiring attestations", lambda: expiring(at=seen.at)),
+        "ending_keys": parts.read("key records", lambda: ending_keys(scope, at=summary.at)) or (),
+        "statements": parts.read("expiring attestations", lambda: expiring(at=summary.at)),
     }
 
 

@@ -259,7 +259,7 @@ def expected(filters: Filters, scope: Scope, at: datetime.datetime) -> int:
         if UNREGISTERED in filters.targets:
             found = found.filter(Q(registered__target__isnull=True) | Q(registered__target__in=filters.targets))
         else:
-            found = found.of_target(*filters.targets)
+            found = found.filter(registered__target__in=filters.targets)
     if State.SUCCEEDED in filters.wanted:
         found = found.filter(updated_at__gt=filters.window_start(at))
     return found.count()

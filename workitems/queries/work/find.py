@@ -96,10 +96,10 @@ def current_digest(scope: Scope, digest: bytes) -> bytes | None:
 def current_digests(digests: Sequence[bytes]) -> dict[bytes, bytes]:
     """Map the digests of visible items to their current ones, which differ after a key rotation."""
     former = FormerDigest.objects.filter(former__in=digests).values_list("former", "op_digest")
-    now = {digest: digest for digest in digests} | {bytes(old): bytes(new) for old, new in former}
-    here = ItemKey.objects.for_all().filter(op_digest__in=now.values()).values_list("op_digest", flat=True)
+    current = {digest: digest for digest in digests} | {bytes(old): bytes(new) for old, new in former}
+    here = ItemKey.objects.for_all().filter(op_digest__in=current.values()).values_list("op_digest", flat=True)
     known = set(map(bytes, here))
-    return {given: digest for given, digest in now.items() if digest in known}
+    return {given: digest for given, digest in current.items() if digest in known}
 
 
 def listed(digests: Sequence[bytes], *, more: bool) -> Found:
