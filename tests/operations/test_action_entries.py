@@ -64,11 +64,17 @@ def test_a_job_type_that_is_named_verdict_needs_no_evidence_to_be_paused(databas
 def test_the_entry_of_a_verdict_says_whether_it_contradicts_the_target(
     ada, tenants, superuser, answer, verdict, is_against
 ):
-    parked(tenants[1], second_person=["verdict"])
     reconcile_with(ada, parked(tenants[0], second_person=["verdict"]), answer)
     request = request_verb(ada, "verdict", tenants[0], inputs={"verdict": verdict}, evidence=EVIDENCE)
     assert decide(add_person("bob", tenants[0]), request).outcome == "applied"
     assert logged(superuser, "verdict", "subject -> 'against_system'") == [(is_against,)]
+
+
+def test_a_verdict_contradicts_only_the_answer_about_its_own_item(ada, claim, tenants, superuser):
+    parked(tenants[1])
+    reconcile_with(ada, claim, "did_not_happen")
+    found = superuser.execute("SELECT tenant_id, is_against_system(op_digest, 'happened') FROM work_item")
+    assert dict(found.fetchall()) == {tenants[0]: True, tenants[1]: None}
 
 
 def test_the_reason_for_a_batch_cannot_name_one_of_its_items_by_a_common_word(ada, tenants):

@@ -365,6 +365,9 @@ COMPLETION = {
     "updated_at": "clock_timestamp()",
 }
 
+# The guard's shortcut for completions applies within a millisecond of `updated_at`, which a session's first write misses.
+TRIES = range(20)
+
 
 def complete(**changes: str) -> int:
     settings = ", ".join(f"{column} = {value}" for column, value in (COMPLETION | changes).items())
@@ -387,8 +390,11 @@ def test_the_guard_corrects_one_wrong_column_of_a_completion(
 ) -> None:
     add_job_type()
     make_item(State.CLAIMED, tenants[0])
-    assert complete(**{column: value}) == 1
-    assert row(tenants[0])[column] == stored
+    for _ in TRIES:
+        with transaction.atomic(using="worker"):
+            assert complete(**{column: value}) == 1
+            assert row(tenants[0])[column] == stored
+            transaction.set_rollback(True, using="worker")
 
 
 @pytest.mark.parametrize("moment", ["clock_timestamp() - interval '1 second'", "'2001-01-01'", "'2999-01-01'"])
@@ -411,6 +417,7 @@ def test_a_completion_that_leaves_nothing_to_fill_in_is_checked_too(
 ) -> None:
     add_job_type()
     protocol.begin(make_item(State.CLAIMED, tenants[0]))
-    with pytest.raises(DatabaseError) as refused:
-        complete(**change)
-    assert getattr(refused.value.__cause__, "sqlstate", None) == "FW002"
+    for _ in TRIES:
+        with pytest.raises(DatabaseError) as refused:
+            complete(**change)
+        assert getattr(refused.value.__cause__, "sqlstate", None) == "FW002"

@@ -67,6 +67,7 @@ WEBHOOK = replace(REVOKE, role=OWNER, verb="webhook").with_changes(state="'succe
 CANCEL, SWEEP = replace(ABANDON, role=OWNER, verb="cancel"), replace(REVOKE, role=OWNER, verb="sweep")
 OWNER_ABANDONS = ABANDON.with_changes(role=OWNER)
 WITHOUT_CODE = OWNER_ABANDONS.with_changes(before={"job_type": "'not.registered'"})
+NOT_BEGUN = {"effect_fence": "NULL", "effect_at": "NULL"}
 
 ALLOWED = {
     "assign a foreign row another job type": REASSIGN,
@@ -81,6 +82,7 @@ ALLOWED = {
     "complete": COMPLETE,
     "void": VOID,
     "webhook": WEBHOOK,
+    "cancel": CANCEL.with_changes(before=NOT_BEGUN),
     "abandon an item of no job type": WITHOUT_CODE,
     "abandon an item of a retired job type": replace(
         OWNER_ABANDONS, prepare="UPDATE job_type SET retired_at = now() WHERE name = 'test.job'"
@@ -105,7 +107,13 @@ REFUSED = {
     "leaves attempts, stamps and identity alone": [
         replace(APPROVE, item=State.UNKNOWN).with_changes(unspent_attempts="unspent_attempts + 1")
     ],
-    "by a late outcome": [VOID.with_changes(attempts="attempts + 1")],
+    "by a late outcome": [
+        VOID.with_changes(attempts="attempts + 1"),
+        VOID.with_changes(state="'queued'"),
+        replace(VOID, item=State.SUCCEEDED),
+    ],
+    "by a webhook": [WEBHOOK.with_changes(state="'unknown'"), replace(WEBHOOK, item=State.QUARANTINED)],
+    "ends an item that has never begun": [CANCEL, CANCEL.with_changes(before=NOT_BEGUN, state="'succeeded'")],
     "only a claim moves the fence": [
         *(write.with_changes(role=SUPERUSER) for write in (VOID, WEBHOOK, CANCEL, SWEEP, WITHOUT_CODE)),
         *(write.with_changes(fence="fence - 1") for write in (WEBHOOK, CANCEL)),
@@ -128,7 +136,6 @@ def test_the_guard_refuses_them_to_other_writers_or_with_one_more_change(answer,
 
 
 WITH_KEY = {"idempotency_key": "gen_random_uuid()"}
-NOT_BEGUN = {"effect_fence": "NULL", "effect_at": "NULL"}
 OLD_CLAIM = CLAIM.with_changes(before={"effect_system": "'bank'", "idempotency_key": "NULL"})
 OF_TYPE_A = {"job_type": "'of.type.a'"}
 
@@ -186,6 +193,8 @@ LAST_ATTEMPT = {"max_attempts": "attempts"}
         (TAKEOVER.with_changes(before=CLEARED | WAITED), "cleared_for_attempt", 2),
         (RELEASE.with_changes(before=CLEARED), "cleared_for_attempt", 1),
         (APPROVE.with_changes(before=CLEARED), "cleared_for_attempt", 1),
+        # It ends with the timeline of its fence.
+        (CLAIM.with_changes(before=CLEARED | {"fence": "2", "stamping_fence": "2"}), "cleared_for_attempt", None),
         # A program's row that is queued without an attempt left would never be seen again.
         (adopted(RELEASE), "state", "queued"),
         (adopted(RELEASE).with_changes(before=LAST_ATTEMPT), "state", "unknown"),
