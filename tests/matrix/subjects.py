@@ -64,8 +64,9 @@ def tenant(place: Place) -> dict[str, Any]:
 def item(place: Place, *, state: str = "unknown", job_type: str = items.JOB_TYPE) -> dict[str, Any]:
     operation = unique("canary")
     items.enqueue(place.tenant, operation, job_type=job_type)
-    claims = protocol.claim(job_type=job_type, worker="host/1/aaaa", limit=100)
-    (claim,) = [one for one in claims if one.operation_id == operation]
+    if state != "queued":
+        claims = protocol.claim(job_type=job_type, worker="host/1/aaaa", limit=100)
+        (claim,) = [one for one in claims if one.operation_id == operation]
     if state == "quarantined":
         protocol.quarantine(claim, reason=items.QuarantineReason.UNPARSEABLE)
     elif state == "unknown":
