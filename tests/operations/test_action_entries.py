@@ -1,4 +1,4 @@
-"""What the audit log stores about an action that changes no item, or is refused."""
+"""Audit entries of reveals, pauses, verdicts and refused actions: their states, reasons and evidence."""
 
 from uuid import uuid4
 

@@ -1,4 +1,4 @@
-"""What the mirror knows about a row of an attached table decides about actions and reconciles on its item."""
+"""Actions and reconciles on an attached table, which depend on the item's row in `mirrored_row`."""
 
 from typing import Any
 

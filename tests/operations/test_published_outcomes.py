@@ -1,4 +1,4 @@
-"""Which changes of items add a message to the outbox."""
+"""Outbox messages: the trigger `record_changed` writes one for each final outcome that a job type publishes."""
 
 from typing import Any
 

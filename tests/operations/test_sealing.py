@@ -1,4 +1,4 @@
-"""Which entries a seal covers, and which number it gets."""
+"""Sealing the audit log: the batch limit, suspension, seal numbers and concurrent sealers."""
 
 from typing import Any
 

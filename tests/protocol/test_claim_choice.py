@@ -1,4 +1,4 @@
-"""Which items a claim passes over, and which payloads it returns."""
+"""The `claim` statement's conditions for selecting items and returning their payloads."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Which changes get an event in the history, and what each event records."""
+"""History events: the rows and columns that the work table's triggers write to `work_event`."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""What the ways to enqueue write, answer and refuse in unusual cases."""
+"""Edge cases of the SQL functions and the insert trigger that enqueue items."""
 
 from typing import Any
 

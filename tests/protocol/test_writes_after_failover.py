@@ -1,4 +1,4 @@
-"""Which writes a claim may still make after a failover, and while the database is suspended."""
+"""Fenced writes after a failover has changed the timeline, and while the database is suspended."""
 
 from collections.abc import Callable
 from typing import Any
