@@ -39,8 +39,12 @@ def their_database(cluster: Cluster) -> Iterator[Team]:
 
 @pytest.fixture
 def team(their_database: Team) -> Team:
-    """With an empty table in the usual shape."""
-    their_database.run(f"DROP SCHEMA public CASCADE; CREATE SCHEMA public; {TABLE}; {KEY}")
+    """The team's database with an empty table in the usual shape, and no schema or setting of an earlier test."""
+    their_database.run("RESET ALL")
+    schemas = "SELECT quote_ident(nspname) FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema$)'"
+    for (schema,) in their_database.run(schemas).fetchall():
+        their_database.run(f"DROP SCHEMA {schema} CASCADE")
+    their_database.run(f"CREATE SCHEMA public; {TABLE}; {KEY}")
     return their_database
 
 

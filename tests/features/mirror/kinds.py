@@ -56,10 +56,7 @@ KINDS = {
             "states": [f"{state}={state.upper()}" for state in STATES.replace("'", "").split(", ")],
         },
     ),
-    "own schema": Kind(
-        f"DROP SCHEMA IF EXISTS queue CASCADE; CREATE SCHEMA queue; {ALTER} SET SCHEMA queue",
-        {"table": "queue.work_item"},
-    ),
+    "own schema": Kind(f"CREATE SCHEMA queue; {ALTER} SET SCHEMA queue", {"table": "queue.work_item"}),
     "partitions by tenant": Kind(
         partitioned(
             "HASH (tenant_id)",

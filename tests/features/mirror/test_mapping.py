@@ -75,6 +75,13 @@ def test_nothing_is_proposed_that_would_be_refused_too(team: Team, source: Sourc
     assert not isinstance(refusal.value, NeedsMapping)
 
 
+def test_no_table_is_proposed_if_two_fit_equally(team: Team, source: Source) -> None:
+    team.run("ALTER TABLE work_item RENAME TO jobs; CREATE SCHEMA old; CREATE TABLE old.jobs (LIKE jobs INCLUDING ALL)")
+    with pytest.raises(CannotWatch, match="there is no table work_item") as refusal:
+        check(source, Names(), acts=False)
+    assert not isinstance(refusal.value, NeedsMapping)
+
+
 def test_new_options_change_a_stored_mapping() -> None:
     stored = Names.from_stored(
         names_of("jobs", columns=["fence=epoch"], states=["queued=b", "queued=a", "claimed=c"]).stored

@@ -161,7 +161,7 @@ def test_of_the_rows_that_succeed_only_the_troubled_ones_stay(team: Team, watch,
 @both_ways
 def test_other_names_and_types_can_be_mapped(team: Team, source: Source, watch, has_index: bool) -> None:
     team.run("""
-        DROP SCHEMA IF EXISTS "Our.Jobs" CASCADE; CREATE SCHEMA "Our.Jobs";
+        CREATE SCHEMA "Our.Jobs";
         CREATE TYPE phase AS ENUM ('new', 'running', 'it''s done', 'skipped', 'unknown', 'paused');
         CREATE TABLE "Our.Jobs"."100% ""Work"" $1" (
             id uuid PRIMARY KEY DEFAULT gen_random_uuid(), "Phase %s" phase, "until" timestamp, updated_at timestamp);
