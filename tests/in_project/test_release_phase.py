@@ -2,7 +2,11 @@
 
 import pytest
 
+from fencewatch.workitems import maintenance, worker
 from fencewatch.workitems.db.guards import install, versions
+from fencewatch.workitems.features import readiness
+from fencewatch.workitems.features.cluster import sharding
+from fencewatch.workitems.features.project import database_setup
 from fencewatch.workitems.features.project.pairing import NOT_OF_INSTALLATION
 from fencewatch.workitems.features.project.upgrade import OWNER, SET_UP_NEXT
 from tests.fixtures.host import WATCH_PROCESSES, Host
@@ -31,8 +35,8 @@ def test_with_nothing_to_do_it_starts_no_process_and_loads_no_worker(shop: Host)
     said = shop.as_view(LOADED).split()
     assert shop.records("process") == []
     assert "fencewatch.workitems.features.project.upgrade" in said
-    heavy = ("worker", "cluster.sharding", "maintenance", "readiness", "onboarding.project.database_setup")
-    assert [name for name in said if name.startswith(tuple(f"fencewatch.workitems.{one}" for one in heavy))] == []
+    heavy = tuple(module.__name__ for module in (worker, sharding, maintenance, readiness, database_setup))
+    assert [name for name in said if name.startswith(heavy)] == []
 
 
 @pytest.mark.parametrize("source", ["environment", pytest.param("settings", marks=pytest.mark.long)])

@@ -161,14 +161,14 @@ def test_the_command_is_stopped_after_each_step_while_the_programs_go_on(shop: S
     worker = OldWorker(shop.url("app"), lock_timeout="10s")
     with worker.working(), psycopg.connect(shop.url("counter"), autocommit=True) as counter:
         for step in (
-            "onboarding.adoption.hand_over:hand_over",
-            "onboarding.adoption.steps:move",
-            "onboarding.adoption:_migrate",
-            "onboarding.adoption.steps:add_columns",
-            "onboarding.adoption.steps:add_indexes",
-            "onboarding.adoption:switch_over",
-            "onboarding.adoption.steps:validate",
-            "onboarding.setup_steps:add_membership",
+            "features.adoption.hand_over:hand_over",
+            "features.adoption.steps:move",
+            "features.adoption:_migrate",
+            "features.adoption.steps:add_columns",
+            "features.adoption.steps:add_indexes",
+            "features.adoption:switch_over",
+            "features.adoption.steps:validate",
+            "features.setup.setup_steps:add_membership",
         ):
             shop.run(*words, program=["-c", stop], status=9, STOP_AT=step)
             shop.adopt("--dry-run", admin=admin)

@@ -187,7 +187,7 @@ def test_arguments_come_from_a_bucket_too_but_not_those_of_another_job(
     @job(owner="billing", name="billing.pay")
     def pay(work: Any) -> None: ...
 
-    for module in ("jobs.producer", "worker.runner", "task_backend.records"):
+    for module in ("jobs.producer", "worker.runner", "features.task_backend.records"):
         monkeypatch.setattr(f"fencewatch.workitems.{module}.payload_store", lambda _: bucket)
     result = add.enqueue(2, b=3)
     assert work(add) == "completed"

@@ -16,7 +16,6 @@ from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.features.cluster.replicas.positions import Unfit
 from fencewatch.workitems.features.cluster.sharding import metadata_sync
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries.overview import overview
 from fencewatch.workitems.queries.work.lists import read_items
 from fencewatch.workitems.states import State
 from tests.factories.items import add_job_type, make_item
@@ -82,15 +81,13 @@ def test_each_database_has_its_own_lag_and_position(east: Standby, claims: Any, 
 def test_a_replica_that_fails_changes_nothing_for_the_others(
     east: Standby, claims: Any, ada: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    read = read_items
-
     def disturbed(*given: Any) -> Any:
         ((is_replica, pid),) = fetch_all("SELECT pg_is_in_recovery(), pg_backend_pid()", using=DASHBOARD)
         if is_replica and shards.current_shard() == "east":
             east.ask(f"SELECT pg_terminate_backend({pid}, 30000)")
-        return read(*given)
+        return read_items(*given)
 
-    monkeypatch.setattr(overview, "items", disturbed)
+    monkeypatch.setattr("fencewatch.dashboard.services.items.read_items", disturbed)
     page = ada.get("/work/")
     assert f"{Unfit.FAILED}. main: read from the replica" in source(page)
     assert all(claim.op_digest.hex() in page.content.decode() for claim in claims.values())
