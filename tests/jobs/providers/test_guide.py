@@ -23,8 +23,7 @@ from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import make_due
-from tests.factories.replies_server import GUIDE, REFERENCE, SETTINGS, Reply, Seen, Server, guide, serving
-from tests.jobs.providers.replies import (
+from tests.factories.provider_replies import (
     ADYEN,
     CONFLICT,
     GOCARDLESS,
@@ -34,6 +33,7 @@ from tests.jobs.providers.replies import (
     mollie_list,
     stripe_error,
 )
+from tests.factories.replies_server import GUIDE, REFERENCE, SETTINGS, Reply, Seen, Server, guide, serving
 
 with_sdk = pytest.mark.programs  # Stripe's SDK runs uname
 

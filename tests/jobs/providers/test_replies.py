@@ -18,8 +18,8 @@ from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import guard_off
+from tests.factories.provider_replies import IN_HEADER, PROVIDERS, Means, Provider, Row
 from tests.factories.replies_server import TOKEN, Reply, Seen, Server, guide, serving
-from tests.jobs.providers.replies import IN_HEADER, PROVIDERS, Means, Provider, Row
 
 type Stand = tuple[str, int]  # how an item stands, and how many operations the provider has made for it
 

@@ -21,9 +21,9 @@ import urllib3
 from fencewatch.workitems.jobs.classification.classifier import classify
 from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.classification.sdk import http_reply, reply_of_error, reply_of_result
+from tests.factories.provider_replies import CONFLICT, GOCARDLESS, OF_ANY_PROXY, PROVIDERS, Means
 from tests.factories.replies_server import REFERENCE, Reply, Server, serving
 from tests.fixtures.processes import ROOT
-from tests.jobs.providers.replies import CONFLICT, GOCARDLESS, OF_ANY_PROXY, PROVIDERS, Means
 
 type Call = Callable[[str], Any]
 

@@ -23,8 +23,8 @@ from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories.items import row
 from tests.factories.jobs import make_due
+from tests.factories.provider_replies import PAYPAL, STRIPE, adyen_error, paypal_error, stripe_error
 from tests.factories.replies_server import TOKEN, Reply, Server, serving
-from tests.jobs.providers.replies import PAYPAL, STRIPE, adyen_error, paypal_error, stripe_error
 
 SECRET = "open-sesame"
 PRESETS = [
