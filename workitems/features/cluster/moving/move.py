@@ -85,9 +85,7 @@ class Move:
             with self._session(name) as home:
                 preconditions.require_not_suspended(home)
         if len(homes) > 1:
-            raise NotMoved(
-                f"the tenant lives in {' and in '.join(homes)}. See docs/scale/moving-a-tenant.md, at its end."
-            )
+            raise NotMoved(f"the tenant lives in {' and in '.join(homes)}. See `fencewatch doctor`.")
         return homes[0]
 
     def _move_from(self, home: str) -> None:
