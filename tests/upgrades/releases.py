@@ -25,6 +25,7 @@ SCHEMAS = {
     15: "2915dc75",
     16: "4baeb3f3",
     17: "fc1c325d",
+    18: "1f1c4ea8",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fencewatch.workitems.db.guards import drift, versions
+from fencewatch.workitems.db.guards import drift, install, versions
 from fencewatch.workitems.features.cluster.moving import tables as move_tables
 from tests.fixtures.processes import ROOT
 from tests.upgrades.catalogs import breaches, catalog_of
@@ -21,14 +21,15 @@ def checksums_of_migrations(code: Path) -> dict[str, str]:
     return {str(path.relative_to(code)): hashlib.sha256(path.read_bytes()).hexdigest() for path in sorted(files)}
 
 
-def test_migrations_and_the_catalog_of_each_schema_have_their_pinned_checksums() -> None:
+def test_migrations_and_the_sql_of_each_schema_have_their_pinned_checksums() -> None:
     """`make manifest` adds lines. It changes none: remove your own, if you rework something that has not landed."""
     pinned = {name: checksum for checksum, name in (line.split("  ") for line in CHECKSUMS.read_text().splitlines())}
     schema = f"schema {versions.SCHEMA}"
-    today = checksums_of_migrations(ROOT) | {schema: hashlib.sha256(drift.MANIFEST.read_bytes()).hexdigest()}
+    # Processes compare this fingerprint with the database's, so two releases that differ in it need two numbers.
+    today = checksums_of_migrations(ROOT) | {schema: install.fingerprint()}
     changed = [name for name in pinned if name.startswith("workitems/") and pinned[name] != today.get(name)]
     assert changed == [], "these were released: write a new migration"
-    assert pinned.get(schema, today[schema]) == today[schema], "the catalog has changed: raise SCHEMA in versions.py"
+    assert pinned.get(schema, today[schema]) == today[schema], "the SQL has changed: raise SCHEMA in versions.py"
     new = "".join(f"{today[name]}  {name}\n" for name in today if name not in pinned)
     if os.environ.get("FENCEWATCH_TEST_WRITE_MANIFEST"):
         CHECKSUMS.write_text(CHECKSUMS.read_text() + new)

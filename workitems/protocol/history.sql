@@ -128,7 +128,7 @@ BEGIN
           JOIN former o ON o.item_id = n.item_id
          WHERE n.state <> 'claimed' AND n.fence > o.fence;
     END IF;
-    -- Kept webhooks (jobs/webhooks.sql) apply here, so that no way of ending a claim or an item can miss them. This
+    -- Kept webhooks (webhooks.sql) apply here, so that no way of ending a claim or an item can miss them. This
     -- comes last, because it may change the item again.
     PERFORM fencewatch.apply_all_kept_webhooks(array_agg(n.tenant_id), array_agg(n.operation_id))
        FROM changed n

@@ -51,7 +51,7 @@ BEGIN
                count(*) FILTER (WHERE e.state_after IN ('succeeded', 'failed_terminal')
                                   AND e.state_before NOT IN ('succeeded', 'failed_terminal')) AS finished
           FROM fencewatch.work_event e
-         -- The wait for a limit is left out. Workers record its end about once a second (queries/limit_waits.sql).
+         -- The wait for a limit is left out. Workers record its end about once a second (limit_waits.sql).
          CROSS JOIN LATERAL (
                SELECT CASE WHEN e.verb = 'claim' AND e.seconds > 1 AND drained ? e.job_type
                            THEN least(e.seconds::float8,
