@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from fencewatch.workitems.audit.check_audit import KIND_OF_VERB
 from fencewatch.workitems.states import ARROWS
-from fencewatch.workitems.verbs import NOT_ON_MIRROR, ON_ITEMS, VERBS, labels
+from fencewatch.workitems.verbs import ON_ITEMS, VERBS, labels
 from tests.fixtures.processes import ROOT
 
 SOURCE = "\n".join(
@@ -68,13 +68,6 @@ def test_every_permission_has_a_label() -> None:
     asked = set(results(r"fencewatch\.(?:person_may|tenants_open_to|not_theirs)\(('\w+')"))
     assert {"read_audit", "reveal_payload"} <= asked
     assert sorted(asked - labels.PERMISSIONS.keys()) == []
-
-
-def test_the_permissions_that_a_mirror_hides_are_those_that_it_does_not_offer() -> None:
-    (listed,) = re.findall(
-        r"FUNCTION fencewatch\.is_not_offered\(of_verb text\) RETURNS.*?of_verb IN \((.*?)\)", SOURCE, re.DOTALL
-    )
-    assert set(re.findall(r"\w+", listed)) == set(NOT_ON_MIRROR)
 
 
 def test_no_two_audit_entries_share_a_label() -> None:

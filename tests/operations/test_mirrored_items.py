@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems.operations.actions import ActionResult
+from fencewatch.workitems.verbs import ITEM_VERBS, NOT_ON_MIRROR, VERBS, labels
 from tests.factories.actions import act, answer_waiting_run, seen
 from tests.factories.items import guard_off, row
 from tests.factories.plain_worker import declare, swept
@@ -45,6 +46,16 @@ def test_an_item_whose_row_shares_its_identity_is_not_reconciled(ada: Any, tenan
     superuser.execute("UPDATE mirrored_row SET is_shared = true WHERE operation_id = 'op-1'")
     assert perform(ada, "reconcile", tenant).because == "identity_shared"
     assert perform(ada, "reconcile", tenant, "op-2").outcome == "applied"
+
+
+def test_an_attached_table_offers_only_the_actions_that_are_known_to_work_there(tenant: str, superuser: Any) -> None:
+    """Another action may change a column that the team's workers never see, and still be audited as applied."""
+    names = sorted({*VERBS, *labels.PERMISSIONS})
+    found = superuser.execute("SELECT name FROM unnest(%s::text[]) name WHERE fencewatch.is_not_offered(name)", [names])
+    hidden = {name for (name,) in found}
+    assert hidden == set(NOT_ON_MIRROR)
+    offered = {"revoke", "reconcile", "redrive", "verdict", "abandon", "check", "approve", "reject", "reveal"}
+    assert set(ITEM_VERBS) - hidden == offered
 
 
 def test_a_temporary_mirror_offers_no_reconcile(ada: Any, tenant: str, superuser: Any) -> None:

@@ -31,9 +31,9 @@ FOR_MANY = tuple(verb.code for verb in ON_ITEMS if verb.allows_batch)
 """The codes of the actions that a batch can apply."""
 
 NOT_ON_MIRROR = (
+    *(verb.code for verb in ON_ITEMS if not verb.works_on_mirror),
     "hold",
     "release_hold",
-    "replace",
     "confirm",
     "prove",
     "cut_over",
@@ -41,7 +41,7 @@ NOT_ON_MIRROR = (
     "reveal_payload",
     "erase",
 )
-"""The permissions that allow nothing on an attached table, as in the SQL function `is_not_offered`."""
+"""The permissions that allow nothing on an attached table."""
 
 __all__ = [
     "CLOSE_DOUBLE",

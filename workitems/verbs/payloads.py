@@ -18,6 +18,7 @@ ON_PAYLOADS = (
         reasons=("The producer was fixed", "The schema was extended"),
         roles=("operator", "approver"),
         allows_batch=True,
+        works_on_mirror=True,
         command="check a payload that waits for its producer team",
         wakes=Process.CHECKERS,
         refusals={
@@ -43,6 +44,7 @@ ON_PAYLOADS = (
         by_team=True,
         allows_second_approver=True,
         allows_batch=True,
+        works_on_mirror=True,
         command="let an item run with its payload, after a valid check",
         wakes=Process.WORKERS,
         refusals={
@@ -121,6 +123,7 @@ ON_PAYLOADS = (
         is_destructive=True,
         allows_second_approver=True,
         allows_batch=True,
+        works_on_mirror=True,
         command="end an item that waits for its producer team",
     ),
     Verb(
@@ -160,5 +163,6 @@ ON_PAYLOADS = (
         template_has_inputs=True,
         reasons=("The system's owner needs it for a search", "A customer asks about it"),
         roles=("operator", "approver"),
+        works_on_mirror=True,
     ),
 )

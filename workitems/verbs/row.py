@@ -148,6 +148,7 @@ class Verb:
     is_destructive: bool = False  # its button is red
     allows_second_approver: bool = False  # a job type can require two-person approval
     allows_batch: bool = False  # can be applied in a batch
+    works_on_mirror: bool = False  # an action on items is offered on attached tables only if this is set
     takes_reason: bool = True
     command: str = ""  # command-line help; empty if there is no command
     wakes: Process | None = None

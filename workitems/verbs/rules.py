@@ -1,8 +1,8 @@
-"""The SQL generated from the action registry: the function `fencewatch.verbs()` and the actions' grants."""
+"""The SQL generated from the action registry: `fencewatch.verbs()`, `fencewatch.not_on_mirror()` and the grants."""
 
 from collections.abc import Iterable
 
-from fencewatch.workitems.verbs import ON_BATCHES, ON_ITEMS, ON_JOB_TYPES, VERBS
+from fencewatch.workitems.verbs import NOT_ON_MIRROR, ON_BATCHES, ON_ITEMS, ON_JOB_TYPES, VERBS
 
 _FUNCTION = """\
 CREATE OR REPLACE FUNCTION fencewatch.verbs()
@@ -30,11 +30,19 @@ def verbs_function() -> str:
     return _FUNCTION.format(rows=",\n           ".join(rows))
 
 
+def not_on_mirror_function() -> str:
+    """Return the SQL that defines `fencewatch.not_on_mirror()`, the permissions that an attached table lacks."""
+    return (
+        "CREATE OR REPLACE FUNCTION fencewatch.not_on_mirror() RETURNS text[]"
+        f" LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$ SELECT {_array(NOT_ON_MIRROR)} $$;"
+    )
+
+
 def verb_functions_rights() -> str:
     """Return the GRANT statement that lets the SQL function `fencewatch.act` call each operator action's function."""
     functions = ", ".join(f"fencewatch.{code}(fencewatch.press)" for code in VERBS)
     return f"GRANT EXECUTE ON FUNCTION {functions} TO fencewatch_actions;"
 
 
-def _array(states: Iterable[str]) -> str:
-    return f"'{{{','.join(states)}}}'::text[]"
+def _array(words: Iterable[str]) -> str:
+    return f"'{{{','.join(words)}}}'::text[]"

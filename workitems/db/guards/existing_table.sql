@@ -131,8 +131,7 @@ AS $$ SELECT EXISTS (SELECT FROM fencewatch.attachment) $$;
 CREATE OR REPLACE FUNCTION fencewatch.is_not_offered(of_verb text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.attachment a
-                    WHERE of_verb IN ('hold', 'release_hold', 'replace', 'confirm', 'prove', 'cut_over', 'switch_back',
-                                      'reveal_payload', 'erase')
+                    WHERE of_verb = ANY (fencewatch.not_on_mirror())
                        OR a.is_temporary AND of_verb NOT IN ('search', 'reveal'))
 $$;
 

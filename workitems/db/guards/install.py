@@ -12,7 +12,7 @@ from fencewatch.workitems.db.begun import begun_function
 from fencewatch.workitems.db.guards import PACKAGE, backup, drift, execute_script, locks, rights, sql, versions
 from fencewatch.workitems.db.guards.dashboard_grants import dashboard_grants
 from fencewatch.workitems.db.statements import execute
-from fencewatch.workitems.verbs.rules import verb_functions_rights, verbs_function
+from fencewatch.workitems.verbs.rules import not_on_mirror_function, verb_functions_rights, verbs_function
 
 _CLEAR = "db/guards/clear.sql"
 # The files run in this order, and replace whatever an earlier version installed. Tables come from the migrations.
@@ -159,7 +159,7 @@ def fingerprint() -> str:
     manifest = drift.MANIFEST.read_text(encoding="utf-8")
     # Each migration is followed by an install, which also removes what a backfill has set up.
     migrations = sorted(path.name for path in (PACKAGE / "migrations").glob("0*.py"))
-    generated = [verbs_function(), begun_function(), verb_functions_rights()]
+    generated = [verbs_function(), not_on_mirror_function(), begun_function(), verb_functions_rights()]
     texts = [*generated, *(sql(name) for name in FILES), manifest, *migrations]
     return hashlib.sha256("\0".join(texts).encode()).hexdigest()
 
@@ -288,6 +288,7 @@ def install_while_written(cursor: Any) -> None:
     if _installed_version(cursor) is None:
         rights.give_first(cursor)
     execute_script(cursor, verbs_function())
+    execute_script(cursor, not_on_mirror_function())
     execute_script(cursor, begun_function())
     for name in FILES[1:]:
         execute_script(cursor, _ON_ITEMS.sub("", sql(name)))
