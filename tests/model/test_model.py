@@ -51,7 +51,7 @@ def test_the_full_design_holds_and_takes_every_arrow(checker: Path) -> None:
         output = check(checker, changes)
         states[name] = count_states(output)
         never_run.append({int(line) for line in re.findall(r"protocol\.pml:(\d+), state", output)})
-    assert states == documented_states()
+    assert states == documented_states(), "\n".join(f"| {name} | {count:,} |" for name, count in states.items())
     assert arrows(without=set.intersection(*never_run)) == arrows(without=set())
 
 
