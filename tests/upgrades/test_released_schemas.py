@@ -29,7 +29,7 @@ def test_migrations_and_the_sql_of_each_schema_have_their_pinned_checksums() -> 
     today = checksums_of_migrations(ROOT) | {schema: install.fingerprint()}
     changed = [name for name in pinned if name.startswith("workitems/") and pinned[name] != today.get(name)]
     assert changed == [], "these were released: write a new migration"
-    assert pinned.get(schema, today[schema]) == today[schema], "the SQL has changed: raise SCHEMA in versions.py"
+    assert pinned.get(schema, today[schema]) == today[schema], "changed SQL: see docs/internals/migrations.md"
     new = "".join(f"{today[name]}  {name}\n" for name in today if name not in pinned)
     if os.environ.get("FENCEWATCH_TEST_WRITE_MANIFEST"):
         CHECKSUMS.write_text(CHECKSUMS.read_text() + new)
