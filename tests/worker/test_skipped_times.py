@@ -15,6 +15,7 @@ from tests.fixtures.cluster import TENANTS
 NORTH, _ = TENANTS
 ONE: dict[str, Any] = {"cron_tenants": [NORTH]}
 WIDER, OTHER = "0 0,1 1 1 *", "0 1 1 1 *"
+LAST_SECOND = "59 59 23 31 12 *"  # on any day it comes before the next New Year, so a change to it jumps over no time
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("own_job_types")]
 
 
@@ -69,7 +70,7 @@ def test_a_time_that_ran_is_not_given_to_the_tenants_of_the_new_release(superuse
 def test_a_time_of_the_old_schedule_is_reported_and_stays_skipped_after_a_rollback(superuser: Any, caplog: Any) -> None:
     old = deploy(**ONE)
     years_go_by(superuser, "1 year")
-    tick(deploy(cron="0 0 1 1 */1", timezone="Asia/Tokyo", **ONE))
+    tick(deploy(cron=LAST_SECOND, **ONE))
     job_type_table.sync(old)
     tick(old)
     assert (keys(superuser), skips(superuser)) == ([], [("changed", 1)])

@@ -44,6 +44,15 @@ def test_a_change_runs_shared_times_and_reports_lost_ones(
     assert found.left_out(after=at(max(runs + reported, default=0)), due=[]) == ([], True)
 
 
+@pytest.mark.parametrize(("changed_at", "reported"), [(14.5, [0]), (15.5, [0, 15])])
+def test_a_move_to_a_zone_whose_time_has_passed_reports_that_time_too(changed_at: float, reported: list[int]) -> None:
+    zones = {-1: "UTC", changed_at: "Asia/Tokyo"}  # its midnight is at 15:00 UTC
+    changes = [{"since": at(since).isoformat(), "cron": "0 0 * * *", "timezone": zone} for since, zone in zones.items()]
+    found = ScheduleHistory(Schedule(cron="0 0 * * *", timezone="Asia/Tokyo"), changes, now=at(changed_at + 0.25))
+    assert found.due(after=None) == []
+    assert found.left_out(after=None, due=[]) == (list(map(at, reported)), True)
+
+
 @pytest.mark.parametrize("seed", range(40))
 def test_each_owed_time_runs_or_is_reported_and_no_other_runs(seed: int) -> None:
     chance = random.Random(seed)
