@@ -2,11 +2,14 @@
 
 from typing import Any
 
+import pytest
+
 from fencewatch.workitems.features.retention import tasks
 from fencewatch.workitems.jobs.s3_payloads import S3Payloads
-from tests.factories.people import add_person
+from tests.factories.people import add_person, signed_in
 from tests.factories.restores import restore, suspend
 from tests.features.retention.erasing import agree, digest, keeper_works, preview, start
+from tests.features.retention.rounds import age, found, keep, pay, run_round
 
 
 def test_no_payload_is_deleted_in_the_bucket(
@@ -32,3 +35,20 @@ def test_no_payload_is_deleted_in_the_bucket(
     assert objects_after_the_keeper() == 2
     restore()
     assert objects_after_the_keeper() == 0
+
+
+@pytest.mark.parametrize("because", ["went_back", "other_database"])
+def test_a_legal_hold_and_a_longer_rule_can_be_repeated_before_retention_resumes(
+    olga: Any, tenants: tuple[str, str], superuser: Any, because: str
+) -> None:
+    north, south = tenants
+    keep("work", 400, state="succeeded")
+    age(superuser, [pay(north, "held"), pay(south, "expired")], days=900)
+    age(superuser, [pay(south, "kept longer")], days=500)
+    suspend(superuser, because)
+    given = {"tenant": digest(superuser, north).hex(), "reason": "court order"}
+    assert signed_in(olga).post("/data/hold/", given).status_code == 303
+    keep("work", 800, state="succeeded")
+    restore()
+    run_round(superuser, times=2)
+    assert found(superuser, "items()", "operation_id") == {(north, "held"), (south, "kept longer")}
