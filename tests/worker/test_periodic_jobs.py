@@ -191,7 +191,7 @@ def test_a_time_from_before_a_failover_is_enqueued_only_if_a_repeat_is_safe(
 
 def test_times_overlap_with_a_running_one_and_are_no_suspected_duplicates(superuser: Any) -> None:
     code = deploy(cron="*/20 * * * * *", **ONE)
-    earlier = Call(operation_id=f"{NAME}/{new_year(superuser)}", job_type=NAME, body=b'{"version":1}')
+    earlier = Call(operation_id=f"{NAME}/2020-01-01T00:00:00Z", job_type=NAME, body=b'{"version":1}')
     submit([earlier], tenant=NORTH, using="worker")
     assert protocol.claim(job_type=NAME, worker="host/1/aaaa")
     years_go_by(superuser)
