@@ -4,7 +4,7 @@ from tests.fixtures.releases import code_of
 
 __all__ = ["FORMATS", "HARMLESS", "LAST_FORMAT", "SCHEMAS", "code_of"]
 
-FORMATS = {1: "1199ad57", 2: "41715c8e", 3: "efb2c616"}
+FORMATS = {1: "1199ad57", 2: "41715c8e", 3: "efb2c616", 4: "9d72c073"}
 LAST_FORMAT = FORMATS[max(FORMATS)]
 # A released commit with each number of db/guards/versions.py. Add main's commit before you raise that number.
 SCHEMAS = {
@@ -26,6 +26,7 @@ SCHEMAS = {
     16: "4baeb3f3",
     17: "fc1c325d",
     18: "1f1c4ea8",
+    19: FORMATS[4],
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

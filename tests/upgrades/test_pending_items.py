@@ -17,7 +17,7 @@ from tests.factories.replies_server import serving
 from tests.fixtures.cluster import TENANTS
 from tests.fixtures.processes import wait_until
 from tests.upgrades.hosts import Hosts
-from tests.upgrades.releases import LAST_FORMAT, code_of
+from tests.upgrades.releases import FORMATS, code_of
 
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 NORTH = next(iter(TENANTS))
@@ -49,7 +49,7 @@ for provider, key, arguments in json.loads(sys.argv[2]):
 
 
 def test_items_that_are_pending_at_the_upgrade_end_rightly_without_another_call(database, superuser, tmp_path):
-    hosts, teller = Hosts(release=code_of(LAST_FORMAT), database=database, folder=tmp_path), Teller(TOLD)
+    hosts, teller = Hosts(release=code_of(FORMATS[3]), database=database, folder=tmp_path), Teller(TOLD)
     shutil.copy(Path(stories.__file__).with_name("preset_jobs.py"), tmp_path)
     (tmp_path / "enqueue_all.py").write_text(ENQUEUE)
     superuser.execute("DROP SCHEMA fencewatch CASCADE")

@@ -84,7 +84,7 @@ def test_old_processes_start_again_with_the_new_schema_and_a_new_worker_takes_ov
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("hosts", [FORMATS[2], LAST_FORMAT, SCHEMAS[17]], indirect=True)
+@pytest.mark.parametrize("hosts", [FORMATS[2], FORMATS[3], SCHEMAS[17]], indirect=True)
 def test_an_old_worker_obeys_the_pause_of_one_tenant_and_serves_the_other(hosts: Hosts) -> None:
     call_command("migrate", verbosity=0)
     hosts.stop("old producer")
