@@ -40,3 +40,9 @@ def count_states(output: str) -> int:
 
 def rules_of(model: Path) -> list[str]:
     return re.findall(r"^#define (\w+) +[1-9]\d* +/\*.*?\*/$", model.read_text().split("#define rule")[0], re.MULTILINE)
+
+
+def documented_rules(heading: str) -> list[str]:
+    """The names in the first column of the document's table under this heading."""
+    section = DOCUMENT.read_text().split(f"# {heading}\n")[1].split("\n#")[0]
+    return re.findall(r"^\| [^|]+ \(`([A-Z_]+)`\) \|", section, re.MULTILINE)

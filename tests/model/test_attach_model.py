@@ -2,13 +2,12 @@
 Spin checks how `attach` acts on a row in another database. The design holds, and it fails if one rule is missing.
 """
 
-import re
 from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
-from tests.model.spin import DOCUMENT, compile_checker, count_states, rules_of, run_checker
+from tests.model.spin import DOCUMENT, compile_checker, count_states, documented_rules, rules_of, run_checker
 from tests.model.variants import Variant
 
 MODEL = Path(__file__).with_name("attach.pml")
@@ -139,4 +138,4 @@ def test_the_full_design_holds_with_more_steps_around_a_failover(checker: Path, 
 
 def test_there_is_a_variant_for_each_rule_and_a_row_for_each_variant() -> None:
     assert [variant.rule for variant in VARIANTS] == rules_of(MODEL)
-    assert re.findall(r"^\| [^|`]+ \(`([A-Z_]+)`\) \|", DOCUMENT.read_text(), re.MULTILINE) == rules_of(MODEL)
+    assert documented_rules("Rules of an action") == rules_of(MODEL)
