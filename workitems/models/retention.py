@@ -15,6 +15,7 @@ class RetentionRule(ReadOnlyModel):
     state = models.TextField()
     keep_days = models.IntegerField(null=True)
     owner = models.TextField()
+    is_default = models.BooleanField()  # a state's rule that no user has set
 
     objects = ReadOnlyQuerySet["RetentionRule"].as_manager()
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_value
-from fencewatch.workitems.features.retention.rules import BY_STATE, COUNTED_FROM, KINDS, LATE, OTHER_KINDS
+from fencewatch.workitems.features.retention.rules import BY_STATE, COUNTED_FROM, KINDS, LATE, OTHER_KINDS, in_force
 from fencewatch.workitems.models import Erasure, RetentionCount, RetentionRound, RetentionRule
 from fencewatch.workitems.queries.common.job_facts import all_job_facts
 from fencewatch.workitems.queries.common.reading import database_clock
@@ -66,7 +66,7 @@ class Kept:
 def kept() -> Kept:
     """Return the retention periods and item counts for the dashboard's data page. Call inside `operator_context`."""
     at = database_clock()
-    rules = {(rule.kind, rule.job_type, rule.state): rule for rule in RetentionRule.objects.all()}
+    rules = {(rule.kind, rule.job_type, rule.state): rule for rule in in_force(list(RetentionRule.objects.all()))}
     counts: dict[str, list[RetentionCount]] = {}
     for count in RetentionCount.objects.filter(under_way=False):
         counts.setdefault(count.job_type, []).append(count)

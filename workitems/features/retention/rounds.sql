@@ -2,6 +2,7 @@
 -- gives the period for each kind of data. forgetting.sql removes all other data.
 
 -- Return the retention cutoff for a kind of data: older data may be deleted. -infinity: it is kept for ever.
+-- The most specific rule applies, but a state's default gives way to a general rule that keeps at least as long.
 CREATE OR REPLACE FUNCTION fencewatch.kept_since(of_kind text, of_type text DEFAULT '', of_state text DEFAULT '')
 RETURNS timestamptz
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -9,6 +10,10 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                SELECT r.keep_days
                  FROM fencewatch.retention_rule r
                 WHERE r.kind = of_kind AND r.job_type IN (of_type, '') AND r.state IN (of_state, '')
+                  AND NOT (r.is_default
+                           AND EXISTS (SELECT FROM fencewatch.retention_rule g
+                                        WHERE (g.kind, g.job_type, g.state) = (r.kind, '', '')
+                                          AND (g.keep_days IS NULL OR g.keep_days >= r.keep_days)))
                 ORDER BY r.job_type = '', r.state = ''
                 LIMIT 1)), '-infinity')
 $$;
@@ -234,8 +239,10 @@ BEGIN
     ON CONFLICT (kind, job_type, state) DO UPDATE
        SET keep_days = excluded.keep_days,
            owner = excluded.owner,
-           set_at = CASE WHEN r.keep_days IS DISTINCT FROM excluded.keep_days THEN clock_timestamp() ELSE r.set_at END
-     WHERE (r.keep_days, r.owner) IS DISTINCT FROM (excluded.keep_days, excluded.owner);
+           is_default = false,
+           set_at = CASE WHEN (r.keep_days, r.is_default) IS DISTINCT FROM (excluded.keep_days, false)
+                         THEN clock_timestamp() ELSE r.set_at END
+     WHERE (r.keep_days, r.owner, r.is_default) IS DISTINCT FROM (excluded.keep_days, excluded.owner, false);
     RETURN fencewatch.begin_round(FOUND);
 END $$;
 

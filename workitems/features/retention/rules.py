@@ -1,13 +1,16 @@
 """Retention rules: how long each kind of data is kept, and who owns that decision. `fencewatch retention` sets them."""
 
+from collections.abc import Collection
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from math import inf
 
 from django.db import IntegrityError
 
 from fencewatch.workitems.db.audit_context import audit_context
-from fencewatch.workitems.db.statements import fetch_all, fetch_value
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.models import RetentionRule
 
 KINDS = {
     "work": "finished work",
@@ -107,13 +110,16 @@ def is_registered(job_type: str, *, using: str = "owner") -> bool:
     return bool(fetch_value("SELECT EXISTS (SELECT FROM fencewatch.job_type WHERE name = %s)", [job_type], using=using))
 
 
+def in_force(stored: Collection[RetentionRule]) -> list[RetentionRule]:
+    """Return the rules without the defaults that give way to a general rule, as in the SQL function `kept_since`."""
+    general = {rule.kind: rule.keep_days or inf for rule in stored if not rule.job_type and not rule.state}
+    return [rule for rule in stored if not (rule.is_default and general.get(rule.kind, 0) >= (rule.keep_days or inf))]
+
+
 def rules(*, using: str = "owner") -> list[Rule]:
-    """Return all retention rules, ordered by kind of data, each kind's general rule first."""
-    rows = fetch_all(
-        "SELECT kind, job_type, state, keep_days, owner FROM fencewatch.retention_rule"
-        " ORDER BY array_position(%s, kind), job_type, state",
-        [list(KINDS)],
-        using=using,
-    )
-    names = ("kind", "job_type", "state", "keep_days", "owner")
-    return [Rule(**dict(zip(names, row, strict=True))) for row in rows]
+    """Return the retention rules in force, ordered by kind of data, each kind's general rule first."""
+    stored = list(RetentionRule.objects.using(using).order_by("job_type", "state"))
+    return [
+        Rule(kind=rule.kind, job_type=rule.job_type, state=rule.state, keep_days=rule.keep_days, owner=rule.owner)
+        for rule in sorted(in_force(stored), key=lambda rule: [*KINDS, rule.kind].index(rule.kind))
+    ]

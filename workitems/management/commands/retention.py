@@ -65,6 +65,10 @@ class Command(MainShardCommand):
         if rule.job_type and not is_registered(rule.job_type):
             done += ", but there is no such job type now. If the name is wrong, drop this rule and set it again."
         self.stdout.write(done)
+        if not rule.job_type and not rule.state:
+            for other in rules():
+                if other.kind == rule.kind and other.state and not other.job_type:
+                    self.stdout.write(f"The rule for --state {other.state} still comes first: {_kept(other)}.")
 
     def _list(self) -> None:
         for rule in [rule for rule in rules() if not (is_mirror() and rule.kind in OF_ROWS)]:
