@@ -1,6 +1,5 @@
 """An attached table in this process: its mirror, its users, and the forms that they send."""
 
-import html
 import re
 from functools import cached_property
 from pathlib import Path
@@ -23,16 +22,12 @@ from fencewatch.workitems.maintenance import batch_task as tasks
 from tests.factories import batches
 from tests.factories.people import add_person, signed_in
 from tests.features.mirror.team import Team
+from tests.fixtures.attach_folder import WHY, _form, words
 from tests.fixtures.cluster import Database
 
-WHY = "the provider's statement settles it"
 ITEM_VERBS = ("revoke", "reconcile", "redrive", "verdict", "abandon", "approve", "reject")
 # A repeat is harmless there, so one person may redrive.
 FENCED = '[job_types.payout]\ntarget = "checks the fence"\nsettle_time = "2m"\n'
-
-
-def words(response: Any) -> str:
-    return " ".join(html.unescape(re.sub(r"<[^>]*>", "", response.text)).split())
 
 
 class Attached:
@@ -139,11 +134,3 @@ class Attached:
         """The verb and the outcome of each audit entry about an action on the item."""
         statement = "SELECT verb, outcome FROM audit_entry WHERE op_digest = %s AND verb = ANY (%s) ORDER BY entry_id"
         return self.ours.execute(statement, [self.digest(operation), list(ITEM_VERBS)]).fetchall()
-
-
-def _form(page: str, ending: str) -> tuple[str, dict[str, str]] | None:
-    found = re.search(rf'<form method="post" action="([^"]*{ending})"[^>]*>(.*?)</form>', page, re.DOTALL)
-    if found is None:
-        return None
-    fields = re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">', found[2])
-    return found[1], {name: html.unescape(value) for name, value in fields}

@@ -20,9 +20,9 @@ from fencewatch.dashboard.embedded.postgres import Postgres, erase_postgres, sta
 from fencewatch.demo import servers
 from fencewatch.demo.descendants import all_processes, descendants
 from tests.features.mirror.attached import FENCED
-from tests.features.mirror.folder import Folder, Running
 from tests.features.mirror.kinds import ROWS
 from tests.features.mirror.team import Team
+from tests.fixtures.attach_folder import Folder, Running
 from tests.fixtures.cluster import ADDRESS, FOLDER
 from tests.fixtures.poolers import Pooler
 from tests.fixtures.processes import WAIT_SECONDS, wait_until
