@@ -26,6 +26,10 @@ class MirrorState(StrEnum):
     GONE = "gone"  # its row was deleted, is hidden by row security, or has a state that is not mapped
 
 
+GAVE_UP = "gave_up"
+"""The outcome code of an unknown item whose row is a dead letter. The row's own code follows it after a colon."""
+
+
 def state_of(stored: str) -> State | MirrorState:
     """Return the state that the column `state` of an item holds."""
     return MirrorState.GONE if stored == MirrorState.GONE else State(stored)

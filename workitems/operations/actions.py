@@ -19,7 +19,7 @@ from psycopg.rows import class_row
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value
-from fencewatch.workitems.features.mirror.writes import Unconfirmed, write_through
+from fencewatch.workitems.features.mirror.writes import Asked, Unconfirmed, write_through
 from fencewatch.workitems.models import WorkItem
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.verbs import ITEM_VERBS, REQUEST
@@ -162,6 +162,7 @@ def submit_action(
     """Perform the operator action `verb` through the SQL function `fencewatch.act`. act.sql explains the arguments."""
     pairs = [None if text is None else str(text) for pair in (inputs or {}).items() for text in pair]
     values = [verb, item, state, fence, subject, pairs, body, reason, evidence, token]
+    asked = [Asked(item, subject, (inputs or {}).get("verdict"))] if verb == REQUEST.code and item and subject else []
     with _span(verb, item, using=using) as span:
         try:
             answer = write_through(
@@ -169,6 +170,7 @@ def submit_action(
                 using=using,
                 item=item if verb in _ON_ROW else None,
                 revision=None if verb == "check" else revision or 0,  # a check decides nothing
+                asks=lambda result: asked if result.outcome == "applied" and not result.repeated else [],
             )
         except Unconfirmed:
             answer = ActionResult(outcome="busy", because="unconfirmed")

@@ -60,6 +60,16 @@ _BECAUSE = {
     "unreachable": "The table could not be reached, so nothing was done. Try again in a few seconds.",
     "table_refused": "The table refused the change by a constraint, trigger or policy, so nothing was done. The"
     " dashboard's log names it.",
+    "not_in_profile": "The table's profile lacks the line under [write] that this needs.",
+    "lease_not_expired": "Its lease has not run out. The table's profile cannot tell a heartbeat from a new claim, so"
+    " only a row with an expired lease can be taken.",
+    "state_not_reached": "After the profile's write, read.state would not be the state that this action leads to, so"
+    " nothing was done. Correct the profile.",
+    "not_claimable": "After the profile's write.requeue, read.claimable would be false, so no worker would take the row."
+    " Nothing was done. Check what else your claim requires, such as attempts that are left.",
+    "still_claimable": "After the profile's write, read.claimable would be true, so a worker could still take the row."
+    " Nothing was done. Correct the profile.",
+    "identity_changed": "The write would change the row's tenant, operation id or payload, so nothing was done.",
     "unconfirmed": "A change was sent to the table, and its answer was lost. It may have been applied. Fencewatch finds"
     " that out, and writes it to the audit log. Look again in a few seconds.",
     "not_committed": "It was interrupted before the table committed it, so nothing was done.",

@@ -55,6 +55,9 @@ BEGIN
         RETURN 'suspended';
     END IF;
     of_mirror := CASE WHEN w.state = 'gone' THEN 'gone' ELSE fencewatch.mirror_refusal(w.item_id) END;
+    IF of_mirror IS NULL AND w.state = ANY (v.states) THEN
+        of_mirror := fencewatch.profile_refusal(of_verb, w);
+    END IF;
     IF of_mirror IS NOT NULL THEN
         RETURN of_mirror;
     ELSIF of_verb IN ('redrive', 'approve')

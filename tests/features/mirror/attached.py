@@ -1,6 +1,7 @@
 """An attached table in this process: its mirror, its users, and the forms that they send."""
 
 import re
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -12,12 +13,16 @@ from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.features.foreign import job_types
 from fencewatch.workitems.features.mirror import recovery
 from fencewatch.workitems.features.mirror.attachment import attach, is_typed_by_column
+from fencewatch.workitems.features.mirror.mistakes import check_profile
 from fencewatch.workitems.features.mirror.names import names_of
+from fencewatch.workitems.features.mirror.privileges import missing_grants
+from fencewatch.workitems.features.mirror.profile_file import read_profile
 from fencewatch.workitems.features.mirror.proposal import check
 from fencewatch.workitems.features.mirror.reader import LIMITS
 from fencewatch.workitems.features.mirror.source import Source
 from fencewatch.workitems.features.mirror.store import Mirror
 from fencewatch.workitems.features.mirror.sync import Sync
+from fencewatch.workitems.features.mirror.table import inspect
 from fencewatch.workitems.maintenance import batch_task as tasks
 from tests.factories import batches
 from tests.factories.people import add_person, signed_in
@@ -38,17 +43,32 @@ class Attached:
         self.said: list[str] = []
         self.people: dict[str, Any] = {}
 
-    def map(self, *, table="work_item", may_update=True, limits=LIMITS, is_temporary=False, **options: Any) -> None:
-        self.table = check(self.source, names_of(table, **options), acts=not is_temporary)
-        if may_update and (grant := re.search("GRANT .*", self.table.read_only)):
-            self.team.run(grant[0])
-            self.table = check(self.source, self.table.names, acts=True)
+    def map(
+        self, *, table="work_item", profile="", may_update=True, limits=LIMITS, is_temporary=False, **options: Any
+    ) -> None:
+        """Attach by the text of a `profile`, or else by a mapping."""
+        if profile:
+            (file := self.folder / "profile.toml").write_text(profile)
+            read, mistakes = read_profile(str(file))
+            self.table = check_profile(self.source, replace(read, **options), mistakes, acts=not is_temporary)
+        else:
+            self.table = check(self.source, names_of(table, **options), acts=not is_temporary)
+        if may_update:
+            self.team.run(" ".join(missing_grants(self.source, self.table).to_write))
+            self.table = inspect(self.source, self.table.resolved)
         connections["owner"].ensure_connection()
         attach(connections["owner"].connection, self.table, is_temporary=is_temporary)
         self.sync = Sync(self.source, say=self.said.append, limits=limits)
 
     def scan(self) -> None:
         self.sync.poll(self.mirror)
+
+    def let_settle(self) -> None:
+        """Back-date all that the settle time counts from."""
+        with self.ours.transaction():
+            self.ours.execute("UPDATE mirrored_row SET lease_until = lease_until - interval '2 hours'")
+            self.ours.execute("SET LOCAL ROLE fencewatch_owner; SET LOCAL fencewatch.syncs = 'on'")
+            self.ours.execute("UPDATE work_item SET updated_at = updated_at - interval '2 hours'")
 
     def recover(self) -> None:
         recovery.settle(self.mirror, self.source)

@@ -35,7 +35,7 @@ def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
 def scanned(source: Source, names: Names | None = None, by: Reader | None = None) -> tuple[Scan, list[list[Any]]]:
     """A scan, and the keys that it has listed in each part."""
     scan = Scan(table=inspect(source, names or Names()))
-    return scan, [list(zip(*listed[1:], strict=True)) for listed in (by or Reader(source)).read(scan)]
+    return scan, [list(zip(*listed.columns, strict=True)) for listed in (by or Reader(source)).read(scan)]
 
 
 @both_ways
@@ -50,7 +50,9 @@ def test_it_finds_each_unfinished_row_once_and_no_succeeded_one(team: Team, sour
     assert len(slices) > 3
     unfinished = team.run("SELECT tenant_id, operation_id FROM work_item WHERE state <> 'succeeded'")
     assert sorted(key for keys in slices for key in keys) == sorted(unfinished)
-    assert [items for items, _ in scan.counts.values()] == [30] * 6
+    counts = {group: items for group, (items, _) in scan.counts.items()}
+    counts[Group("acme", "queued", "")] += counts.pop(Group("acme", "queued", "overdue"))
+    assert list(counts.values()) == [30] * 6
 
 
 def test_the_index_stands_in_the_documents_and_leaves_heartbeats_hot(team: Team) -> None:
@@ -94,7 +96,7 @@ def test_a_row_that_moves_to_a_page_that_was_read_stays_listed(team: Team, watch
 
     def read_while_it_moves(self: Reader, scan: Scan) -> Any:
         for listed in read(self, scan):
-            met.extend(listed.operation_ids)
+            met.extend(listed.columns[1])
             yield listed
             if moves:
                 while moves:
@@ -117,7 +119,9 @@ def test_it_lists_every_stuck_row_and_counts_what_is_beyond_a_limit(team: Team, 
     watched = watch(limits=dict.fromkeys(LIMITS, 2))
     stuck = {f"{state}-{n + 1}" for state in ("claimed", "unknown", "quarantined") for n in range(300)}
     assert set(watched.items()) == {"queued-299", "queued-300", "failed_terminal-1", "failed_terminal-2", *stuck}
-    counts = watched.ours.execute("SELECT state, flaw, items FROM mirror_count ORDER BY 1").fetchall()
+    counts = watched.ours.execute(
+        "SELECT state, flaw, items FROM mirror_count WHERE flaw <> 'overdue' ORDER BY 1"
+    ).fetchall()
     assert counts == [("failed_terminal", "unlisted", 298), ("queued", "unlisted", 298)]
 
 

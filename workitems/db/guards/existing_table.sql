@@ -150,6 +150,24 @@ BEGIN
                         o (code));
 END $$;
 
+-- The code by which an attached table's profile bars an action on an item, or null. An action has just read the lease
+-- under the row's lock; a page judges it as of the last scan.
+CREATE OR REPLACE FUNCTION fencewatch.profile_refusal(of_verb text, w fencewatch.work_item) RETURNS text
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN (SELECT CASE WHEN of_verb IN ('redrive', 'approve') AND NOT a.names -> 'write' ? 'requeue'
+                             OR of_verb IN ('revoke', 'abandon', 'reject') AND NOT a.names -> 'write' ? 'park'
+                                AND (m.facts -> 'is_parked')::boolean IS NOT TRUE
+                        THEN 'not_in_profile'
+                        WHEN of_verb = 'revoke' AND NOT a.names -> 'columns' ?| '{fence,claim}'
+                             AND w.lease_expires_at >= CASE WHEN current_setting('fencewatch.obstacles', true) <> ''
+                                                            THEN clock_timestamp() ELSE a.scanned_at END
+                        THEN 'lease_not_expired' END
+              FROM fencewatch.attachment a
+              JOIN fencewatch.mirrored_row m ON m.item_id = w.item_id
+             WHERE a.names ? 'key');
+END $$;
+
 -- True if the schedule may change this item. It leaves a row alone for a minute after the team's table has refused it.
 CREATE OR REPLACE FUNCTION fencewatch.mirror_allows_schedule(of_item bigint) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

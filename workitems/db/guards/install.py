@@ -36,6 +36,7 @@ FILES = (
     "db/restore/foreign_rows.sql",
     "features/mirror/guard.sql",
     "features/mirror/sync.sql",
+    "features/mirror/decisions.sql",
     "features/mirror/restores.sql",
     "features/mirror/intents.sql",
     "protocol/keys.sql",

@@ -1,4 +1,4 @@
-"""Turns an empty installation into the mirror of a team's table, and stores the mapping."""
+"""Turns an empty installation into the mirror of a team's table, and stores its profile or mapping."""
 
 import json
 from collections.abc import Iterable
@@ -8,7 +8,7 @@ import psycopg
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_value
-from fencewatch.workitems.features.mirror.names import Names
+from fencewatch.workitems.features.mirror.profile import Description, Profile, from_stored
 from fencewatch.workitems.features.mirror.source import CannotWatch
 from fencewatch.workitems.features.mirror.table import Table
 
@@ -39,10 +39,10 @@ SELECT fencewatch.put_job_type(jsonb_build_object('name', name, 'progress_second
 """
 
 
-def stored_names(connection: psycopg.Connection[Any]) -> Names | None:
-    """Return the mapping of the attached table, or None if this installation has none. Needs the owner's role."""
+def stored_names(connection: psycopg.Connection[Any]) -> Description | None:
+    """Return the profile or mapping of the attached table, or None if there is none. Needs the owner's role."""
     ((stored,),) = connection.execute("SELECT fencewatch.mirror_names()::text").fetchall()
-    return Names.from_stored(json.loads(stored)) if stored else None
+    return from_stored(json.loads(stored)) if stored else None
 
 
 def is_typed_by_column(*, using: str) -> bool:
@@ -100,10 +100,21 @@ def attach(
         connection.execute(_ATTACH, [json.dumps(names.stored), is_temporary, read_only, *about])
         if before is None:
             connection.execute("SELECT fencewatch.guard_mirror()")
-            if "tenant_id" in table.columns:
+            if "tenant_id" in table.profile.read:
                 connection.execute(_WITHOUT_TENANTS)
         if before != names:
             statement = "SELECT fencewatch.enter('attach', 'applied', of_subject => %s::jsonb)"
-            connection.execute(statement, [json.dumps({"table": table.name, "mapping": " ".join(names.options)})])
+            connection.execute(statement, [json.dumps({"table": table.name} | _audited(names))])
+            if before and isinstance(names, Profile):
+                connection.execute("SELECT fencewatch.void_mirror()")
         set_longest_claim(connection, seconds=longest_claim_seconds)
         connection.execute("SELECT fencewatch.admit_mirrored_tenants(%s::text[])", [list(tenants)])
+
+
+def _audited(described: Description) -> dict[str, Any]:
+    if not isinstance(described, Profile):
+        return {"mapping": " ".join(described.options)}
+    about = {"profile": described.fingerprint, "key": ", ".join(described.key), "late_writes": described.late_writes}
+    about |= {"time_zone": described.time_zone} if described.time_zone else {}
+    sections = {"read": described.read, "write": described.write}
+    return about | {f"{name}.{key}": sql for name, section in sections.items() for key, sql in section.items()}

@@ -40,8 +40,9 @@ $$;
 
 -- Store an intent. This runs on a second connection, and commits before the team's transaction does. The action must
 -- still hold its item, so that no other action can have made the same change under the same transaction id.
-CREATE OR REPLACE FUNCTION fencewatch.open_intent(
-    change text, signature bytea, their_xid xid8, their_server jsonb, new_version bigint, new_code text)
+-- `written` is the row after the change, as a fencewatch.read_row. Its ids are not stored.
+CREATE OR REPLACE FUNCTION fencewatch.open_row_intent(
+    change text, signature bytea, their_xid xid8, their_server jsonb, written jsonb)
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' AS $$
 DECLARE
@@ -56,12 +57,23 @@ BEGIN
     END IF;
     UPDATE fencewatch.mirrored_row m SET is_kept = true WHERE m.item_id = of_item;
     INSERT INTO fencewatch.intent (item_id, change, our_xid, their_xid, server, version)
-    VALUES (of_item, change::jsonb || jsonb_build_object('outcome_code', new_code), our_xid, their_xid, their_server,
-            new_version);
+    VALUES (of_item,
+            change::jsonb || (SELECT jsonb_object_agg(k, written -> k)
+                                FROM unnest('{outcome_code,row_state,facts,attempts,max_attempts,updated_at}'::text[]) k),
+            our_xid, their_xid, their_server, (written ->> 'version')::bigint);
     IF pg_xact_status(our_xid) IS DISTINCT FROM 'in progress' THEN
         RAISE EXCEPTION 'the transaction of this action has ended' USING ERRCODE = 'FW002';
     END IF;
 END $$;
+
+-- open_row_intent for processes from before schema 20.
+CREATE OR REPLACE FUNCTION fencewatch.open_intent(
+    change text, signature bytea, their_xid xid8, their_server jsonb, new_version bigint, new_code text)
+RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.open_row_intent(change, signature, their_xid, their_server,
+                                      jsonb_build_object('version', new_version, 'outcome_code', new_code))
+$$;
 
 -- Record in the action's transaction that the team's table has committed its change.
 CREATE OR REPLACE FUNCTION fencewatch.close_intent() RETURNS void
@@ -75,23 +87,32 @@ BEGIN
 END $$;
 
 -- Note the row as a change has left it, so that no scan takes that change for a move. The row's outcome code may differ
--- from the action's, which its column may not hold.
+-- from the action's, which its column may not hold. Under a profile, its attempts are what the SET list made of them.
 CREATE OR REPLACE FUNCTION fencewatch.take_own_write(i fencewatch.intent) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     m fencewatch.mirrored_row;
     new_state text := i.change -> 'item' ->> 'state';
+    r fencewatch.read_row := jsonb_populate_record(NULL::fencewatch.read_row, i.change);
 BEGIN
     UPDATE fencewatch.mirrored_row o
        SET version = i.version, fence = (i.change -> 'item' ->> 'fence')::bigint, moves = 0,
-           is_open = new_state <> 'succeeded', failed_at = NULL, written_at = clock_timestamp()
+           is_open = coalesce(r.row_state, new_state) <> 'succeeded', failed_at = NULL, written_at = clock_timestamp(),
+           row_state = r.row_state, facts = r.facts,
+           due_at = (SELECT fencewatch.due_since(r, clock_timestamp(), a) FROM fencewatch.attachment a),
+           is_decided = (r.row_state <> 'queued'
+                         AND (o.is_decided OR new_state <> i.change -> 'entry' ->> 'state_before')) IS TRUE
      WHERE o.item_id = i.item_id
     RETURNING * INTO m;
     PERFORM set_config('fencewatch.syncs', 'on', true);
     UPDATE fencewatch.work_item w
-       SET outcome_code = i.change ->> 'outcome_code', state = new_state   -- naming the state updates the counts
+       SET outcome_code = r.outcome_code, state = new_state,   -- naming the state updates the counts
+           attempts = CASE WHEN r.facts IS NULL THEN w.attempts ELSE r.attempts END,
+           max_attempts = CASE WHEN r.facts IS NULL THEN w.max_attempts ELSE r.max_attempts END,
+           unspent_attempts = CASE WHEN r.facts IS NULL THEN w.unspent_attempts ELSE 0 END
      WHERE w.tenant_id = m.tenant_id AND w.operation_id = coalesce(m.item_operation, m.operation_id)
-       AND w.state = new_state AND w.fence = m.fence AND w.outcome_code IS DISTINCT FROM i.change ->> 'outcome_code';
+       AND w.state = new_state AND w.fence = m.fence
+       AND (w.outcome_code IS DISTINCT FROM r.outcome_code OR r.facts IS NOT NULL);
     PERFORM set_config('fencewatch.syncs', '', true);
 END $$;
 
@@ -201,5 +222,6 @@ CREATE POLICY owner_all ON intent TO fencewatch_owner USING (true) WITH CHECK (t
 GRANT EXECUTE ON FUNCTION fencewatch.unsent_change, fencewatch.close_intent
     TO fencewatch_web, fencewatch_keeper, fencewatch_reconciler;
 GRANT EXECUTE ON FUNCTION
-    fencewatch.open_intent, fencewatch.note_failed_write, fencewatch.open_intents, fencewatch.settle_intent
+    fencewatch.open_intent, fencewatch.note_failed_write, fencewatch.open_intents, fencewatch.settle_intent,
+    fencewatch.open_row_intent
     TO fencewatch_keeper;

@@ -7,9 +7,11 @@ from dataclasses import replace
 
 import psycopg
 
+from fencewatch.workitems.features.mirror.catalog import Column, Relation, find
+from fencewatch.workitems.features.mirror.mapping import fits
 from fencewatch.workitems.features.mirror.names import COLUMNS, REQUIRED, USUAL_TABLE, Names
 from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
-from fencewatch.workitems.features.mirror.table import Column, Relation, Table, find, fits, inspect
+from fencewatch.workitems.features.mirror.table import Table, inspect
 
 # Compared without case and separators, the likeliest first.
 _COLUMNS = {
@@ -96,10 +98,10 @@ def _propose(source: Reads, names: Names) -> Names | None:
     """Return `names` with the look-alikes of what it lacks, if there are any and the table is then accepted."""
     try:
         proposed = names
-        relation = find(source, names)
+        relation = find(source, names.table, time_zone=names.time_zone)
         if relation is None and names.table == USUAL_TABLE:
             proposed = replace(names, table=_likeliest_table(source) or names.table)
-            relation = find(source, proposed)
+            relation = find(source, proposed.table)
         if relation is None or not relation.may_read:
             return None
         proposed = replace(proposed, columns={**_columns(relation, names.columns), **names.columns})
@@ -113,7 +115,7 @@ def _propose(source: Reads, names: Names) -> Names | None:
 
 
 def _without_zone(table: Table) -> list[str]:
-    return [column.name for column in table.columns.values() if column.type == "timestamp without time zone"]
+    return table.without_zone(" ".join(table.profile.read.values()))
 
 
 def _likeliest_table(source: Reads) -> str | None:

@@ -1,9 +1,10 @@
 """Scans the unfinished rows of the team's table in small slices: along an index if one fits, or else by heap pages.
 
-A scan lists only each row's identity and version. Each slice is a separate transaction, so a row that changes during a
+A scan lists only each row's key and version. Each slice is a separate transaction, so a row that changes during a
 scan may be missed. Each scan reads all unfinished rows, without relying on timestamps to find changes.
 """
 
+import contextlib
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -11,14 +12,19 @@ from typing import NamedTuple
 
 import psycopg
 
-from fencewatch.workitems.features.mirror.rows import BY_INDEX, OF_VIEW, Key
+from fencewatch.workitems.features.mirror import sql_text
+from fencewatch.workitems.features.mirror.profile import DEAD
+from fencewatch.workitems.features.mirror.rows import BY_INDEX, MOST_TENANT_BYTES, OF_VIEW, Key, has_identity
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source
 from fencewatch.workitems.features.mirror.table import Table
 from fencewatch.workitems.states import State
 
 # Every claimed, unknown and quarantined row is listed. Of these states, only so many are, and the rest is counted.
-LIMITS: Mapping[str, int] = {State.QUEUED.value: 1_000, State.FAILED_TERMINAL.value: 1_000}
-_RANK = {State.QUEUED.value: "updated_at", State.FAILED_TERMINAL.value: "-updated_at"}  # the lowest come first
+LIMITS: Mapping[str, int] = {State.QUEUED.value: 1_000, State.FAILED_TERMINAL.value: 1_000, DEAD: 1_000}
+OLD_SECONDS = 7 * 24 * 3600  # a row that died so long before the table was first read is only counted
+OVERDUE_SECONDS = 300  # as in fencewatch.take_scan
+# Dead rows without a time that were there before the first reading. They may all be old, so all or none are listed.
+_UNDATED = "undated"
 SMALLEST, FIRST, LARGEST = 1, 256, 4096  # slice sizes in pages; an index slice has ROWS_OF_PAGE rows for each
 ROWS_OF_PAGE = 8
 QUICK_SECONDS, SLOW_SECONDS = 0.1, 0.25  # slices grow after a quick statement, and shrink after a slow one
@@ -34,10 +40,9 @@ SELECT max(pg_relation_size(part.oid)) / current_setting('block_size')::int FROM
 _FLAW = """
 CASE WHEN state IS NULL THEN 'unmapped'
      WHEN has_key IS NOT TRUE THEN 'no_key'
-     WHEN state = 'claimed' AND no_lease THEN 'no_lease'
-     WHEN state = 'queued' AND no_attempts THEN 'no_attempts'
-     ELSE '' END
+     ELSE coalesce(flaw, '') END
 """
+_IS_UTF8 = r"'^([\x01-\x7f]|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3})*$'"
 NOT_LISTED = ("unmapped", "no_key")
 
 
@@ -50,22 +55,28 @@ class Group(NamedTuple):
 
 
 class Listed(NamedTuple):
-    """Rows that a scan lists, as three lists of equal length."""
+    """Rows that a scan lists: their versions, and a list of equal length for each column of their keys."""
 
     versions: list[int]
-    tenant_ids: list[str]
-    operation_ids: list[str]
+    columns: list[list[str]]
 
     def without(self, known: set[int]) -> set[Key]:
-        """Return the identities of the rows whose version is not in `known`."""
-        return {(tenant, operation) for version, tenant, operation in zip(*self, strict=True) if version not in known}
+        """Return the keys of the rows whose version is not in `known`."""
+        keys = zip(*self.columns, strict=True)
+        return {key for version, key in zip(self.versions, keys, strict=True) if version not in known}
+
+
+class FirstRead(NamedTuple):
+    """When the table was first read: in Unix seconds, and by the next transaction id of its server."""
+
+    at: float = 0.0
+    xid: int = 0
 
 
 class _Ranked(NamedTuple):
-    rank: float
-    operation_id: str
-    tenant_id: str
-    version: int
+    rank: float  # the lowest come first
+    version: int  # it breaks ties in the same way in each scan
+    key: list[str]
 
 
 @dataclass(kw_only=True)
@@ -73,18 +84,20 @@ class Scan:
     """The counts and the progress of one scan of the table."""
 
     table: Table
+    first_read: FirstRead = field(default_factory=FirstRead)
+    newest: float = 0.0  # the latest updated_at
     has_index: bool = True
     share: float | None = 0.0  # the fraction of the table scanned so far, or None if unknown
     counts: dict[Group, tuple[int, float | None]] = field(default_factory=dict)  # row count and oldest updated_at
     firsts: dict[str, list[_Ranked]] = field(default_factory=dict)  # the rows to list, for each state with a limit
-    cut: set[str] = field(default_factory=set)  # the states that have reached their limit
+    cut: set[str] = field(default_factory=set)  # the states of which rows are left out, or may be
 
 
 class Reader:
     """Scans the team's table in small queries, adapting their size and strategy between scans."""
 
     def __init__(self, source: Source, *, limits: Mapping[str, int] = LIMITS) -> None:
-        self._source, self._limits = source, limits
+        self._source, self._limits = source, {**limits, _UNDATED: limits[DEAD] + 1}
         self._size = FIRST
         self._unfinished = 0  # rows, in the last scan
         self._trusts_index = True
@@ -96,12 +109,23 @@ class Reader:
         else:
             yield from self._in_slices(scan)
         self._unfinished = sum(items for items, _ in scan.counts.values())
+        if len(scan.firsts.get(_UNDATED, ())) == self._limits[_UNDATED]:
+            del scan.firsts[_UNDATED]
+        dead = sum(items for group, (items, _) in scan.counts.items() if (group.state, group.flaw) == (DEAD, ""))
+        if dead > sum(len(scan.firsts.get(kind, ())) for kind in (DEAD, _UNDATED)):
+            scan.cut.add(DEAD)
         firsts = [row for rows in scan.firsts.values() for row in rows]
-        yield Listed(*([getattr(row, name) for row in firsts] for name in ("version", "tenant_id", "operation_id")))
+        columns = [[row.key[n] for row in firsts] for n in range(len(scan.table.found_by))]
+        yield Listed([row.version for row in firsts], columns)
 
     def _in_slices(self, scan: Scan) -> Iterator[Listed]:
         scan.has_index = self._trusts_index and self._has_index(scan.table)
         ((pages,),) = self._source.read(_PAGES, [scan.table.relation.oid])
+        if not scan.has_index and pages > LARGEST and self._finds_few(scan.table):
+            with contextlib.suppress(psycopg.errors.QueryCanceled):
+                yield self._slice(scan, lambda _: ("", []), {}, tries=1)[1]
+                scan.has_index = True
+                return
         # If most rows are unfinished, reading the table page by page beats the index.
         is_sparse = self._unfinished <= max(pages, LARGEST) * ROWS_OF_PAGE
         try:
@@ -116,10 +140,20 @@ class Reader:
         if not all(column.is_not_null for column in table.key):
             return False
         key = ", ".join(column.quoted for column in table.key)
-        asked = f"EXPLAIN SELECT * FROM {table.name} WHERE {table.unfinished} ORDER BY {key} LIMIT {FIRST}"
-        plan = "\n".join(line for (line,) in self._source.read(asked, (), BY_INDEX))
-        by_state = rf"Filter:.*\b{re.escape(table.columns['state'].name)}\b"  # another filter is row security's
+        plan = self._plan(table, f"ORDER BY {key} LIMIT {FIRST}", BY_INDEX)
+        used = sql_text.names_in(table.unfinished) & table.relation.columns.keys()
+        by_state = rf"Filter:.*\b({'|'.join(map(re.escape, used))})\b"  # another filter is row security's
         return not re.search(rf"^[ >-]*({by_state}|(Incremental )?Sort  |Seq Scan)", plan, re.MULTILINE)
+
+    def _finds_few(self, table: Table) -> bool:
+        """Return whether an index in any order finds the unfinished rows, and one statement can read them all."""
+        plan = self._plan(table, "", {})
+        expected = int(re.findall(r" rows=(\d+)", plan)[0])
+        return "Seq Scan" not in plan and max(expected, self._unfinished) <= LARGEST * ROWS_OF_PAGE
+
+    def _plan(self, table: Table, rest: str, settings: Mapping[str, str]) -> str:
+        asked = f"EXPLAIN SELECT * FROM {table.name} t WHERE ({table.unfinished}) {rest}"
+        return "\n".join(line for (line,) in self._source.read(asked, (), {**settings, **table.settings}))
 
     def _page_by_page(self, scan: Scan, pages: int) -> Iterator[Listed]:
         start = 0
@@ -154,17 +188,18 @@ class Reader:
         settings: Mapping[str, str],
         *,
         is_ordered: bool = False,
+        tries: int = TRIES,
     ) -> tuple[int, Listed, list[str] | None]:
         """Count the next part of the table into `scan`. `of_size` gives the SQL that selects it, and its parameters.
 
         Return the size used, the listed rows, and for an ordered slice that is full, the key of its last row.
         """
-        for left in reversed(range(TRIES)):
+        for left in reversed(range(tries)):
             size = self._size
             rest, values = of_size(size)
             statement = self._statement(scan, rest, last_of=size * ROWS_OF_PAGE if is_ordered else None)
             try:
-                ((counts, firsts, last, *listed),) = self._source.read(
+                ((counts, firsts, last, versions, *columns),) = self._source.read(
                     statement, values, {**settings, **scan.table.settings}
                 )
                 break
@@ -176,21 +211,20 @@ class Reader:
             self._size = min(LARGEST, size * 2)
         elif self._source.last_seconds > SLOW_SECONDS:
             self._size = max(FIRST // 8, size // 2)
-        for *named, items, oldest in counts or ():
+        for *named, items, oldest, newest in counts or ():
+            scan.newest = max(scan.newest, float(newest or 0))
             before, earlier = scan.counts.get(Group(*named), (0, None))
             earliest = min((float(one) for one in (oldest, earlier) if one is not None), default=None)
             scan.counts[Group(*named)] = (before + items, earliest)
         if len({group.state for group in scan.counts}) > MAX_UNMAPPED:
-            name = scan.table.columns["state"].name
-            raise CannotWatch(
-                f"{name} has over {MAX_UNMAPPED} different values. Name the right column: --column state=…"
-            )
-        for state, limit in self._limits.items():
-            new = [_Ranked(float(rank), *rest) for of_state, rank, *rest in firsts or () if of_state == state]
-            scan.firsts[state] = sorted([*scan.firsts.get(state, ()), *new])[:limit]
-            if len(scan.firsts[state]) == limit:
-                scan.cut.add(state)
-        return size, Listed(*(column or [] for column in listed)), last
+            how = "Name the right column: --column state=…" if scan.table.mapped else "Correct read.state."
+            raise CannotWatch(f"the state has over {MAX_UNMAPPED} different values. {how}")
+        for kind, limit in self._limits.items():
+            new = [_Ranked(float(rank), *rest) for of_kind, rank, *rest in firsts or () if of_kind == kind]
+            scan.firsts[kind] = sorted([*scan.firsts.get(kind, ()), *new])[:limit]
+            if len(scan.firsts[kind]) == limit and kind not in (DEAD, _UNDATED):
+                scan.cut.add(kind)
+        return size, Listed(versions or [], [column or [] for column in columns]), last
 
     def _statement(self, scan: Scan, rest: str, *, last_of: int | None) -> str:
         """Return the query that counts and lists the unfinished rows in the slice that `rest` selects.
@@ -198,33 +232,76 @@ class Reader:
         With `last_of`, it also returns the key of the row with that number.
         """
         table, value = scan.table, scan.table.values
-        firsts = []
-        for state, limit in self._limits.items():
-            rank = f"coalesce({_RANK[state]}, '-infinity')"
-            within = f"AND {rank} < '{scan.firsts[state][-1].rank}'" if state in scan.cut else ""
-            firsts.append(
-                f"(SELECT state, {rank} AS rank, operation_id, tenant_id, version FROM slice"
-                f" WHERE state = '{state}' AND has_key {within} ORDER BY 2, 3 LIMIT {limit})"
-            )
-        key = ", ".join(f"t.{column.quoted}::text" for column in table.key)
-        last = f"CASE WHEN row_number() OVER () = {last_of} THEN ARRAY[{key}] END" if last_of else "NULL::text[]"
+        key = [f"key_{n}" for n in range(len(table.key))]
+        found_by = key[: len(table.found_by)]
+        last = (
+            f"CASE WHEN row_number() OVER () = {last_of} THEN ARRAY[{', '.join(key)}] END"
+            if last_of
+            else "NULL::text[]"
+        )
+        has_key = f"{has_identity('tenant_id', 'operation_id')} AND num_nulls({', '.join(key)}) = 0"
+        if table.relation.encoding == "SQL_ASCII":  # with a byte replaced, a key would not find its row
+            has_key += f" AND concat_ws(' ', tenant_id, operation_id, {', '.join(key)}) ~ {_IS_UTF8}"
+        read = {name: value[name] for name in ("tenant_id", "operation_id", "state", "updated_at", "version")}
+        read |= {name: f"t.{column.quoted}::text" for name, column in zip(key, table.key, strict=True)}
+        read |= {
+            "own_state": value["own_state"],
+            "sign": _sign(table),
+            "xid": "NULL::xid" if table.is_view else "t.xmin",
+        }
         return f"""
 WITH slice AS MATERIALIZED (
-    SELECT {", ".join(f"{value[name]} AS {name}" for name in ("tenant_id", "operation_id", "state", "own_state"))},
-           {value["updated_at"]} AS updated_at, {value["version"]} AS version, {last} AS last,
-           octet_length({value["tenant_id"]}) <= 128 AND octet_length({value["operation_id"]}) <= 2500 AS has_key,
-           t.{table.columns["lease_expires_at"].quoted} IS NULL AS no_lease,
-           {value["attempts"]} >= {value["max_attempts"]} AS no_attempts
-      FROM (SELECT * FROM {table.name} t WHERE {table.unfinished} {rest}) t)
-SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= 128 THEN tenant_id END,
-                                         coalesce(state, left(own_state, 60), 'NULL'), {_FLAW}, items, oldest))
-          FROM (SELECT tenant_id, own_state, state, has_key, no_lease, no_attempts, count(*) AS items,
-                       min(updated_at) AS oldest
-                  FROM slice GROUP BY 1, 2, 3, 4, 5, 6) c),
-       (SELECT json_agg(json_build_array(state, rank, operation_id, tenant_id, version))
-          FROM ({" UNION ALL ".join(firsts)}) f),
+    SELECT tenant_id, state, own_state, updated_at, version, sign, xid, {", ".join(found_by)}, {last} AS last,
+           {has_key} AS has_key,
+           CASE WHEN sign <> 'due' THEN sign
+                WHEN sign = 'due' AND updated_at < (SELECT date_part('epoch', now()) - {OVERDUE_SECONDS})
+                THEN 'overdue' END AS flaw
+      FROM (SELECT {", ".join(f"{sql} AS {name}" for name, sql in read.items())}
+              FROM {table.name} t WHERE ({table.unfinished}) {rest} OFFSET 0) r)
+SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= {MOST_TENANT_BYTES} THEN tenant_id END,
+                                         coalesce(state, left(own_state, 60), 'NULL'), {_FLAW}, items, oldest, newest))
+          FROM (SELECT tenant_id, own_state, state, has_key, flaw, count(*) AS items, min(updated_at) AS oldest,
+                       max(updated_at) AS newest
+                  FROM slice GROUP BY 1, 2, 3, 4, 5) c),
+       (SELECT json_agg(json_build_array(kind, rank, version, ARRAY[{", ".join(found_by)}]))
+          FROM ({" UNION ALL ".join(self._firsts(scan))}) f),
        (SELECT last FROM slice WHERE last IS NOT NULL),
-       array_agg(version), array_agg(tenant_id), array_agg(operation_id)
+       array_agg(version), {", ".join(f"array_agg({name})" for name in found_by)}
   FROM slice
  WHERE state IN ('claimed', 'unknown', 'quarantined') AND has_key
 """
+
+    def _firsts(self, scan: Scan) -> Iterator[str]:
+        """Yield a query for the slice's first rows of each kind with a limit. Rows without a time go by their xmin."""
+        at, xid = scan.first_read
+        since = f"((xid::text::bigint - {xid}) & 4294967295)"  # transactions since the first reading; xmin has 32 bits
+        is_new = f"{since} < (SELECT pg_snapshot_xmax(pg_current_snapshot())::text::bigint - {xid})"
+        kinds = {
+            "queued": ("state = 'queued'", "updated_at, CASE sign WHEN 'due' THEN xid::text::bigint ELSE 1e12 END"),
+            "failed_terminal": ("state = 'failed_terminal'", "-updated_at, -xid::text::bigint"),
+        }
+        if not scan.table.mapped:
+            kinds[DEAD] = (
+                f"state = 'dead' AND coalesce(updated_at > {at - OLD_SECONDS}, {is_new})",
+                f"-updated_at, -{since}",
+            )
+            kinds[_UNDATED] = (f"state = 'dead' AND updated_at IS NULL AND ({is_new}) IS NOT TRUE", "0")
+        for kind, (condition, ranks) in kinds.items():
+            rank, limit, found = f"coalesce({ranks}, 0)::float8", self._limits[kind], scan.firsts.get(kind, [])
+            within = f"AND ({rank}, version) < ('{found[-1].rank}', {found[-1].version})" if len(found) == limit else ""
+            yield (
+                f"(SELECT '{kind}' AS kind, {rank} AS rank, * FROM slice WHERE {condition} AND has_key {within}"
+                f" ORDER BY rank, version LIMIT {limit})"
+            )
+
+
+def _sign(table: Table) -> str:
+    """Return the SQL for what is notable about a row in its state: that it is due, or a flaw."""
+    value = table.values
+    return f"""
+CASE ({table.profile.read["state"]})::text
+     WHEN 'claimed' THEN CASE WHEN {value["lease_expires_at"]} IS NULL THEN 'no_lease' END
+     WHEN 'queued' THEN CASE WHEN {value["is_claimable"]} THEN 'due'
+                             WHEN {value["attempts"]} >= {value["max_attempts"]} THEN 'no_attempts' END
+     WHEN 'failed_terminal' THEN CASE WHEN {table.mapped.may_be_dead if table.mapped else "false"} THEN 'maybe_dead' END
+END"""

@@ -10,7 +10,7 @@ import psycopg
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_value
-from fencewatch.workitems.features.mirror.rows import look_up
+from fencewatch.workitems.features.mirror.rows import Key, look_up
 from fencewatch.workitems.features.mirror.server import Server, identify
 from fencewatch.workitems.features.mirror.source import Source, parse_url
 from fencewatch.workitems.features.mirror.store import Mirror
@@ -29,7 +29,7 @@ class Intent(NamedTuple):
     xid: str  # of the team's transaction
     server: str  # as JSON: the identity and the run of the server that gave out `xid`
     version: int  # of the row after the change
-    fence: int  # likewise
+    fence: int  # of the item after the change, which only a mapping writes to the row
 
 
 def recover() -> None:
@@ -46,10 +46,10 @@ def recover() -> None:
 def settle(mirror: Mirror, source: Source) -> None:
     """Write the audit entry of each intent whose action is lost, and whose transaction has ended. Nothing is sent again."""
     intents = [Intent(*row) for row in mirror.call("SELECT * FROM fencewatch.open_intents()")]
-    table = inspect(source, mirror.names())
+    table = inspect(source, mirror.description())
     for intent in intents:
         before = identify(source, table, our_clock=mirror.clock)
-        outcome = _outcome(source, table, intent, before)
+        outcome = _outcome(source, table, intent, mirror.item(intent.item_id).key_in(table), before)
         after = identify(source, table, our_clock=mirror.clock)
         mirror.take_server(after)
         if outcome and (before.identity, before.run) == (after.identity, after.run):  # one server gave all answers
@@ -58,7 +58,7 @@ def settle(mirror: Mirror, source: Source) -> None:
                 log.warning("an interrupted action is in the audit log now, as %s", outcome)
 
 
-def _outcome(source: Source, table: Table, intent: Intent, server: Server) -> str | None:
+def _outcome(source: Source, table: Table, intent: Intent, key: Key | None, server: Server) -> str | None:
     """Return the audit outcome of an intent, or None while its transaction runs.
 
     After a failover, a restore or a crash, another transaction may have the same id.
@@ -72,8 +72,8 @@ def _outcome(source: Source, table: Table, intent: Intent, server: Server) -> st
         return "undecidable"
     if status != "committed":
         return {"in progress": None, "aborted": "busy"}.get(status, "undecidable")
-    rows = look_up(source, table, [(intent.tenant_id, intent.operation_id)])
+    rows = look_up(source, table, [key] if key else [])
     if any(row.version == intent.version for row in rows):
         return "applied"
-    went_back = any((row.fence or 0) < intent.fence for row in rows)
+    went_back = table.mapped and any((row.fence or 0) < intent.fence for row in rows)
     return "applied" if server.run and server.run == former["run"] and not went_back else "undecidable"

@@ -86,6 +86,9 @@ BEGIN
     UPDATE fencewatch.attachment t
        SET server = t.server || identity, next_xid = their_next_xid, server_at = clock_timestamp()
      WHERE t.server_at < read_at;
+    UPDATE fencewatch.attachment t
+       SET first_read_at = coalesce(t.first_read_at, read_at), first_xid = their_next_xid
+     WHERE t.first_xid IS NULL OR other IS NOT NULL;   -- a dump gives each row a new xmin
 END $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.take_server TO fencewatch_keeper;

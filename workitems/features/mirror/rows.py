@@ -1,24 +1,26 @@
-"""Reads whole rows of the team's table by their identity."""
+"""Reads whole rows of the team's table by their keys."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from fencewatch.workitems.features.mirror.profile import PARKED
 from fencewatch.workitems.features.mirror.source import Reads
 from fencewatch.workitems.features.mirror.table import Table
 
 BY_INDEX = {"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off"}
 _BY_KEY = {"enable_seqscan": "off", "enable_hashjoin": "off", "enable_mergejoin": "off"}
 OF_VIEW = {"statement_timeout": "30s"}  # it cannot be read in slices
+MOST_TENANT_BYTES, MOST_OPERATION_BYTES = 128, 2_500
 
-type Key = tuple[str, str]  # a tenant id and an operation id
+type Key = tuple[str, ...]  # the values of `Table.found_by`, as text
 
 
 class Row(NamedTuple):
-    """A row of the team's table, with Fencewatch's column names. Times are Unix seconds; a missing column is None."""
+    """A row of the team's table, as its profile reads it. Times are Unix seconds; what the profile lacks is None."""
 
     tenant_id: str
     operation_id: str
-    state: str | None  # None if it is not mapped
+    state: str | None  # None if it is not understood
     lease_expires_at: float | None
     updated_at: float | None
     fence: int | None
@@ -29,30 +31,74 @@ class Row(NamedTuple):
     payload_hash: str | None
     payload_ref: str | None
     job_type: str | None
+    own_state: str | None
+    is_claimable: bool
+    claim: int | None  # a hash
+    error: int | None  # likewise
+    key: list[str]
     version: int
-    place: int  # among the rows with this identity, from 1
+    place: int  # among the rows that were found by the same key, from 1
     is_shared: bool
 
     @property
-    def item_key(self) -> Key:
-        """The key of this row's item. Each further row with the same identity gets a number."""
-        return self.tenant_id, self.operation_id + (f" (row {self.place})" if self.place > 1 else "")
+    def item_operation(self) -> str:
+        """The operation id of this row's item. Each further row that the same key finds gets a number."""
+        return self.operation_id + (f" (row {self.place})" if self.place > 1 else "")
+
+    @property
+    def is_parked(self) -> bool:
+        """True if no worker holds the row, and none will claim it."""
+        return self.state in PARKED and not self.is_claimable
+
+
+class Item(NamedTuple):
+    """What the mirror knows of an item in order to find its row."""
+
+    item_id: int
+    tenant_id: str
+    operation_id: str  # in the team's table
+    item_operation: str
+    row_key: Sequence[str] | None  # None under a mapping
+    row_state: str
+    is_kept: bool
+
+    def key_in(self, table: Table) -> Key | None:
+        """Return the key by which to look up the row. None if it had vanished before the table got this key."""
+        if table.mapped:
+            return (self.tenant_id, self.operation_id)[-len(table.found_by) :]
+        return tuple(self.row_key) if self.row_key and len(self.row_key) == len(table.key) else None
+
+    def is_of(self, row: Row) -> bool:
+        """Return whether a row that this item's key has found is its own. Its tenant or its id may have changed."""
+        if self.row_key is None or row.is_shared or self.item_operation.startswith(f"{self.operation_id} (row "):
+            return (row.tenant_id, row.item_operation) == (self.tenant_id, self.item_operation)
+        return (row.tenant_id, row.operation_id, row.key) == (self.tenant_id, self.operation_id, self.row_key)
 
 
 def look_up(source: Reads, table: Table, keys: Collection[Key]) -> list[Row]:
-    """Return all rows that have one of these identities."""
-    same = " AND ".join(
-        f"t.{column.quoted} = wanted.{part}::{column.type}"
-        for column, part in zip(reversed(table.identity), ("operation_id", "tenant_id"), strict=False)
-    )
+    """Return all rows that have one of these keys, and an identity that an item can have."""
+    if not keys:
+        return []
+    # A profile names columns without `t.`, so all other names in its reach have a prefix.
+    columns, value = dict(enumerate(table.found_by, start=1)), table.values
+    same = " AND ".join(f"t.{column.quoted} = fencewatch_{n}::{column.type}" for n, column in columns.items())
     # Even a unique key may be repeated, by a table that inherits from this one.
-    order = ", ".join(f"t.{column.quoted}" for column in table.further_key) or table.values["version"]
-    among = f"row_number() OVER (PARTITION BY wanted.n ORDER BY {order}), count(*) OVER (PARTITION BY wanted.n) > 1"
-    statement = (
-        f"SELECT {', '.join(table.values[name] for name in Row._fields[:-2])}, {among}"
-        "  FROM unnest($1::text[], $2::text[]) WITH ORDINALITY AS wanted (tenant_id, operation_id, n)"
-        f" JOIN {table.name} t ON {same}"
-    )
+    order = ", ".join(f"t.{column.quoted}" for column in table.key[len(columns) :]) or value["version"]
+    statement = f"""
+SELECT {", ".join(value[name] for name in Row._fields[:-2])},
+       row_number() OVER (PARTITION BY fencewatch_n ORDER BY {order}), count(*) OVER (PARTITION BY fencewatch_n) > 1
+  FROM unnest({", ".join(f"${n}::text[]" for n in columns)}) WITH ORDINALITY
+       AS fencewatch_wanted ({", ".join(f"fencewatch_{n}" for n in columns)}, fencewatch_n)
+  JOIN {table.name} t ON {same}
+ WHERE {has_identity(value["tenant_id"], value["operation_id"])}
+"""
     settings: Mapping[str, str] = (OF_VIEW if table.is_view else _BY_KEY) | table.settings
-    found = source.read(statement, [list(column) for column in zip(*keys, strict=True)], settings) if keys else []
+    found = source.read(statement, [list(column) for column in zip(*keys, strict=True)], settings)
     return [Row._make(values) for values in found]
+
+
+def has_identity(tenant_id: str, operation_id: str) -> str:
+    """Return the SQL condition that these two expressions are neither null nor too long for an item."""
+    return (
+        f"octet_length({tenant_id}) <= {MOST_TENANT_BYTES} AND octet_length({operation_id}) <= {MOST_OPERATION_BYTES}"
+    )

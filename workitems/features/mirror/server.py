@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from typing import Any
 
 import psycopg
 
@@ -42,6 +43,7 @@ class Server:
     read_at: float  # a moment before it was read
     skew: float  # what to add to a time of the team's, to get Fencewatch's
     replayed_at: float  # up to when it has all commits; earlier than `read_at` only on a replica that lags
+    knows_lag: bool  # false on a replica that does not tell it, such as Aurora's
 
     def is_same_as(self, identity: Mapping[str, str]) -> bool:
         """Return whether no known part of `identity` differs from this server's."""
@@ -51,8 +53,8 @@ class Server:
 def identify(source: Reads, table: Table, *, our_clock: Callable[[], float]) -> Server:
     """Read the identity and the clock of the server that has `table`. Raises what `source.read` raises."""
     read_at = our_clock()
-    parts = {name: _probe(source, name) for name in _PROBES}
-    replayed = source.read(_REPLAYED)[0][0] if table.relation.is_standby else float("inf")
+    parts = {name: _probe(source, statement) for name, statement in _PROBES.items()}
+    replayed = _probe(source, _REPLAYED) if table.relation.is_standby else float("inf")
     ((clock, next_xid, database),) = source.read(_CLOCK)
     after = our_clock()
     # The round trip counts as skew, so no lease looks expired, and no settle time over, before it is.
@@ -65,19 +67,19 @@ def identify(source: Reads, table: Table, *, our_clock: Callable[[], float]) -> 
         next_xid=next_xid,
         read_at=read_at,
         skew=skew,
-        replayed_at=min(read_at, replayed + skew),
+        replayed_at=read_at if replayed is None else min(read_at, replayed + skew),
+        knows_lag=replayed is not None,
     )
 
 
-def _probe(source: Reads, name: str) -> str | None:
-    which = (json.dumps(source.address, sort_keys=True), name)
+def _probe(source: Reads, statement: str) -> Any:
+    which = (json.dumps(source.address, sort_keys=True), statement)
     if which in _refused:
         return None
     try:
-        found: str | None = source.read(_PROBES[name])[0][0]
+        return source.read(statement)[0][0]
     except psycopg.Error as error:
         if (error.sqlstate or "08").startswith(_PASSING):
             raise
         _refused.add(which)
         return None
-    return found

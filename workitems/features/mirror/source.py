@@ -1,5 +1,6 @@
 """The throttled connection to the team's database: each statement is a read-only transaction, followed by a pause."""
 
+import json
 import re
 import threading
 import time
@@ -7,7 +8,10 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Protocol
 
 import psycopg
-from psycopg.conninfo import conninfo_to_dict
+from psycopg.abc import Buffer
+from psycopg.adapt import Loader
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+from psycopg.types.json import set_json_loads
 
 from fencewatch.workitems.errors import FencewatchError
 
@@ -21,6 +25,8 @@ SETTINGS = {
     "max_parallel_workers_per_gather": "0",
     "jit": "off",
     "DateStyle": "ISO",  # so that the text of a key names the same row again
+    "bytea_output": "hex",
+    "standard_conforming_strings": "on",  # so that a string ends where sql_text.py finds its end
 }
 _CONNECTION = {
     "application_name": "fencewatch mirror",
@@ -71,6 +77,8 @@ def parse_url(url: str) -> dict[str, str]:
 
 def cause_of(error: Exception) -> str:
     """Return only the first line of a database error's message, because later lines may quote SQL or row data."""
+    if isinstance(error, psycopg.DataError) and error.sqlstate and not error.diag.statement_position:
+        return f"a row's value causes the error {type(error).__name__}"  # even its first line may quote the value
     return str(error).strip().partition("\n")[0].removeprefix("connection failed: ").rstrip(".")
 
 
@@ -81,16 +89,38 @@ def pause_after(seconds: float) -> float:
 
 def connect(address: Mapping[str, str]) -> psycopg.Connection[Any]:
     """Open a connection to the team's database that keeps no session state. Raises psycopg.Error or CannotWatch."""
-    connection = psycopg.connect(
-        psycopg.conninfo.make_conninfo(**{**_CONNECTION, **address, "client_encoding": "UTF8"}),
-        autocommit=True,
-        prepare_threshold=None,
-        cursor_factory=psycopg.RawCursor,  # so that a % in a name is no placeholder
-    )
+    connection = _connect(address, encoding="UTF8")
+    if connection.info.parameter_status("server_encoding") == "SQL_ASCII":
+        # Such a server stores any bytes, and would refuse to send a whole result in which one is not UTF-8.
+        connection.close()
+        connection = _connect(address, encoding="SQL_ASCII")
+        for text_type in ("text", "varchar", "bpchar", "name", '"char"', 0):
+            connection.adapters.register_loader(text_type, _AnyBytes)
+        set_json_loads(_json_of_any_bytes, connection)
     if connection.info.server_version < OLDEST_SERVER * 10_000:
         connection.close()
         raise CannotWatch(f"the table's server must be PostgreSQL {OLDEST_SERVER} or later.")
     return connection
+
+
+def _connect(address: Mapping[str, str], *, encoding: str) -> psycopg.Connection[Any]:
+    return psycopg.connect(
+        make_conninfo(**{**_CONNECTION, **address, "client_encoding": encoding}),
+        autocommit=True,
+        prepare_threshold=None,
+        cursor_factory=psycopg.RawCursor,  # so that a % in a name is no placeholder
+    )
+
+
+class _AnyBytes(Loader):
+    """Loads text as UTF-8, with U+FFFD for each byte that is not."""
+
+    def load(self, data: Buffer) -> str:
+        return bytes(data).decode(errors="replace")
+
+
+def _json_of_any_bytes(data: str | bytes) -> Any:
+    return json.loads(data if isinstance(data, str) else data.decode(errors="replace"))
 
 
 def set_locally(connection: psycopg.Connection[Any], settings: Mapping[str, str]) -> None:
@@ -122,7 +152,7 @@ class Source:
         connection = self._connection = self._connection or connect(self.address)
         began = time.monotonic()
         try:
-            return _in_one_trip(connection, statement, values, SETTINGS | dict(settings or {}))
+            return _in_one_trip(connection, statement.encode(), values, SETTINGS | dict(settings or {}))
         except psycopg.Error:
             self.close()
             raise
@@ -143,7 +173,7 @@ class Source:
 
 
 def _in_one_trip(
-    connection: psycopg.Connection[Any], statement: Any, values: Sequence[Any], settings: Mapping[str, str]
+    connection: psycopg.Connection[Any], statement: bytes, values: Sequence[Any], settings: Mapping[str, str]
 ) -> list[Any]:
     """Pipeline BEGIN, `statement` and COMMIT, so that the server never waits for this process inside a transaction."""
     with connection.pipeline():

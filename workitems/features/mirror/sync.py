@@ -11,20 +11,23 @@ from collections.abc import Callable, Collection, Mapping
 import django.db
 import psycopg
 
+from fencewatch.workitems.features.mirror.mistakes import BadProfile, check_profile
+from fencewatch.workitems.features.mirror.profile import Profile
 from fencewatch.workitems.features.mirror.reader import LIMITS, Reader, Scan
-from fencewatch.workitems.features.mirror.rows import Key, Row, look_up
+from fencewatch.workitems.features.mirror.rows import Item, Key, Row, look_up
 from fencewatch.workitems.features.mirror.server import Server, identify
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source, Stopped, cause_of
-from fencewatch.workitems.features.mirror.store import Mirror, Missed
+from fencewatch.workitems.features.mirror.store import Mirror
 from fencewatch.workitems.features.mirror.table import Table, inspect
 
 log = logging.getLogger(__name__)
 
 REST_SECONDS = 2.0  # between two scans
 KEYS_AT_ONCE = 1_000
-# Of the queued and failed items that a scan has not listed, so many are looked up: those that needed an operator in
+# Of the queued, failed and dead items that a scan has not listed, so many are looked up: those that needed an operator in
 # turns, and the others once, because somebody may be looking at one.
 MOST_KEPT, MOST_PASSING = 2_000, 200
+OFF_CLOCK_SECONDS = 25 * 60  # most time zones are at least half an hour apart
 
 
 class Sync:
@@ -35,6 +38,8 @@ class Sync:
         self._reader = Reader(source, limits=limits)
         self._error = ""
         self._taken = self._analyzed_at = 0  # in rows
+        self._newest = self._newest_seen_at = 0.0  # the latest updated_at of any scan, and when the last scan began
+        self._is_behind = False
 
     def run(
         self,
@@ -59,7 +64,8 @@ class Sync:
         """Scan the table once, and store the result, or why there is none. Raises psycopg.Error if that fails too."""
         try:
             self._scan(mirror)
-        except (psycopg.Error, CannotWatch) as error:
+        except (psycopg.Error, CannotWatch) as raised:
+            error = self._with_key(raised, mirror)
             mirror.take_fault(cause_of(error), stops_actions=isinstance(error, CannotWatch))
             if cause_of(error) != self._error:
                 self._error = cause_of(error)
@@ -69,13 +75,24 @@ class Sync:
                 self._say("The table can be read again.")
             self._error = ""
 
+    def _with_key(self, error: Exception, mirror: Mirror) -> Exception:
+        """Return the mistakes of a profile that no longer fits its table, or else `error`."""
+        if isinstance(error, psycopg.ProgrammingError | psycopg.DataError):
+            with contextlib.suppress(psycopg.Error, CannotWatch):
+                try:
+                    if isinstance(profile := mirror.description(), Profile):
+                        check_profile(self._source, profile, acts=False)
+                except BadProfile as found:
+                    return CannotWatch(f"the profile's {' '.join(map(str, found.mistakes))}")
+        return error
+
     def _scan(self, mirror: Mirror) -> None:
         unmet = mirror.versions()
         self._source.is_in_a_hurry = not unmet  # nothing is shown yet
-        table = inspect(self._source, mirror.names())
+        table = inspect(self._source, mirror.description())
         server = identify(self._source, table, our_clock=mirror.clock)
         mirror.take_server(server)
-        scan, shown_at = Scan(table=table), 0.0
+        scan, shown_at = Scan(table=table, first_read=mirror.first_read()), 0.0
         for listed in self._reader.read(scan):
             for keys in itertools.batched(listed.without(unmet), KEYS_AT_ONCE):
                 self._take(mirror, table, server, keys)
@@ -86,38 +103,53 @@ class Sync:
         self._source.rest()
         end = identify(self._source, table, our_clock=mirror.clock)
         self._follow(mirror, scan, end, mirror.missed(unmet, since=server.replayed_at, until=end.replayed_at))
-        mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True)
+        doubts = ["off_clock"] * self._is_off_clock(scan, began_at=server.replayed_at, end=end)
+        mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True, doubts=doubts)
 
-    def _follow(self, mirror: Mirror, scan: Scan, server: Server, missed: list[Missed]) -> None:
+    def _is_off_clock(self, scan: Scan, *, began_at: float, end: Server) -> bool:
+        """Return whether times without a zone seem to be in another zone than the one in which they are read.
+
+        A time that is later than all of the scans before was written since the last one began.
+        """
+        if not scan.table.without_zone(scan.table.profile.read.get("updated_at", "")):
+            return False
+        if scan.newest > self._newest:
+            self._is_behind = scan.newest + end.skew < self._newest_seen_at - OFF_CLOCK_SECONDS
+        self._newest, self._newest_seen_at = max(self._newest, scan.newest), began_at
+        return self._is_behind or OFF_CLOCK_SECONDS < scan.newest + end.skew - end.read_at < 27 * 3600
+
+    def _follow(self, mirror: Mirror, scan: Scan, server: Server, missed: list[Item]) -> None:
         """Look up the items that the scan has not met, and the claims that may have been renewed since it met them.
 
         A row that it has not met has succeeded, has vanished, is beyond the limit of its state, or has moved to a part
         of the table that was scanned already.
         """
         random.shuffle(missed)
-        limited = [item for item in missed if item.state in self._limits]
-        kept = sorted((item for item in limited if item.is_kept), key=lambda item: item.state != "queued")
+        limited = [item for item in missed if item.row_state in self._limits]
+        kept = sorted((item for item in limited if item.is_kept), key=lambda item: item.row_state != "queued")
         passing = [item for item in limited if not item.is_kept]
-        expected: defaultdict[Key, list[Key]] = defaultdict(list)
+        expected: defaultdict[Key | None, list[Item]] = defaultdict(list)
         for item in (
-            *(one for one in missed if one.state not in self._limits),
+            *(one for one in missed if one.row_state not in self._limits),
             *kept[:MOST_KEPT],
             *passing[:MOST_PASSING],
         ):
-            expected[item.tenant_id, item.operation_id].append((item.tenant_id, item.item_operation))
-        unlisted = {(item.tenant_id, item.item_operation) for item in passing[MOST_PASSING:]}
+            expected[item.key_in(scan.table)].append(item)
+        unlisted = passing[MOST_PASSING:]
         for keys in itertools.batched(expected, KEYS_AT_ONCE):
-            rows = self._take(mirror, scan.table, server, keys, [one for key in keys for one in expected[key]])
-            unlisted |= {row.item_key for row in rows if row.state in scan.cut and not row.is_shared}
+            items = [item for key in keys for item in expected[key]]
+            rows = self._take(mirror, scan.table, server, [key for key in keys if key], items)
+            beyond = {(row.tenant_id, row.operation_id) for row in rows if row.state in scan.cut and not row.is_shared}
+            unlisted += [item for item in items if (item.tenant_id, item.operation_id) in beyond and not item.is_kept]
         mirror.drop_passed(unlisted)
 
     def _take(
-        self, mirror: Mirror, table: Table, server: Server, keys: Collection[Key], expected: Collection[Key] = ()
+        self, mirror: Mirror, table: Table, server: Server, keys: Collection[Key], expected: Collection[Item] = ()
     ) -> list[Row]:
         self._source.rest()
         read_at = mirror.clock()
         rows = look_up(self._source, table, keys)
-        mirror.take_rows(rows, expected=expected, read_at=read_at, skew=server.skew)
+        mirror.take_rows(table, rows, expected=expected, read_at=read_at, skew=server.skew)
         self._taken += len(rows)
         if self._taken > 2 * self._analyzed_at + 100:
             self._analyzed_at = self._taken

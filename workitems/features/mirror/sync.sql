@@ -1,16 +1,22 @@
 -- The sync's side of the mirror: it stores what was read in the team's table (store.py). All times are by this server's
 -- clock. `read_at` is a moment before the reading began: whatever was written since then is newer, and stays.
 
--- A row of the team's table, as store.py sends it. A row that has vanished has only its key and the state `gone`.
+-- A row of the team's table, as read_rows.py makes it. A row that has vanished has only its key and the state `gone`.
+-- The last three fields are null under a mapping.
 CREATE TYPE fencewatch.read_row AS (
     tenant_id text, operation_id text, item_operation text, state text, fence bigint, attempts int, max_attempts int,
     lease_owner text, lease_expires_at timestamptz, updated_at timestamptz, outcome_code text, payload_hash bytea,
-    payload_ref text, job_type text, was_claimed boolean, version bigint, is_shared boolean);
+    payload_ref text, job_type text, was_claimed boolean, version bigint, is_shared boolean,
+    row_key text[], row_state text, facts jsonb);
 
--- The attachment's mapping, and the versions of the rows that a scan expects to find.
+-- The attachment's profile or mapping, when it was first read, and the versions of the rows that a scan expects to find.
 CREATE OR REPLACE FUNCTION fencewatch.mirror_names() RETURNS jsonb
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT a.names FROM fencewatch.attachment a $$;
+
+CREATE OR REPLACE FUNCTION fencewatch.first_read(OUT at float8, OUT xid bigint)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT date_part('epoch', a.first_read_at), a.first_xid FROM fencewatch.attachment a $$;
 
 CREATE OR REPLACE FUNCTION fencewatch.mirrored_versions() RETURNS bigint[]
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -25,12 +31,14 @@ RETURN least(w.lease_expires_at, w.claimed_at + (SELECT make_interval(secs => t.
 
 -- The rows to look up by key at the end of a scan: those with the versions that it has not met, those that share an
 -- identity, and the claims that would have stalled while it ran.
-CREATE OR REPLACE FUNCTION fencewatch.missed_rows(versions bigint[], since timestamptz, until timestamptz)
-RETURNS TABLE (tenant_id text, operation_id text, item_operation text, state text, is_kept boolean)
+CREATE OR REPLACE FUNCTION fencewatch.missed_items(versions bigint[], since timestamptz, until timestamptz)
+RETURNS TABLE (item_id bigint, tenant_id text, operation_id text, item_operation text, row_key text[], row_state text,
+               is_kept boolean)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-    SELECT m.tenant_id, m.operation_id, coalesce(m.item_operation, m.operation_id),
-           (SELECT w.state FROM fencewatch.work_item w
-             WHERE (w.tenant_id, w.operation_id) = (m.tenant_id, coalesce(m.item_operation, m.operation_id))),
+    SELECT m.item_id, m.tenant_id, m.operation_id, coalesce(m.item_operation, m.operation_id), m.row_key,
+           coalesce(m.row_state,
+                    (SELECT w.state FROM fencewatch.work_item w
+                      WHERE (w.tenant_id, w.operation_id) = (m.tenant_id, coalesce(m.item_operation, m.operation_id)))),
            m.is_kept
       FROM (SELECT o.* FROM fencewatch.mirrored_row o JOIN unnest(versions) v ON v = o.version WHERE o.is_open
              UNION
@@ -39,6 +47,25 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
             SELECT o.* FROM fencewatch.work_item w JOIN fencewatch.mirrored_row o USING (item_id)
              WHERE w.state = 'claimed' AND w.attempts > 0
                AND CASE WHEN w.lease_expires_at >= since THEN fencewatch.stalls_at(w) BETWEEN since AND until END) m
+$$;
+
+-- missed_items for keepers from before schema 20.
+CREATE OR REPLACE FUNCTION fencewatch.missed_rows(versions bigint[], since timestamptz, until timestamptz)
+RETURNS TABLE (tenant_id text, operation_id text, item_operation text, state text, is_kept boolean)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT m.tenant_id, m.operation_id, m.item_operation, m.row_state, m.is_kept
+      FROM fencewatch.missed_items(versions, since, until) m
+$$;
+
+-- One item, in the form of missed_items.
+CREATE OR REPLACE FUNCTION fencewatch.mirrored_item(of_item bigint)
+RETURNS TABLE (item_id bigint, tenant_id text, operation_id text, item_operation text, row_key text[], row_state text,
+               is_kept boolean)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT m.item_id, m.tenant_id, m.operation_id, coalesce(m.item_operation, m.operation_id), m.row_key,
+           coalesce(m.row_state, ''), m.is_kept
+      FROM fencewatch.mirrored_row m
+     WHERE m.item_id = of_item
 $$;
 
 -- The number of changes to an item's row that its state and fence do not show: the team's own UPDATE, or a restore. It
@@ -99,6 +126,9 @@ BEGIN
     IF a.only_row IS NULL THEN
         RAISE EXCEPTION 'this database mirrors no table' USING ERRCODE = 'FW002';
     END IF;
+    IF a.names ? 'key' AND a.names -> 'columns' ? 'operation_id' THEN
+        given := fencewatch.with_item_names(given);
+    END IF;
     PERFORM FROM fencewatch.work_item w
       WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(awaited)) FOR UPDATE;
     PERFORM fencewatch.admit_mirrored_tenants(array_agg(DISTINCT r.tenant_id)),
@@ -138,6 +168,13 @@ RETURNS boolean
 LANGUAGE sql IMMUTABLE
 RETURN state IN ('unknown', 'quarantined') OR state = 'claimed' AND (lease_until >= clock) IS NOT TRUE;
 
+-- Since when a row without a time of its own has been claimable. One that the first scan finds may have waited long.
+CREATE OR REPLACE FUNCTION fencewatch.due_since(r fencewatch.read_row, read_at timestamptz, a fencewatch.attachment)
+RETURNS timestamptz
+LANGUAGE sql IMMUTABLE
+RETURN CASE WHEN (r.facts -> 'is_due')::boolean AND r.updated_at IS NULL
+            THEN CASE WHEN a.is_complete THEN read_at ELSE '-infinity' END END;
+
 -- Insert the rows that have no item yet. A claim without a lease counts as stalled.
 CREATE OR REPLACE FUNCTION fencewatch.take_new_rows(
     given fencewatch.read_row[], read_at timestamptz, a fencewatch.attachment)
@@ -172,8 +209,11 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
         ON CONFLICT DO NOTHING
         RETURNING *),
     made AS MATERIALIZED (
-        SELECT i.*, n.operation_id AS their_operation, n.version, n.lease_expires_at AS lease_until, n.is_shared,
-               n.is_kept
+        SELECT i.*, n.operation_id AS their_operation, n.version, n.is_shared, n.is_kept, n.row_key, n.row_state,
+               n.facts, fencewatch.due_since(n.whole, read_at, a) AS due_at,
+               -- A profile's updated_at may be the row's creation. One that the last scan did not list has just run.
+               greatest(n.lease_expires_at, CASE WHEN n.facts IS NOT NULL AND a.is_complete THEN read_at END)
+               AS lease_until
           FROM item i JOIN new_row n ON (n.tenant_id, n.item_operation) = (i.tenant_id, i.operation_id)),
     keys AS (
         INSERT INTO fencewatch.item_key (op_digest, tenant_digest, tenant_id, operation_id)
@@ -186,13 +226,14 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
           FROM made m
          WHERE m.is_kept)
     INSERT INTO fencewatch.mirrored_row (item_id, tenant_id, operation_id, item_operation, version, fence, lease_until,
-                                         is_open, is_shared, is_kept, written_at)
+                                         is_open, is_shared, is_kept, written_at, row_key, row_state, facts, due_at)
     SELECT m.item_id, m.tenant_id, m.their_operation, nullif(m.operation_id, m.their_operation), m.version, m.fence,
-           m.lease_until, m.state <> 'succeeded', m.is_shared, m.is_kept, clock_timestamp()
+           m.lease_until, m.state <> 'succeeded', m.is_shared, m.is_kept, clock_timestamp(), m.row_key, m.row_state,
+           m.facts, m.due_at
       FROM made m
 $$;
 
--- Bring a locked item up to date with its row.
+-- Bring a locked item up to date with its row. Under a profile, the fence is a counter of ours, which each move raises.
 CREATE OR REPLACE FUNCTION fencewatch.take_known_row(
     r fencewatch.read_row, was fencewatch.work_item, read_at timestamptz, a fencewatch.attachment)
 RETURNS void
@@ -200,18 +241,49 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     m fencewatch.mirrored_row;
     item fencewatch.work_item := was;
+    has_profile boolean := a.names ? 'key';
     is_heartbeat boolean;
+    is_same_run boolean;
+    went_back boolean;
+    new_alarm text;
 BEGIN
     SELECT * INTO m FROM fencewatch.mirrored_row o WHERE o.item_id = was.item_id;
-    IF m.written_at >= read_at OR (m.version, m.is_shared) IS NOT DISTINCT FROM (r.version, r.is_shared)
+    IF m.written_at >= read_at
+       OR (m.version, m.is_shared) IS NOT DISTINCT FROM (r.version, r.is_shared)
+          AND (has_profile AND r.payload_hash <> was.payload_hash) IS NOT TRUE   -- it may be in another table
        OR EXISTS (SELECT FROM fencewatch.intent i WHERE i.item_id = was.item_id) THEN
         RETURN;
     END IF;
-    is_heartbeat := was.state = 'claimed'
-                    AND (was.state, was.fence, was.attempts, was.lease_owner, was.payload_hash)
-                        IS NOT DISTINCT FROM (r.state, r.fence, r.attempts, r.lease_owner, r.payload_hash);
+    new_alarm := fencewatch.alarm_of(r, m, was);
+    IF has_profile THEN
+        is_same_run := fencewatch.is_same_run(r, m, was);
+        IF (was.closed OR m.is_decided) AND was.state IN ('succeeded', 'failed_terminal')
+           AND (is_same_run OR r.state = 'gone') THEN   -- the decision stands
+            UPDATE fencewatch.mirrored_row o
+               SET version = r.version, is_open = r.state NOT IN ('succeeded', 'gone'), written_at = clock_timestamp(),
+                   row_key = coalesce(r.row_key, o.row_key), row_state = coalesce(r.row_state, o.row_state),
+                   facts = coalesce(r.facts, o.facts), is_shared = r.is_shared
+             WHERE o.item_id = was.item_id;
+            RETURN;
+        ELSIF is_same_run AND (m.is_decided OR was.closed) THEN   -- so does this one, but forms and verdicts do not
+            r.state := 'unknown';
+            r.outcome_code := was.outcome_code;
+        END IF;
+        is_heartbeat := (was.state = 'claimed' AND r.state = 'claimed' AND r.facts -> 'claim' = m.facts -> 'claim')
+                        IS TRUE;
+        went_back := r.facts #> '{fence,0}' = m.facts #> '{fence,0}'
+                     AND (r.facts #>> '{fence,1}')::bigint < (m.facts #>> '{fence,1}')::bigint;
+        r.fence := was.fence + (NOT is_heartbeat)::int;
+    ELSE
+        is_same_run := (r.state, r.fence) IS NOT DISTINCT FROM (was.state, was.fence);
+        is_heartbeat := was.state = 'claimed'
+                        AND (was.state, was.fence, was.attempts, was.lease_owner, was.payload_hash)
+                            IS NOT DISTINCT FROM (r.state, r.fence, r.attempts, r.lease_owner, r.payload_hash);
+        went_back := r.fence < was.fence;
+    END IF;
     IF r.state = 'gone' THEN
-        UPDATE fencewatch.work_item w SET state = 'gone', closed = false, lease_expires_at = NULL, updated_at = read_at
+        UPDATE fencewatch.work_item w
+           SET state = 'gone', closed = was.closed AND has_profile, lease_expires_at = NULL, updated_at = read_at
          WHERE w.tenant_id = was.tenant_id AND w.operation_id = was.operation_id
            AND w.state = was.state AND w.fence = was.fence
         RETURNING * INTO item;
@@ -233,7 +305,7 @@ BEGIN
                                  ELSE fencewatch.claim_of_read_row(r, read_at, a) END,
                foreign_claimed = was.foreign_claimed OR r.was_claimed,
                effect_system = CASE WHEN was.foreign_claimed OR r.was_claimed THEN '?' ELSE '' END,
-               closed = was.closed AND (r.state, r.fence) = (was.state, was.fence),
+               closed = was.closed AND is_same_run,
                cleared_for_attempt = NULL,
                unspent_attempts = least(was.unspent_attempts, r.attempts),
                enqueue_timeline = fencewatch.timeline(),
@@ -247,13 +319,22 @@ BEGIN
                  -- The pages have shown it as stalled.
                  OR was.state = 'claimed' AND fencewatch.stalls_at(was) < coalesce(a.scanned_at, '-infinity');
     UPDATE fencewatch.mirrored_row o
-       SET version = r.version, fence = item.fence, lease_until = coalesce(r.lease_expires_at, o.lease_until),
+       SET version = r.version, fence = item.fence,
+           lease_until = CASE WHEN has_profile AND r.state <> 'claimed' THEN greatest(r.lease_expires_at, read_at,
+                                   CASE WHEN m.is_decided THEN o.lease_until END)
+                              ELSE coalesce(r.lease_expires_at, o.lease_until) END,
            is_open = r.state NOT IN ('succeeded', 'gone'), is_shared = r.is_shared, is_kept = m.is_kept,
            moves = CASE WHEN item.fence > was.fence THEN 0
                         WHEN is_heartbeat
                              OR was.state = 'claimed' AND item.state <> 'claimed' AND item.fence = was.fence
                         THEN o.moves
                         ELSE o.moves + 1 END,
+           row_key = coalesce(r.row_key, o.row_key), row_state = coalesce(r.row_state, o.row_state),
+           facts = coalesce(r.facts, o.facts), due_at = fencewatch.due_since(r, read_at, a),
+           is_decided = o.is_decided AND (is_same_run OR r.state = 'gone'),
+           alarm = coalesce(new_alarm, nullif(o.alarm, 'vanished')),   -- a row that is back has not vanished
+           alarm_at = CASE WHEN new_alarm IS NOT NULL THEN clock_timestamp()
+                           WHEN o.alarm <> 'vanished' THEN o.alarm_at END,
            written_at = clock_timestamp()
      WHERE o.item_id = was.item_id;
     IF is_heartbeat THEN
@@ -266,7 +347,7 @@ BEGIN
                 item.lease_owner, item.outcome_code, item.job_type, fencewatch.open_part());
     END IF;
     PERFORM fencewatch.void_for_row(item);
-    IF item.fence < was.fence AND was.state <> 'gone' AND NOT m.is_shared AND NOT r.is_shared THEN
+    IF went_back AND m.version IS NOT NULL AND NOT m.is_shared AND NOT r.is_shared THEN
         PERFORM fencewatch.suspend_mirror('the fence of a row went back');
     END IF;
 END $$;
@@ -310,9 +391,9 @@ DECLARE
 BEGIN
     UPDATE fencewatch.attachment a
        SET (table_name, absent, hides_rows, has_index, index_statement, scanned_at, lag_seconds, took_seconds, share,
-            is_complete, fault)
+            is_complete, fault, doubts)
          = (s.table_name, s.absent, s.hides_rows, s.has_index, s.index_statement, s.scanned_at, s.lag_seconds,
-            s.took_seconds, s.share, s.is_complete, ''),
+            s.took_seconds, s.share, s.is_complete, '', coalesce(s.doubts, '{}')),
            read_only = CASE WHEN a.is_temporary THEN a.read_only ELSE s.read_only END
      WHERE (s.is_complete OR NOT a.is_complete)
        AND (a.scanned_at > s.scanned_at + make_interval(secs => s.lag_seconds)
@@ -330,6 +411,11 @@ BEGIN
     INSERT INTO fencewatch.mirror_count
     SELECT * FROM counted c WHERE c.flaw <> ''
      UNION ALL
+    SELECT t.tenant_digest, 'queued', 'overdue', count(*), min(nullif(m.due_at, '-infinity'))
+      FROM fencewatch.mirrored_row m JOIN fencewatch.tenant t USING (tenant_id)
+     WHERE m.due_at < s.scanned_at - interval '300 seconds'
+     GROUP BY t.tenant_digest
+     UNION ALL
     SELECT u.tenant_digest, u.state, 'unlisted', sum(u.items), min(u.oldest_at)
       FROM (SELECT c.tenant_digest, c.state, c.items, c.oldest_at FROM counted c
              WHERE c.state = ANY (cut) AND c.flaw NOT IN ('unmapped', 'no_key')
@@ -339,7 +425,13 @@ BEGIN
              UNION ALL
             SELECT w.tenant_digest, w.state, -1, NULL FROM fencewatch.work_item w
              WHERE w.state = 'failed_terminal' AND 'failed_terminal' = ANY (cut)
-               AND (w.closed OR NOT w.closed)) u   -- each half has its index
+               AND (w.closed OR NOT w.closed)   -- each half has its index
+               AND (SELECT m.is_open AND coalesce(m.row_state, w.state) = w.state FROM fencewatch.mirrored_row m
+                     WHERE m.item_id = w.item_id)
+             UNION ALL
+            SELECT t.tenant_digest, m.row_state, -1, NULL
+              FROM fencewatch.mirrored_row m JOIN fencewatch.tenant t USING (tenant_id)
+             WHERE m.row_state = 'dead' AND m.is_open AND 'dead' = ANY (cut)) u
      GROUP BY u.tenant_digest, u.state
     HAVING sum(u.items) > 0;
 END $$;
@@ -379,5 +471,6 @@ GRANT SELECT (scanned_at) ON attachment TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION
     fencewatch.mirror_names, fencewatch.mirrored_versions, fencewatch.missed_rows, fencewatch.mirrored_key,
     fencewatch.take_read_rows, fencewatch.drop_passed, fencewatch.take_scan, fencewatch.take_fault,
-    fencewatch.take_read_only, fencewatch.analyze_mirror
+    fencewatch.take_read_only, fencewatch.analyze_mirror, fencewatch.first_read, fencewatch.missed_items,
+    fencewatch.mirrored_item
     TO fencewatch_keeper;

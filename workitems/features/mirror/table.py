@@ -1,101 +1,31 @@
-"""Inspects the team's table, and builds the SQL that reads its rows under Fencewatch's names."""
+"""The team's table under its profile, and the SQL that reads its rows under Fencewatch's names."""
 
-import json
 import re
-import zlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
-from typing import NamedTuple
 
-import psycopg
-from psycopg import sql
-
-from fencewatch.workitems.features.mirror.names import COLUMNS, NUMBER, REQUIRED, TIME, Names
+from fencewatch.workitems.features.mirror import sql_text
+from fencewatch.workitems.features.mirror.catalog import WITHOUT_ZONE, Column, Relation, find
+from fencewatch.workitems.features.mirror.mapping import Mapped
+from fencewatch.workitems.features.mirror.names import COLUMNS, NUMBER, TIME, Names
+from fencewatch.workitems.features.mirror.profile import ROW_STATES, Description, Profile
+from fencewatch.workitems.features.mirror.profile_file import Mistake
 from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
-from fencewatch.workitems.states import State
 
-ONLY_TENANT = "main"  # the tenant id used for a table without a tenant column
-WRITTEN = ("state", "fence", "lease_owner", "lease_expires_at", "max_attempts", "outcome_code", "updated_at")
+ONLY_TENANT = "main"  # the tenant id used for a table without tenants
+NO_TENANT = "(no tenant)"  # and for a row whose profile gives it none
 _LONGEST = {"payload_ref": 2000, "outcome_code": 100, "job_type": 100}  # characters, as in Fencewatch's work table
-_TYPES = {
-    NUMBER: ("smallint", "integer", "bigint", "numeric"),
-    TIME: ("timestamp with time zone", "timestamp without time zone"),
-}
-_HASHED_AS_IS = (*_TYPES[NUMBER], *_TYPES[TIME], "bytea", "uuid")  # other types may have no hash function
-# The name is parsed as an SQL identifier first. If no such table exists, it is taken literally.
-_FIND = """
-SELECT format('%I.%I', n.nspname, c.relname), c.oid::bigint, c.relkind::text,
-       (WITH RECURSIVE base (oid) AS (   -- the tables under a view
-            SELECT c.oid
-             UNION
-            SELECT d.refobjid FROM base
-              JOIN pg_rewrite w ON w.ev_class = base.oid
-              JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = w.oid
-               AND d.refclassid = 'pg_class'::regclass)
-        SELECT bool_or(CASE t.oid WHEN c.oid THEN row_security_active(t.oid) ELSE t.relrowsecurity END)
-          FROM base JOIN pg_class t USING (oid)),
-       has_table_privilege(c.oid, 'SELECT'), quote_ident(current_user), pg_is_in_recovery(),
-       (SELECT json_agg(json_build_array(a.attname, quote_ident(a.attname), format_type(t.oid, -1), t.typcategory,
-                                         a.attnotnull OR d.typnotnull,
-                                         ARRAY(SELECT e.enumlabel FROM pg_enum e WHERE e.enumtypid = t.oid),
-                                         format_type(a.atttypid, a.atttypmod), a.attgenerated <> '',
-                                         has_column_privilege(c.oid, a.attnum, 'UPDATE'))
-                        ORDER BY a.attnum)
-          FROM pg_attribute a
-          JOIN pg_type d ON d.oid = a.atttypid
-          JOIN pg_type t ON t.oid = coalesce(nullif(d.typbasetype, 0), d.oid)
-         WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped),
-       (SELECT json_agg(json_build_array(
-                   i.indisunique,
-                   ARRAY(SELECT (SELECT a.attname FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum = k)
-                           FROM unnest((i.indkey::int2[])[:i.indnkeyatts - 1]) k)) ORDER BY i.indexrelid)
-          FROM pg_index i
-         WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL)
-  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
- WHERE c.oid = coalesce(to_regclass($1), to_regclass(quote_ident($2)))
-"""
-_PART = r'(?:"(?:[^"]|"")+"|[^\s."]+)'
-
-
-@dataclass(frozen=True)
-class Column:
-    """A column of the team's table. `labels` holds its values if it is an enum."""
-
-    name: str
-    quoted: str
-    type: str  # without a length, and without a domain
-    category: str
-    is_not_null: bool
-    labels: Sequence[str]
-    full_type: str
-    is_generated: bool
-    may_update: bool
-
-
-class Relation(NamedTuple):
-    """The catalog's description of a table or a view."""
-
-    name: str  # with its schema, quoted for SQL
-    oid: int
-    kind: str
-    hides_rows: bool
-    may_read: bool
-    role: str  # quoted for SQL
-    is_standby: bool
-    columns: Mapping[str, Column]
-    indexes: Sequence[tuple[bool, Sequence[str | None]]]  # whether it is unique, and its columns
+_STATE_COLUMN = re.compile(r'CASE ((?:t\.)?(?:\w+|"(?:[^"]|"")+"))(?:::text)? WHEN ', re.IGNORECASE)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Table:
-    """The team's work table. `columns` maps Fencewatch's column names to its own columns."""
+    """The team's work table. `mapped` is the mapping from which its profile was made, if it was made from one."""
 
     relation: Relation
-    names: Names
-    columns: Mapping[str, Column]
-    states: Mapping[str, str]
-    further_key: Sequence[Column] = ()  # what its unique key has besides the identity, such as a partition's date
+    profile: Profile
+    mapped: Mapped | None = None
 
     @property
     def name(self) -> str:
@@ -105,45 +35,48 @@ class Table:
     @property
     def is_view(self) -> bool:
         """True for a view, a materialized view or a foreign table."""
-        return self.relation.kind not in ("r", "p")
+        return self.relation.is_view
 
     @property
     def absent(self) -> list[str]:
         """The names of Fencewatch's standard columns that this table lacks."""
-        return [name for name in COLUMNS if name not in self.columns and name != "job_type"]
+        present = {*self.profile.read, "operation_id", "job_type"}
+        present |= {"payload_hash"} if "payload" in present else set()
+        return [name for name in COLUMNS if name not in present]
 
     @property
-    def resolved(self) -> Names:
-        """The mapping with every column named, so that one which is later renamed is missed, and not passed over."""
-        columns = {name: self.columns[name].name if name in self.columns else "" for name in COLUMNS}
-        return replace(self.names, table=self.name, columns=columns)
-
-    @property
-    def identity(self) -> list[Column]:
-        """The columns that identify an operation: the tenant id, if the table has one, and the operation id."""
-        return [self.columns[name] for name in ("tenant_id", "operation_id") if name in self.columns]
+    def resolved(self) -> Description:
+        """What to store of the profile or the mapping. It names the table with its schema."""
+        return self.mapped.resolved if self.mapped else replace(self.profile, table=self.name)
 
     @property
     def key(self) -> list[Column]:
         """The columns that identify a row."""
-        return [*self.identity, *self.further_key]
+        return [self.relation.columns[name] for name in self.profile.key]
 
     @property
-    def written(self) -> dict[str, Column]:
-        """The columns that an action may set, by Fencewatch's names."""
-        found = {name: self.columns[name] for name in WRITTEN if name in self.columns}
-        return {name: column for name, column in found.items() if not column.is_generated}
+    def found_by(self) -> list[Column]:
+        """The columns by which an item finds its row. Under a mapping, several rows may share them."""
+        return self.mapped.identity if self.mapped else self.key
+
+    @property
+    def written(self) -> list[Column]:
+        """The columns that an action may set."""
+        if self.mapped:
+            return list(self.mapped.written.values())
+        names = {name for text in self.profile.write.values() for name in sql_text.assignments(text)}
+        return [column for column in self.relation.columns.values() if column.name in names]
 
     @property
     def read_only(self) -> str:
         """Why no action can be sent to this table, with what to do about it. Empty if actions can be sent."""
         if self.is_view:
             return f"{self.name} is no table. To act, attach the table under it"
-        if "fence" not in self.written or "state" not in self.written:
-            return f"{self.name} has no fence column, so no change could stop an old worker. Name one: --column fence=…"
+        if self.mapped and self.mapped.harm:
+            return self.mapped.harm
         if self.relation.is_standby:
             return "--url names a replica. To act, name the primary"
-        if lacking := [column.quoted for column in self.written.values() if not column.may_update]:
+        if lacking := [column.quoted for column in self.written if not column.may_update]:
             role = self.relation.role
             return (
                 f"the role {role} may not update {self.name}. To act, it needs:"
@@ -153,148 +86,139 @@ class Table:
 
     @property
     def settings(self) -> dict[str, str]:
-        """The PostgreSQL settings under which this table's times are read and written."""
-        return {"TimeZone": self.names.time_zone} if self.names.time_zone else {}
+        """The PostgreSQL settings under which this table is read and written."""
+        settings = {"TimeZone": self.profile.time_zone} if self.profile.time_zone else {}
+        # Without its own operators, a key such as citext is sorted in one order and compared in another.
+        if schemas := [column.hidden_schema for column in self.key if column.hidden_schema]:
+            settings["search_path"] = ", ".join(filter(None, (self.relation.search_path, *schemas)))
+        return settings
+
+    def without_zone(self, sql: str) -> list[str]:
+        """Return the names of the timestamps without a zone that an expression or a list uses."""
+        used = sql_text.names_in(sql)
+        return [one.name for one in self.relation.columns.values() if one.type == WITHOUT_ZONE and one.name in used]
 
     @property
     def unfinished(self) -> str:
         """The SQL condition for this table's rows that have not succeeded, used in scans and in the suggested index."""
-        state = self.columns["state"]
-        done = ", ".join(literal(yours) for yours, usual in self.states.items() if usual == State.SUCCEEDED)
-        condition = f"{state.quoted} NOT IN ({done})"
-        return condition if state.is_not_null else f"({condition} OR {state.quoted} IS NULL)"
+        return self.profile.read.get("unfinished") or f"{self._text('state')} IS DISTINCT FROM 'succeeded'"
 
     @property
     def index(self) -> str:
-        """The CREATE INDEX statement, suggested to the user, that makes scanning the unfinished rows cheap."""
+        """The CREATE INDEX statement that makes scanning the unfinished rows cheap, or "" if none can be suggested."""
+        if self.is_view or "unfinished" not in self.profile.read:
+            return ""
         how = "" if self.relation.kind == "p" else " CONCURRENTLY"  # PostgreSQL has that only for a single partition
         key = ", ".join(column.quoted for column in self.key)
-        return "" if self.is_view else f"CREATE INDEX{how} ON {self.name} ({key}) WHERE {self.unfinished};"
+        return f"CREATE INDEX{how} ON {self.name} ({key}) WHERE {sql_text.without_alias(self.unfinished)};"
 
     @cached_property
     def values(self) -> dict[str, str]:
-        """An SQL expression for each standard column, for `version` and for `own_state`, on a row with the alias `t`.
+        """An SQL expression for each field of `rows.Row`, on a row with the alias `t`.
 
-        Times are Unix seconds. An unmapped state is NULL. `version` changes with every mapped column, and with the
-        mapping.
+        Times are Unix seconds. A state that is not understood is NULL, and `own_state` is the table's word for it.
         """
-        own = f"t.{self.columns['state'].quoted}::text"
-        arms = " ".join(f"WHEN {literal(yours)} THEN '{usual}'" for yours, usual in self.states.items())
-        hashed = ", ".join(
-            f"t.{column.quoted}{'' if column.type in _HASHED_AS_IS else '::text'}"
-            for column in (*self.columns.values(), *self.further_key)
-        )
-        seed = zlib.crc32(json.dumps([list(self.columns), sorted(self.states.items()), self.settings]).encode())
-        return {name: self._value(name) for name in COLUMNS} | {
-            "state": f"CASE {own} {arms} END",
-            "own_state": own,
-            "version": f"hash_record_extended(ROW({hashed}), {seed})",
+        read, state = self.profile.read, self._text("state")
+        column = _STATE_COLUMN.match(read["state"])
+        values = {name: self._value(name) for name in COLUMNS} | {
+            "state": f"CASE {state} {' '.join(f"WHEN '{one}' THEN '{one}'" for one in ROW_STATES)} END",
+            "own_state": f"{column[1]}::text" if column else state,
+            "is_claimable": f"(({read['claimable']}) IS TRUE)",
+            "claim": f"hashtextextended({self._text('claim')}, 0)",
+            "error": f"hashtextextended({self._text('error')}, 0)",
+            "key": f"ARRAY[{', '.join(f't.{one.quoted}::text' for one in self.key)}]",
         }
+        if self.mapped:
+            return values | {"state": state, "version": self.mapped.version}
+        if "operation_id" not in read:
+            key = ", ".join(f"t.{one.quoted}" for one in self.key)
+            values["operation_id"] = f"({key})::text"  # several columns give (a,b)
+        if "tenant_id" in read:
+            values["tenant_id"] = f"coalesce(nullif({values['tenant_id']}, ''), '{NO_TENANT}')"
+        values["version"] = self._version(values)  # before the payload, so that no scan reads payloads
+        if "payload" in read and "payload_hash" not in read:
+            payload = f"convert_to({self._text('payload')}, getdatabaseencoding())"
+            values["payload_hash"] = f"encode(sha256({payload}), 'hex')"
+        return values
+
+    def _version(self, values: dict[str, str]) -> str:
+        """Return the SQL for a hash that changes with each write to the row, and with the profile.
+
+        A row without counters can run again and return to equal values, hence xmin. A lease in another table moves on
+        after the row's claim has ended, so it counts only while the row is claimed.
+        """
+
+        def hashed(*names: str) -> str:
+            return f"hash_record_extended(ROW({', '.join(values[name] for name in names)}), 0)"
+
+        by_state = (
+            f"CASE {self._text('state')} WHEN 'claimed' THEN {hashed('lease_expires_at', 'lease_owner', 'claim')}"
+            f" WHEN 'queued' THEN {values['is_claimable']}::int"
+            " WHEN 'dead' THEN 2 WHEN 'unknown' THEN 3 WHEN 'quarantined' THEN 4 WHEN 'failed_terminal' THEN 5 END"
+        )
+        written = hashed("updated_at", "outcome_code", "max_attempts", "job_type") if self.is_view else "t.xmin::text"
+        always = ", ".join(values[name] for name in ("key", "tenant_id", "fence", "attempts", "payload_hash"))
+        seed = int(replace(self.profile, table=self.name).fingerprint[:15], 16)
+        return f"hash_record_extended(ROW({always}, {written}, {by_state}), {seed})"
+
+    def _text(self, name: str) -> str:
+        return f"({self.profile.read.get(name, 'NULL')})::text"
 
     def _value(self, name: str) -> str:
-        column = self.columns.get(name)
-        if column is None:
+        sql = self.profile.read.get(name)
+        if sql is None:
             return f"'{ONLY_TENANT}'::text" if name == "tenant_id" else "NULL::int"
         if COLUMNS[name] == TIME:
-            return f"date_part('epoch', t.{column.quoted}::timestamptz)"
+            return f"date_part('epoch', ({sql})::timestamptz)"
         if COLUMNS[name] == NUMBER:
-            return f"t.{column.quoted}::bigint"
-        is_hash = name == "payload_hash" and column.type == "bytea"
-        text = f"encode(t.{column.quoted}, 'hex')" if is_hash else f"t.{column.quoted}::text"
+            return f"({sql})::bigint"
+        text = self._text(name)
         return text if name in ("tenant_id", "operation_id") else f"left({text}, {_LONGEST.get(name, 200)})"
 
 
-def inspect(source: Reads, names: Names) -> Table:
-    """Find the table, and validate its columns, states and key. Raises CannotWatch or psycopg.Error."""
-    relation = find(source, names)
-    if relation is None:
-        ((database,),) = source.read("SELECT current_database()::text")
-        raise CannotWatch(
-            f"there is no table {names.table} in the database {database}. Name it as in SQL: --table jobs.work_item, or"
-            " --table"
-            ' \'"Jobs"."WorkItem"\'.'
-        )
+def inspect(source: Reads, described: Description) -> Table:
+    """Find the table, and validate what the catalog can tell. Raises CannotWatch or psycopg.Error."""
+    relation = relation_of(source, described)
     if not relation.may_read:
         raise CannotWatch(
             f"the role {relation.role} may not read {relation.name}. It needs SELECT on the whole table:"
             f" GRANT SELECT ON {relation.name} TO {relation.role};"
         )
-    columns = _columns(relation.name, relation.columns, names.columns)
-    table = Table(relation=relation, names=names, columns=columns, states=_states(columns["state"], names.states))
-    return table if table.is_view else replace(table, further_key=_further_key(table))
-
-
-def find(source: Reads, names: Names) -> Relation | None:
-    """Describe the table or view that `names` names, or return None. Raises CannotWatch or psycopg.Error."""
-    as_sql = names.table if re.fullmatch(rf"{_PART}(\.{_PART})?", names.table) else None
-    try:
-        found = source.read(_FIND, [as_sql, names.table], {"TimeZone": names.time_zone} if names.time_zone else {})
-    except psycopg.errors.InvalidParameterValue:
-        raise CannotWatch(f"--time-zone {names.time_zone} is not known to the database.") from None
-    except psycopg.errors.InsufficientPrivilege:
-        ((role,),) = source.read("SELECT quote_ident(current_user)")
-        schema = re.findall(_PART, names.table)[0]
-        raise CannotWatch(
-            f"the role {role} may not use the schema {schema}. It needs: GRANT USAGE ON SCHEMA {schema} TO {role};"
-        ) from None
-    if not found or found[0][2] not in "rpvmf":
-        return None
-    *about, described, indexes = found[0]
-    return Relation(*about, {one[0]: Column(*one) for one in described or ()}, indexes or ())  # type: ignore[call-arg]
-
-
-def fits(usual: str, column: Column) -> bool:
-    """Return whether the column's type suits the standard column `usual`."""
-    return column.type in _TYPES.get(COLUMNS[usual], [column.type])
-
-
-def _columns(table: str, present: Mapping[str, Column], given: Mapping[str, str]) -> dict[str, Column]:
-    found = {}
-    for usual, kind in COLUMNS.items():
-        name = given.get(usual, usual)
-        if column := present.get(name):
-            if not fits(usual, column):
-                raise CannotWatch(f"the column {name} of {table} has the type {column.type}, but {usual} is {kind}.")
-            found[usual] = column
-        elif given.get(usual) or usual in REQUIRED:
-            or_none = "" if usual in REQUIRED else f", or say that there is none by --column {usual}="
+    if isinstance(described, Names):
+        mapped = Mapped.of(relation, described)
+        table = Table(relation=relation, profile=mapped.profile, mapped=mapped)
+    else:
+        for mistake in key_mistakes(relation, described):
+            raise CannotWatch(f"the profile's {mistake}")
+        table = Table(relation=relation, profile=described)
+    for column in table.key:
+        if column.hidden_schema and not column.may_use_type:
             raise CannotWatch(
-                f"{table} has no column {name}. Name the right one by --column {usual}=NAME{or_none}. It has these:"
-                f" {', '.join(present)}."
+                f"the role {relation.role} may not use the type of {column.name}. It needs:"
+                f" GRANT USAGE ON SCHEMA {column.hidden_schema} TO {relation.role};"
             )
-    return found
+    return table
 
 
-def _states(column: Column, given: Mapping[str, str]) -> dict[str, str]:
-    """Map the values of the state column to Fencewatch's states: as `given`, or else by equal name."""
-    if column.labels and (wrong := [yours for yours in given if yours not in column.labels]):
-        raise CannotWatch(f"--state names {wrong[0]}, but {column.name} can only be {', '.join(column.labels)}.")
-    possible = list(State) if column.category == "S" else [state for state in State if state in column.labels]
-    states = {state.value: state.value for state in possible if state not in given.values()} | dict(given)
-    if State.SUCCEEDED not in states.values():
-        raise CannotWatch(f"name the value that {column.name} has for finished work: --state succeeded=VALUE.")
-    return states
+def relation_of(source: Reads, described: Description) -> Relation:
+    """Return the table or view of a profile or a mapping. Raises CannotWatch or psycopg.Error."""
+    relation = find(source, described.table, time_zone=described.time_zone)
+    if relation is None:
+        ((database,),) = source.read("SELECT current_database()::text")
+        how = "--table " if isinstance(described, Names) else ""
+        raise CannotWatch(
+            f"there is no table {described.table} in the database {database}. Name it as in SQL: {how}jobs.work_item, or"
+            f""" {how}'"Jobs"."WorkItem"'."""
+        )
+    return relation
 
 
-def _further_key(table: Table) -> list[Column]:
-    """Return the fewest columns that make the identity a unique key. An index must find rows by their identity."""
-    identity, present = [column.name for column in table.identity], table.relation.columns
-    keys = [
-        [present[name] for name in index if name and name not in identity]
-        for is_unique, index in table.relation.indexes
-        if is_unique and None not in index
-    ]
-    keys = [further for further in keys if all(column.is_not_null for column in further)]
-    if "tenant_id" not in (*table.columns, *table.names.columns):  # anything but a time may be the tenant
-        keys = [further for further in keys if all(column.category == "D" for column in further)]
-    if [] in keys or (keys and any(identity[-1] in index for _, index in table.relation.indexes)):
-        return min(keys, key=len)
-    raise CannotWatch(
-        f"{table.name} has no primary key or unique index on ({', '.join(identity)}). Name the columns of its key by"
-        " --column tenant_id=… and --column operation_id=…."
-    )
-
-
-def literal(text: str) -> str:
-    """Return `text` as an SQL string."""
-    return sql.Literal(text).as_string().strip()
+def key_mistakes(relation: Relation, profile: Profile) -> Iterator[Mistake]:
+    """Yield why the profile's key does not name one row."""
+    unique = [index for is_unique, index in relation.indexes if is_unique and None not in index]
+    if missing := [name for name in profile.key if name not in relation.columns]:
+        yield Mistake("key", f"{relation.name} has no column {missing[0]}. It has these: {', '.join(relation.columns)}")
+    elif not relation.is_view and not any(set(index) <= set(profile.key) for index in unique):
+        others = " or ".join(f"({', '.join(map(str, index))})" for index in unique)
+        advice = f"Use {others}" if others else "Create one"
+        yield Mistake("key", f"{relation.name} has no unique index on ({', '.join(profile.key)}). {advice}")

@@ -1,23 +1,22 @@
 """An action's short transaction in the team's database: it locks one row, updates it conditionally, and commits."""
 
-import re
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from typing import Any
 
 import psycopg
 
-from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.mirror import changes, sql_text
+from fencewatch.workitems.features.mirror.catalog import Column
+from fencewatch.workitems.features.mirror.changes import TableRefused
 from fencewatch.workitems.features.mirror.rows import Key, Row, look_up
 from fencewatch.workitems.features.mirror.source import SETTINGS, connect, set_locally
-from fencewatch.workitems.features.mirror.table import Column, Table, literal
+from fencewatch.workitems.features.mirror.table import NO_TENANT, Table
+from fencewatch.workitems.states import State
 
 # If this process freezes, the server ends its transaction, and so frees the row for the team's workers.
 _SETTINGS = SETTINGS | {"statement_timeout": "4s", "lock_timeout": "2s", "idle_in_transaction_session_timeout": "10s"}
 _DURABLE = "SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'"
-
-
-class TableRefused(FencewatchError):
-    """The team's table does not take a change as it was meant. The message gives the cause, and quotes no row."""
 
 
 class Transaction:
@@ -26,7 +25,7 @@ class Transaction:
     def __init__(self, address: Mapping[str, str]) -> None:
         self.address = address
         self._connection = connect(address)
-        self._locked: list[Any] = []  # the further key of each locked row, as text
+        self._missed_lock = False
         try:
             self._connection.execute("BEGIN ISOLATION LEVEL READ COMMITTED")
             set_locally(self._connection, _SETTINGS)
@@ -38,51 +37,83 @@ class Transaction:
     def read(self, statement: str, values: Sequence[Any] = (), settings: Mapping[str, str] | None = None) -> list[Any]:
         """Run one statement that writes nothing, and return its rows. Its settings and its errors end with it."""
         with self._connection.transaction(force_rollback=True):
-            if settings:
-                set_locally(self._connection, settings)
+            set_locally(self._connection, {**(settings or {}), "transaction_read_only": "on"})
             return self._connection.execute(statement.encode(), values).fetchall()
 
     def lock(self, table: Table, key: Key) -> None:
-        """Lock the rows with this identity. Raises psycopg.Error."""
+        """Lock the rows with this key, unless the profile never writes: a lock needs UPDATE. Raises psycopg.Error."""
         set_locally(self._connection, table.settings)
-        same, values = _same_identity(table, key)
-        further = ", ".join(f"t.{column.quoted}::text" for column in table.further_key)
-        statement = f"SELECT {further} FROM {table.name} t WHERE {same} FOR NO KEY UPDATE"
-        self._locked = self._connection.execute(statement.encode(), values).fetchall()
+        if table.profile.write:
+            statement = f"SELECT FROM {table.name} t WHERE {_equal(table.found_by)} FOR NO KEY UPDATE"
+            self._missed_lock = not self._connection.execute(statement.encode(), key).rowcount
 
     def locked_rows(self, table: Table, key: Key) -> list[Row]:
         """Return the rows that `lock` has locked. Raises TableRefused or psycopg.Error."""
         rows = look_up(self, table, [key])
-        if rows and not self._locked:
+        if rows and self._missed_lock:
             raise TableRefused("row security lets the role read the row, but not update it")
         return rows
 
     def update(self, table: Table, row: Row, item: Mapping[str, Any]) -> tuple[str, Row]:
-        """Change the locked `row` as `item` was changed. Return this transaction's id and the row as it is then.
+        """Make the locked `row` follow its changed `item`. Return this transaction's id and the row as it is then.
 
         Raises TableRefused or psycopg.Error.
         """
-        key = (row.tenant_id, row.operation_id)
-        same, values = _same_identity(table, key)
-        conditions = [same]
-        for column, text in zip(table.further_key, self._locked[0], strict=True):
-            values.append(text)
-            conditions.append(f"t.{column.quoted} = ${len(values)}::text::{column.type}")
-        for name in ("state", "fence", "attempts", "payload_hash", "version"):
-            if name in table.columns or name == "version":
-                values.append(getattr(row, name))
-                conditions.append(f"{table.values[name]} IS NOT DISTINCT FROM ${len(values)}")
-        new = _changes(table, row, item)
-        changes = [f"{table.written[name].quoted} = {value}" for name, value in new.items()]
-        statement = f"UPDATE {table.name} t SET {', '.join(changes)} WHERE {' AND '.join(conditions)}"
-        changed = self._connection.execute(statement.encode(), values).rowcount
-        self._connection.execute("SET CONSTRAINTS ALL IMMEDIATE")  # so that the commit has nothing left to refuse
-        after = look_up(self, table, [key])
-        meant = {name: item[name] for name in ("state", "fence", *{"max_attempts"} & new.keys())}
-        if changed != 1 or [{name: getattr(one, name) for name in meant} for one in after] != [meant]:
-            raise TableRefused("a trigger or a policy has undone or altered the change")
+        for name, set_list in changes.lists_for(table, row, item).items():
+            if name == "requeue":
+                self._require_no_twin(table, row)
+            before, row = row, self._set(table, row, set_list)
+            changes.check(table, name, before, self._a_moment_later(table, row), item)
         ((xid,),) = self._connection.execute("SELECT pg_current_xact_id()::text").fetchall()
-        return xid, after[0]
+        return xid, row
+
+    def _set(self, table: Table, row: Row, set_list: str) -> Row:
+        """Run one UPDATE, on the condition that the row is as it was read. The lock does not hold other tables."""
+        names = ["state", "fence", "attempts", "payload_hash"]
+        names.append("claim" if row.state == State.CLAIMED and table.profile.tells_claims else "version")
+        conditions = [_equal(table.key)]
+        conditions += [
+            f"{table.values[one]} IS NOT DISTINCT FROM ${n}" for n, one in enumerate(names, len(row.key) + 1)
+        ]
+        seen = [getattr(row, name) for name in names]
+        statement = f"UPDATE {table.name} t SET {set_list} WHERE {' AND '.join(conditions)}"
+        changed = self._connection.execute(statement.encode(), [*row.key, *seen]).rowcount
+        self._connection.execute("SET CONSTRAINTS ALL IMMEDIATE")  # so that the commit has nothing left to refuse
+        after = look_up(self, table, [tuple(row.key[: len(table.found_by)])])
+        if len(after) == 1 and not changed and seen != [getattr(after[0], name) for name in names]:
+            raise TableRefused("the row's claim has changed", because="changed_meanwhile")
+        if changed != 1 or len(after) != 1:
+            raise TableRefused(changes.UNDONE)
+        return after[0]
+
+    def _a_moment_later(self, table: Table, row: Row) -> Row:
+        """Return a written row with the state and the `claimable` that a worker's next claim will find."""
+        read = table.profile.read
+        later = {name: sql_text.a_moment_later(read[name]) for name in ("state", "claimable")}
+        if later.items() <= read.items():
+            return row
+        value = replace(table, profile=replace(table.profile, read={**read, **later})).values
+        statement = f"SELECT {value['state']}, {value['is_claimable']} FROM {table.name} t WHERE {_equal(table.key)}"
+        ((state, is_claimable),) = self.read(statement, row.key)
+        return row._replace(state=state, is_claimable=is_claimable)
+
+    def _require_no_twin(self, table: Table, row: Row) -> None:
+        """Refuse to run an operation that another row has too, for that row may have run it, or may still."""
+        read, value = table.profile.read, table.values
+        if table.mapped or "operation_id" not in read:  # the key has found all of them
+            return
+        # The ids are compared in their own types, so that the team's index serves.
+        ids = [read["operation_id"]] + [read["tenant_id"]] * ("tenant_id" in read and row.tenant_id != NO_TENANT)
+        same = [f"({sql}) = (SELECT ({sql}) FROM {table.name} t WHERE {_equal(table.key)})" for sql in ids]
+        statement = (
+            f"SELECT 1 FROM {table.name} t WHERE {' AND '.join(same)} AND NOT ({_equal(table.key)})"
+            f" AND {value['state']} IS DISTINCT FROM 'failed_terminal' LIMIT 1"
+        )
+        try:
+            if self.read(statement, row.key):
+                raise TableRefused("another row has its operation id", because="identity_shared")
+        except psycopg.errors.QueryCanceled:
+            raise TableRefused("the search for rows with the same read.operation_id needs an index on it") from None
 
     def commit(self) -> None:
         """Commit. After a psycopg.Error, the change may or may not be committed."""
@@ -94,33 +125,6 @@ class Transaction:
         self._connection.close()
 
 
-def _same_identity(table: Table, key: Key) -> tuple[str, list[Any]]:
-    conditions = (f"t.{one.quoted} = ${n}::text::{one.type}" for n, one in enumerate(table.identity, start=1))
-    return " AND ".join(conditions), list(key[-len(table.identity) :])
-
-
-def _changes(table: Table, row: Row, item: Mapping[str, Any]) -> dict[str, str]:
-    """Return the new SQL value of each column. A change that keeps the state leaves the lease and the time alone."""
-    written = table.written
-    changes: dict[str, str | None] = {"fence": f"coalesce(t.{written['fence'].quoted}, 0) + 1"}
-    if item["outcome_code"] != (row.outcome_code or None) and "outcome_code" in written:
-        changes["outcome_code"] = _text_or_empty(written["outcome_code"], item["outcome_code"])
-    if row.max_attempts is not None and item["max_attempts"] > row.max_attempts and item["state"] == "queued":
-        changes["max_attempts"] = str(int(item["max_attempts"]))
-    if item["state"] != row.state:
-        own = next((yours for yours, usual in table.states.items() if usual == item["state"]), None)
-        if own is None:
-            raise TableRefused(f"the table has no state for {item['state']}. Name it by --state {item['state']}=…")
-        changes |= {"state": literal(own), "updated_at": "clock_timestamp()"}
-        changes |= {name: _text_or_empty(written[name], None) for name in written if name.startswith("lease_")}
-    return {name: value for name, value in changes.items() if value is not None and name in written}
-
-
-def _text_or_empty(column: Column, text: str | None) -> str | None:
-    """Return the SQL value nearest to `text` that the column takes, or None if it must keep its value."""
-    if column.category == "S" and (text is not None or column.is_not_null):
-        return f"{literal(text or '')}::{column.full_type}"  # the cast cuts it to the column's length
-    if text is None:
-        return None if column.is_not_null else "NULL"
-    is_number = column.category == "N" and re.fullmatch("[0-9]{1,4}", text)  # a status code; any integer holds it
-    return literal(text) if is_number or text in column.labels else None
+def _equal(columns: Sequence[Column]) -> str:
+    """Return the condition that these columns have the values of the first parameters, which are text."""
+    return " AND ".join(f"t.{one.quoted} = ${n}::text::{one.type}" for n, one in enumerate(columns, start=1))

@@ -7,9 +7,9 @@ An intent is committed, then the team's transaction, and last the action's own, 
 import contextlib
 import json
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import django.db
 import psycopg
@@ -18,12 +18,14 @@ from django.db import transaction
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import execute, fetch_row
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.mirror.changes import TableRefused, foreseen
+from fencewatch.workitems.features.mirror.read_rows import as_read_row
 from fencewatch.workitems.features.mirror.rows import Row
 from fencewatch.workitems.features.mirror.server import Server, identify
 from fencewatch.workitems.features.mirror.source import CannotWatch, cause_of, parse_url
 from fencewatch.workitems.features.mirror.store import Mirror
 from fencewatch.workitems.features.mirror.table import Table, inspect
-from fencewatch.workitems.features.mirror.their_row import TableRefused, Transaction
+from fencewatch.workitems.features.mirror.their_row import Transaction
 from fencewatch.workitems.identifiers import show
 
 log = logging.getLogger(__name__)
@@ -40,6 +42,14 @@ class Unreachable(FencewatchError):
     """The team's table takes no change now. Nothing was done."""
 
 
+class Asked(NamedTuple):
+    """An action on an item that waits for a second approver."""
+
+    item: bytes
+    verb: str
+    verdict: str | None
+
+
 def write_through[Result](
     step: Callable[[], Result],
     *,
@@ -47,13 +57,15 @@ def write_through[Result](
     item: bytes | None = None,
     revision: int | None = None,
     can_wait: bool = False,
+    asks: Callable[[Result], Iterable[Asked]] = lambda _: (),
 ) -> Result:
     """Run `step` on the connection `using`, and repeat its change of one item in the attached table, if there is one.
 
     `step` may be rolled back and run again, so it must have no effect outside that connection. It learns of what stands
     in the way from `fencewatch.refusal`. `item` is the item that it is about, if known. If that item no longer has
-    the `revision` that the user saw, the step finds it changed. Raises Unconfirmed, and with `can_wait`,
-    Unreachable.
+    the `revision` that the user saw, the step finds it changed. `asks` gives the actions that the step has requested.
+    Their writes are tried and rolled back, so that the first user learns of a refusal. Raises Unconfirmed, and with
+    `can_wait`, Unreachable.
     """
     if not options.ATTACHED_URL:
         return step()
@@ -71,11 +83,12 @@ def write_through[Result](
                 is_sent = unsent is not None and write.send(*unsent)
                 if is_sent:
                     execute("SELECT fencewatch.close_intent()", using=using)
-                if is_sent or unsent is None:
+                if is_sent or (unsent is None and all(map(write.rehearse, asks(result)))):
                     execute("SELECT set_config('fencewatch.obstacles', '', true)", using=using)
                     return result
                 transaction.set_rollback(True, using=using)
-            write.lock(bytes.fromhex(json.loads(unsent[0])["entry"]["op_digest"].removeprefix("\\x")))
+            if unsent is not None:
+                write.lock(bytes.fromhex(json.loads(unsent[0])["entry"]["op_digest"].removeprefix("\\x")))
     raise Unreachable("the row changed again and again.")
 
 
@@ -113,21 +126,22 @@ class _Write:
         found = self._mirror.call("SELECT * FROM fencewatch.mirrored_key(%s)", item)
         if not found or found[0][0] in self.obstacles:
             return
-        ((item_id, tenant_id, operation_id, item_operation, revision_now),) = found
+        ((item_id, *_, revision_now),) = found
         self._revisions.setdefault(item, revision_now if revision is None else revision)
         try:
             self._theirs = theirs = Transaction(parse_url(options.ATTACHED_URL))
-            table = inspect(theirs, self._mirror.names())
+            table = inspect(theirs, self._mirror.description())
             if table.read_only:
                 raise CannotWatch(table.read_only)
             server = identify(theirs, table, our_clock=self._mirror.clock)
             self._mirror.take_server(server)
-            theirs.lock(table, (tenant_id, operation_id))
+            known = self._mirror.item(item_id)
+            if key := known.key_in(table):
+                theirs.lock(table, key)
             read_at = self._mirror.clock()
-            rows = theirs.locked_rows(table, (tenant_id, operation_id))
-            expected = [(tenant_id, item_operation)]
-            self._mirror.take_rows(rows, expected=expected, read_at=read_at, skew=server.skew, awaited=item)
-            if not self._has_moved(item_id, item) and len(rows) == 1:
+            rows = theirs.locked_rows(table, key) if key else []
+            self._mirror.take_rows(table, rows, expected=[known], read_at=read_at, skew=server.skew, awaited=item)
+            if not self._has_moved(item_id, item) and len(rows) == 1 and known.is_of(rows[0]):
                 self._held = _Held(item=item, item_id=item_id, table=table, server=server, row=rows[0])
         except (psycopg.Error, CannotWatch, TableRefused) as error:
             self._fail(item_id, item, error)
@@ -138,27 +152,45 @@ class _Write:
         held, theirs = self._held, self._theirs
         if not held or not theirs or (held.item_id, held.row.version) != (parts["item"]["item_id"], parts["version"]):
             return False
-        if (held.row.state, held.row.fence or 0) != (parts["entry"]["state_before"], parts["entry"]["fence_before"]):
+        state_before, fence_before = parts["entry"]["state_before"], parts["entry"]["fence_before"]
+        if held.table.mapped and (held.row.state, held.row.fence or 0) != (state_before, fence_before):
             self.obstacles[held.item_id] = "changed_meanwhile"
             return False
         try:
             if self._has_moved(held.item_id, held.item):  # the step has locked the item by now
                 return False
-            xid, after = theirs.update(held.table, held.row, parts["item"])
+            xid, after = theirs.update(held.table, held.row, parts["item"] | {"state_before": state_before})
         except (psycopg.Error, TableRefused) as error:
             self._fail(held.item_id, held.item, error)
             return False
         server = json.dumps({"identity": held.server.identity, "run": held.server.run})
+        written = as_read_row(held.table, after, skew=held.server.skew)
+        if not (held.table.mapped and "outcome_code" in held.table.mapped.columns):
+            written["outcome_code"] = parts["item"]["outcome_code"]
         try:
-            statement = "SELECT fencewatch.open_intent(%s, %s, %s::xid8, %s::jsonb, %s, %s)"
-            code = after.outcome_code if "outcome_code" in held.table.columns else parts["item"]["outcome_code"]
-            self._mirror.call(statement, change, signature, xid, server, after.version, code or None)
+            statement = "SELECT fencewatch.open_row_intent(%s, %s, %s::xid8, %s::jsonb, %s::jsonb)"
+            self._mirror.call(statement, change, signature, xid, server, json.dumps(written))
         except psycopg.Error as error:  # if the intent is stored all the same, the keeper finds that nothing was sent
             raise django.db.OperationalError(cause_of(error)) from error
         try:
             theirs.commit()
         except psycopg.Error as error:
             raise Unconfirmed(f"the answer to a commit was lost: {cause_of(error)}.") from None
+        return True
+
+    def rehearse(self, asked: Asked) -> bool:
+        """Try the write of a requested action, and roll it back. Return False if the step must run again."""
+        if not self._held or self._held.item != asked.item:
+            self.lock(asked.item)
+        held, theirs = self._held, self._theirs
+        if not held or not theirs:
+            return True
+        try:
+            theirs.update(held.table, held.row, foreseen(held.row, asked.verb, asked.verdict))
+        except (psycopg.Error, TableRefused) as error:
+            self._fail(held.item_id, held.item, error)
+            return False
+        self._release()
         return True
 
     def _has_moved(self, item_id: int, item: bytes) -> bool:
@@ -171,7 +203,12 @@ class _Write:
         because, cause = _obstacle(error)
         if self._can_wait and because in ("unreachable", "read_only"):
             raise Unreachable(f"the attached table takes no change: {cause}.") from None
-        log.log(logging.INFO if because == "locked" else logging.ERROR, "%s was not changed: %s", show(item), cause)
+        log.log(
+            logging.INFO if because in ("locked", "changed_meanwhile") else logging.ERROR,
+            "%s was not changed: %s",
+            show(item),
+            cause,
+        )
         self.obstacles[item_id] = because
         with contextlib.suppress(psycopg.Error):  # it only spares the schedule a try
             self._mirror.call("SELECT fencewatch.note_failed_write(%s)", item_id)
@@ -187,10 +224,12 @@ class _Write:
 def _obstacle(error: Exception) -> tuple[str, str]:
     """Return the refusal code for an error, and its cause. A server's message about a row may quote it, and is left out."""
     if not isinstance(error, psycopg.Error):
-        return "read_only" if isinstance(error, CannotWatch) else "table_refused", cause_of(error)
+        return error.because if isinstance(error, TableRefused) else "read_only", cause_of(error)
     if isinstance(error, _BUSY):
         return "locked", "its row is locked"
     if error.sqlstate is None or error.diag.severity_nonlocalized != "ERROR":  # it is about the connection
         return "unreachable", cause_of(error)
+    if isinstance(error, psycopg.ProgrammingError) and error.diag.source_function != "exec_stmt_raise":
+        return "table_refused", cause_of(error)  # it is about a name or a privilege
     name = error.diag.constraint_name or error.diag.column_name
     return "table_refused", f"the table answered {type(error).__name__}{f' ({name})' if name else ''}"

@@ -1,0 +1,106 @@
+"""What PostgreSQL's catalog says of the team's table."""
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import psycopg
+
+from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
+
+WITHOUT_ZONE = "timestamp without time zone"
+# The name is parsed as an SQL identifier first. If no such table exists, it is taken literally.
+_FIND = """
+SELECT format('%I.%I', n.nspname, c.relname), c.oid::bigint, c.relkind::text,
+       (WITH RECURSIVE base (oid) AS (   -- the tables under a view
+            SELECT c.oid
+             UNION
+            SELECT d.refobjid FROM base
+              JOIN pg_rewrite w ON w.ev_class = base.oid
+              JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = w.oid
+               AND d.refclassid = 'pg_class'::regclass)
+        SELECT bool_or(CASE t.oid WHEN c.oid THEN row_security_active(t.oid) ELSE t.relrowsecurity END)
+          FROM base JOIN pg_class t USING (oid)),
+       has_table_privilege(c.oid, 'SELECT'), quote_ident(current_user), pg_is_in_recovery(),
+       current_setting('search_path'), current_setting('server_encoding'),
+       (SELECT json_agg(json_build_array(a.attname, quote_ident(a.attname), format_type(t.oid, -1), t.typcategory,
+                                         a.attnotnull OR d.typnotnull,
+                                         ARRAY(SELECT e.enumlabel FROM pg_enum e WHERE e.enumtypid = t.oid),
+                                         format_type(a.atttypid, a.atttypmod), a.attgenerated <> '',
+                                         has_column_privilege(c.oid, a.attnum, 'UPDATE'),
+                                         CASE WHEN t.typtype = 'b' AND t.typelem = 0 AND NOT pg_type_is_visible(t.oid)
+                                              THEN t.typnamespace::regnamespace::text END,
+                                         has_schema_privilege(t.typnamespace, 'USAGE'))
+                        ORDER BY a.attnum)
+          FROM pg_attribute a
+          JOIN pg_type d ON d.oid = a.atttypid
+          JOIN pg_type t ON t.oid = coalesce(nullif(d.typbasetype, 0), d.oid)
+         WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped),
+       (SELECT json_agg(json_build_array(
+                   i.indisunique,
+                   ARRAY(SELECT (SELECT a.attname FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum = k)
+                           FROM unnest((i.indkey::int2[])[:i.indnkeyatts - 1]) k)) ORDER BY i.indexrelid)
+          FROM pg_index i
+         WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL)
+  FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
+ WHERE c.oid = coalesce(to_regclass($1), to_regclass(quote_ident($2)))
+"""
+_PART = r'(?:"(?:[^"]|"")+"|[^\s."]+)'
+
+
+@dataclass(frozen=True)
+class Column:
+    """A column of the team's table. `labels` holds its values if it is an enum."""
+
+    name: str
+    quoted: str
+    type: str  # without a length, and without a domain
+    category: str
+    is_not_null: bool
+    labels: Sequence[str]
+    full_type: str
+    is_generated: bool
+    may_update: bool
+    hidden_schema: str | None  # of an extension's type and its operators, if the role's search_path lacks it
+    may_use_type: bool
+
+
+class Relation(NamedTuple):
+    """The catalog's description of a table or a view."""
+
+    name: str  # with its schema, quoted for SQL
+    oid: int
+    kind: str
+    hides_rows: bool
+    may_read: bool
+    role: str  # quoted for SQL
+    is_standby: bool
+    search_path: str
+    encoding: str
+    columns: Mapping[str, Column]
+    indexes: Sequence[tuple[bool, Sequence[str | None]]]  # whether it is unique, and its columns
+
+    @property
+    def is_view(self) -> bool:
+        """True for a view, a materialized view or a foreign table."""
+        return self.kind not in ("r", "p")
+
+
+def find(source: Reads, table: str, *, time_zone: str = "") -> Relation | None:
+    """Describe the table or view with this name, or return None. Raises CannotWatch or psycopg.Error."""
+    as_sql = table if re.fullmatch(rf"{_PART}(\.{_PART})?", table) else None
+    try:
+        found = source.read(_FIND, [as_sql, table], {"TimeZone": time_zone} if time_zone else {})
+    except psycopg.errors.InvalidParameterValue:
+        raise CannotWatch(f"--time-zone {time_zone} is not known to the database.") from None
+    except psycopg.errors.InsufficientPrivilege:
+        ((role,),) = source.read("SELECT quote_ident(current_user)")
+        schema = re.findall(_PART, table)[0]
+        raise CannotWatch(
+            f"the role {role} may not use the schema {schema}. It needs: GRANT USAGE ON SCHEMA {schema} TO {role};"
+        ) from None
+    if not found or found[0][2] not in "rpvmf":
+        return None
+    *about, described, indexes = found[0]
+    return Relation(*about, {one[0]: Column(*one) for one in described or ()}, indexes or ())  # type: ignore[call-arg]

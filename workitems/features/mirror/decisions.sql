@@ -1,0 +1,53 @@
+-- What Fencewatch has decided about a row under a profile, and when a reading ends that. The team's table has no word
+-- for "cancelled" or "taken from its worker", so an item keeps its own state while its row stays parked.
+--
+-- A row's `facts` (read_rows.py) hold its `marks`: a hash of each value that a run would change, by a hash of the SQL
+-- that reads it. So a changed profile loses only the marks that it reads in another way.
+
+-- True if a row has not run since it was last read or written, as far as a reading can tell. A value that has become
+-- null is no evidence, because clean-ups do that.
+CREATE OR REPLACE FUNCTION fencewatch.is_same_run(
+    r fencewatch.read_row, m fencewatch.mirrored_row, was fencewatch.work_item)
+RETURNS boolean
+LANGUAGE sql STABLE
+RETURN CASE WHEN m.facts IS NULL   -- it was last read under a mapping
+            THEN (r.facts -> 'is_parked')::boolean AND was.closed AND r.attempts <= was.attempts
+            WHEN r.row_state = 'succeeded' THEN m.row_state = 'succeeded'
+            ELSE (r.facts -> 'is_parked')::boolean AND (m.facts -> 'is_parked')::boolean AND r.row_key = m.row_key
+                 AND NOT EXISTS (SELECT FROM jsonb_each(r.facts -> 'marks') k
+                                  WHERE k.value <> 'null' AND k.value <> m.facts -> 'marks' -> k.key) END IS TRUE;
+
+-- The alarm that a reading raises about an item, or null. A claimed or queued row may vanish, because some queues
+-- delete what succeeds.
+CREATE OR REPLACE FUNCTION fencewatch.alarm_of(
+    r fencewatch.read_row, m fencewatch.mirrored_row, was fencewatch.work_item)
+RETURNS text
+LANGUAGE sql STABLE
+RETURN CASE WHEN r.state = 'gone'
+            THEN CASE WHEN was.state IN ('unknown', 'quarantined') AND NOT was.closed THEN 'vanished' END
+            WHEN r.facts IS NULL OR fencewatch.is_same_run(r, m, was) OR r.row_state = was.state AND was.state <> 'unknown'
+            THEN NULL   -- the team may write what was decided
+            WHEN m.is_decided THEN 'contradicted'
+            WHEN r.state = 'succeeded' AND was.state = 'unknown'
+            THEN (SELECT 'contradicted' FROM fencewatch.reconcile_run a
+                   WHERE a.item_id = was.item_id AND a.fence = was.fence AND a.verdict = 'did_not_happen'
+                   LIMIT 1) END;
+
+-- Give each row its item's operation id. A profile's own operation_id need not be unique, so each further row with an
+-- id is named with its key.
+CREATE OR REPLACE FUNCTION fencewatch.with_item_names(given fencewatch.read_row[]) RETURNS fencewatch.read_row[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT array_agg(CASE WHEN (n.r).state <> 'gone' AND NOT (n.r).is_shared
+                               AND (n.is_named OR coalesce(n.holder, n.first) <> (n.r).row_key)
+                          THEN jsonb_populate_record(n.r, jsonb_build_object('item_operation', n.with_key))
+                          ELSE n.r END)
+      FROM (SELECT r, k.with_key,
+                   min(r.row_key) FILTER (WHERE r.state <> 'gone')
+                       OVER (PARTITION BY r.tenant_id, r.operation_id) AS first,
+                   (SELECT true FROM fencewatch.work_item w
+                     WHERE (w.tenant_id, w.operation_id) = (r.tenant_id, k.with_key)) AS is_named,
+                   (SELECT m.row_key FROM fencewatch.work_item w JOIN fencewatch.mirrored_row m USING (item_id)
+                     WHERE (w.tenant_id, w.operation_id) = (r.tenant_id, r.operation_id)) AS holder
+              FROM unnest(given) r,
+                   format('%s (key %s)', r.operation_id, array_to_string(r.row_key, ',')) k (with_key)) n
+$$;

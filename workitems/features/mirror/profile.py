@@ -1,0 +1,67 @@
+"""A profile: the SQL expressions that read a row of the team's table, and the SET lists that change it."""
+
+import hashlib
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from fencewatch.workitems.features.mirror.names import COLUMNS, TEXT, Names
+from fencewatch.workitems.states import State
+
+CONDITION = "a condition"
+READ = {**COLUMNS, "claimable": CONDITION, "unfinished": CONDITION, "claim": TEXT, "error": TEXT, "payload": TEXT}
+"""The keys of `[read]`, with the kind of value of each."""
+WRITE = ("park", "requeue", "succeed")
+LATE_WRITES = ("accepted", "rejected while parked", "rejected")
+DEAD = "dead"  # its queue gave up. Its item is unknown
+ROW_STATES = (*map(str, State), DEAD)
+PARKED = (DEAD, State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL)  # unless the row is claimable
+
+
+@dataclass(frozen=True, kw_only=True)
+class Profile:
+    """How to read and write the team's table (docs/reference/profiles.md). All SQL is about the row `t`."""
+
+    table: str
+    key: tuple[str, ...]
+    read: Mapping[str, str]
+    write: Mapping[str, str] = field(default_factory=dict)
+    late_writes: str = LATE_WRITES[0]
+    time_zone: str = ""  # for timestamps without a zone; empty means the session's
+    source: str = field(default="", compare=False)  # the file's path, or the name of a built-in profile
+
+    @property
+    def tells_claims(self) -> bool:
+        """True if a new claim differs from a heartbeat. Attempts do not tell, because some count only retries."""
+        return "fence" in self.read or "claim" in self.read
+
+    @property
+    def stored(self) -> dict[str, Any]:
+        """The profile as JSON. `read` is under `columns`, where SQL asks a mapping too what the table has."""
+        return {
+            "table": self.table,
+            "key": list(self.key),
+            "columns": dict(self.read),
+            "write": dict(self.write),
+            "late_writes": self.late_writes,
+            "time_zone": self.time_zone,
+            "source": self.source,
+        }
+
+    @property
+    def fingerprint(self) -> str:
+        """A SHA-256 in hex of all that the profile says."""
+        return hashlib.sha256(json.dumps(self.stored | {"source": ""}, sort_keys=True).encode()).hexdigest()
+
+
+type Description = Profile | Names
+"""What a user has said of the table. A mapping becomes a profile once the catalog is known (mapping.py)."""
+
+
+def from_stored(stored: Mapping[str, Any]) -> Description:
+    """Return the profile or the mapping whose `stored` this is."""
+    if "key" not in stored:
+        return Names.from_stored(stored)
+    same = {name: stored[name] for name in ("table", "write", "late_writes", "time_zone", "source")}
+    return Profile(key=tuple(stored["key"]), read=stored["columns"], **same)

@@ -1,0 +1,86 @@
+"""Converts a row of the team's table to what the mirror stores of it."""
+
+import base64
+import contextlib
+import datetime
+import hashlib
+from typing import Any
+
+from fencewatch.workitems.features.mirror.profile import DEAD
+from fencewatch.workitems.features.mirror.rows import Row
+from fencewatch.workitems.features.mirror.table import Table
+from fencewatch.workitems.states import GAVE_UP, State
+
+_MOST_ATTEMPTS = 1_000_000_000
+_MOST_REFERENCE_BYTES = 2_500  # an index holds it
+_EARLIEST, _LATEST = 946_684_800.0, 221_845_219_200.0  # the years from 2000 to 8999, as in Fencewatch's work table
+
+
+def as_read_row(table: Table, row: Row, *, skew: float) -> dict[str, Any]:
+    """Return a row as the SQL type fencewatch.read_row, with placeholders for the columns that its table lacks."""
+    is_claimed = row.state == State.CLAIMED
+    same = ("tenant_id", "operation_id", "item_operation", "state", "job_type", "version", "is_shared")
+    read = {name: getattr(row, name) for name in same} | {
+        "fence": row.fence or 0,
+        "attempts": max(min(row.attempts or 0, _MOST_ATTEMPTS), int(is_claimed)),
+        "max_attempts": max(min(row.max_attempts or 0, _MOST_ATTEMPTS), 0),
+        "lease_owner": row.lease_owner or ("?" if is_claimed else None),
+        "lease_expires_at": moment(row.lease_expires_at, skew),
+        "updated_at": moment(row.updated_at, skew),
+        "outcome_code": row.outcome_code or None,
+        "payload_hash": f"\\x{_hash(row.payload_hash).hex()}",
+        "payload_ref": (row.payload_ref or "").encode()[:_MOST_REFERENCE_BYTES].decode(errors="ignore"),
+        "was_claimed": _may_have_acted(table, row),
+    }
+    if table.mapped:
+        return read
+    if row.state == DEAD:
+        read |= {"state": State.UNKNOWN, "outcome_code": ":".join(filter(None, (GAVE_UP, row.outcome_code)))[:100]}
+    # The item's fence is a counter of Fencewatch's own.
+    return read | {"fence": 1, "row_key": row.key, "row_state": row.state, "facts": _facts(table, row)}
+
+
+def _may_have_acted(table: Table, row: Row) -> bool:
+    """Return False only for a row that was never claimed. Attempts do not show that, for some count only retries."""
+    proves = (State.QUEUED, State.QUARANTINED, State.FAILED_TERMINAL) if table.mapped else (State.QUEUED,)
+    if row.state not in proves or row.attempts:
+        return True
+    if row.fence is None:
+        return not (table.mapped and row.attempts == 0 and row.state != State.QUARANTINED)
+    return row.fence > 0
+
+
+def _facts(table: Table, row: Row) -> dict[str, Any]:
+    """Return what tells a heartbeat from a new claim, and a backfill from another run (decisions.sql)."""
+    profile, sql = table.profile, table.values
+    marks = [name for name in ("fence", "attempts", "claim", "error", "outcome_code") if name in profile.read]
+    marks += ["own_state"] if "fence" in marks else ["own_state", "updated_at"]
+    values = {(sql[name], profile.time_zone * (name == "updated_at")): getattr(row, name) for name in marks}
+    return {
+        "is_parked": row.is_parked,
+        "is_due": row.state == State.QUEUED and row.is_claimable,
+        "claim": _short(row.fence, row.attempts, row.claim, row.lease_owner, row.payload_hash),
+        "fence": [_short(sql["fence"]), row.fence],
+        "marks": {_short(*how): None if value is None else _short(value) for how, value in values.items()},
+    }
+
+
+def _short(*values: object) -> str:
+    return hashlib.sha256(ascii(values).encode()).hexdigest()[:12]
+
+
+def moment(seconds: float | None, skew: float = 0.0) -> str | None:
+    """Return Unix seconds of the team's as a time of Fencewatch's, in ISO 8601."""
+    if seconds is None:
+        return None
+    return datetime.datetime.fromtimestamp(min(max(seconds + skew, _EARLIEST), _LATEST), datetime.UTC).isoformat()
+
+
+def _hash(text: str | None) -> bytes:
+    """Decode a payload hash from hex or base64, ignoring a prefix such as `sha256:`. Other text is encoded as UTF-8."""
+    digits = (text or "").rpartition(":")[2].removeprefix("\\x")
+    with contextlib.suppress(ValueError):
+        return bytes.fromhex(digits)
+    with contextlib.suppress(ValueError):
+        return base64.b64decode(digits, validate=True)
+    return (text or "").encode()
