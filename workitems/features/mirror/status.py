@@ -24,7 +24,8 @@ DOUBTS = {
 _STATUS = """
 SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_complete, fault, lag_seconds,
        took_seconds, scanned_at, coalesce(date_part('epoch', clock_timestamp() - scanned_at), 0), read_only,
-       coalesce(names -> 'columns' ->> 'job_type', '') <> ''
+       coalesce(names -> 'columns' ->> 'job_type', '') <> '', names ? 'key', coalesce(names ->> 'late_writes', ''),
+       ARRAY(SELECT jsonb_object_keys(names -> 'write'))
   FROM fencewatch.attachment
 """
 # Row security hides other users' tenants. Unmapped states sort last, since there may be any number of them.
@@ -67,6 +68,9 @@ class Status:
     age_seconds: float
     read_only: str  # why no action can be sent to the table; empty if it can
     has_type_column: bool  # a column names each row's job type, so prefixes do not count
+    has_profile: bool  # False under a mapping
+    late_writes: str  # what the profile declares of an old worker's writes; empty under a mapping
+    writes: Sequence[str]  # the keys of the profile's `[write]`
     counts: Sequence[Count]
 
     @property
