@@ -11,7 +11,7 @@ from django.test import Client
 
 from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.features.foreign import job_types
-from fencewatch.workitems.features.mirror import recovery
+from fencewatch.workitems.features.mirror import identities, recovery
 from fencewatch.workitems.features.mirror.attachment import attach, is_typed_by_column
 from fencewatch.workitems.features.mirror.mistakes import check_profile
 from fencewatch.workitems.features.mirror.names import names_of
@@ -57,7 +57,9 @@ class Attached:
             self.team.run(" ".join(missing_grants(self.source, self.table).to_write))
             self.table = inspect(self.source, self.table.resolved)
         connections["owner"].ensure_connection()
-        attach(connections["owner"].connection, self.table, is_temporary=is_temporary)
+        with (owner := connections["owner"].connection).transaction():
+            identities.follow(owner, self.source, self.table)
+            attach(owner, self.table, is_temporary=is_temporary)
         self.sync = Sync(self.source, say=self.said.append, limits=limits)
 
     def scan(self) -> None:

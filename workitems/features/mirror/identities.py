@@ -1,0 +1,208 @@
+"""Keeps each item with its row when a new profile describes the attached table, or refuses that profile.
+
+The rows decide, not the text: a renamed column or a reworded expression that reads the same ids passes.
+"""
+
+import contextlib
+import json
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any, NamedTuple
+
+import psycopg
+
+from fencewatch.workitems.features.mirror.attachment import stored_names
+from fencewatch.workitems.features.mirror.catalog import Column, find
+from fencewatch.workitems.features.mirror.mapping import Mapped
+from fencewatch.workitems.features.mirror.profile import Description, Profile
+from fencewatch.workitems.features.mirror.rows import OF_VIEW, has_identity
+from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
+from fencewatch.workitems.features.mirror.table import Table
+
+ITEMS_AT_ONCE = 1_000
+_IDS = ("tenant_id", "operation_id")
+_ITEMS = """
+SELECT item_id, tenant_id, operation_id, coalesce(item_operation, operation_id), row_key, version IS NULL
+  FROM fencewatch.mirrored_row WHERE item_id > %s ORDER BY item_id LIMIT %s
+"""
+_STORE = """
+UPDATE fencewatch.mirrored_row m SET row_key = n.row_key
+  FROM jsonb_to_recordset(%s::jsonb) AS n (item_id bigint, row_key text[]) WHERE m.item_id = n.item_id
+"""
+
+
+class _Item(NamedTuple):
+    item_id: int
+    tenant_id: str
+    operation_id: str
+    item_operation: str
+    row_key: list[str] | None
+    has_vanished: bool
+
+    @property
+    def place(self) -> int:
+        """Which of the rows that its key finds is this item's, from 1 (`rows.Row.item_operation`)."""
+        rest = self.item_operation.removeprefix(self.operation_id)
+        return int(rest.removeprefix(" (row ").removesuffix(")")) if rest.startswith(" (row ") else 1
+
+
+class _Identity(NamedTuple):
+    """A row as the new profile reads it."""
+
+    tenant_id: str
+    operation_id: str
+    key: list[str]
+    is_valid: bool | None
+
+
+def follow(connection: psycopg.Connection[Any], source: Reads, table: Table) -> None:
+    """Give each item the key that its row has under `table`'s profile, and its tenant if the table had none.
+
+    `connection` has the owner's role. Call `attachment.attach` next, in the same transaction. Raises CannotWatch or
+    psycopg.Error, and then changes nothing.
+    """
+    before = stored_names(connection)
+    if table.mapped and isinstance(before, Profile):
+        raise CannotWatch(
+            "a profile describes the attached table, and a mapping would lose what was decided under it."
+            " Change the profile, and name it by --profile."
+        )
+    if before is None or table.mapped:
+        return
+    change = _Change(source, before, table)
+    if before.table != table.name and find(source, before.table, time_zone=before.time_zone):
+        raise _refusal("table", f"it names {table.name}, but {before.table} is attached")
+    if before.table == table.name and change.keeps_key and not change.reworded:
+        return
+    with connection.transaction():
+        connection.execute("SET LOCAL lock_timeout = '10s'")
+        connection.execute("LOCK fencewatch.work_item IN EXCLUSIVE MODE")  # no scan and no action meanwhile
+        expected = found = 0
+        for items in _batches(connection):
+            rows = change.rows_of(items)
+            expected, found = expected + sum(not item.has_vanished for item in items), found + len(rows)
+            followed = [change.followed(item, rows.get(item.item_id)) for item in items]
+            connection.execute(_STORE, [json.dumps([item._asdict() for item in followed])])
+        if expected and not found and change.renamed:
+            raise _refusal(change.renamed, "it finds none of the rows that Fencewatch has read before")
+
+
+def _batches(connection: psycopg.Connection[Any]) -> Iterator[list[_Item]]:
+    after = 0
+    while items := [_Item(*row) for row in connection.execute(_ITEMS, [after, ITEMS_AT_ONCE])]:
+        yield items
+        after = items[-1].item_id
+
+
+def _refusal(key: str, cause: str) -> CannotWatch:
+    return CannotWatch(
+        f"the profile's {key}: {cause}. Decisions, holds and the audit log would lose their rows, so nothing was"
+        " changed. Correct the profile, or attach the table to a new installation."
+    )
+
+
+@dataclass(frozen=True)
+class _Change:
+    """The step from the stored description to the profile of `table`."""
+
+    source: Reads
+    before: Description
+    table: Table
+
+    @cached_property
+    def _former_ids(self) -> dict[str, str]:
+        read = self.before.read if isinstance(self.before, Profile) else self.before.columns
+        return {name: read[name] for name in _IDS if read.get(name)}
+
+    @cached_property
+    def _former_key(self) -> Sequence[str]:
+        return self.before.key if isinstance(self.before, Profile) else list(self._former_ids.values())
+
+    @property
+    def keeps_key(self) -> bool:
+        """True if the items' stored keys are those of the new profile."""
+        return isinstance(self.before, Profile) and self.before.key == self.table.profile.key
+
+    @property
+    def renamed(self) -> str:
+        """The profile's key, "table" or "key", whose former value names nothing now. Empty if both still do."""
+        if self.before.table != self.table.name:
+            return "table"
+        return "" if self.table.relation.columns.keys() >= set(self._former_key) else "key"
+
+    @cached_property
+    def reworded(self) -> list[str]:
+        """The ids that may be read in another way. If any other differs, the row has changed, which a scan follows."""
+        is_same = self.keeps_key and not self.renamed
+        return [name for name in _IDS if not is_same or self._former_ids.get(name) != self.table.profile.read.get(name)]
+
+    def followed(self, item: _Item, row: _Identity | None) -> _Item:
+        """Return the item as the new profile names it. Raises CannotWatch if that is another identity."""
+        if row is None:
+            return item._replace(row_key=item.row_key if self.keeps_key else None)
+        for name in self.reworded:
+            if getattr(row, name) != getattr(item, name):
+                raise self._other_id(name)
+        return item._replace(row_key=row.key)
+
+    def _other_id(self, name: str) -> CannotWatch:
+        if name in self.table.profile.read:
+            return _refusal(f"read.{name}", f"it gives a row another {name} than before")
+        if name in self._former_ids:
+            return _refusal(f"read.{name}", f"it is missing, and was {self._former_ids[name]}")
+        return _refusal("key", "it gives a row another operation id. Keep the former one by read.operation_id")
+
+    def rows_of(self, items: Sequence[_Item]) -> dict[int, _Identity]:
+        """Read the rows of these items by their former keys. Return those that still exist, by item id."""
+        keyed = [(item, key) for item in items if not item.has_vanished and (key := self._key_of(item))]
+        if not keyed:
+            return {}
+        columns = [list(column) for column in zip(*(key for _, key in keyed), strict=True)]
+        try:  # the former key may have no index any more, so the statement gets as long as one on a view
+            rows = self.source.read(self._statement, columns, OF_VIEW | self.table.settings)
+        except psycopg.DataError:  # its message would quote a row
+            key = self.renamed or " or ".join(f"read.{name}" for name in self.reworded)
+            raise _refusal(key, "it cannot read a row that Fencewatch has read before") from None
+        found = defaultdict(list)
+        for number, *identity in rows:
+            found[number].append(_Identity(*identity))
+        return {
+            item.item_id: found[number][item.place - 1]
+            for number, (item, _) in enumerate(keyed, start=1)
+            if len(found[number]) >= item.place
+        }
+
+    def _key_of(self, item: _Item) -> Sequence[str] | None:
+        return item.row_key if isinstance(self.before, Profile) else [getattr(item, name) for name in self._former_ids]
+
+    @cached_property
+    def _statement(self) -> str:
+        columns, value = dict(enumerate(self._former_columns(), start=1)), self.table.values
+        same = " AND ".join(f"t.{column.quoted} = fencewatch_{n}::{column.type}" for n, column in columns.items())
+        return f"""
+SELECT fencewatch_n, {value["tenant_id"]}, {value["operation_id"]}, {value["key"]},
+       {has_identity(value["tenant_id"], value["operation_id"])}
+  FROM unnest({", ".join(f"${n}::text[]" for n in columns)}) WITH ORDINALITY
+       AS fencewatch_wanted ({", ".join(f"fencewatch_{n}" for n in columns)}, fencewatch_n)
+  JOIN {self.table.name} t ON {same}
+ ORDER BY {", ".join(f"t.{column.quoted}" for column in self._former_order())}
+"""
+
+    def _former_columns(self) -> list[Column]:
+        """Return the columns of the former key. For those that are gone, the key's new ones stand in, in order."""
+        present = self.table.relation.columns
+        missing = [name for name in self._former_key if name not in present]
+        new = [column for column in self.table.key if column.name not in self._former_key]
+        if len(new) < len(missing):
+            raise _refusal("key", f"it has no column in place of {missing[-1]}, by which the rows were found")
+        renamed = dict(zip(missing, new, strict=False))
+        return [renamed.get(name) or present[name] for name in self._former_key]
+
+    def _former_order(self) -> Sequence[Column]:
+        """Return the columns by which rows with one identity were numbered."""
+        if not isinstance(self.before, Profile):
+            with contextlib.suppress(CannotWatch):
+                return Mapped.of(self.table.relation, self.before).further_key or self.table.key
+        return self.table.key
