@@ -23,13 +23,13 @@ from fencewatch.dashboard.embedded import LASTING_DATABASE, LITTLE_HASHERS, post
 from fencewatch.dashboard.embedded.installation import FENCEWATCH, PAGES, locked, require_port
 from fencewatch.dashboard.embedded.processes import ServerFailed, port_is_taken, why_not_bound
 from fencewatch.dashboard.embedded.serving import Say, become_supervisor, supervised, until_signal
-from fencewatch.dashboard.embedded.their_table import Given, Unreadable
+from fencewatch.dashboard.embedded.their_table import Checked, Given, Unreadable
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.foreign import job_types
-from fencewatch.workitems.features.mirror import attachment
+from fencewatch.workitems.features.mirror import attachment, identities
 from fencewatch.workitems.features.mirror.names import Names
+from fencewatch.workitems.features.mirror.profile import Description
 from fencewatch.workitems.features.mirror.source import parse_url
-from fencewatch.workitems.features.mirror.table import Table
 from fencewatch.workitems.features.project import database_setup, environment_file, setup_checks, urls
 from fencewatch.workitems.features.project.urls import OWNER
 from fencewatch.workitems.features.setup.setup_mirror import DATA, MirrorSetup, require_empty, user_names
@@ -57,6 +57,7 @@ DEFAULTS = {
     "FENCEWATCH_POOL_SIZE": "4",
     "MALLOC_ARENA_MAX": "1",  # glibc would keep freed memory for each thread
 }
+_LONGEST_CLAIM = "SELECT progress_seconds FROM fencewatch.job_type WHERE name = 'legacy'"
 ORPHAN_SECONDS = 10  # for the dashboard of a killed command to give up its port
 
 
@@ -86,10 +87,10 @@ class Attach:
             _require_free(bind, seconds=ORPHAN_SECONDS if ATTACHED in known else 0)
             # Without a stored mapping, nothing is created before the table is accepted.
             is_new = ATTACHED not in known and not postgres.has_data(folder / DATA)
-            table = self._check(changes, known, stored=None) if is_new else None
+            checked = self._check(changes, known, stored=None) if is_new else None
             admin_url, child = self.admin_url, None
-            if table and admin_url:
-                require_empty(admin_url, table, owner_url=known.get(OWNER))
+            if checked and admin_url:
+                require_empty(admin_url, checked.table, owner_url=known.get(OWNER))
             if is_embedded:
                 self.say("Starting the database and the dashboard, which can take half a minute ...")
                 server = stack.enter_context(_embedded(folder / DATA, known))
@@ -97,7 +98,7 @@ class Attach:
                 settings.PASSWORD_HASHERS = LITTLE_HASHERS
             setup = MirrorSetup.of(admin_url, is_embedded=is_embedded, say=self.say)
             setup.run_with({} if ATTACHED in known else changes)
-            self._attach(table, changes, known)
+            self._attach(checked, changes, known)
             environment_file.write(_changed(environment_file.read(), changes))
             setup.add_users(users)
             connections.close_all()
@@ -165,49 +166,42 @@ class Attach:
             changes[JOB_TYPES] = self.job_types if is_beside or not self.job_types else os.path.abspath(self.job_types)
         return changes
 
-    def _check(self, changes: Mapping[str, str], known: Mapping[str, str], *, stored: Names | None) -> Table | None:
+    def _check(
+        self, changes: Mapping[str, str], known: Mapping[str, str], *, stored: Description | None
+    ) -> Checked | None:
         """Check the team's table and the configured files. Return None if a table that is attached is out of reach."""
-        table = None
+        checked, folder = None, environment_file.path().absolute().parent
         try:
-            table = self.given.check(parse_url(changes[ATTACHED]), stored=stored, acts=True)
+            checked = self.given.check(parse_url(changes[ATTACHED]), stored=stored, folder=folder, acts=True)
         except Unreadable as error:
-            if stored is None or changes[ATTACHED] != known.get(ATTACHED) or self._remaps(stored):
+            if stored is None or changes[ATTACHED] != known.get(ATTACHED) or self.given.changes(stored, folder=folder):
                 raise
             self.say(f"For now, {error} The pages show what was read last.")
-        names = table.resolved if table else stored
+        described = checked.table.resolved if checked else stored
         if file := changes.get(JOB_TYPES, os.environ.get(JOB_TYPES)):
-            job_types.read(Path(file), by_name=bool(names and names.columns.get("job_type")))
+            job_types.read(Path(file), by_name=bool(described and described.stored["columns"].get("job_type")))
         for why in bad_files():
             raise FencewatchError(why)
-        return table
+        return checked
 
-    def _remaps(self, stored: Names) -> bool:
-        """Return whether the flags change the mapping `stored`, as far as can be told without the team's database."""
-        wanted = self.given.names.over(stored)
-        spellings = (stored.table, stored.table.partition(".")[2])
-        is_same_table = wanted.table.replace('"', "") in [one.replace('"', "") for one in spellings]
-        return not is_same_table or (wanted.columns, wanted.states, wanted.time_zone) != (
-            stored.columns,
-            stored.states,
-            stored.time_zone,
-        )
-
-    def _attach(self, table: Table | None, changes: Mapping[str, str], known: Mapping[str, str]) -> None:
-        """Store the mapping of `table`, or if that is None, check the stored mapping and change it by the flags."""
+    def _attach(self, checked: Checked | None, changes: Mapping[str, str], known: Mapping[str, str]) -> None:
+        """Store how the table is read. Unless it is `checked`, check what is stored, as changed by the flags."""
         connections["owner"].ensure_connection()
         connection = connections["owner"].connection
-        stored = attachment.stored_names(connection)
-        seconds = self.given.longest_claim_seconds or (None if stored else their_table.LONGEST_CLAIM_SECONDS)
-        if table is None or stored:
-            table = self._check(changes, known, stored=stored)
-        if table is None:
+        stored, seconds = attachment.stored_names(connection), self.given.longest_claim_seconds
+        if checked is None or stored:
+            checked = self._check(changes, known, stored=stored)
+        if checked is None:
             attachment.set_longest_claim(connection, seconds=seconds)
             return
-        attachment.attach(connection, table, longest_claim_seconds=seconds)
-        self.say(f"Attached to {table.name}.")
-        their_table.describe(table, say=self.say)
-        if table.read_only:
-            self.say(f"The pages are read-only: {table.read_only}{'' if table.read_only.endswith(';') else '.'}")
+        table, notes = checked
+        has_default = connection.execute(_LONGEST_CLAIM).fetchone() == (their_table.LONGEST_CLAIM_SECONDS,)
+        if stored is None or (isinstance(stored, Names) and not table.mapped and has_default):
+            seconds = self.given.claim_seconds(table)
+        with their_table.reading(parse_url(changes[ATTACHED])) as source, connection.transaction():
+            identities.follow(connection, source, table)
+            attachment.attach(connection, table, longest_claim_seconds=seconds)
+        self.say("\n".join((f"Attached to {table.name}.", *notes)))
 
 
 def _programs(variables: Mapping[str, str]) -> dict[str, Program]:

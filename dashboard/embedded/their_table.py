@@ -6,23 +6,29 @@ import re
 import shlex
 import threading
 from argparse import ArgumentParser
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
-from typing import Any
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, NamedTuple
 from urllib.parse import unquote
 
 import psycopg
 from psycopg.conninfo import make_conninfo
 
-from fencewatch.dashboard.embedded.serving import Say
-from fencewatch.workitems.features.mirror import proposal
+from fencewatch.dashboard.embedded.chosen_profile import choose, is_spelling
+from fencewatch.dashboard.embedded.table_notes import notes_on
+from fencewatch.workitems.features.mirror import built_in, proposal
+from fencewatch.workitems.features.mirror.catalog import find
+from fencewatch.workitems.features.mirror.mistakes import check_profile
 from fencewatch.workitems.features.mirror.names import USUAL_TABLE, Names, names_of
+from fencewatch.workitems.features.mirror.profile import Description
 from fencewatch.workitems.features.mirror.reader import Reader, Scan
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source, cause_of, parse_url
 from fencewatch.workitems.features.mirror.table import Table
 from fencewatch.workitems.text.times import duration_in
 
 LONGEST_CLAIM_SECONDS = 300
+PROFILE_CLAIM_SECONDS = 6 * 60 * 60  # such queues run long jobs, and their leases tell of a dead worker
 YEAR_SECONDS = 365 * 24 * 60 * 60
 _SECRETS = ("password", "sslpassword")
 _SESSION_VARIABLES = ("PGTZ", "PGDATESTYLE", "PGGEQO")  # libpq applies them to each connection, and has no keyword
@@ -32,19 +38,38 @@ class Unreadable(CannotWatch):
     """The team's database gave no answer, or an error."""
 
 
+class Checked(NamedTuple):
+    """An accepted table, and the lines to print about it."""
+
+    table: Table
+    notes: Sequence[str]
+
+
 def add_mapping_options(parser: ArgumentParser) -> None:
     """Add the options that describe the team's table."""
     repeated: dict[str, Any] = {"action": "append", "default": []}
     add = parser.add_argument
-    add("--table", default="", metavar="NAME", help=f"the table, as SQL names it (default: {USUAL_TABLE})")
+    add(
+        "--profile",
+        default="",
+        metavar="FILE",
+        help="how to read and write the table: a TOML file, or the name of a built-in profile",
+    )
+    add(
+        "--table",
+        default="",
+        metavar="NAME",
+        help=f"the table, as SQL names it (default: the profile's, or {USUAL_TABLE})",
+    )
     add("--column", metavar="NAME=YOURS", help="your name for a column, such as operation_id=id", **repeated)
     add("--state", metavar="NAME=YOURS", help="your name for a state, such as claimed=running", **repeated)
-    add("--time-zone", default="", metavar="ZONE", help="zone of naive timestamps (default: the database's)")
+    add("--time-zone", default="", metavar="ZONE", help="the zone in which workers write timestamps that have none")
     add(
         "--longest-claim",
         type=duration_in("seconds", example=LONGEST_CLAIM_SECONDS),
         metavar="SECONDS",
-        help=f"a claim that is held for longer counts as stalled, despite heartbeats (default: {LONGEST_CLAIM_SECONDS})",
+        help=f"a claim that is held for longer counts as stalled, despite heartbeats (default: {LONGEST_CLAIM_SECONDS},"
+        f" or {PROFILE_CLAIM_SECONDS} with a profile)",
     )
 
 
@@ -53,6 +78,7 @@ class Given:
     """The command-line options for the team's table. `others` holds all its options but the mapping, as pairs."""
 
     command: str
+    profile: str
     names: Names
     longest_claim_seconds: int | None
     others: Sequence[tuple[str, str]]
@@ -65,6 +91,7 @@ class Given:
         values = {name.replace("_", "-"): options[name] for name in (*others, "longest_claim")}
         return cls(
             command=command,
+            profile=options["profile"],
             names=names_of(
                 options["table"], columns=options["column"], states=options["state"], time_zone=options["time_zone"]
             ),
@@ -77,19 +104,41 @@ class Given:
             ],
         )
 
-    def check(self, address: Mapping[str, str], *, stored: Names | None = None, acts: bool) -> Table:
-        """Inspect the table under the `stored` mapping, as changed by this one. Raises CannotWatch or Unreadable."""
-        with contextlib.closing(Source(address, ends=threading.Event())) as source:
-            source.is_in_a_hurry = True
-            try:
-                table = proposal.check(source, self.names.over(stored or Names()), acts=acts)
-                if acts and table.resolved != stored:
-                    _try_scan(source, table)
-            except proposal.NeedsMapping as refusal:
-                raise CannotWatch(f"{refusal}\n{self._proposing(refusal.proposed)}") from None
-            except psycopg.Error as error:
-                raise Unreadable(f"the database cannot be read: {cause_of(error)}.") from None
-        return table
+    def check(
+        self, address: Mapping[str, str], *, stored: Description | None = None, folder: Path = Path(), acts: bool
+    ) -> Checked:
+        """Inspect the table as these options change what is `stored` in `folder`. Raises CannotWatch or Unreadable."""
+        chosen = choose(self.profile, self.names, stored, folder=folder)
+        notes: list[str] = []
+        with reading(address) as source:
+            if chosen:
+                table = chosen.check(source, acts=acts, say=notes.append)
+            else:
+                table = self._without_profile(source, stored if isinstance(stored, Names) else None, acts=acts)
+            if acts and table.resolved != stored:
+                _try_scan(source, table)
+            return Checked(table, [*notes, *notes_on(source, table, acts=acts)])
+
+    def changes(self, stored: Description, *, folder: Path) -> bool:
+        """Return whether these options change `stored`, as far as can be told without the team's database."""
+        if chosen := choose(self.profile, self.names, stored, folder=folder):
+            return chosen.changes(stored)
+        wanted = self.names.over(stored) if isinstance(stored, Names) else stored
+        return not is_spelling(wanted.table, of=stored.table) or replace(wanted, table=stored.table) != stored
+
+    def claim_seconds(self, table: Table) -> int:
+        """Return --longest-claim, or its default for this table."""
+        return self.longest_claim_seconds or (LONGEST_CLAIM_SECONDS if table.mapped else PROFILE_CLAIM_SECONDS)
+
+    def _without_profile(self, source: Source, stored: Names | None, *, acts: bool) -> Table:
+        is_open = not (stored or self.names.columns or self.names.states)
+        may_be_library = is_open and (self.names.table or not find(source, USUAL_TABLE))
+        if may_be_library and (profile := built_in.recognise(source, self.names.table)):
+            return check_profile(source, replace(profile, time_zone=self.names.time_zone), acts=acts)
+        try:
+            return proposal.check(source, self.names.over(stored or Names()), acts=acts)
+        except proposal.NeedsMapping as refusal:
+            raise CannotWatch(f"{refusal}\n{self._proposing(refusal.proposed)}") from None
 
     def _proposing(self, proposed: Names) -> str:
         """Return this command line with the mapping `proposed`, and without passwords."""
@@ -104,6 +153,17 @@ class Given:
         for usual, yours in self.names.columns.items():
             words += ["--column", f"{usual}={yours}"] if usual == yours else []  # it may undo a stored name
         return f"This mapping seems to fit. Check it, and then run:\n\n  {shlex.join(words)}\n{notes}".rstrip()
+
+
+@contextlib.contextmanager
+def reading(address: Mapping[str, str]) -> Iterator[Source]:
+    """Connect to the team's database for the checks of a start. Its errors are raised as Unreadable."""
+    with contextlib.closing(Source(address, ends=threading.Event())) as source:
+        source.is_in_a_hurry = True
+        try:
+            yield source
+        except psycopg.Error as error:
+            raise Unreadable(f"the database cannot be read: {cause_of(error)}.") from None
 
 
 def _try_scan(source: Source, table: Table) -> None:
@@ -124,14 +184,6 @@ def _without_password(url: str) -> str:
         if parse_url(short) == kept:
             return short
     return make_conninfo(**kept)
-
-
-def describe(table: Table, *, say: Say) -> None:
-    """Say what the dashboard cannot show of this table."""
-    if table.absent:
-        say(f"It has no column for {', '.join(table.absent)}. Map columns with other names by --column.")
-    if table.relation.hides_rows:
-        say(f"It has row security, so the role {table.relation.role} may not see all rows.")
 
 
 def take_libpq_variables() -> dict[str, str]:

@@ -21,7 +21,7 @@ from fencewatch.dashboard.embedded.installation import PAGES, PERSON, how_to_sig
 from fencewatch.dashboard.embedded.postgres import erase_postgres
 from fencewatch.dashboard.embedded.processes import ServerFailed
 from fencewatch.dashboard.embedded.serving import Say, serve, until_signal
-from fencewatch.dashboard.embedded.their_table import LONGEST_CLAIM_SECONDS, Given, describe, take_libpq_variables
+from fencewatch.dashboard.embedded.their_table import Given, take_libpq_variables
 from fencewatch.workitems.features.mirror.attachment import attach
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source, cause_of
 from fencewatch.workitems.features.mirror.store import Mirror
@@ -75,19 +75,17 @@ def watch(
     ends = threading.Event()
     source = Source(take_libpq_variables() | dict(address), ends=ends)
     with until_signal(), contextlib.closing(source), _private_folder(home) as folder:
-        table = given.check(source.address, acts=False)
+        table, notes = given.check(source.address, acts=False)
         if people and "tenant_id" in table.absent:
-            raise CannotWatch(
-                f"--person needs tenants, and {table.name} has none. Name their column: --column tenant_id=…"
-            )
-        say(f"Watching {table.name}. Press Ctrl-C to stop.")
-        describe(table, say=say)
+            how = "--column tenant_id=…" if table.mapped else "tenant_id under [read] in the profile"
+            raise CannotWatch(f"--person needs tenants, and {table.name} has none. Name their column: {how}")
+        say("\n".join((f"Watching {table.name}. Press Ctrl-C to stop.", *notes)))
         with (
             installation(folder, port=port, say=say, variables=VARIABLES, postgres=POSTGRES) as installed,
             psycopg.connect(installed.admin_url, autocommit=True) as connection,
         ):
             tenants = [tenant for tenants in people.values() for tenant in tenants]
-            seconds = given.longest_claim_seconds or LONGEST_CLAIM_SECONDS
+            seconds = given.claim_seconds(table)
             attach(connection, table, longest_claim_seconds=seconds, is_temporary=True, tenants=tenants)
             passwords = _add_users(connection, people)
             os.environ["FENCEWATCH_ENV_FILE"] = installed.environment["FENCEWATCH_ENV_FILE"]

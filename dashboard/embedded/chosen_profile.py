@@ -1,0 +1,86 @@
+"""Chooses the profile of a start: the one that --profile names, or else the stored one, read again from its source."""
+
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from fencewatch.dashboard.embedded.serving import Say
+from fencewatch.workitems.features.mirror.catalog import find
+from fencewatch.workitems.features.mirror.mistakes import check_profile
+from fencewatch.workitems.features.mirror.names import Names
+from fencewatch.workitems.features.mirror.profile import Description, Profile
+from fencewatch.workitems.features.mirror.profile_file import Mistake, built_in_names, read_profile
+from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
+from fencewatch.workitems.features.mirror.table import Table
+
+
+@dataclass(frozen=True, kw_only=True)
+class Chosen:
+    """A profile under --table and --time-zone, with the mistakes of its file."""
+
+    profile: Profile
+    mistakes: Sequence[Mistake] = ()
+    kept_table: str = ""  # of an earlier start. It overrides the profile's for as long as it exists
+    is_file_missing: bool = False
+
+    def check(self, source: Reads, *, acts: bool, say: Say) -> Table:
+        """Inspect the table. Raises CannotWatch or psycopg.Error."""
+        profile = self.profile
+        if self.is_file_missing:
+            say(f"{profile.source} is missing, so the profile of the last start is used.")
+        if self.kept_table and find(source, self.kept_table):
+            if not is_spelling(profile.table, of=self.kept_table):
+                say(f"The profile names {profile.table}, but the table stays {self.kept_table}. --table changes it.")
+            profile = replace(profile, table=self.kept_table)
+        return check_profile(source, profile, self.mistakes, acts=acts)
+
+    def changes(self, stored: Description) -> bool:
+        """Return whether the user has changed `stored`, as far as can be told without the team's database."""
+        profile = self.profile
+        if self.mistakes or not isinstance(stored, Profile) or profile.time_zone != stored.time_zone:
+            return True
+        is_same_built_in = profile.source == stored.source and profile.source in built_in_names()
+        is_same = is_same_built_in or replace(profile, table=stored.table) == stored
+        return not (is_same and is_spelling(self.kept_table or profile.table, of=stored.table))
+
+
+def choose(option: str, names: Names, stored: Description | None, *, folder: Path) -> Chosen | None:
+    """Return the profile for --profile and the flags `names`, or None if none is given or stored. Raises CannotWatch.
+
+    A stored path is relative to the installation's `folder` if it was given there, so that the folder stays movable.
+    """
+    earlier = stored if isinstance(stored, Profile) else None
+    source = option or (earlier.source if earlier else "")
+    if not source:
+        return None
+    if names.columns or names.states:
+        raise CannotWatch(
+            f"--column and --state do not apply, because the profile {source} says how the table is read. Change its"
+            " [read] section instead" + f', in a file with extends = "{source}"' * (source in built_in_names()) + "."
+        )
+    path = source
+    if source not in built_in_names() and folder.absolute() != Path.cwd():
+        source = os.path.abspath(option) if option else source
+        path = str(folder / source)
+    is_missing = not option and source not in built_in_names() and not os.path.exists(path)
+    profile, mistakes = (earlier, []) if earlier and is_missing else read_profile(path)
+    kept = ""
+    if (
+        stored
+        and not names.table
+        and ((earlier and earlier.source == source) or is_spelling(profile.table, of=stored.table))
+    ):
+        kept = stored.table
+    zone = names.time_zone or (stored.time_zone if stored else "")
+    return Chosen(
+        profile=replace(profile, table=names.table or profile.table or kept, time_zone=zone, source=source),
+        mistakes=[one for one in mistakes if one.key != "table" or not (names.table or kept)],
+        kept_table=kept,
+        is_file_missing=is_missing,
+    )
+
+
+def is_spelling(table: str, *, of: str) -> bool:
+    """Return whether `table` is the full name `of`, apart from its schema and its quotes."""
+    return table.replace('"', "") in [one.replace('"', "") for one in (of, of.partition(".")[2])]

@@ -1,0 +1,69 @@
+"""What a start says of an accepted table: what the dashboard cannot show, do or guarantee."""
+
+from collections.abc import Iterator
+
+from fencewatch.workitems.features.mirror.catalog import Relation
+from fencewatch.workitems.features.mirror.privileges import missing_grants
+from fencewatch.workitems.features.mirror.profile import Profile
+from fencewatch.workitems.features.mirror.source import Reads
+from fencewatch.workitems.features.mirror.table import Table
+
+_LATE_WRITES = {
+    "accepted": "an old worker can overwrite or requeue a row that was taken from it",
+    "rejected while parked": "an old worker cannot change a row that was taken from it, until that row is redriven",
+    "rejected": "an old worker cannot change a row that was taken from it",
+}
+_WITHOUT = {
+    "park": "no row can be taken from its worker, and no waiting row can be cancelled",
+    "requeue": "nothing can be redriven or approved",
+    "succeed": '"It happened" is recorded only in Fencewatch',
+}
+_POLICY_SETTINGS = r"""
+SELECT DISTINCT found[1] FROM pg_policy p,
+       regexp_matches(pg_get_expr(p.polqual, p.polrelid), 'current_setting\(''(\w+(?:\.\w+)+)''', 'g') AS found
+ WHERE p.polrelid = $1::bigint::oid AND coalesce(current_setting(found[1], true), '') = '' ORDER BY 1
+"""
+
+
+def notes_on(source: Reads, table: Table, *, acts: bool) -> Iterator[str]:
+    """Yield the lines to print. Raises psycopg.Error."""
+    if table.mapped:
+        yield from _on_mapping(source, table)
+    else:
+        yield f"It is read by the profile {table.profile.source}."
+    yield from on_row_security(source, table.relation)
+    if not acts:
+        return
+    if table.read_only:
+        yield f"The pages are read-only: {table.read_only}{'' if table.read_only.endswith(';') else '.'}"
+    if table.mapped or table.is_view:
+        return
+    if grants := missing_grants(source, table).to_write:
+        yield "All that the role lacks for actions:"
+        yield from (f"  {grant}  -- {keys}" for grant, keys in grants.items())
+    yield _on_writes(table.profile)
+
+
+def on_row_security(source: Reads, relation: Relation) -> Iterator[str]:
+    """Yield a warning if policies may hide rows, and how to give the role the settings that they read."""
+    if relation.hides_rows:
+        yield f"It has row security, so the role {relation.role} may not see all rows."
+        for (setting,) in source.read(_POLICY_SETTINGS, [relation.oid]):
+            yield f"""A policy reads {setting}. To give it a value: ALTER ROLE {relation.role} SET "{setting}" = '…';"""
+
+
+def _on_mapping(source: Reads, table: Table) -> Iterator[str]:
+    if table.absent:
+        yield f"It has no column for {', '.join(table.absent)}. Map columns with other names by --column."
+    if not table.profile.time_zone and (columns := table.without_zone(" ".join(table.profile.read.values()))):
+        ((zone,),) = source.read("SHOW TimeZone")
+        yield (
+            f"Warning: {columns[0]} has no time zone, and is read as {zone}. In which zone do your workers write it? If in"
+            " another, live claims look stalled, or stalled ones live. Name it by --time-zone."
+        )
+
+
+def _on_writes(profile: Profile) -> str:
+    lacking = [f"Without write.{name}, {lost}." for name, lost in _WITHOUT.items() if name not in profile.write]
+    promise = f'late_writes is "{profile.late_writes}": {_LATE_WRITES[profile.late_writes]}. Nothing stops its call.'
+    return " ".join((promise, *lacking))
