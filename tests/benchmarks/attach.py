@@ -57,6 +57,27 @@ PROBE = """
 INSERT INTO work_item VALUES ('tenant-' || %(n)s * 8, 'probe-' || %(n)s, '', '', 'claimed', 5, 'worker-3',
                               now() + make_interval(secs => %(seconds)s), 5, 5, 'probe-' || %(n)s, now())
 """
+# The same table without its fence. Its failed rows are dead letters.
+PROFILE = """
+table = "work_item"
+key = ["tenant_id", "operation_id"]
+[read]
+state = "CASE state WHEN 'failed_terminal' THEN 'dead' ELSE state END"
+claimable = "attempts < max_attempts AND (state = 'queued' OR state = 'claimed' AND lease_expires_at < now())"
+unfinished = "state <> 'succeeded'"
+lease_expires_at = "lease_expires_at"
+tenant_id = "tenant_id"
+operation_id = "operation_id"
+attempts = "attempts"
+max_attempts = "max_attempts"
+lease_owner = "lease_owner"
+updated_at = "updated_at"
+outcome_code = "outcome_code"
+payload = "payload_ref"
+[write]
+park = "state = 'unknown', lease_owner = NULL, lease_expires_at = NULL"
+requeue = "state = 'queued', max_attempts = greatest(max_attempts, attempts + 1)"
+"""
 MINE = "WHERE tenant_id = :tenant_id AND operation_id = :operation_id AND fence = :fence AND state = 'claimed';"
 ONE_ITEM = rf"""
 INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref)
@@ -83,6 +104,7 @@ def main() -> int:
     parser.add_argument(
         "--rounds", type=int, default=3, help="each has four runs: without, with, with, without Fencewatch"
     )
+    parser.add_argument("--profile", action="store_true", help="attach by a profile, and not by the usual names")
     options = parser.parse_args()
     servers.erase_postgres(folder=HOME / "source")
     # Commits do not wait for the disk, so that the workers need every processor that Fencewatch takes from them.
@@ -92,7 +114,7 @@ def main() -> int:
         print(machine(server), flush=True)
         with psycopg.connect(server.url(), autocommit=True) as superuser:
             _fill(superuser, rows=options.rows)
-            missed += _measure(server, superuser, rounds=max(2, options.rounds))
+            missed += _measure(server, superuser, rounds=max(2, options.rounds), has_profile=options.profile)
     finally:
         server.stop()
         servers.erase_postgres(folder=HOME / "source")
@@ -114,8 +136,10 @@ def _fill(superuser: psycopg.Connection[Any], *, rows: int) -> None:
     print(f"{rows:,} rows, {size}", flush=True)
 
 
-def _measure(server: servers.Postgres, superuser: psycopg.Connection[Any], *, rounds: int) -> list[str]:
-    with contextlib.closing(Dashboard(server)) as dashboard:
+def _measure(
+    server: servers.Postgres, superuser: psycopg.Connection[Any], *, rounds: int, has_profile: bool
+) -> list[str]:
+    with contextlib.closing(Dashboard(server, has_profile=has_profile)) as dashboard:
         with _workers(server, "--rate", str(ITEMS_A_SECOND), "--time", str(PATIENCE_SECONDS)), dashboard.sampled():
             first, whole = dashboard.start()
             delays = _delays(dashboard, superuser)
@@ -221,7 +245,7 @@ def _statements(server: servers.Postgres, during: Callable[[], object]) -> tuple
 class Dashboard:
     """The command, and a person who is signed in."""
 
-    def __init__(self, server: servers.Postgres) -> None:
+    def __init__(self, server: servers.Postgres, *, has_profile: bool) -> None:
         self.most_bytes = 0
         self._log = HOME / "attach.log"
         self._log.unlink(missing_ok=True)
@@ -238,6 +262,9 @@ class Dashboard:
             "--port",
             str(port),
         ]
+        if has_profile:
+            (self._folder / "profile.toml").write_text(PROFILE)
+            command += ["--profile", "profile.toml"]
         self._process = servers.spawn(
             [sys.executable, "-m", "fencewatch", *command], log=self._log, folder=self._folder
         )

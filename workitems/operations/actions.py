@@ -162,7 +162,6 @@ def submit_action(
     """Perform the operator action `verb` through the SQL function `fencewatch.act`. act.sql explains the arguments."""
     pairs = [None if text is None else str(text) for pair in (inputs or {}).items() for text in pair]
     values = [verb, item, state, fence, subject, pairs, body, reason, evidence, token]
-    asked = [Asked(item, subject, (inputs or {}).get("verdict"))] if verb == REQUEST.code and item and subject else []
     with _span(verb, item, using=using) as span:
         try:
             answer = write_through(
@@ -170,12 +169,24 @@ def submit_action(
                 using=using,
                 item=item if verb in _ON_ROW else None,
                 revision=None if verb == "check" else revision or 0,  # a check decides nothing
-                asks=lambda result: asked if result.outcome == "applied" and not result.repeated else [],
+                asks=partial(_asked, verb, item, subject, inputs or {}, using=using),
             )
         except Unconfirmed:
             answer = ActionResult(outcome="busy", because="unconfirmed")
         traces.note(span, answer=answer.outcome, because=answer.because)
     return answer
+
+
+def _asked(
+    verb: str, item: bytes | None, subject: str | None, inputs: Mapping[str, Any], result: ActionResult, *, using: str
+) -> list[Asked]:
+    """Return what now waits for a second approver: the action of a request, or those on a batch's first items."""
+    if result.outcome != "applied" or result.repeated:
+        return []
+    if verb == "start_batch" and result.state_now == "asked":
+        firsts = fetch_all(_FIRSTS_OF_BATCH, [inputs["batch"]], using=using)
+        return [Asked(bytes(digest), of_batch, inputs) for digest, of_batch in firsts]
+    return [Asked(item, subject, inputs)] if verb == REQUEST.code and item and subject else []
 
 
 def _act(values: list[Any], *, using: str) -> ActionResult:
@@ -202,6 +213,10 @@ def _span(verb: str, item: bytes | None, *, using: str) -> AbstractContextManage
     return traces.verb(verb, op_digest=item, job_type=job_type, given=traceparent)
 
 
+_FIRSTS_OF_BATCH = """
+SELECT i.op_digest, b.verb FROM fencewatch.batch_item i JOIN fencewatch.batch b USING (batch_id)
+ WHERE i.batch_id = %s::uuid AND i.result = 'waiting' ORDER BY i.place LIMIT 3
+"""
 _ACT = """
 SELECT outcome, because, state_now, fence_now, repeated
   FROM fencewatch.act(%s, %s::bytea, %s, %s::bigint, %s, jsonb_object(%s::text[]), %s::bytea, %s, %s, %s::uuid,

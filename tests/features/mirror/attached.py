@@ -1,6 +1,5 @@
 """An attached table in this process: its mirror, its users, and the forms that they send."""
 
-import re
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path

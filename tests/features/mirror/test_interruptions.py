@@ -14,11 +14,26 @@ from fencewatch.workitems.features.mirror.writes import Unconfirmed
 from tests.factories import batches
 from tests.features.mirror.attached import Attached
 from tests.features.mirror.own_servers import OwnServers
+from tests.features.mirror.queues import RUNS
 from tests.features.mirror.team import Team
 from tests.fixtures.cluster import Database
 from tests.fixtures.processes import ROOT, wait_until
 
 FAULTS = ("killed", "theirs cut", "ours cut", "the intent's cut", "reply lost")
+# A row that failed for its payload is tried again by itself, so a rejection must park it. A trigger counts the writes.
+WITHOUT_COUNTER = """
+ALTER TABLE work_item DROP fence, DROP attempts, DROP max_attempts, DROP updated_at;
+CREATE TABLE written (operation_id text);
+CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS
+    $$ BEGIN INSERT INTO written VALUES (NEW.operation_id); RETURN NULL; END $$;
+CREATE TRIGGER note AFTER UPDATE ON work_item FOR EACH ROW EXECUTE FUNCTION note()
+"""
+PROFILE = """
+table = "work_item"
+key = ["tenant_id", "operation_id"]
+read = { state = "state", claimable = "state IN ('queued', 'quarantined')", operation_id = "operation_id" }
+write = { park = "state = 'dead'" }
+"""
 DENIAL = {"verdict": "did_not_happen", "evidence": "not on the statement"}
 
 
@@ -35,6 +50,17 @@ def interrupt(team: Team, database: Database) -> Iterator[Callable[..., str]]:
             return program.stdout.readline().strip()
 
         yield interrupt
+
+
+def with_rows(team: Team, attach, rows: int, *, has_fence: bool) -> Attached:
+    team.add("quarantined", rows, name="op")
+    if has_fence:
+        return attach()
+    team.run(WITHOUT_COUNTER)
+    return attach(profile=PROFILE)
+
+
+both_tables = pytest.mark.parametrize("has_fence", [True, False], ids=["with a fence", "without a counter"])
 
 
 def open_intents(attached: Attached) -> int:
@@ -55,7 +81,8 @@ def settle(attached: Attached) -> None:
 
 def check(attached: Attached, operation: str) -> int:
     """Check the row's entries, and return how often it was changed."""
-    ((fence,),) = attached.team.run(f"SELECT fence FROM work_item WHERE operation_id = '{operation}'")
+    counted = "fence FROM work_item" if attached.table.mapped else "1 + count(*) FROM written"
+    ((fence,),) = attached.team.run(f"SELECT {counted} WHERE operation_id = '{operation}'")
     outcomes = Counter(outcome for _, outcome in attached.entries(operation))
     assert (operation, outcomes["applied"], outcomes["undecidable"]) == (operation, fence - 1, 0)
     mirrored = attached.ours.execute("SELECT fence FROM work_item WHERE operation_id = %s", [operation]).fetchall()
@@ -69,9 +96,9 @@ def recovered(attached: Attached) -> set[str]:
 
 @pytest.mark.programs
 @pytest.mark.parametrize("fault", [pytest.param(one, marks=[pytest.mark.long] * (one != "killed")) for one in FAULTS])
-def test_at_each_step_of_an_action(team: Team, attach, interrupt, fault: str) -> None:
-    team.add("quarantined", 100, name="op")
-    attached = attach()
+@both_tables
+def test_at_each_step_of_an_action(team: Team, attach, interrupt, fault: str, has_fence: bool) -> None:
+    attached = with_rows(team, attach, 100, has_fence=has_fence)
     assert attached.ada
     for step in itertools.count():
         operation = f"op-{step + 1}"
@@ -92,9 +119,9 @@ def test_at_each_step_of_an_action(team: Team, attach, interrupt, fault: str) ->
 @pytest.mark.long
 @pytest.mark.programs
 @pytest.mark.parametrize("fault", FAULTS)
-def test_at_each_step_of_a_batch(team: Team, attach, interrupt, fault: str) -> None:
-    team.add("quarantined", 200, name="op")
-    attached = attach()
+@both_tables
+def test_at_each_step_of_a_batch(team: Team, attach, interrupt, fault: str, has_fence: bool) -> None:
+    attached = with_rows(team, attach, 200, has_fence=has_fence)
     for step in itertools.count():
         operations = [f"op-{2 * step + 1}", f"op-{2 * step + 2}"]
         batch = attached.start_batch("reject", operations)
@@ -175,6 +202,16 @@ def test_a_recovered_action_is_whole(team: Team, attach, lose_answer) -> None:
         ("redrive", "applied", ben, ada, 3, "", True),
     ]
     assert attached.ours.execute("SELECT ended_as FROM second_person_request").fetchall() == [("agreed",)]
+
+
+def test_a_decision_that_is_ours_alone_is_recovered_and_stands(team: Team, attach, lose_answer) -> None:
+    attached = RUNS.attached(team, attach)
+    attached.let_settle()
+    lose_answer(attached, attached.form("4", "verdict"), commits=True, verdict="happened", evidence="it was paid")
+    team.run("UPDATE runs SET note = 'a backfill'")
+    attached.recover()
+    attached.scan()
+    assert (attached.items()["4"], attached.entries("4")) == ("succeeded", [("verdict", "applied")])
 
 
 @pytest.mark.programs

@@ -68,26 +68,27 @@ def check(table: Table, name: str, before: Row, after: Row, item: Mapping[str, A
         raise TableRefused(cause, because="still_claimable" if after.is_claimable else "not_claimable")
 
 
-def foreseen(row: Row, verb: str, verdict: str | None) -> dict[str, Any]:
-    """Return what `lists_for` needs of the item as an action will leave it, before that action may run."""
+def foreseen(row: Row, verb: str, inputs: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Return what `lists_for` needs of the item, for each state in which a requested action may leave it."""
     before = State.UNKNOWN if row.state in PARKED and verb not in ("approve", "reject") else row.state
-    may_have_acted = before != State.UNKNOWN and (row.fence != 0 or bool(row.attempts))
-    ended = State.UNKNOWN if may_have_acted else State.FAILED_TERMINAL
-    state, code = {
-        "redrive": (State.QUEUED, None),
-        "approve": (State.QUEUED, None),
-        "revoke": (State.UNKNOWN, "revoked"),
-        "abandon": (ended, "abandoned"),
-        "reject": (ended, "rejected"),
-    }.get(verb, (State.SUCCEEDED if verdict == "happened" else State.UNKNOWN, row.outcome_code or None))
-    return {
+    ended = [State.FAILED_TERMINAL] + [State.UNKNOWN] * (before != State.UNKNOWN)
+    ends: dict[str, list[tuple[State, str | None]]] = {
+        "redrive": [(State.QUEUED, None)],
+        "approve": [(State.QUEUED, None)],
+        "revoke": [(State.QUEUED, None), (State.UNKNOWN, "revoked")],
+        "abandon": [(state, "abandoned") for state in ended],
+        "reject": [(state, "rejected") for state in ended],
+    }
+    if inputs.get("verdict") == "happened":
+        ends["verdict"] = [(State.SUCCEEDED, inputs.get("outcome_code") or "recorded_by_person")]
+    item = {
         "state_before": before,
-        "state": state,
-        "closed": verdict == "cannot_tell",
-        "outcome_code": code,
+        "closed": inputs.get("verdict") == "cannot_tell",
         "fence": (row.fence or 0) + 1,
         "max_attempts": (row.attempts or 0) + 1,
     }
+    stays = [(State.UNKNOWN, row.outcome_code or None)]
+    return [item | {"state": state, "outcome_code": code} for state, code in ends.get(verb, stays)]
 
 
 def _copied(table: Table, row: Row, item: Mapping[str, Any]) -> dict[str, str]:

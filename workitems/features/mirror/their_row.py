@@ -1,5 +1,6 @@
 """An action's short transaction in the team's database: it locks one row, updates it conditionally, and commits."""
 
+import contextlib
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -66,6 +67,14 @@ class Transaction:
             changes.check(table, name, before, self._a_moment_later(table, row), item)
         ((xid,),) = self._connection.execute("SELECT pg_current_xact_id()::text").fetchall()
         return xid, row
+
+    def rehearse(self, table: Table, row: Row, items: Sequence[Mapping[str, Any]]) -> None:
+        """Try `update` for each item, and roll it back. If the table takes none, raise what it does for the last."""
+        for item in items:
+            passed_over = () if item is items[-1] else (TableRefused, psycopg.Error)
+            with contextlib.suppress(*passed_over), self._connection.transaction(force_rollback=True):
+                self.update(table, row, item)
+                return
 
     def _set(self, table: Table, row: Row, set_list: str) -> Row:
         """Run one UPDATE, on the condition that the row is as it was read. The lock does not hold other tables."""

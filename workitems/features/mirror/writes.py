@@ -7,7 +7,7 @@ An intent is committed, then the team's transaction, and last the action's own, 
 import contextlib
 import json
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -47,7 +47,7 @@ class Asked(NamedTuple):
 
     item: bytes
     verb: str
-    verdict: str | None
+    inputs: Mapping[str, Any]
 
 
 def write_through[Result](
@@ -57,7 +57,7 @@ def write_through[Result](
     item: bytes | None = None,
     revision: int | None = None,
     can_wait: bool = False,
-    asks: Callable[[Result], Iterable[Asked]] = lambda _: (),
+    asks: Callable[[Result], Sequence[Asked]] = lambda _: (),
 ) -> Result:
     """Run `step` on the connection `using`, and repeat its change of one item in the attached table, if there is one.
 
@@ -83,7 +83,7 @@ def write_through[Result](
                 is_sent = unsent is not None and write.send(*unsent)
                 if is_sent:
                     execute("SELECT fencewatch.close_intent()", using=using)
-                if is_sent or (unsent is None and all(map(write.rehearse, asks(result)))):
+                if is_sent or (unsent is None and write.would_take(asks(result))):
                     execute("SELECT set_config('fencewatch.obstacles', '', true)", using=using)
                     return result
                 transaction.set_rollback(True, using=using)
@@ -178,15 +178,18 @@ class _Write:
             raise Unconfirmed(f"the answer to a commit was lost: {cause_of(error)}.") from None
         return True
 
-    def rehearse(self, asked: Asked) -> bool:
-        """Try the write of a requested action, and roll it back. Return False if the step must run again."""
+    def would_take(self, asked: Sequence[Asked]) -> bool:
+        """Try the writes of requested actions. Return False if the table refuses all, so that the step must run again."""
+        return not asked or any(map(self._rehearse, asked))
+
+    def _rehearse(self, asked: Asked) -> bool:
         if not self._held or self._held.item != asked.item:
             self.lock(asked.item)
         held, theirs = self._held, self._theirs
         if not held or not theirs:
             return True
         try:
-            theirs.update(held.table, held.row, foreseen(held.row, asked.verb, asked.verdict))
+            theirs.rehearse(held.table, held.row, foreseen(held.row, asked.verb, asked.inputs))
         except (psycopg.Error, TableRefused) as error:
             self._fail(held.item_id, held.item, error)
             return False

@@ -1,0 +1,219 @@
+"""What holds on a table without a fence: stale forms, checked writes, and decisions that their table cannot hold."""
+
+import pytest
+
+from fencewatch.workitems.features.mirror import their_row
+from fencewatch.workitems.features.mirror.reader import LIMITS
+from fencewatch.workitems.operations.messages import refusal_message
+from tests.factories import batches
+from tests.features.mirror.attached import Attached, words
+from tests.features.mirror.queues import ALERTS, EVENTS, LETTERS, MAILS, POLLS, RUNS, STEPS
+from tests.features.mirror.team import Team
+
+HAPPENED = {"verdict": "happened", "evidence": "on the statement"}
+
+
+def alarms(attached: Attached) -> dict[str, str]:
+    return dict(
+        attached.ours.execute("SELECT operation_id, alarm FROM mirrored_row WHERE alarm IS NOT NULL").fetchall()
+    )
+
+
+def counts(attached: Attached, state: str) -> dict[str, int]:
+    attached.scan()
+    return dict(attached.ours.execute("SELECT flaw, items FROM mirror_count WHERE state = %s", [state]).fetchall())
+
+
+def refused(attached: Attached, operation: str, verb: str, because: str, **given: str) -> bool:
+    answer = attached.send(attached.form(operation, verb), **given)
+    return answer.status_code == 422 and refusal_message(because) in words(answer)
+
+
+@pytest.mark.smoke
+def test_a_run_that_ends_with_equal_values_voids_forms_verdicts_and_requests(team: Team, attach) -> None:
+    attached = RUNS.attached(team, attach)
+    before = team.run("SELECT * FROM runs ORDER BY id").fetchall()
+    for found_by in ("the form", "the agreement", "a scan"):
+        attached.let_settle()
+        attached.deny("4")
+        forms = [(attached.form("4", "verdict"), attached.ada)]
+        assert attached.send(attached.form("4", "redrive")).status_code == 303
+        forms.insert(found_by == "the form", (attached.agreement(), attached.ben))
+
+        team.run("UPDATE runs SET status = 'pending' WHERE id = 4")
+        assert RUNS.claim(team, 4)
+        team.run("UPDATE runs SET status = 'error', claimed_by = NULL, lease_expires_at = NULL WHERE id = 4")
+        if found_by == "a scan":
+            attached.scan()
+        assert [attached.send(*form, **HAPPENED).status_code for form in forms] == [409, 409]
+        assert (attached.form("4", "redrive"), attached.form("4", "verdict")) == (None, None), "it settles anew"
+        assert team.run("SELECT * FROM runs ORDER BY id").fetchall() == before
+
+
+def test_with_a_token_a_heartbeat_voids_nothing_and_a_new_claim_does(team: Team, attach) -> None:
+    attached = STEPS.attached(team, attach)
+    forms = [attached.form(row, "revoke") for row in "23"]
+    team.run("UPDATE steps SET lease_expires_at = now() + interval '1 hour', updated_at = now() WHERE id = 2")
+    assert STEPS.claim(team, 3)
+    assert [attached.send(form).status_code for form in forms] == [303, 409]
+
+
+def test_without_one_only_a_lease_that_is_expired_under_the_lock_is_taken(team: Team, attach) -> None:
+    attached = POLLS.attached(team, attach)
+    form = attached.form("3", "revoke")
+    assert attached.form("2", "revoke") is None
+    claim = POLLS.claim(team, 3)
+    assert refusal_message("lease_not_expired") in words(attached.send(form))
+    assert POLLS.complete(team, claim)
+
+
+def test_a_lease_in_another_table_counts_until_the_update_and_only_for_a_claim(team: Team, attach, monkeypatch) -> None:
+    attached = LETTERS.attached(team, attach)
+    attached.let_settle()
+    form, update = attached.form("4", "verdict"), their_row.Transaction.update
+    team.run("INSERT INTO lanes VALUES (4, now() + interval '1 hour')")
+    attached.scan()
+    assert attached.send(form, **HAPPENED).status_code == 303
+
+    def renew_first(*arguments):
+        team.run("UPDATE lanes SET held_until = now() + interval '1 hour'")
+        return update(*arguments)
+
+    monkeypatch.setattr(their_row.Transaction, "update", renew_first)
+    assert attached.send(attached.form("3", "revoke")).status_code == 409
+    assert team.run("SELECT attempts FROM letters WHERE id = 3").fetchone() == (0,)
+
+
+def test_a_write_that_misses_its_aim_is_rolled_back_and_the_first_user_learns_why(team: Team, attach) -> None:
+    attached = ALERTS.attached(team, attach)
+    before = team.run("SELECT xmin::text, * FROM alerts ORDER BY id").fetchall()
+    for right, wrong, row, verb, because in [
+        ("park = \"state = 'indeterminate', ", 'park = "', 3, "revoke", "state_not_reached"),
+        ("OR state = 'leased'", "OR state = 'indeterminate' OR state = 'leased'", 3, "revoke", "still_claimable"),
+        ("[write]", "payload = 'ROW(fencing_token)'\n[write]", 3, "revoke", "identity_changed"),
+        ("least(attempts_started, 2)", "attempts_started", 4, "redrive", "not_claimable"),
+        ("least(attempts_started, 2)", "attempts_started + 1", 4, "redrive", "table_refused"),
+    ]:
+        attached.map(profile=ALERTS.profile.replace(right, wrong))
+        attached.scan()
+        attached.let_settle()
+        if verb == "redrive":
+            attached.deny("(4,sms)")
+            assert "/request/" in attached.form("(4,sms)", verb)[0]
+        assert refused(attached, f"({row},sms)", verb, because), because
+    batch = batches.preview(attached.people["ada"], "redrive", [attached.digest("(4,sms)")])
+    assert batches.decide(attached.people["ada"], "start_batch", batch).because == "table_refused"
+    assert attached.agreement() is None
+    assert team.run("SELECT xmin::text, * FROM alerts ORDER BY id").fetchall() == before
+
+    team.run("UPDATE alerts SET fencing_token = 2 WHERE id = 4")
+    attached.scan()
+    assert attached.ours.execute("SELECT fencewatch.suspension()").fetchone() == ("table_restored",)
+
+
+def test_a_decision_outlasts_a_backfill_and_a_clean_up_but_not_another_run(team: Team, attach) -> None:
+    attached = MAILS.attached(team, attach, profile=MAILS.profile.partition("succeed =")[0], scans=False)
+    team.run("INSERT INTO mails (id, status, last_error) SELECT n, 'failed', 'timeout' FROM generate_series(6, 9) n")
+    attached.scan()
+    attached.let_settle()
+    attached.act("3", "revoke")
+    attached.deny("4")
+    attached.act("4", "abandon")
+    for row in "679":
+        attached.act(row, "verdict", **HAPPENED)
+    attached.act("8", "verdict", verdict="cannot_tell")
+    decided = "SELECT operation_id, state, outcome_code, closed FROM work_item WHERE operation_id > '2' ORDER BY 1"
+    decisions = attached.ours.execute(decided).fetchall()
+    assert [one[1] for one in decisions] == [
+        "unknown",
+        "failed_terminal",
+        "succeeded",
+        "succeeded",
+        "unknown",
+        "succeeded",
+    ]
+    assert team.run("SELECT DISTINCT status FROM mails WHERE id > 2 AND id <> 5").fetchall() == [("failed",)]
+
+    team.run("UPDATE mails SET last_error = NULL, run_at = now(); DELETE FROM mails WHERE id = 7")
+    attached.scan()
+    assert (attached.ours.execute(decided).fetchall(), alarms(attached)) == (decisions, {})
+
+    team.run(
+        "UPDATE mails SET attempts = attempts + 1 WHERE id IN (4, 8); UPDATE mails SET status = 'queued' WHERE id = 6"
+    )
+    assert [MAILS.complete(team, {"id": row}) for row in (3, 9)] == [True, True]
+    attached.scan()
+    now = {row: (state, closed) for row, state, _, closed in attached.ours.execute(decided)}
+    assert [now[row] for row in "3468"] == [
+        ("succeeded", False),
+        ("unknown", False),
+        ("queued", False),
+        ("unknown", False),
+    ]
+    assert alarms(attached) == dict.fromkeys("346", "contradicted")
+
+
+def test_a_late_write_contradicts_a_written_success_and_a_denial(team: Team, attach) -> None:
+    attached = EVENTS.attached(team, attach, scans=False)
+    team.run("UPDATE events SET status = 'failed' WHERE id = 5")
+    attached.scan()
+    attached.let_settle()
+    attached.act("4", "verdict", **HAPPENED)
+    attached.deny("5")
+    assert team.run("UPDATE events SET status = 'pending' WHERE status = 'published' RETURNING id").fetchall() == [(4,)]
+    team.run("UPDATE events SET status = 'published' WHERE id = 5; DELETE FROM events WHERE id < 4")
+    attached.scan()
+    assert alarms(attached) == dict.fromkeys("45", "contradicted")
+
+
+def test_rows_with_one_operation_id_are_all_shown_and_none_is_redriven(team: Team, attach) -> None:
+    profile = MAILS.profile.replace("[write]", "operation_id = \"payload->>'order'\"\n[write]")
+    attached = MAILS.attached(team, attach, profile=profile, scans=False)
+    team.run("""UPDATE mails SET payload = jsonb_build_object('order', ('{a,a,b,c,c}'::text[])[id]),
+                                 status = CASE id WHEN 5 THEN status ELSE 'failed' END""")
+    for _ in range(2):
+        team.run("UPDATE mails SET run_at = now()")
+        attached.scan()
+        assert attached.items() == dict.fromkeys(["a", "a (key 2)", "b", "c"], "unknown")
+    attached.let_settle()
+    for operation in ("a (key 2)", "c", "b"):
+        attached.deny(operation)
+        assert refused(attached, operation, "redrive", "identity_shared") == (operation != "b")
+    assert attached.agree().status_code == 303
+    assert team.run("SELECT id FROM mails WHERE status = 'queued'").fetchall() == [(3,)]
+
+
+@pytest.mark.parametrize("time", ["", "updated_at = 'run_at'"], ids=["by xmin", "by their time"])
+@pytest.mark.parametrize("old", [50, pytest.param(1_000_000, marks=pytest.mark.long)])
+def test_old_dead_letters_are_counted_and_new_ones_listed(team: Team, attach, time: str, old: int) -> None:
+    profile = MAILS.profile.replace("[write]", f"{time}\n[write]")
+    attached = MAILS.attached(team, attach, profile=profile, limits=LIMITS | {"dead": 3}, scans=False)
+    dead = "INSERT INTO mails (id, status, run_at) SELECT n, 'failed', now() - interval '{}' FROM generate_series({}, {}) n"
+    team.run(f"TRUNCATE mails; {dead.format('8 days', 11, 10 + old)}")
+    assert (counts(attached, "dead"), attached.items()) == ({"unlisted": old}, {})
+
+    team.run(dead.format("1 minute", 1, 2))
+    assert (counts(attached, "dead"), attached.items()) == ({"unlisted": old}, dict.fromkeys("12", "unknown"))
+    team.run(dead.format("0", 3, 9))
+    for _ in range(2):
+        assert (counts(attached, "dead"), len(attached.items())) == ({"unlisted": old + 4}, 5)
+
+    attached.map(profile=profile.replace("ELSE 'dead'", "WHEN id <= 20 THEN 'unknown' ELSE 'failed_terminal'"))
+    assert (counts(attached, "dead"), list(attached.items().values()).count("unknown")) == ({}, 19)
+
+
+def test_a_row_without_a_time_is_overdue_once_it_was_claimable_for_long(team: Team, attach) -> None:
+    attached = MAILS.attached(team, attach)
+    assert counts(attached, "queued") == {"overdue": 1}, "nothing tells for how long it has waited"
+    assert MAILS.claim(team, 1)
+    team.run(
+        "INSERT INTO mails (id, status, run_at) VALUES (6, 'queued', now()), (7, 'queued', now() + interval '1 day')"
+    )
+    assert counts(attached, "queued") == {}
+    attached.ours.execute("UPDATE mirrored_row SET due_at = due_at - interval '6 minutes'")
+    assert counts(attached, "queued") == {"overdue": 1}
+
+    team.run("ALTER TABLE mails RENAME locked_by TO worker")
+    attached.scan()
+    assert 'read.lease_owner: column "locked_by" does not exist' in attached.said[0]
+    assert attached.form("3", "revoke") is None
