@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencewatch.workitems.features.mirror import their_row
+from fencewatch.workitems.features.mirror import reader, their_row
 from fencewatch.workitems.features.mirror.reader import LIMITS
 from fencewatch.workitems.operations.messages import refusal_message
 from tests.factories import batches
@@ -185,7 +185,8 @@ def test_rows_with_one_operation_id_are_all_shown_and_none_is_redriven(team: Tea
 
 @pytest.mark.parametrize("time", ["", "updated_at = 'run_at'"], ids=["by xmin", "by their time"])
 @pytest.mark.parametrize("old", [50, pytest.param(1_000_000, marks=pytest.mark.long)])
-def test_old_dead_letters_are_counted_and_new_ones_listed(team: Team, attach, time: str, old: int) -> None:
+def test_old_dead_letters_are_counted_and_new_ones_listed(team: Team, attach, monkeypatch, time: str, old: int) -> None:
+    monkeypatch.setattr(reader, "MANY_DEAD", 10)
     profile = MAILS.profile.replace("[write]", f"{time}\n[write]")
     attached = MAILS.attached(team, attach, profile=profile, limits=LIMITS | {"dead": 3}, scans=False)
     dead = "INSERT INTO mails (id, status, run_at) SELECT n, 'failed', now() - interval '{}' FROM generate_series({}, {}) n"
@@ -197,9 +198,12 @@ def test_old_dead_letters_are_counted_and_new_ones_listed(team: Team, attach, ti
     team.run(dead.format("0", 3, 9))
     for _ in range(2):
         assert (counts(attached, "dead"), len(attached.items())) == ({"unlisted": old + 4}, 5)
+    team.run(f"UPDATE mails SET status = 'done' WHERE id IN ({', '.join(attached.items())})")
+    attached.scan()
+    assert (counts(attached, "dead"), len(attached.items())) == ({"unlisted": old + 1}, 8), "the next ones follow"
 
     attached.map(profile=profile.replace("ELSE 'dead'", "WHEN id <= 20 THEN 'unknown' ELSE 'failed_terminal'"))
-    assert (counts(attached, "dead"), list(attached.items().values()).count("unknown")) == ({}, 19)
+    assert (counts(attached, "dead"), list(attached.items().values()).count("unknown")) == ({}, 14)
 
 
 def test_a_row_without_a_time_is_overdue_once_it_was_claimable_for_long(team: Team, attach) -> None:

@@ -4,6 +4,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import closing
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -12,11 +13,13 @@ import pytest
 
 from fencewatch.workitems.features.mirror import reader, server, sync
 from fencewatch.workitems.features.mirror.names import Names, names_of
+from fencewatch.workitems.features.mirror.profile import Profile
 from fencewatch.workitems.features.mirror.reader import LIMITS, Group, Reader, Scan
 from fencewatch.workitems.features.mirror.server import identify
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source, parse_url
 from fencewatch.workitems.features.mirror.table import inspect
 from tests.factories.plain_table import INDEX, KEY, TABLE
+from tests.features.mirror.kinds import partitioned
 from tests.features.mirror.team import Team
 from tests.fixtures.cluster import Database
 from tests.fixtures.poolers import Pooler
@@ -133,6 +136,29 @@ def test_the_listed_failures_follow_the_table(team: Team, watch) -> None:
     team.run("UPDATE work_item SET updated_at = now() WHERE operation_id > 'failed-3'")
     watched.scan()
     assert watched.items() == {"failed-1": "gone", "failed-4": "failed_terminal", "failed-5": "failed_terminal"}
+
+
+@both_ways
+def test_a_scan_that_passes_over_old_dead_rows_finds_the_same(
+    team: Team, source: Source, monkeypatch, has_index
+) -> None:
+    monkeypatch.setattr(reader, "MANY_DEAD", 10)
+    team.run(partitioned("LIST (tenant_id)", "tenant_id, operation_id", "FOR VALUES IN ('acme')", "DEFAULT"))
+    for tenant, states in {"acme": ("dead", "unknown"), "other": ("unknown", "dead")}.items():
+        for state in (*states, "succeeded"):
+            team.add(state, 1500 if state == "succeeded" else 30, tenant=tenant)
+    read = {name: name for name in ("state", "tenant_id", "updated_at")}
+    read |= {"claimable": "false", "unfinished": "state <> 'succeeded'"}
+    profile = Profile(table="work_item", key=("tenant_id", "operation_id"), read=read)
+    if has_index:
+        team.run(inspect(source, profile).index)
+    same, new = (Reader(source, limits=LIMITS | {"dead": 4}) for _ in range(2))
+    scanned(source, profile, same)
+    team.run("UPDATE work_item SET updated_at = now() WHERE operation_id = 'dead-30'")
+    (quick, found), (whole, expected) = scanned(source, profile, same), scanned(source, profile, new)
+    assert (bool(quick.known), bool(whole.known), quick.share is None) == (True, False, has_index)
+    assert sorted(chain(*found)) == sorted(chain(*expected))
+    assert [items for items, _ in quick.counts.values()] == [30] * 4
 
 
 def test_a_backlog_that_fills_the_table_is_read_page_by_page(team: Team, source: Source) -> None:
@@ -276,7 +302,7 @@ def test_a_slice_that_is_cancelled_is_read_again(team: Team, source: Source, mon
     read, faults = source.read, [psycopg.errors.QueryCanceled(), psycopg.errors.SerializationFailure()]
 
     def failing(statement: str, *rest: Any) -> list[Any]:
-        if "ctid" in statement and faults:
+        if "t.ctid >=" in statement and faults:
             raise faults.pop()
         return read(statement, *rest)
 

@@ -1,10 +1,11 @@
 """The throttled connection to the team's database: each statement is a read-only transaction, followed by a pause."""
 
+import contextlib
 import json
 import re
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
 import psycopg
@@ -176,9 +177,21 @@ def _in_one_trip(
     connection: psycopg.Connection[Any], statement: bytes, values: Sequence[Any], settings: Mapping[str, str]
 ) -> list[Any]:
     """Pipeline BEGIN, `statement` and COMMIT, so that the server never waits for this process inside a transaction."""
-    with connection.pipeline():
+    errors: list[psycopg.Error] = []
+    # An error that left the block would make psycopg log the one that follows from it.
+    with _noting(errors), connection.pipeline(), _noting(errors):
         connection.execute("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY")
         set_locally(connection, settings)
         cursor = connection.execute(statement, values)
         connection.execute("COMMIT")
+    if errors:
+        raise errors[0]
     return cursor.fetchall()
+
+
+@contextlib.contextmanager
+def _noting(errors: list[psycopg.Error]) -> Iterator[None]:
+    try:
+        yield
+    except psycopg.Error as error:
+        errors.append(error)

@@ -12,8 +12,8 @@ from django.db import connections
 from fencewatch.workitems.db.statements import array_text
 from fencewatch.workitems.features.mirror.profile import Description, from_stored
 from fencewatch.workitems.features.mirror.read_rows import as_read_row, moment
-from fencewatch.workitems.features.mirror.reader import FirstRead, Scan
 from fencewatch.workitems.features.mirror.rows import Item, Row
+from fencewatch.workitems.features.mirror.scan import FirstRead, Scan
 from fencewatch.workitems.features.mirror.server import Server
 from fencewatch.workitems.features.mirror.table import Table
 

@@ -13,8 +13,9 @@ import psycopg
 
 from fencewatch.workitems.features.mirror.mistakes import BadProfile, check_profile
 from fencewatch.workitems.features.mirror.profile import Profile
-from fencewatch.workitems.features.mirror.reader import LIMITS, Reader, Scan
+from fencewatch.workitems.features.mirror.reader import LIMITS, MANY_DEAD, Reader
 from fencewatch.workitems.features.mirror.rows import Item, Key, Row, look_up
+from fencewatch.workitems.features.mirror.scan import Scan
 from fencewatch.workitems.features.mirror.server import Server, identify
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source, Stopped, cause_of
 from fencewatch.workitems.features.mirror.store import Mirror
@@ -97,6 +98,8 @@ class Sync:
             for keys in itertools.batched(listed.without(unmet), KEYS_AT_ONCE):
                 self._take(mirror, table, server, keys)
             unmet.difference_update(listed.versions)
+            if not scan.known and scan.dead > 2 * MANY_DEAD and not table.is_view:  # later scans pass over them
+                self._source.is_in_a_hurry = True
             if time.monotonic() - shown_at > REST_SECONDS:
                 mirror.take_scan(scan, server, began_at=server.read_at, is_complete=False)
                 shown_at = time.monotonic()

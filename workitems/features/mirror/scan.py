@@ -1,0 +1,173 @@
+"""The state of one scan of the team's table, and the query that counts and lists the rows of its next slice."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from fencewatch.workitems.features.mirror.profile import DEAD, Profile
+from fencewatch.workitems.features.mirror.rows import MOST_TENANT_BYTES, has_identity
+from fencewatch.workitems.features.mirror.table import Table
+
+OLD_SECONDS = 7 * 24 * 3600  # a row that died so long before the table was first read is only counted
+OVERDUE_SECONDS = 300  # as in fencewatch.take_scan
+# Dead rows without a time that were there before the first reading. They may all be old, so all or none are listed.
+UNDATED = "undated"
+_FLAW = """
+CASE WHEN state IS NULL THEN 'unmapped'
+     WHEN has_key IS NOT TRUE THEN 'no_key'
+     ELSE coalesce(flaw, '') END
+"""
+_IS_UTF8 = r"'^([\x01-\x7f]|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3})*$'"
+# The first condition finds the rows. The second tells partitions apart, and IS TRUE keeps it from becoming a join.
+_NOT_PASSED = """t.ctid = ANY (ARRAY(SELECT unnest(m.places) FROM fencewatch_met m))
+    AND ((t.tableoid, t.ctid) IN (SELECT m.part, unnest(m.places) FROM fencewatch_met m)) IS TRUE"""
+_NEXT_XID = "pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
+
+
+class Group(NamedTuple):
+    """The key by which the table's rows are grouped for counting."""
+
+    tenant_id: str | None
+    state: str  # the table's own value if `flaw` is "unmapped", which means that Fencewatch does not know the state
+    flaw: str  # how the rows are malformed, such as "no_lease"; empty if they are not
+
+
+class FirstRead(NamedTuple):
+    """When the table was first read: in Unix seconds, and by the next transaction id of its server."""
+
+    at: float = 0.0
+    xid: int = 0
+
+
+class Ranked(NamedTuple):
+    rank: float  # the lowest come first
+    version: int  # it breaks ties in the same way in each scan
+    key: list[str]
+    ctid: str
+
+
+class Known(NamedTuple):
+    """What the last scan has found. A dead row that it did not list, and that is unchanged since, is only counted."""
+
+    profile: Profile
+    first_read: FirstRead
+    oldest_xid: int
+    listed: set[str]  # the places of the dead rows that it has listed
+
+
+@dataclass(kw_only=True)
+class Scan:
+    """The counts and the progress of one scan of the table."""
+
+    table: Table
+    first_read: FirstRead = field(default_factory=FirstRead)
+    known: Known | None = None
+    oldest_xid: int = 0  # of the transactions that ran when it began
+    newest: float = 0.0  # the latest updated_at
+    has_index: bool = True
+    share: float | None = 0.0  # the fraction of the table scanned so far, or None if unknown
+    counts: dict[Group, tuple[int, float | None]] = field(default_factory=dict)  # row count and oldest updated_at
+    firsts: dict[str, list[Ranked]] = field(default_factory=dict)  # the rows to list, for each state with a limit
+    cut: set[str] = field(default_factory=set)  # the states of which rows are left out, or may be
+
+    @property
+    def dead(self) -> int:
+        """The number of dead rows so far."""
+        return sum(items for group, (items, _) in self.counts.items() if (group.state, group.flaw) == (DEAD, ""))
+
+
+def slice_query(scan: Scan, rest: str, limits: Mapping[str, int], *, last_of: int | None) -> str:
+    """Return the query that counts and lists the unfinished rows in the slice that `rest` selects.
+
+    With `last_of`, it also returns the key of the row with that number.
+    """
+    table, value = scan.table, scan.table.values
+    key = {f"key_{n}": f"t.{column.quoted}::text" for n, column in enumerate(table.key)}
+    whole, found_by = ", ".join(key), list(key)[: len(table.found_by)]
+    last = f"CASE WHEN row_number() OVER () = {last_of} THEN ARRAY[{whole}] END" if last_of else "NULL::text[]"
+    has_key = f"{has_identity('tenant_id', 'operation_id')} AND num_nulls({whole}) = 0"
+    if table.relation.encoding == "SQL_ASCII":  # with a byte replaced, a key would not find its row
+        has_key += f" AND concat_ws(' ', tenant_id, operation_id, {whole}) ~ {_IS_UTF8}"
+    read = {name: value[name] for name in ("tenant_id", "operation_id", "state", "own_state", "updated_at", "version")}
+    read |= {"xid": "NULL::xid", "place": "''::text"} if table.is_view else {"xid": "t.xmin", "place": "t.ctid"}
+    chosen, met, passed = f"({table.unfinished}) {rest}", "", ""
+    if scan.known:
+        met = _met(table, scan.known, f"{_named(key)} FROM {table.name} t WHERE {chosen}", last)
+        chosen = _NOT_PASSED
+        passed = (
+            "UNION ALL SELECT tenant_id, '', 'dead', true, '', passed, NULL, NULL FROM fencewatch_met WHERE passed > 0"
+        )
+    return f"""
+WITH {met} slice AS MATERIALIZED (
+    SELECT tenant_id, state, own_state, updated_at, version, sign, xid, place, {", ".join(found_by)}, {last} AS last,
+           {has_key} AS has_key,
+           CASE WHEN sign <> 'due' THEN sign
+                WHEN sign = 'due' AND updated_at < (SELECT date_part('epoch', now()) - {OVERDUE_SECONDS})
+                THEN 'overdue' END AS flaw
+      FROM (SELECT {_named(read | key)}, {_sign(table)} AS sign FROM {table.name} t WHERE {chosen} OFFSET 0) r)
+SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= {MOST_TENANT_BYTES} THEN tenant_id END,
+                                         coalesce(state, left(own_state, 60), 'NULL'), {_FLAW}, items, oldest, newest))
+          FROM (SELECT tenant_id, own_state, state, has_key, flaw, count(*) AS items, min(updated_at) AS oldest,
+                       max(updated_at) AS newest
+                  FROM slice GROUP BY 1, 2, 3, 4, 5 {passed}) c),
+       (SELECT json_agg(json_build_array(kind, rank, version, ARRAY[{", ".join(found_by)}], place))
+          FROM ({" UNION ALL ".join(_firsts(scan, limits))}) f),
+       (SELECT last FROM {"fencewatch_met" if met else "slice"} WHERE last IS NOT NULL),
+       array_agg(version), {", ".join(f"array_agg({name})" for name in found_by)}
+  FROM slice
+ WHERE state IN ('claimed', 'unknown', 'quarantined') AND has_key
+"""
+
+
+def _met(table: Table, known: Known, keys_of_slice: str, last: str) -> str:
+    """Return a WITH query that counts the slice's dead rows that need no reading, and collects the others' places."""
+    places = ",".join(f'"{place}"' for place in known.listed)
+    # The age of a very old, frozen row may be negative.
+    is_passed = f"""({table.profile.read["state"]})::text IS NOT DISTINCT FROM 'dead'
+        AND age(t.xmin) NOT BETWEEN 0 AND (SELECT age('{known.oldest_xid % 2**32}'::xid))
+        AND (t.ctid = ANY ('{{{places}}}'::tid[])) IS FALSE"""
+    return f"""fencewatch_met AS MATERIALIZED (
+    SELECT tenant_id, part, count(*) - count(place) AS passed, max(last) AS last,
+           array_agg(place) FILTER (WHERE place IS NOT NULL) AS places
+      FROM (SELECT tenant_id, part, place, {last} AS last
+              FROM (SELECT {table.values["tenant_id"]} AS tenant_id, t.tableoid AS part,
+                           CASE WHEN NOT ({is_passed}) THEN t.ctid END AS place, {keys_of_slice} OFFSET 0) r) n
+     GROUP BY 1, 2),"""
+
+
+def _named(values: Mapping[str, str]) -> str:
+    return ", ".join(f"{sql} AS {name}" for name, sql in values.items())
+
+
+def _firsts(scan: Scan, limits: Mapping[str, int]) -> Iterator[str]:
+    """Yield a query for the slice's first rows of each kind with a limit. Rows without a time go by their xmin."""
+    at, xid = scan.first_read
+    since = f"((xid::text::bigint - {xid}) & 4294967295)"  # transactions since the first reading; xmin has 32 bits
+    is_new = f"{since} < (SELECT {_NEXT_XID} - {xid})"
+    kinds = {
+        "queued": ("state = 'queued'", "updated_at, CASE sign WHEN 'due' THEN xid::text::bigint ELSE 1e12 END"),
+        "failed_terminal": ("state = 'failed_terminal'", "-updated_at, -xid::text::bigint"),
+    }
+    if not scan.table.mapped:
+        is_recent = f"coalesce(updated_at > {at - OLD_SECONDS}, {is_new})"
+        kinds[DEAD] = (f"state = 'dead' AND {is_recent}", f"-updated_at, -{since}")
+        kinds[UNDATED] = (f"state = 'dead' AND updated_at IS NULL AND ({is_new}) IS NOT TRUE", "0")
+    for kind, (condition, ranks) in kinds.items():
+        rank, limit, found = f"coalesce({ranks}, 0)::float8", limits[kind], scan.firsts.get(kind, [])
+        within = f"AND ({rank}, version) < ('{found[-1].rank}', {found[-1].version})" if len(found) == limit else ""
+        yield (
+            f"(SELECT '{kind}' AS kind, {rank} AS rank, * FROM slice WHERE {condition} AND has_key {within}"
+            f" ORDER BY rank, version LIMIT {limit})"
+        )
+
+
+def _sign(table: Table) -> str:
+    """Return the SQL for what is notable about a row in its state: that it is due, or a flaw."""
+    value = table.values
+    return f"""
+CASE ({table.profile.read["state"]})::text
+     WHEN 'claimed' THEN CASE WHEN {value["lease_expires_at"]} IS NULL THEN 'no_lease' END
+     WHEN 'queued' THEN CASE WHEN {value["is_claimable"]} THEN 'due'
+                             WHEN {value["attempts"]} >= {value["max_attempts"]} THEN 'no_attempts' END
+     WHEN 'failed_terminal' THEN CASE WHEN {table.mapped.may_be_dead if table.mapped else "false"} THEN 'maybe_dead' END
+END"""
