@@ -1,120 +1,209 @@
-"""The view of docs/migrate/watch.md, "A view", on procrastinate's own tables and with its own workers."""
+"""The built-in profile of procrastinate, on that library's own tables, functions and workers."""
 
-import re
-import shlex
-import subprocess
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
-from dataclasses import dataclass
+from collections.abc import Iterator
 from pathlib import Path
 
-import httpx
 import pytest
-from psycopg.conninfo import make_conninfo
+from django.db import connections
 
-from fencewatch.demo import servers
-from tests.features.mirror.attached import words
+from fencewatch.workitems.features.mirror.attachment import set_longest_claim
+from fencewatch.workitems.features.mirror.built_in import recognise
+from fencewatch.workitems.features.mirror.mistakes import check_profile
+from fencewatch.workitems.features.mirror.reader import Reader, Scan
+from fencewatch.workitems.features.mirror.rows import Row, look_up
+from fencewatch.workitems.features.mirror.source import CannotWatch, Source
+from fencewatch.workitems.features.mirror.table import Table, inspect
+from tests.features.mirror.attached import Attached, words
+from tests.features.mirror.procrastinate_queue import Queue, procrastinate_queue
 from tests.features.mirror.team import Team
 from tests.fixtures.cluster import Cluster
-from tests.fixtures.processes import ROOT, WAIT_SECONDS, StartProcess, wait_until
 
-PYTHON = ROOT / ".venv-procrastinate/bin/python"
-SECTION = (ROOT / "docs/migrate/watch.md").read_text().partition("## A view\n")[2].partition("\n## ")[0]
-VIEW, COMMAND = re.findall(r"^```\w+\n(.*?)^```", SECTION, re.MULTILINE | re.DOTALL)
-
-
-@dataclass(frozen=True)
-class Queue:
-    team: Team
-    url: str
-    folder: Path
-    stack: ExitStack
-
-    def command(self, *arguments: str) -> list[str]:
-        return [str(PYTHON), "-I", "-B", str(Path(__file__).with_name("procrastinate_app.py")), self.url, *arguments]
-
-    def run(self, *arguments: str) -> str:
-        return subprocess.check_output(self.command(*arguments), text=True, timeout=WAIT_SECONDS).strip()
-
-    def start_job(self, name: str) -> tuple[str, subprocess.Popen[bytes]]:
-        """A new worker that has finished one job, and runs another that never ends. Returns that job's id."""
-        job = self.run("defer", name)
-        log = self.folder / f"{name}.log"
-        worker = servers.spawn(self.command("work", name), log=log, environment={"PGAPPNAME": name})
-        self.stack.callback(servers.end, worker)
-        wait_until(lambda: self.of(job, "status") == "doing", what="the job runs", process=worker)
-        return job, worker
-
-    def of(self, job: str, column: str) -> object:
-        return self.team.run(f"SELECT {column} FROM procrastinate_jobs WHERE id = {job}").fetchone()[0]
-
-    def let_an_hour_pass(self) -> None:
-        self.team.run("UPDATE procrastinate_events SET at = at - interval '1 hour'")
-        self.team.run("UPDATE procrastinate_workers SET last_heartbeat = last_heartbeat - interval '1 hour'")
+BUILT_IN = 'extends = "procrastinate"\n'
+# The guide of earlier releases gave this view, so teams have it.
+VIEW = """
+CREATE VIEW procrastinate_work AS
+SELECT j.id AS operation_id, j.task_name AS job_type, j.attempts, j.worker_id AS lease_owner, e.at AS updated_at,
+       CASE j.status WHEN 'todo' THEN 'queued' WHEN 'doing' THEN 'claimed' WHEN 'succeeded' THEN 'succeeded'
+                     ELSE 'failed_terminal' END AS state,
+       coalesce(w.last_heartbeat + interval '30 seconds', e.at) AS lease_expires_at
+  FROM procrastinate_jobs j
+  LEFT JOIN procrastinate_workers w ON w.id = j.worker_id
+ CROSS JOIN LATERAL (SELECT max(at) AS at FROM procrastinate_events WHERE job_id = j.id) e
+"""
 
 
 @pytest.fixture
 def queue(team: Team, cluster: Cluster, tmp_path: Path) -> Iterator[Queue]:
-    if not PYTHON.exists():
-        pytest.skip("procrastinate is not installed. `make test-system` installs it.")
-    with ExitStack() as stack:
-        made = Queue(team, make_conninfo(cluster.superuser_url, dbname=team.superuser.info.dbname), tmp_path, stack)
-        made.run("schema")
-        team.run(f"REVOKE ALL ON ALL TABLES IN SCHEMA public FROM {team.role}")
-        team.run(VIEW.replace("TO reader", f"TO {team.role}"))
+    with procrastinate_queue(team, cluster, tmp_path) as made:
         yield made
 
 
 @pytest.fixture
-def open_watch(team: Team, start_process: StartProcess, tmp_path: Path) -> Iterator[Callable[[], httpx.Client]]:
-    """Types the page's command, and signs in."""
-    port = servers.free_port()
-
-    def start() -> httpx.Client:
-        command = shlex.split(COMMAND.replace("postgresql://reader@db.example/shop", team.url))
-        process, log = start_process("-m", *command, "--port", str(port), HOME=str(tmp_path))
-        wait_until(lambda: "with the password" in log.read_text(), what=f"it is ready (see {log})", process=process)
-        ((name, password),) = re.findall(r"as (\S+) with the password (\S+)", log.read_text())
-        send(client, client.get("/").url.path, username=name, password=password)
-        return client
-
-    base = f"http://127.0.0.1:{port}"
-    with httpx.Client(base_url=base, follow_redirects=True, timeout=WAIT_SECONDS, trust_env=False) as client:
-        yield start
+def table(queue: Queue, source: Source) -> Table:
+    return inspect(source, recognise(source))
 
 
-def send(client: httpx.Client, path: str, **fields: str) -> httpx.Response:
-    token = re.findall(r'name="csrfmiddlewaretoken" value="(\w+)"', client.get("/").text)[0]
-    return client.post(path, data={"csrfmiddlewaretoken": token, **fields}).raise_for_status()
+def rows(source: Source, table: Table, *jobs: str) -> dict[str, Row]:
+    return {row.operation_id: row for row in look_up(source, table, [(job,) for job in jobs])}
 
 
-def listed(client: httpx.Client, query: str) -> set[str]:
-    return set(re.findall(r"/work/[0-9a-f]{32,}/", client.get(f"/work/?{query}").raise_for_status().text))
+def long_due(source: Source, table: Table) -> int:
+    list(Reader(source).read(scan := Scan(table=table)))
+    return sum(items for group, (items, _) in scan.counts.items() if group.flaw == "overdue")
 
 
-@pytest.mark.long
-def test_a_job_whose_worker_was_killed_is_stalled_and_a_long_healthy_one_is_not(
-    queue: Queue, open_watch: Callable[[], httpx.Client]
-) -> None:
-    (healthy, _), (doomed, worker) = queue.start_job("healthy"), queue.start_job("doomed")
+def redrive(attached: Attached, job: str) -> None:
+    attached.let_settle()
+    attached.deny(job)
+    attached.act(job, "redrive")
+
+
+def test_its_tables_are_recognised_without_a_privilege_and_in_any_schema(queue: Queue, source: Source) -> None:
+    team = queue.team
+    queue.create_tables('"Our.jobs"')
+    team.run(f'REVOKE ALL ON ALL TABLES IN SCHEMA public, "Our.jobs" FROM {team.role}')
+    assert (recognise(source).source, recognise(source).table) == ("procrastinate", "public.procrastinate_jobs")
+    assert recognise(source, '"Our.jobs".procrastinate_jobs').table == '"Our.jobs".procrastinate_jobs'
+    assert [recognise(source, other) for other in ("procrastinate_events", "missing")] == [None, None]
+
+    team.run("ALTER SCHEMA public RENAME TO old")
+    with pytest.raises(CannotWatch, match=r"several queues.*old\.procrastinate_jobs.*--table"):
+        recognise(source)
+    team.run(f'DROP SCHEMA old CASCADE; REVOKE ALL ON SCHEMA "Our.jobs" FROM {team.role}')
+    with pytest.raises(CannotWatch, match=r'GRANT USAGE ON SCHEMA "Our\.jobs"'):
+        check_profile(source, recognise(source), acts=True)
+
+
+@pytest.mark.parametrize(
+    "older", ["DROP TABLE procrastinate_workers CASCADE", "ALTER TABLE procrastinate_jobs DROP abort_requested CASCADE"]
+)
+def test_tables_that_lack_what_the_profile_uses_are_not_recognised(queue: Queue, source: Source, older: str) -> None:
+    queue.team.run(older)
+    assert recognise(source) is None
+
+
+def test_a_job_that_ended_badly_is_dead_unless_a_user_stopped_it(queue: Queue, source: Source, table: Table) -> None:
+    again = queue.retry(queue.finish(queue.abort(queue.running()), "failed"))
+    assert queue.claim() == again
+    expected = {
+        queue.finish(again, "aborted"): "dead",  # the request was for its earlier run
+        queue.finish(queue.running(), "aborted"): "dead",
+        queue.finish(queue.running(), "failed"): "dead",
+        queue.finish(queue.running(), "succeeded"): "succeeded",
+        queue.finish(queue.abort(queue.running()), "aborted"): "failed_terminal",
+        queue.retry(queue.abort(queue.running())): "failed_terminal",
+        queue.abort(queue.defer()): "failed_terminal",
+        queue.abort(queue.running()): "claimed",
+        queue.retry(queue.running()): "queued",
+    }
+    assert {job: row.state for job, row in rows(source, table, *expected).items()} == expected
+
+
+def test_only_jobs_that_its_claim_takes_are_long_due(queue: Queue, source: Source, table: Table) -> None:
+    queue.running(lock="held")
+    jobs = [queue.defer(lock="later", at="now() + interval '1 day'")]
+    jobs += [queue.defer(lock=lock) for lock in ("", "held", "later", "free", "free", "urgent")]
+    jobs += [queue.defer(lock="urgent", priority=1), queue.defer(at="now() + interval '1 hour'")]
     queue.let_an_hour_pass()
-    beating = "SELECT FROM procrastinate_workers WHERE last_heartbeat > now() - interval '1 minute'"
-    wait_until(lambda: queue.team.run(beating).rowcount == 2, what="both workers have sent a heartbeat")
-    client = open_watch()
-    wait_until(lambda: len(listed(client, "state=claimed")) == 2, what="both jobs are listed")
-    pages = {job: send(client, "/work/find/", q=job).url.path for job in (healthy, doomed)}
-    assert listed(client, "stalled=yes") == set()
+    claimable = {job for job, row in rows(source, table, *jobs).items() if row.is_claimable}
+    assert (len(claimable), long_due(source, table)) == (4, 3), "the last one has only just become due"
+    assert set(iter(queue.claim, "")) == claimable
+    assert long_due(source, table) == 0
 
-    worker.kill()
-    worker.wait()
-    sessions = "SELECT FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'doomed'"
-    wait_until(lambda: not queue.team.run(sessions).rowcount, what="its last heartbeat has ended")
+
+def test_a_new_claim_of_the_same_worker_differs_from_a_heartbeat(queue: Queue, source: Source, table: Table) -> None:
+    job = queue.running()
+    first, worker = rows(source, table, job)[job], queue.of(job, "worker_id")
+    queue.call(f"update_heartbeat_v1({worker})")
+    assert rows(source, table, job)[job].claim == first.claim
+    queue.team.run("UPDATE procrastinate_jobs SET status = 'todo'")
+    queue.call(f"fetch_job_v2(NULL, {worker})")
+    assert rows(source, table, job)[job].claim != first.claim
+
+
+@pytest.mark.parametrize("how", [{"profile": BUILT_IN}, {"table": "procrastinate_work"}], ids=["profile", "view"])
+def test_a_silent_workers_job_is_stalled_also_once_that_worker_is_pruned(queue: Queue, watch, how: dict) -> None:
+    queue.team.run(VIEW)
+    healthy, silent = queue.running(), queue.running()
     queue.let_an_hour_pass()
-    wait_until(lambda: listed(client, "stalled=yes") == {pages[doomed]}, what="only the killed job is stalled")
-    assert "Stalled" in words(client.get(pages[doomed]))
-    assert "export" in words(client.get(pages[doomed]))
+    attached = watch(scans=False, **how)
+    set_longest_claim(connections["owner"].connection, seconds=21_600)
+    for seconds in (7_200, 600):
+        queue.call(f"update_heartbeat_v1({queue.of(healthy, 'worker_id')})")
+        queue.team.run(f"SELECT procrastinate_prune_stalled_workers_v1({seconds})")
+        attached.scan()
+        listed = attached.ada.get("/work/?stalled=yes").text
+        assert [attached.page(job) in listed for job in (healthy, silent)] == [False, True]
+    assert queue.of(silent, "worker_id") is None
 
-    queue.start_job("next")  # a starting worker deletes the rows of dead ones
-    assert queue.of(doomed, "worker_id") is None
-    wait_until(lambda: len(listed(client, "state=claimed")) == 3, what="the next job is listed")
-    assert listed(client, "stalled=yes") == {pages[doomed]}
+
+def test_a_redrive_leaves_a_job_as_its_own_retry_does_and_respects_its_locks(queue: Queue, attach) -> None:
+    stalled, stalled_twin = queue.running(), queue.running()
+    failed, failed_twin, single = (queue.finish(queue.running(lock="a", once=o), "failed") for o in ("", "", "b"))
+    holder = queue.running(lock="a")
+    queue.let_an_hour_pass()
+    attached = attach(profile=BUILT_IN)
+    attached.act(stalled, "revoke")
+    attached.let_settle()
+    attached.deny(stalled)
+    queue.call("unregister_worker_v1(1)")  # that voids no verdict
+    attached.scan()
+    attached.act(stalled, "redrive")
+    redrive(attached, failed)
+    same = "(status, attempts, abort_requested, scheduled_at <= now(), lock, priority, queue_name, args)"
+    for job, twin in ((stalled, stalled_twin), (failed, failed_twin)):
+        assert queue.of(job, same) == queue.of(queue.retry(twin), same)
+    assert list(iter(queue.claim, "")) == [stalled, stalled_twin]
+    queue.finish(holder, "succeeded")
+    assert list(iter(queue.claim, "")) == [failed]
+
+    waiting = queue.defer(once="b")
+    attached.deny(single)
+    refusal = attached.send(attached.form(single, "redrive"))
+    assert refusal.status_code == 422, words(refusal)
+    assert (queue.of(single), queue.claim()) == ("failed", waiting)
+    attached.act(single, "redrive")
+    assert queue.of(single) == "todo"
+
+
+def test_a_profile_adds_ids_from_the_arguments_to_a_queue_in_another_schema(queue: Queue, attach) -> None:
+    queue.create_tables('"Our.jobs"')
+    queue.team.run(f"GRANT INSERT ON procrastinate_events TO {queue.team.role}")
+    queue.team.run(f"GRANT USAGE ON procrastinate_events_id_seq TO {queue.team.role}")
+    jobs = [queue.finish(queue.running(shop="north", order=one), one) for one in ("failed", "aborted")]
+    jobs += [queue.finish(queue.running(), "aborted"), queue.defer(shop="south", order="waiting")]
+    attached = attach(
+        profile=f"""{BUILT_IN}table = '"Our.jobs".procrastinate_jobs'
+        [read]
+        tenant_id = "args->>'shop'"
+        operation_id = "coalesce(args->>'order', id::text)"
+        """
+    )
+    tenants = dict(attached.ours.execute("SELECT operation_id, tenant_id FROM work_item").fetchall())
+    assert tenants == {"failed": "north", "aborted": "north", "3": "(no tenant)", "waiting": "south"}
+    attached.act("waiting", "abandon")
+    redrive(attached, "3")
+    for order in ("failed", "aborted"):
+        attached.act(order, "verdict", verdict="happened", evidence="it is on the statement")
+    assert list(iter(queue.claim, "")) == ["3"]
+    assert [queue.of(job) for job in jobs] == ["succeeded", "succeeded", "doing", "aborted"]
+
+
+@pytest.mark.programs
+def test_a_frozen_workers_late_write_is_rejected_only_while_its_job_is_parked(queue: Queue, attach) -> None:
+    parked, claimed, waiting = ([queue.defer(), queue.defer(times_out=True)] for _ in range(3))
+    worker = queue.freeze_worker()
+    queue.let_an_hour_pass()
+    attached = attach(profile=BUILT_IN)
+    assert attached.table.profile.late_writes == "rejected while parked"
+    for job in parked + claimed + waiting:
+        attached.act(job, "revoke")
+    for job in claimed + waiting:
+        redrive(attached, job)
+    assert [queue.claim(), queue.claim()] == claimed
+    versions = [queue.of(job, "xmin") for job in parked]
+
+    worker.wake()
+    assert [queue.of(job, "xmin") for job in parked] == versions
+    assert [queue.of(job) for job in claimed + waiting] == ["succeeded", "todo"] * 2
+    assert set(queue.bank.effects) == {parked[0], claimed[0], waiting[0]}, "nothing stops its calls"

@@ -89,8 +89,11 @@ class Table:
         """The PostgreSQL settings under which this table is read and written."""
         settings = {"TimeZone": self.profile.time_zone} if self.profile.time_zone else {}
         # Without its own operators, a key such as citext is sorted in one order and compared in another.
-        if schemas := [column.hidden_schema for column in self.key if column.hidden_schema]:
-            settings["search_path"] = ", ".join(filter(None, (self.relation.search_path, *schemas)))
+        schemas = [column.hidden_schema for column in self.key if column.hidden_schema]
+        # A library's profile and its triggers name the tables beside this one without their schema.
+        own = [] if self.mapped else re.findall(r'^(?:(?:"[^"]*")+|[^.]+)', self.name)
+        if own or schemas:
+            settings["search_path"] = ", ".join(filter(None, (*own, self.relation.search_path, *schemas)))
         return settings
 
     def without_zone(self, sql: str) -> list[str]:
