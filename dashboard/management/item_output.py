@@ -53,7 +53,7 @@ def item_as_text(item: Item, offers: Sequence[Offer], status: Status | None = No
     absent = status.absent if status else ()
     fence = "" if "fence" in absent else f", fence {fence_option(item.fence)}"
     revision = f", revision {item.revision}" if item.revision and item.state != "gone" else ""
-    limit = "" if "max_attempts" in absent else f" of {item.max_attempts}"
+    limit = "" if "max_attempts" in absent or item.attempts > item.max_attempts else f" of {item.max_attempts}"
     attempt = "" if item.is_pending or "attempts" in absent else f", attempt {item.attempts}{limit}"
     lines = [
         f"{item.full}  {item.short}  {item.job_type}  {item.tenant_label}",

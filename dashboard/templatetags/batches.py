@@ -8,11 +8,13 @@ from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.templatetags.states import state_word
+from fencewatch.dashboard.templatetags.verbs import does
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.batches.batches import ELIGIBLE, Part, Progress, kind_of
 from fencewatch.workitems.queries.common.outcome_labels import outcome_label
 from fencewatch.workitems.queries.common.scope import FILTERS
+from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.verbs import VERBS
 
 register = template.Library()
@@ -164,7 +166,7 @@ def will_be(forecast: str, batch: Batch, length: str = "") -> str:
     if forecast == "acts" and batch.verb == "redrive":
         return "It is known that this did not happen, so it runs again (redrive)."
     if forecast == "acts":
-        return f"{verb.button}: {verb.does}."
+        return f"{verb.button}: {does(verb)}."
     if forecast == "asks":
         if batch.verb == "approve":
             return "The payload is checked first. If it is valid, the item runs."
@@ -184,7 +186,7 @@ def _filter_word(name: str, text: str) -> str:
         return f"{name} {text}"
     if one.name == "because":
         return outcome_label(text) or text
-    return one.phrase.format(one.choices.get(text) or text)
+    return one.phrase.format(type_label(text) if name == "type" else one.choices.get(text) or text)
 
 
 @register.filter
@@ -195,7 +197,7 @@ def chosen_words(batch: Batch) -> str:
         named = parse_qs(batch.chosen_by.get("query", ""))
         return ", ".join(_filter_word(name, text) for name, found in named.items() for text in found)
     if by == "group":
-        return str(batch.chosen_by.get("type", ""))
+        return type_label(str(batch.chosen_by.get("type", "")))
     return {"ticks": "selected in the list", "file": "from a provider’s file", "batch": "left by an earlier batch"}.get(
         str(by), ""
     )

@@ -7,8 +7,10 @@ from django.utils.html import format_html
 from django.utils.safestring import SafeString, mark_safe
 
 from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.queries.common.type_labels import type_label
 
 register = template.Library()
+register.filter(type_label)
 
 WORDS = {
     "queued": "Queued",

@@ -6,12 +6,14 @@ from typing import Any
 from django import template
 from django.utils.safestring import mark_safe
 
+from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.features.mirror.status import Status
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries.approvals.approval_requests import Request, RequestDecision
 from fencewatch.workitems.queries.common.rows import Row
 from fencewatch.workitems.queries.work.history import Event
 from fencewatch.workitems.verbs import VERBS, labels
-from fencewatch.workitems.verbs.row import Choice
+from fencewatch.workitems.verbs.row import Choice, Verb
 
 register = template.Library()
 
@@ -21,6 +23,8 @@ VERDICT_DOES = {
     "did_not_happen": "The item can then run again or be cancelled",
     "cannot_tell": "The item is closed as unresolved",
 }
+# Only the team's own statements keep a worker from a mirrored row, so these promise less.
+_MIRROR_DOES = {"revoke": "ends the claim in your table", "reject": "ends it without another attempt"}
 VERDICTS = {"happened": "it happened", "did_not_happen": "it did not happen", "cannot_tell": "not known"}
 
 REQUEST_STATUS = {"overtaken": "outdated", "void": "no longer valid"}
@@ -70,12 +74,26 @@ def event_label(event: Event) -> str:
 
 
 @register.filter
-def effect_of(request: Request) -> str:
+def does(verb: Verb) -> str:
+    """Return the clause that says what an action does."""
+    return _MIRROR_DOES.get(verb.code, verb.does) if is_mirror() else verb.does
+
+
+@register.filter
+def lacks_write(mirror: Status | None, name: str) -> bool:
+    """Return whether a profile describes the attached table, and has no SET list of this name."""
+    return bool(mirror and mirror.has_profile and name not in mirror.writes)
+
+
+@register.filter
+def effect_of(request: Request, mirror: Status | None = None) -> str:
     """Describe what will happen to a work item if a second approver agrees to this approval request."""
+    if request.shown.get("verdict") == "did_not_happen" and lacks_write(mirror, "requeue"):
+        return "The item can then be cancelled"
     if request.verb == "verdict":
         return VERDICT_DOES.get(request.shown.get("verdict", ""), "")
-    does = VERBS[request.verb].does
-    return does[:1].upper() + does[1:]
+    clause = does(VERBS[request.verb])
+    return clause[:1].upper() + clause[1:]
 
 
 @register.filter

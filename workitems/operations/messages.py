@@ -63,6 +63,7 @@ _BECAUSE = {
     "not_in_profile": "The table's profile lacks the line under [write] that this needs.",
     "lease_not_expired": "Its lease has not run out. The table's profile cannot tell a heartbeat from a new claim, so"
     " only a row with an expired lease can be taken.",
+    "exit_not_confirmed": "Confirm that the worker has exited. If it is only frozen, the effect can happen twice.",
     "state_not_reached": "After the profile's write, read.state would not be the state that this action leads to, so"
     " nothing was done. Correct the profile.",
     "not_claimable": "After the profile's write.requeue, read.claimable would be false, so no worker would take the row."

@@ -4,6 +4,7 @@ from typing import Any, NamedTuple
 
 from fencewatch.dashboard.pages.common.tables import Cell, Table
 from fencewatch.workitems.features.audit.entries import Entry
+from fencewatch.workitems.queries.common.type_labels import type_label
 
 
 class EntriesTable(Table):
@@ -54,7 +55,8 @@ class ChangesTable(Table):
         """Return the table of an entry's state, fence and details."""
         item = [("state", entry.state_before, entry.state_after), ("fence", entry.fence_before, entry.fence_after)]
         rows = [Difference(name, name, *sides) for name, *sides in item if sides != [None, None]]
-        return cls([*rows, *(Difference("value", *row) for row in entry.subject_rows)])
+        details = [(name, was, type_label(now) if name == "of" else now) for name, was, now in entry.subject_rows]
+        return cls([*rows, *(Difference("value", *row) for row in details)])
 
 
 class _SpansTable(Table):

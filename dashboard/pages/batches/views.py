@@ -9,6 +9,7 @@ from django.urls import reverse
 from django.views.decorators.http import require_safe
 from django_htmx.http import HttpResponseClientRefresh
 
+from fencewatch.dashboard.pages.common import worker_exit
 from fencewatch.dashboard.pages.common.action_forms import (
     ActionForm,
     batch_actions,
@@ -101,7 +102,7 @@ def decide(request: Any, batch_id: UUID, verb: str) -> HttpResponse:
     texts, shown = posted_fields(request.POST), request.POST.get("hash", "")[:64]
     token = posted_token(request, verb, f"{batch_id}/{shown}")
     offered = [str(number) for number in (*dict(SPEEDS), *FIRST)]
-    answer = service.decide(
+    answer = _unconfirmed_exit(request, batch_id, verb) or service.decide(
         caller_of(request),
         verb,
         batch_id,
@@ -119,6 +120,14 @@ def decide(request: Any, batch_id: UUID, verb: str) -> HttpResponse:
             return missing(request)
         context = _context(request, found, tried=verb, answer=answer, given=texts)
         return page(request, "batches/batch", context, status=status_of(answer))
+
+
+def _unconfirmed_exit(request: Any, batch_id: UUID, verb: str) -> ActionResult | None:
+    if verb != "start_batch" or not worker_exit.may_be_missing(request):
+        return None
+    with request_context(request):
+        found = Batch.objects.filter(batch_id=batch_id).first()
+        return worker_exit.NOT_CONFIRMED if found and worker_exit.is_asked_for_batch(request, found) else None
 
 
 @require_safe
@@ -210,6 +219,7 @@ def _context(
         "verb": VERBS[of.verb],
         "forms": {verb: form_for(verb) for verb in BUTTONS.get(of.stage, ())},
         "hash": items_hash,
+        "asks_exit": lambda: worker_exit.is_asked_for_batch(request, of),
         "names": names_of((of.made_by, of.agreed_by)),
         "is_mine": of.made_by == request.person.user_id,
         "many_tenants": request.person.sees_all or len(request.person.tenants) > 1,

@@ -26,7 +26,7 @@ from fencewatch.workitems.verbs.row import Input, Verb
 
 INPUTS = {field.name: field for verb in VERBS.values() for field in verb.inputs}
 TEXTS = ("reason", *INPUTS)
-_FIELD_OF = {"reason_missing": "reason", "reason_names_the_item": "reason"} | {
+_FIELD_OF = {"reason_missing": "reason", "reason_names_the_item": "reason", "exit_not_confirmed": "worker_exited"} | {
     because: field.name for verb in VERBS.values() for field in verb.inputs for because in field.refusals
 }
 SECOND_APPROVER_NEEDED = "second_person_needed"
@@ -117,7 +117,7 @@ def forms_for_item(
         return ActionForm(
             verb=reworded.get(offer.verb) or VERBS[offer.verb],
             caution=caution if item.facts.is_foreign else "",
-            why_not="" if is_request else _why_not(offer.because, item),
+            why_not="" if is_request else _why_not(offer, item),
             until=offer.settles_at if offer.because in _SETTLING else None,
             token=token_for(user_id, "request" if is_request else offer.verb, subject, item.state, item.fence),
             state=item.state,
@@ -160,8 +160,11 @@ def closing_form(
     )
 
 
-def _why_not(because: str | None, item: Item) -> str:
-    """Turn the refusal code `because` into a message that suggests only next steps which this item's page offers."""
+def _why_not(offer: Offer, item: Item) -> str:
+    """Turn the offer's refusal code into a message that suggests only next steps which this item's page offers."""
+    because = offer.because
+    if because == "not_in_profile":
+        return f"{refusal_message(because)} Its key is {'requeue' if offer.verb in ('redrive', 'approve') else 'park'}."
     if because == "no_fresh_verdict" and item.facts.is_reconciled_by_hand:
         return refusal_message("no_fresh_answer")
     if because == "not_understood" and item.facts.is_foreign:

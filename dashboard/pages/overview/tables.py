@@ -17,6 +17,7 @@ from fencewatch.dashboard.templatetags.databases import in_database
 from fencewatch.dashboard.templatetags.durations import exact
 from fencewatch.dashboard.templatetags.figures import headline, inbox_query
 from fencewatch.dashboard.templatetags.states import state_badge
+from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.queries.overview.cause_history import Key
 from fencewatch.workitems.queries.overview.causes import Waiting
 from fencewatch.workitems.verbs import VERBS
@@ -82,7 +83,7 @@ class CausesTable(Table):
         return state_badge(value)
 
     def render_job(self, record: Waiting) -> str:
-        return SafeString(f"{escape(record.facts.name)}{in_database(record.database)}")
+        return SafeString(f"{escape(type_label(record.facts.name))}{in_database(record.database)}")
 
     def render_cause(self, record: Waiting) -> str:
         url = f"{self.urls[record.database][self.page_route]}?{record.query}"

@@ -16,6 +16,7 @@ from fencewatch.workitems.features.reports.lines import Covered
 from fencewatch.workitems.features.reports.provider_file import ENCODINGS, Described
 from fencewatch.workitems.features.reports.timestamps import YEARS, moment_of
 from fencewatch.workitems.features.reports.words import meaning_of
+from fencewatch.workitems.queries.common.type_labels import type_label
 
 NUMBERED = ("key", "status", "kind", "amount", "side", "time")
 NOT_CHOSEN = "-1"  # the status field's value until the user picks a column or "None"
@@ -44,7 +45,7 @@ class FileForm(Form):
     def __init__(self, *args: Any, job_types: tuple[str, ...], tenants: tuple[Tenant, ...], **more: Any) -> None:
         super().__init__(*args, **more)
         fields: dict[str, Any] = self.fields
-        fields["type"].choices = [("", "Choose …"), *((name, name) for name in job_types)]
+        fields["type"].choices = [("", "Choose …"), *((name, type_label(name)) for name in job_types)]
         fields["tenant"].choices = [("", "All tenants"), *((one.full, one.label) for one in tenants)]
         self.many_tenants = len(tenants) > 1
 

@@ -25,6 +25,7 @@ from fencewatch.dashboard.services.fan_out import Parts, shard_state_of
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries.common.reading import database_clock
 from fencewatch.workitems.queries.common.scope import Scope
+from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.queries.trends.trends import DAY, PERIODS, Marker, Trends, merged, trends
 from fencewatch.workitems.text.zones import abbreviation, clock_changes
 
@@ -109,13 +110,13 @@ def _controls(request: PersonRequest, chosen: dict[str, str], job_types: tuple[s
         "chosen": chosen,
         "narrowed": tenants.get(chosen.get("tenant", "")),
         "active": [
-            *([f"Job type: {chosen['type']}"] if "type" in chosen else []),
+            *([f"Job type: {type_label(chosen['type'])}"] if "type" in chosen else []),
             *([f"Tenant: {tenants[chosen['tenant']]}"] if chosen.get("tenant") in tenants else []),
         ],
         "periods": [(period, urlencode(chosen | {"period": name})) for name, period in PERIODS.items()],
         "as_table": urlencode(chosen | {"show": "table"}),
         "as_charts": urlencode({name: value for name, value in chosen.items() if name != "show"}),
-        "type_options": _options(((name, name) for name in names), chosen.get("type")),
+        "type_options": _options(((name, type_label(name)) for name in names), chosen.get("type")),
         "tenant_options": _options(tenants.items(), chosen.get("tenant")) if len(tenants) > 1 else "",
     }
 

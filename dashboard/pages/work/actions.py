@@ -5,6 +5,7 @@ from typing import Any
 from django.http import HttpRequest, HttpResponse, HttpResponseBase
 from django.urls import reverse
 
+from fencewatch.dashboard.pages.common import worker_exit
 from fencewatch.dashboard.pages.common.action_forms import (
     expected_state,
     parse_inputs,
@@ -40,7 +41,9 @@ def act(request: HttpRequest, digest: bytes, verb: str) -> HttpResponse:
         return _reveal(request, digest, expected, field=fields["field"])
     if verb == "replace":
         return editor.edit(request, digest, expected, is_request=False)
-    report = actions.perform(caller, verb, digest, expected, parse_inputs(VERBS[verb], fields))
+    report = _unconfirmed_exit(request, digest, verb, expected) or actions.perform(
+        caller, verb, digest, expected, parse_inputs(VERBS[verb], fields)
+    )
     return _redirect_or_explain(request, digest, verb, report, expected)
 
 
@@ -51,7 +54,7 @@ def send_request(request: HttpRequest, digest: bytes, verb: str) -> HttpResponse
     expected = expected_state(request.POST, user_id=caller.user_id, verb="request", subject=subject)
     if verb == "replace":
         return editor.edit(request, digest, expected, is_request=True)
-    report = actions.request_approval(
+    report = _unconfirmed_exit(request, digest, verb, expected) or actions.request_approval(
         caller, verb, digest, expected, parse_inputs(VERBS[verb], posted_fields(request.POST))
     )
     return _redirect_or_explain(request, digest, verb, report, expected)
@@ -60,6 +63,17 @@ def send_request(request: HttpRequest, digest: bytes, verb: str) -> HttpResponse
 def close_double(request: HttpRequest, digest: bytes) -> HttpResponseBase:
     """Mark an item's duplicate effect as dealt with, unless the number of effects changed since the page loaded."""
     return act(request, digest, CLOSE_DOUBLE.code)
+
+
+def _unconfirmed_exit(request: Any, digest: bytes, verb: str, expected: ExpectedState) -> ActionReport | None:
+    """Return the refusal of a redrive that lacks its confirmation. The database refuses a stale or invalid form."""
+    if verb != "redrive" or expected.token is None or not worker_exit.may_be_missing(request):
+        return None
+    with request_context(request) as person:
+        item = _current_item(person, digest)
+        if item is None or item.fence != expected.fence or not worker_exit.is_asked_for_item(request, item):
+            return None
+    return ActionReport(answer=worker_exit.NOT_CONFIRMED, message=refusal_message(worker_exit.NOT_CONFIRMED.because))
 
 
 def _reveal(request: Any, digest: bytes, expected: ExpectedState, *, field: str) -> HttpResponse:

@@ -16,6 +16,7 @@ from fencewatch.dashboard.templating.typed_times import PLACEHOLDER, named_time,
 from fencewatch.workitems.conf.mirror import is_mirror, is_watching
 from fencewatch.workitems.queries.common.job_facts import registered_targets
 from fencewatch.workitems.queries.common.scope import FILTERS, WINDOWS
+from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.queries.work.lists import window_in_words
 from fencewatch.workitems.states import State
 
@@ -45,7 +46,7 @@ class FilterBar:
         hours = [(str(hours), window_in_words(hours)) for hours in WINDOWS]
         default = hours[-1 if any(query.get(one.name) for one in FILTERS.values() if one.looks_back) else 0]
         self._choices = {
-            "type": [("", "Any"), *((name, name) for name in self.targets)],
+            "type": [("", "Any"), *((name, type_label(name)) for name in self.targets)],
             "tenant": [("", "All"), *((tenant.full, tenant.label) for tenant in person.tenants)],
             "hours": [("" if one == default and one[0] != query.get("hours") else one[0], one[1]) for one in hours],
         }

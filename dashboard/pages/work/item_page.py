@@ -5,6 +5,7 @@ from typing import Any
 
 from django.urls import reverse
 
+from fencewatch.dashboard.pages.common import worker_exit
 from fencewatch.dashboard.pages.common.action_forms import (
     applicable_actions,
     closing_form,
@@ -17,6 +18,7 @@ from fencewatch.dashboard.pages.common.rendering import mirror_status
 from fencewatch.dashboard.pages.inbox.tables import DifferencesTable
 from fencewatch.dashboard.pages.work.history_table import HistoryTable
 from fencewatch.dashboard.pages.work.next_action import primary_action, refusals
+from fencewatch.dashboard.pages.work.table import hidden_columns
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.operations import actions, approvals
@@ -28,6 +30,7 @@ from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.verbs import VERBS
 
 _OFFERS = "what you may do"
+_BY_PROFILE = ("not_in_profile", "lease_not_expired")  # these refusals stand where the action's form would
 _MAY_BE_ABSENT = {"at_fence": "fence", "claim": "attempts"}  # columns of the history, and of a mirrored table
 
 
@@ -45,7 +48,7 @@ def item_context(
         offers = (parts.read(_OFFERS, lambda: actions.offers(item.digest)) if item.has_details else None) or ()
     offers = tuple(offer for offer in offers if offer.because != "not_offered")
     status = mirror_status(request)
-    unknown = [name for name, column in _MAY_BE_ABSENT.items() if status and column in status.absent]
+    unknown = [name for name, column in _MAY_BE_ABSENT.items() if column in hidden_columns(status)]
     before = request.GET.get("before", "")
     own = reverse("item", args=[item.full])
     user_id = request.person.user_id
@@ -53,7 +56,9 @@ def item_context(
     forms = forms_for_item(item, offers, user_id=user_id, tried=tried, fault=fault, wrong=wrong, submitted=submitted)
     diagnosis = diagnose([item.payload_check])
     primary = primary_action(item, forms, diagnosis)
-    refusal, others = refusals(forms, inapplicable_actions(item, offers), said=fault)
+    barred = {offer.verb for offer in offers if offer.because in _BY_PROFILE}
+    rest = [form for form in forms if form.verb.code not in barred]
+    refusal, others = refusals(rest, inapplicable_actions(item, offers), said=fault)
     return {
         "item": item,
         "at": item.at,
@@ -61,6 +66,8 @@ def item_context(
         "revision": item.revision,
         "primary": primary,
         "refusal": refusal,
+        "barred": [form for form in forms if form.verb.code in barred],
+        "asks_exit": worker_exit.is_asked_for_item(request, item),
         "diagnosis": diagnosis,
         "differences": lambda: DifferencesTable(diagnosis),
         "history": lambda: HistoryTable(item.lines, exclude=unknown),

@@ -22,7 +22,9 @@ from fencewatch.dashboard.templatetags.outcomes import current_outcome_text
 from fencewatch.dashboard.templatetags.people import on_hold
 from fencewatch.dashboard.templatetags.states import state_badge
 from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.features.mirror.status import Status
 from fencewatch.workitems.queries.common.rows import Row
+from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.queries.work.lists import Page
 from fencewatch.workitems.states import RATE_LIMITED, State
 
@@ -38,6 +40,11 @@ class _Column(tables.Column):
 
     def __deepcopy__(self, memo: object) -> "_Column":
         return copy.copy(self)
+
+
+def hidden_columns(mirror: Status | None) -> set[str]:
+    """Return the columns that say nothing about a mirrored row. Under a profile, the fence is Fencewatch's own."""
+    return {*mirror.absent, *["fence"] * mirror.has_profile} if mirror else set()
 
 
 def _column(header: str, *, orderable: bool = False) -> tables.Column:
@@ -145,9 +152,10 @@ class WorkTable(Table):
 
     def render_type(self, record: Row) -> str:
         if record.facts.is_undeclared or not record.facts.registered:
-            return _text(record.job_type)
+            return _text(type_label(record.job_type))
         title = escape(f"Target: {record.facts.target_words}")
-        return f'{_text(record.job_type)}<abbr class="target" title="{title}">{_TARGETS[record.facts.target]}</abbr>'
+        name = _text(type_label(record.job_type))
+        return f'{name}<abbr class="target" title="{title}">{_TARGETS[record.facts.target]}</abbr>'
 
     def render_situation(self, record: Row) -> str:
         if record.is_pending:
@@ -225,7 +233,8 @@ class WorkTable(Table):
         return f'<a href="{self._of_worker}{_quoted(name)}" hx-boost="true">{_text(name)}</a>'
 
     def render_attempts(self, record: Row) -> str:
-        limit = f'<span class="quiet">/{record.max_attempts}</span>' if self._has_limit else ""
+        is_beyond = record.attempts > record.max_attempts and is_mirror()  # a redrive need not raise the row's limit
+        limit = f'<span class="quiet">/{record.max_attempts}</span>' if self._has_limit and not is_beyond else ""
         return f"{record.attempts}{limit}"
 
     def render_fence(self, record: Row) -> str:

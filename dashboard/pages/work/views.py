@@ -15,7 +15,7 @@ from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, mirr
 from fencewatch.dashboard.pages.reports.views import file_for
 from fencewatch.dashboard.pages.work.filters import FilterBar, changed, chips
 from fencewatch.dashboard.pages.work.item_page import item_context
-from fencewatch.dashboard.pages.work.table import WorkTable
+from fencewatch.dashboard.pages.work.table import WorkTable, hidden_columns
 from fencewatch.dashboard.people.access import TooSlow
 from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.services import merging
@@ -73,7 +73,7 @@ def work(request: PersonRequest, parts: Parts[Page | Exception | None]) -> HttpR
             many_tenants=form.many_tenants,
             can_pick=bool(batch_choices),
             query=changed(request.GET, worker=""),
-            absent=mirror.absent if mirror else (),
+            absent=hidden_columns(mirror),
         ),
         "onward": changed(request.GET, cursor=found.next_cursor) if found.next_cursor else "",
         "backward": changed(request.GET, cursor=found.previous_cursor) if found.previous_cursor else "",

@@ -38,14 +38,14 @@ def forms_in(page: str) -> set[str]:
     return set(re.findall(r'method="post" action="[^"]*?([\w-]+)/"', page)) - {"find", "sign-out", "account"}
 
 
-def crawl(attached: Attached, starts: list[str]) -> dict[str, Any]:
-    """Follows the links, to at most 8 addresses of each route besides `starts`."""
+def crawl(attached: Attached, starts: list[str], of_each: int = 8) -> dict[str, Any]:
+    """Follows the links, to at most `of_each` addresses of each route besides `starts`."""
     found: dict[str, Any] = {}
     ahead, per_route = deque(starts), dict[str | None, int]()
     while ahead:
         path = ahead.popleft()
         route = resolve(path.partition("?")[0]).url_name
-        if path in found or (path not in starts and (per_route.get(route, 0) >= 8 or route == "runbook")):
+        if path in found or (path not in starts and (per_route.get(route, 0) >= of_each or route == "runbook")):
             continue
         per_route[route] = per_route.get(route, 0) + 1
         found[path] = response = attached.ada.get(path)

@@ -8,6 +8,8 @@ from uuid import UUID
 from django.contrib.postgres.aggregates import ArrayAgg
 from django.db.models import Count, Q
 
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, BatchItem, JobType, Tenant
 from fencewatch.workitems.queries.common.job_facts import facts_of, registered_types
@@ -203,3 +205,12 @@ def digests_left(batch_id: UUID, *, step: int) -> Iterator[list[bytes]]:
             return
         after = rows[-1][0]
         yield [bytes(digest) for _, digest in rows]
+
+
+def has_taken_items(batch: Batch) -> bool:
+    """Return whether a user has ever taken one of the batch's items from its worker."""
+    statement = (
+        "SELECT EXISTS (SELECT FROM fencewatch.batch_item i JOIN fencewatch.work_event e USING (item_id)"
+        " WHERE i.batch_id = %s AND e.verb = 'revoke')"
+    )
+    return bool(fetch_value(statement, [batch.batch_id], using=DASHBOARD))

@@ -4,7 +4,7 @@ import functools
 import re
 
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
-from fencewatch.workitems.states import State, Target
+from fencewatch.workitems.states import GAVE_UP, State, Target
 
 NO_CODE = "-"  # represents a missing outcome code in URLs
 
@@ -58,6 +58,11 @@ _KINDS = (
 )
 
 
+def is_given_up(code: str | None) -> bool:
+    """Return whether an outcome code is that of a mirrored dead letter."""
+    return (code or "").partition(":")[0] == GAVE_UP
+
+
 @functools.lru_cache(maxsize=1024)  # the rows of a list share few errors
 def went_wrong(state: str, code: str | None, fault: str = "", *, target: str = "") -> str:
     """Return a readable label for what went wrong with an item, such as `the call timed out`.
@@ -73,6 +78,9 @@ def went_wrong(state: str, code: str | None, fault: str = "", *, target: str = "
     if state == State.FAILED_TERMINAL:
         is_refusal = target == Target.C and code.startswith("refused_")
         return _FAILED.get(code, f"the API refused it ({code.removeprefix('refused_')})" if is_refusal else code)
+    if is_given_up(code):
+        own = code.partition(":")[2]
+        return f"its queue gave up{f' ({own})' if own else ''}, but it may have acted"
     if code.startswith("contested:") and code not in _CODES:
         return f"the job gave up ({code.removeprefix('contested:')}), but its call may have acted"
     kind = code.removeprefix("ambiguous:")

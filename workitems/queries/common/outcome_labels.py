@@ -1,7 +1,7 @@
 """Readable labels for the outcome codes that Fencewatch itself writes. A job's own codes have none."""
 
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
-from fencewatch.workitems.queries.common.cause_labels import went_wrong
+from fencewatch.workitems.queries.common.cause_labels import is_given_up, went_wrong
 from fencewatch.workitems.states import AWAY, CANCELLED, PENDING, RATE_LIMITED, RETRY, QuarantineReason, State
 
 _SENTENCES = {**AWAY, **{str(reason): quarantined_because(reason, "") for reason in QuarantineReason}}
@@ -28,7 +28,7 @@ def outcome_label(code: str, *, is_own: bool = False, target: str = "") -> str:
     A job can end with an everyday word too, such as `revoked` for a licence, so a single word has a label only if
     `is_own` says that Fencewatch wrote it. `target` is the job type's target type, if known.
     """
-    if not code or (code.isalpha() and not is_own):
+    if not code or ((code.isalpha() or is_given_up(code)) and not is_own):
         return ""
     if code in _LABELS:
         return _LABELS[code]

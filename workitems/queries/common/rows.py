@@ -141,6 +141,11 @@ class Row:
         return situations.has_no_lease(self.stored)
 
     @property
+    def may_be_unclaimed(self) -> bool:
+        """True if this is a mirrored item that counts as begun, although nothing shows that a worker had it."""
+        return situations.may_be_unclaimed(self.stored)
+
+    @property
     def stalled(self) -> bool:
         """True if the item is claimed and its lease has expired or its worker makes no progress."""
         return self.lapsed or self.without_progress

@@ -9,6 +9,7 @@ from django.utils.timezone import get_current_timezone
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
 from fencewatch.workitems.protocol.lease import FOREIGN
+from fencewatch.workitems.queries.common.cause_labels import is_given_up
 from fencewatch.workitems.queries.common.job_facts import JobFacts, held_words
 from fencewatch.workitems.queries.common.outcome_labels import outcome_label
 from fencewatch.workitems.states import AWAY, CANCELLED, RATE_LIMITED, RETRY, MirrorState, State, Target
@@ -75,6 +76,12 @@ def _was_limited(item: Any) -> bool:
     return bool(drained_at and drained_at > (item.lease_expires_at if item.is_lapsed else item.available_at))
 
 
+def may_be_unclaimed(item: Any) -> bool:
+    """Return whether a mirrored item counts as begun, although nothing shows that a worker had it."""
+    was_held = item.attempts or item.lease_owner or item.outcome_code == "revoked"
+    return bool(item.foreign_claimed and not was_held and is_mirror())
+
+
 def acted(item: Any) -> str:
     """Return a clause that says whether an item may have had an effect, and since when."""
     if item.state == State.SUCCEEDED:
@@ -85,6 +92,10 @@ def acted(item: Any) -> str:
         return f"the provider has called it pending since {_moment(item.pending_since)}"
     if item.effect_at is not None:
         return f"it may have acted since {_moment(item.effect_at)}"
+    if item.state == State.UNKNOWN and is_given_up(item.outcome_code):
+        return "its queue gave up, but it may have acted"
+    if may_be_unclaimed(item):
+        return "its row does not rule out an earlier attempt, so it may have acted"
     if item.foreign_claimed:
         return f"{'one of your workers' if is_mirror() else 'a worker of another program'} had it, so it may have acted"
     target = item.registered and item.registered.target

@@ -2,6 +2,7 @@
 
 import datetime
 import functools
+import itertools
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
@@ -38,6 +39,8 @@ from fencewatch.workitems.queries.work.lost_claims import (
 from fencewatch.workitems.queries.work.queue_place import QueuePlace, queue_place
 from fencewatch.workitems.queries.work.reconcile_runs import Run, runs_of
 from fencewatch.workitems.states import State
+
+_UNNAMED = "?"  # the worker of a mirrored claim whose row names none
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -85,6 +88,8 @@ class Item(Row):
     batch: Batch | None = None  # a batch that has yet to process this item
     place: QueuePlace | None = None  # of a due item that Fencewatch's own workers run
     revision: int | None = None  # of a mirrored item: it rises when others move the row, even if the fence stays
+    was_taken: bool  # a user took it from its worker, and it has been unknown since
+    is_settled_here: bool  # of a mirrored item: it succeeded by a verdict or a reconcile, not by what a scan saw
     has_errors: bool  # a handler's or reconciler's exception is stored and can be revealed
     began_before_history: bool  # the item predates the table's adoption, so its early history is missing
 
@@ -106,7 +111,12 @@ class Item(Row):
     def last_worker(self) -> str:
         """The worker of the item's latest claim, or empty if none is recorded."""
         changes = (event for event in self.events if not event.is_late)
-        return next((event.worker or "" for event in changes if event.names_former_holder), "")
+        return _named(next((event.worker for event in changes if event.names_former_holder), None))
+
+    @property
+    def worker(self) -> str:
+        """The worker that the item names, or empty if it names none."""
+        return _named(self.lease_owner)
 
     @property
     def attempts_before_history(self) -> int:
@@ -245,11 +255,22 @@ def read_item(scope: Scope, digest: bytes, *, before_event: int | None = None) -
         older_events=lines[-1].first.event_id if lines and lines[-1].first is not shown[-1] else None,
         contradiction=contradiction,
         late_outcome=_relevant_late_outcome(most_significant_outcome(newest), row, newest),
+        was_taken=_was_taken(row, newest),
+        is_settled_here=row.state is State.SUCCEEDED and any(not event.is_seen for event in newest[:1]),
         has_errors=any(event.verb == "error" for event in newest),
         began_before_history=history is not None
         and len(newest) <= EVENTS_READ
         and not (newest and newest[-1].is_first),
     )
+
+
+def _named(worker: str | None) -> str:
+    return "" if worker is None or worker == _UNNAMED else worker
+
+
+def _was_taken(row: Row, newest: Sequence[Event]) -> bool:
+    since = itertools.takewhile(lambda event: event.state_after == State.UNKNOWN, newest)
+    return row.state is State.UNKNOWN and (row.outcome_code == "revoked" or any(one.verb == "revoke" for one in since))
 
 
 def _revision(digest: bytes) -> int | None:

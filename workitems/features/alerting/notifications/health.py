@@ -22,6 +22,7 @@ from fencewatch.workitems.features.alerting.notifications.descriptions import (
     Description,
 )
 from fencewatch.workitems.queries.common.scope import CAP, Scope
+from fencewatch.workitems.queries.common.type_labels import type_label
 
 _OVERVIEW_ONLY = {
     "old_snapshot": descriptions.OLD_SNAPSHOT,
@@ -96,7 +97,7 @@ class HealthProblem:
     @property
     def title(self) -> str:
         """A one-line summary of the problem."""
-        return self._description.title.format(job_type=self.job_type, holder=self.holder or "somebody")
+        return self._description.title.format(job_type=type_label(self.job_type), holder=self.holder or "somebody")
 
     @property
     def meanwhile(self) -> str:

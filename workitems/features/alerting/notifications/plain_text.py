@@ -7,6 +7,7 @@ start markup or a mention are replaced, and all channels get the same text.
 import re
 from urllib.parse import quote
 
+from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.text.invisible import visible
 
 _BRACKETS = str.maketrans("<>[]", "()()")
@@ -24,6 +25,8 @@ def plain_words(text: str) -> str:
 
 def printable(job_type: str) -> str:
     """Return a job type's name without special characters. Producers can send any name, registered or not."""
+    if (label := type_label(job_type)) != job_type:
+        return label
     return plain_words(re.sub(r"[^\w.:-]+", "?", job_type, flags=re.ASCII)[:100])
 
 
