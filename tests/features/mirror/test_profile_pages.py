@@ -108,3 +108,14 @@ def test_an_action_that_the_profile_bars_is_explained_and_not_suggested(team: Te
     attached.let_settle()
     attached.deny("4")
     assert not re.findall(".{30}(?:[Rr]un it again|should run again)", in_sight("4"))
+
+
+def test_a_declared_job_type_without_a_limit_of_its_own_follows_the_longest_claim(team: Team, attach) -> None:
+    attached = MAILS.attached(team, attach, scans=False)
+    for seconds in (21_600, 7_200):
+        set_longest_claim(attached.ours, seconds=seconds)
+        attached.declare(
+            '[job_types.a]\ntarget = "unprotected"\n[job_types.b]\ntarget = "unprotected"\nprogress = "5m"'
+        )
+        limits = attached.ours.execute("SELECT name, progress_seconds FROM job_type WHERE name IN ('a', 'b')")
+        assert dict(limits.fetchall()) == {"a": seconds, "b": 300}

@@ -127,6 +127,11 @@ CREATE OR REPLACE FUNCTION fencewatch.is_attached() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT EXISTS (SELECT FROM fencewatch.attachment) $$;
 
+-- True for the tenant that holds the rows to which an attached table's profile gives none (mirror/table.py).
+CREATE OR REPLACE FUNCTION fencewatch.is_no_tenant(of_tenant text) RETURNS boolean
+LANGUAGE sql STABLE
+RETURN of_tenant = '(no tenant)' AND EXISTS (SELECT FROM fencewatch.attachment a WHERE a.names ? 'key');
+
 -- True if this action needs a work table of Fencewatch's own, and this one is a mirror. `watch` offers none.
 CREATE OR REPLACE FUNCTION fencewatch.is_not_offered(of_verb text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

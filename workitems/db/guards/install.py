@@ -39,6 +39,7 @@ FILES = (
     "features/mirror/decisions.sql",
     "features/mirror/restores.sql",
     "features/mirror/intents.sql",
+    "features/mirror/identities.sql",
     "protocol/keys.sql",
     "protocol/payloads.sql",
     "protocol/notes.sql",

@@ -38,6 +38,14 @@ _COLUMNS = (
     "   THEN NOT (fencewatch.person_may('read_audit', NULL) OR fencewatch.may_read_note(e.entry_id)) ELSE false END,"
     " ARRAY(SELECT jsonb_array_elements_text(e.subject -> 'items') WHERE e.verb = 'export_ids' LIMIT 100)"
 )
+# Entries keep the digest that their item had before a key rotation, or before its attached table got tenants.
+_OF_ITEM = """
+(e.op_digest = ANY (ARRAY(SELECT f.former FROM fencewatch.former_digest f WHERE f.op_digest = %(item)s) || %(item)s::bytea)
+ OR e.entry_id = ANY (ARRAY(SELECT unnest(fencewatch.exports_of(%(item)s))
+                             UNION ALL
+                            SELECT unnest(fencewatch.exports_of(f.former)) FROM fencewatch.former_digest f
+                             WHERE f.op_digest = %(item)s)))
+"""
 _JOINS = (
     "fencewatch.audit_entry e LEFT JOIN fencewatch.audit_text t ON t.entry_id = e.entry_id"
     " LEFT JOIN fencewatch.audit_leaf l ON l.entry_id = e.entry_id"
@@ -104,7 +112,7 @@ class EntryFilters:
             "e.actor IS NULL": self.actor == 0 or None,
             "e.verb = %(verb)s": self.verb or None,
             "e.outcome = %(outcome)s": self.outcome or None,
-            "(e.op_digest = %(item)s OR e.entry_id = ANY ((SELECT fencewatch.exports_of(%(item)s))::bigint[]))": self.item,
+            _OF_ITEM: self.item,
             "e.batch = %(batch)s": self.batch,
             'e.request_id COLLATE "C" = %(request)s': self.request or None,
             "e.entry_id = %(entry)s": self.entry,

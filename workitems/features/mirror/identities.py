@@ -7,7 +7,7 @@ import contextlib
 import json
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, NamedTuple
 
@@ -17,19 +17,15 @@ from fencewatch.workitems.features.mirror.attachment import stored_names
 from fencewatch.workitems.features.mirror.catalog import Column, find
 from fencewatch.workitems.features.mirror.mapping import Mapped
 from fencewatch.workitems.features.mirror.profile import Description, Profile
-from fencewatch.workitems.features.mirror.rows import OF_VIEW, has_identity
+from fencewatch.workitems.features.mirror.rows import MOST_TENANT_BYTES, OF_VIEW, has_identity
 from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
-from fencewatch.workitems.features.mirror.table import Table
+from fencewatch.workitems.features.mirror.table import NO_TENANT, Table
 
 ITEMS_AT_ONCE = 1_000
 _IDS = ("tenant_id", "operation_id")
 _ITEMS = """
 SELECT item_id, tenant_id, operation_id, coalesce(item_operation, operation_id), row_key, version IS NULL
   FROM fencewatch.mirrored_row WHERE item_id > %s ORDER BY item_id LIMIT %s
-"""
-_STORE = """
-UPDATE fencewatch.mirrored_row m SET row_key = n.row_key
-  FROM jsonb_to_recordset(%s::jsonb) AS n (item_id bigint, row_key text[]) WHERE m.item_id = n.item_id
 """
 
 
@@ -40,12 +36,18 @@ class _Item(NamedTuple):
     item_operation: str
     row_key: list[str] | None
     has_vanished: bool
+    attempts: int | None = None  # of its row, if only the new profile reads them
 
     @property
     def place(self) -> int:
         """Which of the rows that its key finds is this item's, from 1 (`rows.Row.item_operation`)."""
         rest = self.item_operation.removeprefix(self.operation_id)
         return int(rest.removeprefix(" (row ").removesuffix(")")) if rest.startswith(" (row ") else 1
+
+    def named_with_key(self) -> "_Item":
+        """Return the item under the name of a further row with its operation id (fencewatch.with_item_names)."""
+        key = ",".join(self.row_key) if self.row_key else f"lost, item {self.item_id}"
+        return self._replace(item_operation=f"{self.operation_id} (key {key})")
 
 
 class _Identity(NamedTuple):
@@ -55,6 +57,7 @@ class _Identity(NamedTuple):
     operation_id: str
     key: list[str]
     is_valid: bool | None
+    attempts: int | None
 
 
 def follow(connection: psycopg.Connection[Any], source: Reads, table: Table) -> None:
@@ -83,8 +86,8 @@ def follow(connection: psycopg.Connection[Any], source: Reads, table: Table) -> 
         for items in _batches(connection):
             rows = change.rows_of(items)
             expected, found = expected + sum(not item.has_vanished for item in items), found + len(rows)
-            followed = [change.followed(item, rows.get(item.item_id)) for item in items]
-            connection.execute(_STORE, [json.dumps([item._asdict() for item in followed])])
+            followed = [change.followed(item, rows.get(item.item_id))._asdict() for item in items]
+            connection.execute("SELECT fencewatch.follow_items(%s::jsonb)", [json.dumps(followed)])
         if expected and not found and change.renamed:
             raise _refusal(change.renamed, "it finds none of the rows that Fencewatch has read before")
 
@@ -110,6 +113,7 @@ class _Change:
     source: Reads
     before: Description
     table: Table
+    _arrived: set[tuple[str, str]] = field(default_factory=set)  # the identities of the items that have moved
 
     @cached_property
     def _former_ids(self) -> dict[str, str]:
@@ -141,11 +145,36 @@ class _Change:
     def followed(self, item: _Item, row: _Identity | None) -> _Item:
         """Return the item as the new profile names it. Raises CannotWatch if that is another identity."""
         if row is None:
-            return item._replace(row_key=item.row_key if self.keeps_key else None)
+            item = item._replace(row_key=item.row_key if self.keeps_key else None)
+            return self._in_tenant(item, NO_TENANT) if self._adds_tenant else item
         for name in self.reworded:
-            if getattr(row, name) != getattr(item, name):
+            if getattr(row, name) != getattr(item, name) and not (name == "tenant_id" and self._adds_tenant):
                 raise self._other_id(name)
-        return item._replace(row_key=row.key)
+        item = item._replace(row_key=row.key)
+        if not isinstance(self.before, Profile) and not self.before.columns.get("attempts"):
+            item = item._replace(attempts=row.attempts)
+        if (
+            item.item_operation != item.operation_id
+            and not self.keeps_key
+            and "operation_id" in self.table.profile.read
+        ):
+            item = item.named_with_key()
+        if self._adds_tenant and not row.is_valid:
+            raise _refusal("read.tenant_id", f"it gives a row a tenant of more than {MOST_TENANT_BYTES} bytes")
+        return self._in_tenant(item, row.tenant_id) if self._adds_tenant else item
+
+    @property
+    def _adds_tenant(self) -> bool:
+        return "tenant_id" in self.table.profile.read and "tenant_id" not in self._former_ids
+
+    def _in_tenant(self, item: _Item, tenant_id: str) -> _Item:
+        """Return the item in its tenant, where its operation id may no longer be another row's too."""
+        if tenant_id == item.tenant_id or item.place > 1:
+            return item._replace(tenant_id=tenant_id)
+        is_first = (tenant_id, item.operation_id) not in self._arrived
+        self._arrived.add((tenant_id, item.operation_id))
+        moved = item._replace(tenant_id=tenant_id, item_operation=item.operation_id)
+        return moved if is_first else moved.named_with_key()
 
     def _other_id(self, name: str) -> CannotWatch:
         if name in self.table.profile.read:
@@ -183,7 +212,7 @@ class _Change:
         same = " AND ".join(f"t.{column.quoted} = fencewatch_{n}::{column.type}" for n, column in columns.items())
         return f"""
 SELECT fencewatch_n, {value["tenant_id"]}, {value["operation_id"]}, {value["key"]},
-       {has_identity(value["tenant_id"], value["operation_id"])}
+       {has_identity(value["tenant_id"], value["operation_id"])}, least(greatest({value["attempts"]}, 0), 1e9)::int
   FROM unnest({", ".join(f"${n}::text[]" for n in columns)}) WITH ORDINALITY
        AS fencewatch_wanted ({", ".join(f"fencewatch_{n}" for n in columns)}, fencewatch_n)
   JOIN {self.table.name} t ON {same}

@@ -186,6 +186,10 @@ BEGIN
                                                                   LIMIT 1), 9223372036854775807)
                                       AND NOT EXISTS (SELECT FROM fencewatch.legal_hold h
                                                        WHERE h.tenant_digest = e.tenant_digest AND h.lifted_at IS NULL)
+                                      -- a mirrored item may have moved to another tenant since
+                                      AND NOT EXISTS (SELECT FROM fencewatch.former_digest f
+                                                        JOIN fencewatch.legal_hold h USING (tenant_digest)
+                                                       WHERE f.former = e.op_digest AND h.lifted_at IS NULL)
                                       AND (e.tenant_digest = ANY (held)) IS NOT TRUE
                                     ORDER BY t.entry_id
                                     LIMIT most));

@@ -167,7 +167,11 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.declare_job_types(definitions jsonb) RETURNS text[]
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    defaults CONSTANT jsonb := fencewatch.foreign_defaults();
+    -- Under an attached table's profile, a job type without a limit of its own has that of --longest-claim.
+    longest CONSTANT jsonb := (SELECT jsonb_build_object('progress_seconds', t.progress_seconds)
+                                 FROM fencewatch.job_type t, fencewatch.attachment a
+                                WHERE t.name = 'legacy' AND a.names ? 'key');
+    defaults CONSTANT jsonb := fencewatch.foreign_defaults() || coalesce(longest, '{}');
     changed text[] := '{}';
     one jsonb;
     former fencewatch.job_type;
@@ -190,6 +194,7 @@ BEGIN
                 USING ERRCODE = 'FW002';
         END IF;
         CONTINUE WHEN former.fingerprint = one ->> 'fingerprint'
+            AND (longest IS NULL OR former.progress_seconds = (one ->> 'progress_seconds')::numeric)
             AND coalesce(one -> 'recent_sign_in_seconds' = to_jsonb(former) -> 'recent_sign_in_seconds', true);
         PERFORM fencewatch.put_foreign_type(one);
         changed := changed || (one ->> 'name');

@@ -74,6 +74,8 @@ class Command(MainShardCommand):
                 " --until, or add --even-if-last."
             )
         if options["verb"] == "add":
+            if tenant and fetch_value("SELECT fencewatch.is_no_tenant(%s)", [tenant], using="owner"):
+                raise CommandError("rows without a tenant need a role in all tenants. Use --all-tenants.")
             changed = add_membership(**right, until=until)
             return f"{name} is {role} {'now' if changed else 'already'}{until_words(until)}"
         if not remove_membership(**right):
