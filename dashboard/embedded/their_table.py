@@ -1,6 +1,7 @@
 """The options and first steps that `fencewatch attach` and `watch` share: naming the team's table, and checking it."""
 
 import contextlib
+import logging
 import os
 import re
 import shlex
@@ -16,13 +17,15 @@ import psycopg
 from psycopg.conninfo import make_conninfo
 
 from fencewatch.dashboard.embedded.chosen_profile import choose, is_spelling
+from fencewatch.dashboard.embedded.first_draft import POLICY_ERRORS, offer_draft
 from fencewatch.dashboard.embedded.table_notes import notes_on
 from fencewatch.workitems.features.mirror import built_in, proposal
 from fencewatch.workitems.features.mirror.catalog import find
 from fencewatch.workitems.features.mirror.mistakes import check_profile
 from fencewatch.workitems.features.mirror.names import USUAL_TABLE, Names, names_of
 from fencewatch.workitems.features.mirror.profile import Description
-from fencewatch.workitems.features.mirror.reader import Reader, Scan
+from fencewatch.workitems.features.mirror.reader import Reader
+from fencewatch.workitems.features.mirror.scan import Scan
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source, cause_of, parse_url
 from fencewatch.workitems.features.mirror.table import Table
 from fencewatch.workitems.text.times import duration_in
@@ -135,13 +138,34 @@ class Given:
         may_be_library = is_open and (self.names.table or not find(source, USUAL_TABLE))
         if may_be_library and (profile := built_in.recognise(source, self.names.table)):
             return check_profile(source, replace(profile, time_zone=self.names.time_zone), acts=acts)
+        names = self.names.over(stored or Names())
         try:
-            return proposal.check(source, self.names.over(stored or Names()), acts=acts)
+            return proposal.check(source, names, acts=acts)
         except proposal.NeedsMapping as refusal:
-            raise CannotWatch(f"{refusal}\n{self._proposing(refusal.proposed)}") from None
+            if proposal.is_advisable(source, names, refusal.proposed, acts=acts, is_begun=not is_open):
+                raise CannotWatch(f"{refusal}\n{self._proposing(refusal.proposed)}") from None
+            lines = [] if is_open else [str(refusal)]
+            drafted = self.names if is_open else replace(names, table=refusal.proposed.table)
+        except POLICY_ERRORS:
+            if not is_open:
+                raise
+            lines, drafted = [], self.names
+        except CannotWatch as refusal:
+            if stored:
+                raise
+            if not is_open:
+                raise CannotWatch(f"{refusal}\nWithout --column and --state, this command drafts a profile.") from None
+            lines, drafted = [], self.names
+        raise CannotWatch("\n".join((*lines, *offer_draft(source, drafted, acts=acts, command=self._command))))
 
     def _proposing(self, proposed: Names) -> str:
-        """Return this command line with the mapping `proposed`, and without passwords."""
+        words = proposed.options
+        for usual, yours in self.names.columns.items():
+            words += ["--column", f"{usual}={yours}"] if usual == yours else []  # it may undo a stored name
+        return f"This mapping seems to fit. Check it, and then run:\n\n{self._command(words)}"
+
+    def _command(self, options: Sequence[str]) -> str:
+        """Return this command line with these `options` for the table, and without passwords."""
         words, notes = ["fencewatch", self.command], ""
         for flag, value in self.others:
             shown = _without_password(value) if flag.endswith("url") else value
@@ -149,10 +173,7 @@ class Given:
             if shown != value:
                 where = "Put it back, or set PGPASSWORD" if flag == "--url" else "Put it back"
                 notes += f"\nThe password of {flag} is left out. {where}."
-        words += proposed.options
-        for usual, yours in self.names.columns.items():
-            words += ["--column", f"{usual}={yours}"] if usual == yours else []  # it may undo a stored name
-        return f"This mapping seems to fit. Check it, and then run:\n\n  {shlex.join(words)}\n{notes}".rstrip()
+        return f"  {shlex.join([*words, *options])}\n{notes}".rstrip()
 
 
 @contextlib.contextmanager
@@ -160,10 +181,16 @@ def reading(address: Mapping[str, str]) -> Iterator[Source]:
     """Connect to the team's database for the checks of a start. Its errors are raised as Unreadable."""
     with contextlib.closing(Source(address, ends=threading.Event())) as source:
         source.is_in_a_hurry = True
+        logging.getLogger("psycopg").addFilter(_is_news)
         try:
             yield source
         except psycopg.Error as error:
             raise Unreadable(f"the database cannot be read: {cause_of(error)}.") from None
+
+
+def _is_news(record: logging.LogRecord) -> bool:
+    """Return False for psycopg's warning after a failed statement, whose own error is raised. Checks expect some."""
+    return not record.getMessage().endswith("pipeline aborted")
 
 
 def _try_scan(source: Source, table: Table) -> None:

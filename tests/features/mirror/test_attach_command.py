@@ -33,6 +33,16 @@ ROLES = """
 SELECT u.username, array_agg(m.role::text ORDER BY m.role::text)
   FROM auth_user u JOIN membership m ON m.user_id = u.id AND m.tenant_id IS NULL GROUP BY 1
 """
+PROFILE = """
+table = "work_item"
+key = ["tenant_id", "operation_id"]
+[read]
+state = "state"
+claimable = "state = 'queued'"
+tenant_id = "tenant_id"
+operation_id = "operation_id"
+lease_expires_at = "lease_expires_at"
+"""
 APPLIED = "SELECT verb FROM audit_entry WHERE outcome = 'applied' AND verb = ANY (%s) ORDER BY entry_id"
 
 
@@ -189,7 +199,7 @@ def test_a_refusal_proposes_a_command_line_that_runs_as_printed(shop: Team, fold
 
 
 @pytest.mark.long
-def test_with_select_alone_it_names_the_grant_and_only_shows(team: Team, folder: Folder) -> None:
+def test_with_select_alone_it_names_the_grant_and_a_profile_can_replace_the_mapping(team: Team, folder: Folder) -> None:
     team.run(ROWS)
     running = folder.attach("--url", team.url)
     ((name, _),) = running.passwords.items()
@@ -198,6 +208,11 @@ def test_with_select_alone_it_names_the_grant_and_only_shows(team: Team, folder:
     assert all(cookie.endswith(running.url.rpartition(":")[2]) for cookie in user.client.cookies)
     team.run(re.findall(r"read-only: .*(GRANT UPDATE .*;)$", running.said, re.MULTILINE)[0])
     wait_until(lambda: user.form(page, "revoke"), what="the action is offered")
+    running.stop()
+
+    (folder.path / "profile.toml").write_text(PROFILE)
+    assert "Without write.park" in folder.attach("--profile", "profile.toml").said
+    assert (folder.page("stalled"), folder.ask("SELECT DISTINCT progress_seconds FROM job_type")) == (page, [(21600,)])
 
 
 @pytest.mark.long

@@ -1,5 +1,7 @@
 """What `attach` and `watch` make of their options and of what is stored, before anything starts."""
 
+import re
+import shlex
 from argparse import ArgumentParser
 from dataclasses import replace
 from pathlib import Path
@@ -9,7 +11,7 @@ import pytest
 
 from fencewatch.dashboard.embedded.their_table import Checked, Given, add_mapping_options
 from fencewatch.workitems.features.mirror.source import CannotWatch, parse_url
-from tests.features.mirror.queues import RUNS
+from tests.features.mirror.queues import RUNS, SALES, STEPS
 from tests.features.mirror.team import Team
 
 pytestmark = pytest.mark.usefixtures("source_at")
@@ -65,3 +67,54 @@ def test_a_mapping_starts_without_a_zone_on_a_utc_server_but_warns(team: Team) -
     team = replace(team, url=f"{team.url}?options=-cTimeZone%3DUTC")
     assert "lease_expires_at has no time zone" in start(team).notes[0]
     assert "time zone" not in str(start(team, "--time-zone", "UTC").notes)
+
+
+def test_the_url_alone_leads_to_a_draft_and_to_commands_that_run_as_printed(team: Team) -> None:
+    SALES.create(team)
+    team.run(f'CREATE TABLE users (id int, status text); REVOKE SELECT ON "Sales" FROM {team.role}')
+    said = refusal(team)
+    assert ('Likely work tables: public."Sales".' in said, list(Path().glob("*.toml"))) == (True, [])
+    team.run(re.findall("GRANT .*;", said)[0])
+
+    Path("profile.toml").write_text("# mine")
+    said = refusal(team)
+    assert (refusal(team), Path("profile.toml").read_text()) == (said, "# mine")
+    assert ("sesame" in said, "In which zone" in said) == (False, True)
+    words = shlex.split(re.findall("  fencewatch attach (.*)", said)[0])
+    assert words[2:] == ["--profile", "profile-2.toml", "--time-zone", "UTC"]
+    assert start(team, *words).table.profile.write == {}
+
+    file = Path("profile-2.toml")
+    file.write_text(re.sub(r"(?m)^# (\w+ = )", r"\1", file.read_text()))
+    assert start(team, *words).table.read_only
+    team.run(re.findall("GRANT .*;", said)[0])
+    assert not start(team, *words).table.read_only
+
+
+def test_it_names_the_setting_that_a_policy_reads(team: Team) -> None:
+    STEPS.create(team)
+    assert f'ALTER ROLE {team.role} SET "app.part" = ' in refusal(team)
+    team.run("ALTER POLICY for_workers ON steps USING (tenant_id = current_setting('app.shop')::uuid)")
+    assert f'ALTER ROLE {team.role} SET "app.shop" = ' in refusal(team)
+
+
+@pytest.mark.parametrize(
+    ("change", "words", "is_mapped"),
+    [
+        ("ADD CHECK (status IN ('queued', 'done', 'failed', 'in_doubt'))", [], True),
+        ("ADD CHECK (status IN ('queued', 'done', 'in_doubt', 'retrying'))", [], False),
+        ("ADD CHECK (status IN ('queued', 'done'))", [], False),
+        ("ADD CHECK (status IN ('queued', 'done'))", ["--column", "state=status"], True),
+        ("ADD CHECK (status IN ('queued', 'done', 'failed'))", ["--column", "state=status"], False),
+        ("DROP fence", [], False),
+        ("DROP fence", ["--column", "fence=attempts"], False),
+    ],
+)
+def test_flags_are_proposed_only_where_a_mapping_serves(
+    team: Team, change: str, words: list[str], is_mapped: bool
+) -> None:
+    team.run(f"ALTER TABLE work_item RENAME state TO status; ALTER TABLE work_item {change}")
+    assert ("This mapping seems to fit" in refusal(team, *words), Path("profile.toml").exists()) == (
+        is_mapped,
+        not is_mapped,
+    )

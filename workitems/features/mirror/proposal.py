@@ -94,6 +94,26 @@ def check(source: Reads, names: Names, *, acts: bool) -> Table:
     return table
 
 
+def is_advisable(source: Reads, names: Names, proposed: Names, *, acts: bool, is_begun: bool) -> bool:
+    """Return whether the mapping `proposed` for `names` is better advice than a profile.
+
+    Unless the user has begun a mapping, the table must have a fence, a state for unknown and no state that is left out.
+    """
+    if replace(proposed, time_zone=names.time_zone) == names:
+        return True
+    mapped = inspect(source, proposed).mapped
+    if mapped is None or (mapped.harm and (acts or not is_begun)):
+        return False
+    values = _values(source, mapped.relation, mapped.columns["state"])
+    has_usual_states = all(yours.lower() == usual for yours, usual in proposed.states.items())
+    has_unknown = "unknown" in (*values, *proposed.states.values()) or (has_usual_states and "unknown" in mapped.states)
+    if is_begun:  # without a state for doubt, a failed row may have acted, and a mapping would call it final
+        return has_unknown or all(
+            usual != "failed_terminal" or yours in names.states for yours, usual in proposed.states.items()
+        )
+    return has_unknown and set(values) <= mapped.states.keys()
+
+
 def _propose(source: Reads, names: Names) -> Names | None:
     """Return `names` with the look-alikes of what it lacks, if there are any and the table is then accepted."""
     try:

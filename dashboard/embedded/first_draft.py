@@ -1,0 +1,78 @@
+"""What a start does with a table that nothing describes yet: it drafts a profile, and tells the next steps."""
+
+from collections.abc import Callable, Iterator, Sequence
+
+import psycopg
+
+from fencewatch.dashboard.embedded.table_notes import on_row_security
+from fencewatch.workitems.features.mirror.catalog import find
+from fencewatch.workitems.features.mirror.drafting.draft import Draft, draft_of
+from fencewatch.workitems.features.mirror.drafting.draft_file import as_toml, printable, save
+from fencewatch.workitems.features.mirror.drafting.roles import likely_tables
+from fencewatch.workitems.features.mirror.names import USUAL_TABLE, Names
+from fencewatch.workitems.features.mirror.source import CannotWatch, Reads, cause_of
+from fencewatch.workitems.features.mirror.table import relation_of
+
+MOST_TABLES = 8
+POLICY_ERRORS = (psycopg.errors.UndefinedObject, psycopg.DataError)  # when a policy's setting has no value
+
+
+def offer_draft(source: Reads, names: Names, *, acts: bool, command: Callable[[Sequence[str]], str]) -> Iterator[str]:
+    """Draft a profile of the table in `names`, or else of the likeliest. Yield the lines to print.
+
+    `command` returns the command line with further options. Raises psycopg.Error.
+    """
+    likely = likely_tables(source)
+    table = names.table or (USUAL_TABLE if find(source, USUAL_TABLE) else "".join(likely[:1]))
+    if not table:
+        ((database,),) = source.read("SELECT current_database()::text")
+        yield f"no table in the database {database} looks like a work table. Name yours by --table."
+        return
+    listed = ", ".join(likely[:MOST_TABLES]) + f" and {len(likely) - MOST_TABLES} more" * (len(likely) > MOST_TABLES)
+    tables = [f"Likely work tables: {printable(listed)}. --table chooses another."] * bool(likely)
+    try:
+        relation = relation_of(source, Names(table=table, time_zone=names.time_zone))
+        if not relation.may_read:
+            raise CannotWatch(
+                f"the role {relation.role} may not read {relation.name}. Repeat this command after:"
+                f" GRANT SELECT ON {relation.name} TO {relation.role};"
+            )
+        draft = draft_of(source, relation, time_zone=names.time_zone)
+    except CannotWatch as refusal:
+        yield from (str(refusal), *tables)
+        return
+    except POLICY_ERRORS as error:
+        yield f"{relation.name} cannot be read: {cause_of(error)}."
+        yield from (*on_row_security(source, relation), *tables)
+        return
+    text, file = as_toml(draft), "profile.toml"
+    try:
+        file = str(save(text))
+    except OSError as error:
+        yield f"{relation.name} needs a profile. No file can be written here ({error.strerror}), so save this as {file}:"
+        yield f"\n{text}"
+    else:
+        yield f"{relation.name} needs a profile. A draft is in {file}."
+        if file != "profile.toml":
+            yield "profile.toml is left as it was. To use that one, write --profile profile.toml."
+    yield from () if names.table else tables
+    yield from on_row_security(source, relation)
+    yield from _findings(draft, acts=acts)
+    zone = ["--time-zone", draft.profile.time_zone] if draft.profile.time_zone else []
+    yield f"\nCheck the draft, and then run:\n\n{command(['--profile', file, *zone])}"
+
+
+def _findings(draft: Draft, *, acts: bool) -> Iterator[str]:
+    if draft.counts:
+        yield f"\n{'A sample of its' if draft.is_sample else 'Its'} rows, as the draft reads them:"
+        yield from (f"  {state:<16}{rows:>10,}" for state, rows in draft.counts.items())
+    else:
+        yield "\nIts rows could not be counted."
+    if draft.doubts:
+        yield "\nWhat the table does not tell:"
+        yield from (f"  - {printable(doubt)}" for doubt in draft.doubts)
+    if acts and draft.profile.write:
+        yield "\nNo action changes a row until you uncomment the lines under [write]." + " They need:" * bool(
+            draft.grants
+        )
+        yield from (f"  {grant}" for grant in draft.grants)

@@ -1,0 +1,128 @@
+"""The names that job, outbox and webhook tables usually give to their columns and states."""
+
+import re
+
+_AT = "(at|on|time|date|ts|timestamp|datetime)?(utc|ms|millis|unix|unixms|epoch|epochms)?"
+_HOLD = "(processing|worker|delivery|dispatch|relay)?(lease|leased|lock|locked|claim|claimed|reserved|reservation|held)"
+_DONE = (
+    "(succeeded|completed|processed|published|sent|delivered|dispatched|done|handled|relayed|consumed|acked|executed)"
+)
+_DEAD = "(dead|deadletter|deadlettered|dlq|discarded|poisoned|exhausted|abandoned|gaveup|parked|permanentlyfailed)"
+_OF = "(job|task|work|run|event|message|delivery|processing|process|publish|send|dispatch|outbox|queue|execution|sync)"
+
+# For each role, the kinds of type that suit it, and patterns for `plain` names, the likeliest first. A column gets the
+# first role that it fits.
+ROLES = {
+    "status": (
+        "text number",
+        rf"status state {_OF}(status|state) (?!.*(http|response|last|prev)).*(status|state) phase stage statusid",
+    ),
+    "lease": (
+        "time",
+        f"""{_HOLD}(expires?|expired|expiry|expiration|until|till|deadline|ends?|timeout){_AT}
+        (processing|running|inflight|invisible|visibility|heartbeat)(until|deadline|timeout|expires){_AT}""",
+    ),
+    "heartbeat": ("time", f".*(heartbeat|keepalive){_AT} last(seen|ping|alive){_AT}"),
+    "locked": (
+        "time",
+        f"""({_HOLD}|picked|pickedup|acquired|fetched|dequeued|taken)(acquired)?{_AT}
+        (running|processing|locked)(since|at)""",
+    ),
+    "started": ("time", f"{_OF}?(started|start|performed){_AT}"),
+    "due": (
+        "time",
+        f"""next(attempt|try|run|execution|delivery|visible|fire){_AT}
+        (available|visible|due|ready|eligible)(after|from)?{_AT} vt
+        (run|process|execute|start|send|deliver|publish|perform)(at|after){_AT} notbefore{_AT}
+        (next)?retry(at|after){_AT} nextretry{_AT} scheduled?(for)?{_AT} (delay|delayed|backoff|wait)until
+        executiontime""",
+    ),
+    "retry_due": ("time", f"nextretry{_AT} retry(at|after){_AT}"),
+    "done": (
+        "time flag",
+        f"(is|date)?{_DONE}{_AT} (is)?(finished|finalized|ended|complete|completion){_AT} (end|finish)time",
+    ),
+    "dead": ("time flag", f"(is)?{_DEAD}{_AT} (is)?failed{_AT} expiredat"),
+    "cancelled": ("time flag", f"(is)?cancell?ed{_AT}"),
+    "busy": ("flag", "(is)?(locked|picked|processing|running|inprogress|claimed|reserved)"),
+    "updated": ("time", f"(last|date|status|state)?(updated?|modified|changed){_AT}"),
+    "tried": ("time", f"last(attempt|attempted|tried|try|retry|run|error|failed|failure){_AT} attempted{_AT}"),
+    "created": (
+        "time",
+        f"(date)?(created?|creation|inserted|enqueued|queued|received|added){_AT} occurred{_AT} timestamp",
+    ),
+    "fence": (
+        "number",
+        f"""(lease)?(fence|fencing)(token|number|counter|version|epoch)? {_HOLD}(epoch|generation|token|seq)
+        (lease|claim)version""",
+    ),
+    "version": ("number", "(lock|row)version"),
+    "limit": (
+        "number",
+        f"max(imum)?{_OF}?(attempt|attempts|tries|retry|retries|deliveries)(count)? (attempts?|retry)(limit|max)",
+    ),
+    "left": ("number", "(attempts|retries|tries)(left|remaining) remaining(attempts|retries|tries)"),
+    "attempts": (
+        "number",
+        f"""(n|num|numberof|total|current|failed|retry|{_OF})?(attempts?|tries|try)(count|made|started|number|no)?
+        (n|num|numberof)?(retry|retries|retried)(count|times)?
+        (error|failure|fail|delivery|receive|read|executions?)(count|ct) failures""",
+    ),
+    "token": (
+        "text uuid",
+        f"({_HOLD}|fence|fencing|processing|owner|attempt|execution|run)token {_HOLD}(id|uuid|nonce) receipthandle",
+    ),
+    "owner": (
+        "text uuid number",
+        f"""({_HOLD}|picked|processing|taken|acquired)(by|owner|holder)(worker)?(id)?
+        (assigned)?(worker|runner|processor|executor)(id|name)?""",
+    ),
+    "tenant": ("text uuid number", "tenant(id|key|slug)? (org|organi[sz]ation|workspace|team|company)id"),
+    "error": (
+        "text other",
+        f"""(last|{_OF})?(error|err|exception|failure|fail|failed)(message|msg|text|reason|details?|json)? errors
+        (last)?errorcode""",
+    ),
+    "outcome": ("text number", "(last)?(outcome|result|error|status|response)code (last)?(http|response)status(code)?"),
+    "payload_hash": ("text", "payload(hash|digest|sha256)"),
+    "payload_ref": ("text", "payload(ref|reference|url|uri)"),
+    "payload": (
+        "text other",
+        f"""({_OF}|request|raw|serialized)?(payload|args|arguments|params|parameters|input|body|data|content)(json|data)?
+        kwargs message envelope handler""",
+    ),
+    "type": (
+        "text",
+        """(job|task|work)(type|kind|class|name|identifier) (event|message)(type|name|kind) type kind task event topic
+        handler(name)? action operation queue(name)?""",
+    ),
+}
+
+# FAILED is dead, unless the table shows that such rows are tried again. HANDED is claimed if it has a word for success.
+RETRY, FAILED, HANDED = "retry", "failed", "handed"
+STATES = {
+    "queued": "pending queued available ready new todo waiting enqueued created received unprocessed unpublished unsent"
+    " notstarted idle init initial open scheduled delayed deferred",
+    RETRY: "retry retrying retryable retriable retrywait retryscheduled retrypending pendingretry awaitingretry"
+    " waitingretry failedretryable retryablefailed retryablefailure retryableerror backoff requeued",
+    "claimed": "running processing inprogress claimed leased locked inflight executing active started doing working"
+    " sending publishing delivering dispatching reserved picked taken assigned inprocess busy",
+    "succeeded": "succeeded success successful completed complete done processed published sent delivered finished"
+    " handled acked acknowledged consumed relayed executed applied synced ok",
+    HANDED: "dispatched",
+    "dead": "dead deadletter deadlettered dlq discarded exhausted gaveup givenup abandoned permanentlyfailed"
+    " failedpermanent failedpermanently permanentfailure failedfinal terminalfailed poison poisoned"
+    " buried undeliverable parked",
+    FAILED: "failed error errored failure fail",
+    "ended": "timeout timedout expired interrupted aborted crashed killed lost stalled stuck",  # dead too
+    "unknown": "unknown indeterminate indoubt ambiguous uncertain outcomeunknown unknownoutcome needsreview manualreview",
+    "quarantined": "quarantined quarantine invalid",
+    "failed_terminal": "failedterminal cancelled canceled skipped ignored suppressed superseded willnotsend rejected",
+}
+TABLE_NAMES = re.compile("job|task|queue|outbox|inbox|work|deliver|webhook|message|event|run", re.IGNORECASE)
+HISTORY_NAMES = re.compile(r'(attempt|log|history|archive|execution)s?"?$', re.IGNORECASE)
+
+
+def plain(name: str) -> str:
+    """Return a name without case and separators."""
+    return re.sub(r"[\W_]", "", name).lower()
