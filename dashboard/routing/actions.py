@@ -11,6 +11,7 @@ from django.urls import reverse
 # Maps the route that receives a form to the route of the page that shows it. `page_of_form` handles object URLs.
 PAGE_OF_FORM = {
     "see-to": "inbox",
+    "alarms": "alarms",
     "decide": "requests",
     "hold": "job-types",
     "release_hold": "job-types",

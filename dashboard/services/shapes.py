@@ -33,7 +33,7 @@ class Mirror(TypedDict):
     uncertain: Annotated[bool, Field(description="True if items that need a person may be missing.")]
     doubts: Annotated[list[str], Field(description=f"Why it is uncertain: {', '.join(mirror.DOUBTS)}.")]
     read_only: Annotated[bool, Field(description="True if no action can be sent to the table.")]
-    unlisted: Annotated[dict[str, int], Field(description="The queued and failed rows that no list has, by state.")]
+    unlisted: Annotated[dict[str, int], Field(description="Queued, failed and dead rows in no list, by state.")]
     absent: Annotated[list[str], Field(description="Columns that the table lacks. Their values are placeholders.")]
 
 

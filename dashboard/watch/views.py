@@ -81,6 +81,8 @@ class ReadOnlyRoutes(Middleware):
         self, request: HttpRequest, view: Any, args: Any, kwargs: Mapping[str, Any]
     ) -> HttpResponseBase | None:
         name = request.resolver_match and request.resolver_match.url_name
+        if name == "alarms" and request.method != "POST":
+            return None
         return (
             None if name in READ_ONLY_ROUTES or (name == "act" and kwargs["verb"] == "reveal") else how_to_act(request)
         )

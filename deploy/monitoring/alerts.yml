@@ -232,6 +232,17 @@ groups:
             and their owner, who must undo the extra effect and close each.
           runbook_url: https://fencewatch.example/runbooks/happened-twice/?type={{ $labels.job_type }}
 
+      - alert: FencewatchRowAlarms
+        expr: max by (job, kind) (fencewatch_row_alarms) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: Rows vanished or were written after a decision
+          description: >-
+            Open alarms of the kind {{ $labels.kind }}: {{ $value | printf "%.0f" }}. Check whether the work happened,
+            and acknowledge them on the dashboard.
+          runbook_url: https://fencewatch.example/runbooks/row-alarms/
+
       - alert: FencewatchLateWrites
         expr: |
           sum by (job, job_type) (

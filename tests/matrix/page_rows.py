@@ -126,6 +126,13 @@ ROWS = {
     "/health/": Row(get=ANYBODY, passes=(200, 503)),
     "/metrics": Row(get=NOBODY),  # it has a token of its own, which is not set here
     "/runbooks/<name>/": Row(get=STAFF, about=lambda place: {"name": "old-snapshot"}),
+    "/alarms/": Row(
+        get=STAFF,
+        post=OPERATOR,
+        about=subjects.item,
+        form=lambda it, caller: signed(caller, "acknowledge", "", shown=f"{it['digest']}:1"),
+        passes=OR_NOT_NOW,
+    ),
     "/causes/": Row(get=STAFF, query=urlencode(CAUSE)),
     **{f"/causes/{verb}/": on_cause(verb) for verb in ("take", "assign", "leave")},
     "/work/find/": Row(

@@ -22,6 +22,16 @@ ALTER TABLE fencewatch.mirrored_row
     ADD COLUMN IF NOT EXISTS alarm      text,
     ADD COLUMN IF NOT EXISTS alarm_at   timestamptz
 """
+# A row that vanished earlier. Its item no longer says whether a verdict had closed it, but its history does.
+VANISHED = """
+UPDATE fencewatch.mirrored_row m SET alarm = 'vanished', alarm_at = m.written_at
+ WHERE m.version IS NULL AND m.is_kept AND m.alarm IS NULL
+   AND (SELECT e.state_after = 'gone' AND e.state_before IN ('unknown', 'quarantined') FROM fencewatch.work_event e
+         WHERE e.item_id = m.item_id AND e.verb = 'seen' AND e.state_before <> e.state_after
+         ORDER BY e.event_id DESC LIMIT 1)
+   AND (SELECT true FROM fencewatch.work_event e
+         WHERE e.item_id = m.item_id AND e.fence = m.fence AND e.detail ->> 'verdict' = 'cannot_tell' LIMIT 1) IS NULL
+"""
 
 
 class Migration(migrations.Migration):
@@ -33,5 +43,7 @@ class Migration(migrations.Migration):
         AlterTable(ATTACHMENT),
         AlterTable(ROWS),
         AddIndex("mirrored_row_due", "mirrored_row (due_at) WHERE due_at IS NOT NULL"),
-        AddIndex("mirrored_row_alarms", "mirrored_row (alarm_at) WHERE alarm IS NOT NULL"),
+        AddIndex("mirrored_row_alarms", "mirrored_row (alarm, alarm_at) WHERE alarm IS NOT NULL"),
+        AddIndex("mirrored_row_tenant_alarms", "mirrored_row (tenant_id, alarm, alarm_at) WHERE alarm IS NOT NULL"),
+        migrations.RunSQL(VANISHED),
     ]

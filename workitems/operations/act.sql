@@ -93,6 +93,13 @@ BEGIN ATOMIC
     SELECT a.tenant_digest, a.job_type, a.state, a.fence FROM fencewatch.archived_item a WHERE a.op_digest = of_item;
 END;
 
+-- The alarms that a request to acknowledge names: each one's item, and when it was raised.
+CREATE OR REPLACE FUNCTION fencewatch.seen_alarms(press fencewatch.press)
+RETURNS TABLE (op_digest bytea, at timestamptz)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT decode(s.key, 'hex'), s.value::timestamptz FROM jsonb_each_text((press.given ->> 'alarms')::jsonb) s
+$$;
+
 -- Fill in the request's user and subject. Row-level security limits this role to the signed context's tenants, so
 -- another tenant's item looks like a missing one.
 CREATE OR REPLACE FUNCTION fencewatch.with_subject(INOUT press fencewatch.press)
@@ -127,6 +134,10 @@ BEGIN
                               ELSE 'not_permitted' END;
     ELSIF press.verb IN ('take', 'assign', 'leave') THEN
         press := fencewatch.with_cause(press);
+    ELSIF press.verb = 'acknowledge' THEN   -- a tenant in which the user lacks the permission refuses it all
+        press.tenant := (SELECT w.tenant_digest FROM fencewatch.seen_alarms(press) s, fencewatch.item_now(s.op_digest) w
+                          GROUP BY 1 ORDER BY fencewatch.not_theirs(press.verb, w.tenant_digest, NULL), 1 LIMIT 1);
+        press.because := CASE WHEN press.tenant IS NULL THEN 'no_such_item' END;
     END IF;
     IF press.item IS NOT NULL THEN
         SELECT w.tenant_digest, w.job_type, w.state, w.fence
@@ -230,6 +241,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                                          ELSE 'evidence_names_the_item' END
                     WHEN fencewatch.names_an_item(press.given ->> 'outcome_code') THEN 'outcome_code_unfit' END)
       FROM (SELECT CASE WHEN press.verb IN ('start_batch', 'agree_to_batch') THEN fencewatch.items_of_batch(press.batch)
+                        WHEN press.verb = 'acknowledge'
+                        THEN ARRAY(SELECT s.op_digest FROM fencewatch.seen_alarms(press) s)
                         ELSE ARRAY[press.item] END
             OFFSET 0) a (items)
      WHERE press.item IS NULL OR press.batch IS NULL
@@ -299,14 +312,15 @@ BEGIN
     END IF;
 END $$;
 
--- Write the request's audit entry, unless a trigger already has.
+-- Write the request's audit entry, unless a trigger or the action itself already has.
 CREATE OR REPLACE FUNCTION fencewatch.enter_press(press fencewatch.press) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     was_applied boolean := press.outcome = 'applied';
     may_hold_text boolean := press.is_fit AND press.because IS DISTINCT FROM 'reason_names_the_item';
 BEGIN
-    IF was_applied AND (SELECT v.has_trigger FROM fencewatch.verbs() v WHERE v.verb = press.verb) THEN
+    IF was_applied AND (SELECT v.has_trigger OR v.verb = 'acknowledge' FROM fencewatch.verbs() v
+                         WHERE v.verb = press.verb) THEN
         RETURN;
     END IF;
     PERFORM fencewatch.enter(
@@ -336,7 +350,7 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON action_token TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION
     fencewatch.context_sees, fencewatch.with_subject, fencewatch.open_press, fencewatch.take_token,
     fencewatch.text_fault, fencewatch.carry_out, fencewatch.close_press,
-    fencewatch.enter_press, fencewatch.item_now
+    fencewatch.enter_press, fencewatch.item_now, fencewatch.seen_alarms
     TO fencewatch_actions;
 -- The guard trigger runs with the writer's privileges, and must look up which columns an action may change.
 GRANT EXECUTE ON FUNCTION fencewatch.verbs TO fencewatch_actions, fencewatch_reconciling;

@@ -9,7 +9,16 @@ from collections.abc import Mapping
 
 from fencewatch.workitems.verbs.batches import ON_BATCHES
 from fencewatch.workitems.verbs.on_call import ON_CALL
-from fencewatch.workitems.verbs.others import CLOSE_DOUBLE, ON_CAUSES, ON_JOB_TYPES, ON_REQUESTS, PROVE, REQUEST, SEE_TO
+from fencewatch.workitems.verbs.others import (
+    ACKNOWLEDGE,
+    CLOSE_DOUBLE,
+    ON_CAUSES,
+    ON_JOB_TYPES,
+    ON_REQUESTS,
+    PROVE,
+    REQUEST,
+    SEE_TO,
+)
 from fencewatch.workitems.verbs.payloads import ON_PAYLOADS
 from fencewatch.workitems.verbs.row import Verb
 
@@ -17,7 +26,18 @@ ON_ITEMS = (*ON_CALL, *ON_PAYLOADS)
 
 VERBS: Mapping[str, Verb] = {
     verb.code: verb
-    for verb in (*ON_ITEMS, REQUEST, *ON_REQUESTS, *ON_BATCHES, *ON_JOB_TYPES, PROVE, SEE_TO, CLOSE_DOUBLE, *ON_CAUSES)
+    for verb in (
+        *ON_ITEMS,
+        REQUEST,
+        *ON_REQUESTS,
+        *ON_BATCHES,
+        *ON_JOB_TYPES,
+        PROVE,
+        SEE_TO,
+        CLOSE_DOUBLE,
+        ACKNOWLEDGE,
+        *ON_CAUSES,
+    )
 }
 """All operator actions, by code."""
 
@@ -44,6 +64,7 @@ NOT_ON_MIRROR = (
 """The permissions that allow nothing on an attached table."""
 
 __all__ = [
+    "ACKNOWLEDGE",
     "CLOSE_DOUBLE",
     "FOR_MANY",
     "ITEM_VERBS",

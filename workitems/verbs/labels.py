@@ -22,6 +22,7 @@ ACTIONS: Mapping[str, str] = {code: verb.button for code, verb in VERBS.items()}
     "confirm": "Confirm attestations",
     "prove": "Check readiness",
     "close_double": "Close double effect",
+    "acknowledge": "Acknowledge alarm",
     "take": "Take cause",
     "assign": "Assign cause",
     "leave": "Give cause back",

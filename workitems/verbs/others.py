@@ -1,4 +1,4 @@
-"""The operator actions on job types, approval requests, rejected messages, duplicate effects and groups of items."""
+"""The operator actions on job types, approval requests, rejected messages, duplicate effects, alarms and causes."""
 
 from fencewatch.workitems.verbs.row import Choice, Hours, Option, SeenCount, Text, Verb
 
@@ -172,6 +172,18 @@ CLOSE_DOUBLE = Verb(
         "no_open_double": "It has no open double effect. Another person may have closed it.",
         "more_effects": "Another effect became known after you opened the page. Check it again, then close it.",
     },
+)
+ACKNOWLEDGE = Verb(
+    code="acknowledge",
+    button="Acknowledge",
+    does="records that somebody has looked into the alarms",
+    done="Acknowledged",
+    next="An alarm that was raised after you opened the page stays.",
+    effect="Ends alarms about rows of an attached table that vanished, or were written after a decision.",
+    condition="Each alarm is the one that the user saw.",
+    reasons=("Checked in the other system", "The rows were deleted on purpose", "The work is enqueued again"),
+    roles=("operator",),
+    refusals={"no_open_alarm": "These alarms have ended, or were raised again, since you opened the page."},
 )
 
 ON_CAUSES = (

@@ -156,3 +156,20 @@ def _link(cause: Waiting, css_class: str, url: str, label: str) -> SafeString:
     return SafeString(
         f'<a class="{css_class}" href="{escape(url)}" aria-describedby="n-{cause.key}{cause.database}">{label}</a>'
     )
+
+
+class AlarmsTable(Table):
+    """One page of an attached table's alarms."""
+
+    caption = "Alarms"
+    cells = "dashboard/overview/alarms_cells.html"
+    row_header = "item"
+
+    pick = Cell("Select")
+    item = Cell("Item")
+    tenant = Cell("Tenant")
+    result = Cell("What happened")
+    since = Cell("Noticed")
+
+    class Meta(Table.Meta):
+        attrs = {"class": "group-members alarms"}

@@ -20,6 +20,7 @@ from tests.factories.people import add_person, signed_in
 from tests.features.mirror.attached import FENCED, Attached, words
 from tests.features.mirror.lost_answer import lose_the_answer
 from tests.features.mirror.team import Team
+from tests.fixtures.attach_folder import _form
 
 POLL = {"HX-Request": "true"}
 CALM = {"/": "All clear", "/work/": "No unfinished work", "/inbox/": "Nothing to decide", "/health/": "OK"}
@@ -112,6 +113,8 @@ def test_no_page_is_all_clear_while_the_mirror_is_uncertain(team: Team, attach, 
         assert calm(attached) == ["/health/"], "the empty lists from before the scan are not used again"
         team.run("DELETE FROM work_item")
         attached.scan()
+        assert calm(attached) == ["/health/"], "an unresolved row has vanished"
+        attached.send(_form(attached.ada.get("/alarms/").text, "/alarms/"))
         assert calm(attached) == list(CALM)
 
         poll = POLL | {"If-None-Match": attached.ada.get("/", headers=POLL)["ETag"]}
@@ -129,6 +132,7 @@ def test_no_page_is_all_clear_while_the_mirror_is_uncertain(team: Team, attach, 
 
 def test_the_overview_counts_the_rows_that_are_not_listed(team: Team, attach) -> None:
     team.add("queued", 9)
+    team.run("UPDATE work_item SET updated_at = now()")
     text = attach(limits=dict.fromkeys(LIMITS, 5)).text()
     assert re.search("4 more queued rows are counted.*Queued 9.*All clear", text)
 
@@ -160,7 +164,7 @@ def test_an_item_whose_row_is_gone_keeps_its_history_and_is_in_no_list(team: Tea
     text = attached.text(attached.page("unknown-1"))
     assert re.search("Gone.*How it ended is not known.*Seen ?Unknown → Gone.*First seen ?Unknown", text)
     assert "Changes between two scans are not recorded" in text
-    assert "No unfinished work" in attached.text("/work/")
+    assert attached.page("unknown-1") not in attached.ada.get("/work/").text
     assert "unknown-1" in attached.send(attached.form("unknown-1", "reveal"), field="operation_id").text
     refused = attached.send(form, verdict="happened", evidence="seen")
     assert (refused.status_code, "NowGone" in words(refused)) == (409, True)

@@ -94,6 +94,17 @@ def test_no_form_changes_the_mirror_and_only_reveal_works(team: Team, watching: 
     assert watching.database.superuser.execute(everything).fetchall() == before
 
 
+def test_alarms_are_shown_without_a_form(team: Team, watching: Watching) -> None:
+    team.add("unknown")
+    watching.poll()
+    team.run("DELETE FROM work_item")
+    watching.poll()
+    assert ("1 unresolved row has vanished" in watching.text(), "All clear" in watching.text()) == (True, False)
+    page = watching.client.get("/alarms/").text
+    assert (watching.item("unknown-1") in page, 'name="reason"' in page) == (True, False)
+    assert "Its row vanished" in watching.text(watching.item("unknown-1"))
+
+
 def test_the_account_page_has_only_the_time_zone(watching: Watching) -> None:
     page = watching.client.post("/account/", {"time_zone": "Asia/Tokyo"}, follow=True)
     assert re.findall(r'<section class="panel" id="([\w-]+)"', page.text) == ["time-zone"]
@@ -153,6 +164,7 @@ def test_a_new_claim_that_leaves_updated_at_alone_is_not_stalled(team: Team, wat
 def test_a_backlog_is_counted_whole_and_listed_in_part(team: Team, watching: Watching) -> None:
     team.add("queued", 40)
     team.add("failed_terminal", 90)
+    team.run("UPDATE work_item SET updated_at = now()")
     watching.poll()
     assert (watching.tiles()["queued"], watching.tiles()["failed_terminal"]) == ("40", "90")
     assert re.search(r"Oldest unknown – 0 items.*Failed 90", watching.text())

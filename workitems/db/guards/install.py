@@ -106,6 +106,7 @@ FILES = (
     "operations/open_requests.sql",
     "operations/refusals.sql",
     "operations/double_effects.sql",
+    "features/mirror/alarms.sql",
     "features/reports/reports.sql",
     "protocol/refusals.sql",
     "features/messages/intake.sql",

@@ -1,18 +1,22 @@
 """How current and complete the dashboard's mirror of a team's table is: its age, and the rows that it omits."""
 
 import datetime
+import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
+from fencewatch.workitems.features.mirror.profile import DEAD
 from fencewatch.workitems.features.mirror.reader import NOT_LISTED
 from fencewatch.workitems.queries.overview.overview import Overview, Tile
 
 STALE_SECONDS = 120  # as in fencewatch.mirror_troubles
 SLOW_SECONDS = 15  # the threshold for suggesting the index after a slow scan, and for reporting replica lag
-MAX_COUNTS = 20
+MAX_COUNTS = 20  # in the banner; doubts come from all counts
+MAX_ALARMS = 1_000  # as in fencewatch.alarm_counts
+ALARMS = ("vanished", "contradicted")
 UNLISTED = "unlisted"  # the `flaw` of rows that exceed the listing limit of their state
 DOUBTS = {
     "unreadable": "The table cannot be read",
@@ -20,18 +24,42 @@ DOUBTS = {
     "stale": "The data is old",
     "row_security": "Row security may hide rows of the table",
     "odd_rows": "Some rows are left out, or no worker will claim them",
+    "dead_rows": "Some dead rows are only counted",
+    "maybe_dead": "Some failed rows may have acted",
+    "overdue": "Some queued rows are still unclaimed",
+    "off_clock": "The table's times seem to be in another time zone",
+    "lag_unknown": "The replica does not tell how far behind it is",
+    "vanished": "Unresolved rows have vanished",
+    "contradicted": "Rows were written after a decision",
+}
+# Those of the scans themselves are health problems, which have their own.
+NEXT_STEPS = {
+    "row_security": "The dashboard shows only what Fencewatch's role may read.",
+    "odd_rows": "The top of each dashboard page counts them.",
+    "dead_rows": "Let read.state call them 'unknown' to bring them in, or 'failed_terminal' to write them off.",
+    "maybe_dead": "A mapping takes them as final. Use --profile, and let read.state call them 'dead'.",
+    "overdue": "Check that your workers run. If the rows are not due, say so in a profile's read.claimable.",
+    "off_clock": "Leases may be judged wrongly. Name the zone with --time-zone.",
+    "lag_unknown": "Its data may be old. Use the primary's URL.",
+    **dict.fromkeys(ALARMS, "Look into them, and acknowledge them on the dashboard's page /alarms/."),
+}
+_DOUBT_OF_FLAW = {
+    **dict.fromkeys((*NOT_LISTED, "no_attempts"), "odd_rows"),
+    "maybe_dead": "maybe_dead",
+    "overdue": "overdue",
 }
 _STATUS = """
 SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_complete, fault, lag_seconds,
        took_seconds, scanned_at, coalesce(date_part('epoch', clock_timestamp() - scanned_at), 0), read_only,
        coalesce(names -> 'columns' ->> 'job_type', '') <> '', names ? 'key', coalesce(names ->> 'late_writes', ''),
-       ARRAY(SELECT jsonb_object_keys(names -> 'write'))
+       ARRAY(SELECT jsonb_object_keys(names -> 'write')), doubts,
+       (SELECT json_object_agg(kind, items ORDER BY kind)::text FROM fencewatch.alarm_counts())
   FROM fencewatch.attachment
 """
-# Row security hides other users' tenants. Unmapped states sort last, since there may be any number of them.
-_COUNTS = f"""
+# Row security hides other users' tenants. Unmapped states sort last, since there may be a hundred of them.
+_COUNTS = """
 SELECT state, flaw, sum(items)::bigint, min(oldest_at) FROM fencewatch.mirror_count
- GROUP BY state, flaw ORDER BY flaw = 'unmapped', flaw, 3 DESC, state LIMIT {MAX_COUNTS}
+ GROUP BY state, flaw ORDER BY flaw = 'unmapped', flaw, 3 DESC, state
 """
 
 
@@ -45,9 +73,9 @@ class Count:
     oldest_at: datetime.datetime | None
 
     @property
-    def may_hide_problems(self) -> bool:
-        """True if rows in this count may need an operator, although the dashboard's overview does not flag them."""
-        return self.flaw in (*NOT_LISTED, "no_attempts")
+    def doubt(self) -> str | None:
+        """The code, of `DOUBTS`, that these rows give rise to, if any."""
+        return "dead_rows" if (self.state, self.flaw) == (DEAD, UNLISTED) else _DOUBT_OF_FLAW.get(self.flaw)
 
 
 @dataclass(frozen=True)
@@ -71,7 +99,24 @@ class Status:
     has_profile: bool  # False under a mapping
     late_writes: str  # what the profile declares of an old worker's writes; empty under a mapping
     writes: Sequence[str]  # the keys of the profile's `[write]`
+    scan_doubts: Sequence[str]  # the codes, of `DOUBTS`, that the scan itself has stored
+    alarms: Mapping[str, int]  # the open ones, by kind
     counts: Sequence[Count]
+
+    @property
+    def shown_counts(self) -> Sequence[Count]:
+        """The counts that the banner has room for."""
+        return self.counts[:MAX_COUNTS]
+
+    @property
+    def other_rows(self) -> int:
+        """The number of rows in the other counts. Their states are not understood."""
+        return sum(count.items for count in self.counts[MAX_COUNTS:])
+
+    @property
+    def alarm_texts(self) -> Mapping[str, str]:
+        """The number of alarms of each kind that has any, as `12` or `1,000+`."""
+        return {kind: f"{min(n, MAX_ALARMS):,}{'+' * (n > MAX_ALARMS)}" for kind, n in self.alarms.items()}
 
     @property
     def is_stale(self) -> bool:
@@ -111,13 +156,13 @@ class Status:
             "first_scan": not self.is_complete,
             "stale": self.age_seconds > STALE_SECONDS or self.lags,
             "row_security": self.hides_rows,
-            "odd_rows": any(count.may_hide_problems for count in self.counts),
         }
-        return [code for code in DOUBTS if applies[code]]
+        found = {*self.scan_doubts, *self.alarms, *(count.doubt for count in self.counts)}
+        return [code for code in DOUBTS if applies.get(code) or code in found]
 
     @property
     def is_uncertain(self) -> bool:
-        """True if the mirror is too stale or incomplete for the dashboard to say all is well."""
+        """True if the mirror is stale or incomplete, or has alarms, so the dashboard must not say all is well."""
         return bool(self.doubts)
 
     @property
@@ -149,7 +194,8 @@ class Status:
 def status(*, using: str = DASHBOARD) -> Status:
     """Return the status of the mirrored table's latest scan. The dashboard's role needs a signed context."""
     counts = [Count(*count) for count in fetch_all(_COUNTS, using=using)]
-    return Status(*fetch_row(_STATUS, using=using), counts)  # type: ignore[call-arg]
+    *scan, alarms = fetch_row(_STATUS, using=using)
+    return Status(*scan, json.loads(alarms or "{}"), counts)  # type: ignore[call-arg]
 
 
 def status_if_any() -> Status | None:

@@ -456,6 +456,23 @@ tests:
                 effect and close each.
               runbook_url: https://fencewatch.example/runbooks/happened-twice/?type=payout
 
+  - name: FencewatchRowAlarms
+    interval: 1m
+    input_series:
+      - {series: 'fencewatch_row_alarms{job="shop",kind="vanished"}', values: 3x10}
+      - {series: 'fencewatch_row_alarms{job="shop",kind="contradicted"}', values: 0x10}
+    alert_rule_test:
+      - alertname: FencewatchRowAlarms
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {job: shop, kind: vanished, severity: ticket}
+            exp_annotations:
+              summary: Rows vanished or were written after a decision
+              description: >-
+                Open alarms of the kind vanished: 3. Check whether the work happened, and acknowledge them on the
+                dashboard.
+              runbook_url: https://fencewatch.example/runbooks/row-alarms/
+
   - name: FencewatchLateWrites
     interval: 1m
     input_series:

@@ -97,6 +97,12 @@ METRICS = (
         name="double_effects",
         about="Items that are known to have happened twice and that nobody has closed, counted up to about 10,000.",
     ),
+    _of_all(
+        "row_alarms",
+        "Alarms about an attached table's rows that nobody has acknowledged, each kind counted up to 10,000.",
+        "kind",
+        ("vanished", "contradicted"),
+    ),
     Metric(name="held", about="1 while an operator has paused the job type."),
     Metric(
         name="paused_seconds",

@@ -1,4 +1,4 @@
-"""The kinds of line in a notification: waiting work, health problems, duplicates, contradictions and ended batches.
+"""The kinds of line in a notification: waiting work, health problems, duplicates, contradictions, alarms and batches.
 
 A line has a `text` for the body, a `title` for the subject (except waiting work), and `link` and `runbook` URLs. The
 database identifies a line by its `key`, and compares its `facts` with those last sent to see whether it has changed.
@@ -19,7 +19,7 @@ from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.queries.common.rows import duration_in_words
 from fencewatch.workitems.queries.common.scope import CAP
 from fencewatch.workitems.queries.work.double_effects import RUNBOOK, OpenDoubles
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import LEGACY, State
 from fencewatch.workitems.verbs import VERBS
 
 WORDS = {
@@ -305,4 +305,48 @@ class ContradictionLine:
         return f"{shard_site()}work/{full(self.newest[0])}/" if shard_site() else ""
 
 
-type AnyLine = Line | ProblemLine | BatchLine | DoubleLine | ContradictionLine
+@dataclass(frozen=True, kw_only=True)
+class AlarmLine:
+    """A notification line for a job type's open alarms of one kind, on an attached table."""
+
+    kind: str
+    job_type: str
+    items: int
+    is_cut: bool  # there may be more
+    newest_at: datetime
+    is_reminder: bool = False
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return f"{self.job_type} {self.kind} rows", PROBLEM
+
+    @property
+    def facts(self) -> dict[str, Any]:
+        waiting = CAP + 1 if self.is_cut else self.items
+        return {"job_type": self.key[0], "state": PROBLEM, "waiting": waiting, "newest": self.newest_at.isoformat()}
+
+    @property
+    def title(self) -> str:
+        rows = f"{min(self.items, CAP):,}{'+' * self.is_cut} row{'s' * (self.items > 1)}"
+        of_type = "" if self.job_type == LEGACY else f" of {printable(self.job_type)}"
+        what = "vanished while unresolved" if self.kind == "vanished" else "written after a decision"
+        return f"{rows}{of_type} {what}"
+
+    @property
+    def text(self) -> str:
+        return (
+            f"{'Reminder: ' * self.is_reminder}{self.title}, last noticed {self.newest_at:%d %b %H:%M} UTC."
+            " Next: an operator must check whether the work happened, and acknowledge each alarm."
+        )
+
+    @property
+    def runbook(self) -> str:
+        return runbook_url("row-alarms")
+
+    @property
+    def link(self) -> str:
+        """The URL of the page of alarms, or "" if FENCEWATCH_URL is not set."""
+        return f"{shard_site()}alarms/?kind={self.kind}" if shard_site() else ""
+
+
+type AnyLine = Line | ProblemLine | BatchLine | DoubleLine | ContradictionLine | AlarmLine

@@ -28,6 +28,7 @@ from fencewatch.workitems.features.alerting.notifications.hand_overs import noti
 from fencewatch.workitems.features.alerting.notifications.health import HealthProblem, problems_to_notify
 from fencewatch.workitems.features.alerting.notifications.lines import (
     WORDS,
+    AlarmLine,
     AnyLine,
     AttestationsLine,
     BatchLine,
@@ -87,6 +88,7 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
             *lines,
             *(DoubleLine(doubles=one) for one in doubles),
             *disputed,
+            *(alarms(tenants, using=using) if has_trouble and is_mirror() else ()),
             *ended,
             *waiting_work(states, tenants),
         ]
@@ -158,6 +160,18 @@ def contradictions(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> l
     return [
         ContradictionLine(job_type=name, items=items, newest_at=at, newest=tuple(map(bytes, newest)), owner=owner)
         for name, items, at, newest, owner in fetch_all(sql, [list(tenants) or None], using=using)
+    ]
+
+
+def alarms(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[AlarmLine]:
+    """Return a notification line for each job type and kind of an attached table's open alarms."""
+    sql = (
+        "SELECT kind, job_type, count(*), sum(count(*)) OVER (PARTITION BY kind), max(at)"
+        " FROM fencewatch.alarms(%s::bytea[], NULL, 'infinity', %s) GROUP BY 1, 2 ORDER BY 1, 2"
+    )
+    return [
+        AlarmLine(kind=kind, job_type=name, items=items, is_cut=of_kind > CAP, newest_at=at)
+        for kind, name, items, of_kind, at in fetch_all(sql, [list(tenants) or None, CAP + 1], using=using)
     ]
 
 

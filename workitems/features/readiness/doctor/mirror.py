@@ -7,11 +7,6 @@ from fencewatch.workitems.features.mirror.attachment import why_not_served
 from fencewatch.workitems.features.readiness.doctor.findings import Finding, Findings
 from fencewatch.workitems.queries.common.scope import Scope
 
-_NEXT = {
-    "row_security": "The dashboard shows only what Fencewatch's role may read.",
-    "odd_rows": "The top of each page counts them.",
-}
-
 
 def attached_table() -> Findings:
     """Report a table that is not read, is read only in part or takes no action, and the mirror's health problems."""
@@ -28,7 +23,7 @@ def attached_table() -> Findings:
     if status.read_only and status.read_only != status.fault:
         yield Finding("note", f"the dashboard is read-only: {status.read_only_cause}", status.grant)
     for code in status.doubts:
-        if code in _NEXT:
-            yield Finding("note", f"{mirror.DOUBTS[code]}. {_NEXT[code]}")
+        if code in mirror.NEXT_STEPS:
+            yield Finding("note", f"{mirror.DOUBTS[code]}. {mirror.NEXT_STEPS[code]}")
     if status.is_slow and status.index:
         yield Finding("note", f"a scan takes {status.took_seconds:.0f} seconds. This makes it fast:", status.index)
