@@ -56,6 +56,8 @@ class ChangesTable(Table):
         item = [("state", entry.state_before, entry.state_after), ("fence", entry.fence_before, entry.fence_after)]
         rows = [Difference(name, name, *sides) for name, *sides in item if sides != [None, None]]
         details = [(name, was, type_label(now) if name == "of" else now) for name, was, now in entry.subject_rows]
+        if entry.verb == "attach":  # a profile has many keys, so the changed ones come first
+            details.sort(key=lambda row: (row[0] not in entry.subject.get("is", ()), row[0]))
         return cls([*rows, *(Difference("value", *row) for row in details)])
 
 

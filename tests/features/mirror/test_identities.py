@@ -1,5 +1,7 @@
 """A new profile for a table that is attached already."""
 
+import re
+
 import psycopg
 import pytest
 from django.core.management import CommandError, call_command
@@ -85,7 +87,8 @@ def test_a_changed_profile_is_audited_and_voids_verdicts_and_requests(team: Team
     attached.map(profile=MAILS.profile.replace("20 minutes", "25 minutes"))
     assert (attached.agreement(), attached.form("4", "redrive")) == (None, None)
     _, (entry,) = attached.ours.execute("SELECT entry_id FROM audit_entry WHERE verb = 'attach' ORDER BY 1")
-    assert "locked_at + interval '25 minutes'" in attached.text(reverse("entry", args=[entry]))
+    text = attached.text(reverse("entry", args=[entry]))
+    assert re.search(r"After ?read\.lease_expires_at[^']*'20 minutes'[^']*'25 minutes'", text)
 
 
 def test_items_move_to_their_tenants_with_all_that_is_known_of_them(team: Team, attach, monkeypatch) -> None:

@@ -106,6 +106,7 @@ def test_an_action_that_the_profile_bars_is_explained_and_not_suggested(team: Te
     assert f"Run again {refusal_message('not_in_profile')} Its key is requeue." in in_sight("4")
     assert in_sight("3").count("Take from worker") == 1
     attached.let_settle()
+    assert "may only be frozen" in in_sight("4")  # although its table counts no attempts
     attached.deny("4")
     assert not re.findall(".{30}(?:[Rr]un it again|should run again)", in_sight("4"))
 

@@ -104,11 +104,22 @@ def attach(
                 connection.execute(_WITHOUT_TENANTS)
         if before != names:
             statement = "SELECT fencewatch.enter('attach', 'applied', of_subject => %s::jsonb)"
-            connection.execute(statement, [json.dumps({"table": table.name} | _audited(names))])
+            connection.execute(statement, [json.dumps({"table": table.name} | _subject(before, names))])
             if before and isinstance(names, Profile):
                 connection.execute("SELECT fencewatch.void_mirror()")
         set_longest_claim(connection, seconds=longest_claim_seconds)
         connection.execute("SELECT fencewatch.admit_mirrored_tenants(%s::text[])", [list(tenants)])
+
+
+def _subject(before: Description | None, described: Description) -> dict[str, Any]:
+    """Return all of a description for its audit entry. What a profile changes stands under `was` and `is`."""
+    now = _audited(described)
+    if before is None or not isinstance(described, Profile):
+        return now
+    was = _audited(before)
+    changed = [key for key in was | now if key != "profile" and was.get(key) != now.get(key)]
+    sides = {"was": {key: was.get(key) for key in changed}, "is": {key: now.get(key) for key in changed}}
+    return {key: value for key, value in now.items() if key not in changed} | sides
 
 
 def _audited(described: Description) -> dict[str, Any]:

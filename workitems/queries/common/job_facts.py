@@ -164,7 +164,7 @@ class JobFacts:
             return " ".join([_UNREAD] * self.has_unread_payloads + [_EARLIER] * is_unsafe)
         if verb == "redrive" and begun and self.forgets_keys:
             return _KEY_OF_ANY_AGE
-        if not self.can_repeat or not claims:
+        if not self.can_repeat or not (claims or (begun and is_mirror())):  # a row may count only retries
             return ""
         if not self.is_foreign:
             return _MAY_BE_ALIVE if verb in ("verdict", "redrive", "abandon") else ""
