@@ -1,9 +1,6 @@
 """The pages of an attached table say what is known, and offer what can work."""
 
-import html
 import re
-from collections import deque
-from typing import Any
 
 import pytest
 from django.test import override_settings
@@ -18,6 +15,7 @@ from fencewatch.workitems.states import State
 from tests.factories import batches
 from tests.factories.people import add_person, signed_in
 from tests.features.mirror.attached import FENCED, Attached, words
+from tests.features.mirror.crawling import crawl
 from tests.features.mirror.lost_answer import lose_the_answer
 from tests.features.mirror.team import Team
 from tests.fixtures.attach_folder import _form
@@ -37,24 +35,6 @@ def calm(attached: Attached) -> list[str]:
 
 def forms_in(page: str) -> set[str]:
     return set(re.findall(r'method="post" action="[^"]*?([\w-]+)/"', page)) - {"find", "sign-out", "account"}
-
-
-def crawl(attached: Attached, starts: list[str], of_each: int = 8) -> dict[str, Any]:
-    """Follows the links, to at most `of_each` addresses of each route besides `starts`."""
-    found: dict[str, Any] = {}
-    ahead, per_route = deque(starts), dict[str | None, int]()
-    while ahead:
-        path = ahead.popleft()
-        route = resolve(path.partition("?")[0]).url_name
-        if path in found or (path not in starts and (per_route.get(route, 0) >= of_each or route == "runbook")):
-            continue
-        per_route[route] = per_route.get(route, 0) + 1
-        found[path] = response = attached.ada.get(path)
-        if not response.streaming:
-            links = [html.unescape(link) for link in re.findall(r'<a [^>]*href="(/[^"#]*)', response.text)]
-            assert not [link for link in links if resolve(link.partition("?")[0]).url_name in NOT_OFFERED], path
-            ahead.extend(links)
-    return found
 
 
 def test_no_page_fails_or_shows_a_real_id_or_states_what_is_not_known(team: Team, attach) -> None:

@@ -10,9 +10,9 @@ from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.common.type_labels import UNTYPED
 from tests.factories import batches
 from tests.features.mirror.attached import words
+from tests.features.mirror.crawling import crawl
 from tests.features.mirror.queues import MAILS, RUNS
 from tests.features.mirror.team import Team
-from tests.features.mirror.test_pages import crawl
 
 UNTRUE = re.compile(r".{0,60}(?:[Ll]egacy|never runs|no longer write|prevents that|has no column|\b5 of 4).{0,30}")
 LATE_WRITES = {

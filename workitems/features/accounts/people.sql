@@ -15,7 +15,8 @@ CREATE OR REPLACE FUNCTION fencewatch.administered_tenants() RETURNS TABLE (tena
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT t.tenant_digest, t.label
       FROM fencewatch.tenant t
-     WHERE t.erased_since IS NULL AND t.tenant_id NOT LIKE 'fencewatch-drill-%' AND NOT fencewatch.is_no_tenant(t.tenant_id)
+     WHERE t.erased_since IS NULL AND t.tenant_id NOT LIKE 'fencewatch-drill-%'
+       AND NOT fencewatch.is_no_tenant(t.tenant_id)
        AND (EXISTS (SELECT FROM fencewatch.own_administration() a WHERE a.tenant_digest IS NULL)
             OR t.tenant_digest IN (SELECT a.tenant_digest FROM fencewatch.own_administration() a))
 $$;

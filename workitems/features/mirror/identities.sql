@@ -8,8 +8,8 @@ CREATE TYPE fencewatch.renamed_item AS (
     item_id bigint, tenant_id text, operation_id text, tenant_digest bytea, op_digest bytea,
     former_tenant bytea, former bytea);
 
--- Store the keys of these items' rows, and give each item that has another tenant or name its new digest. The caller has
--- locked the work table, and has not stored the new profile yet.
+-- Store the keys of these items' rows, and give each item that has another tenant or name its new digest. The caller
+-- has locked the work table, and has not stored the new profile yet.
 CREATE OR REPLACE FUNCTION fencewatch.follow_items(items jsonb) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
@@ -59,7 +59,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
        SET (op_digest, tenant_digest, tenant_id, operation_id)
          = (r.op_digest, r.tenant_digest, r.tenant_id, r.operation_id)
       FROM unnest(renamed) r WHERE k.op_digest = r.former;
-    DELETE FROM fencewatch.former_digest f USING unnest(renamed) r WHERE f.former = r.op_digest;   -- a name that is back
+    DELETE FROM fencewatch.former_digest f USING unnest(renamed) r WHERE f.former = r.op_digest;   -- a name is back
     UPDATE fencewatch.former_digest f SET op_digest = r.op_digest, tenant_digest = r.tenant_digest
       FROM unnest(renamed) r WHERE f.op_digest = r.former;
     INSERT INTO fencewatch.former_digest (former, tenant_digest, item_id, op_digest, resolves_until)
