@@ -189,6 +189,17 @@ def test_a_profile_adds_ids_from_the_arguments_to_a_queue_in_another_schema(queu
     assert [queue.of(job) for job in jobs] == ["succeeded", "succeeded", "doing", "aborted"]
 
 
+def test_deleting_a_job_raises_an_alarm_only_if_it_was_unresolved(queue: Queue, attach) -> None:
+    running, failed = queue.running(), queue.finish(queue.running(), "failed")
+    queue.abort(queue.defer())
+    attached = attach(profile=BUILT_IN)
+    queue.call(f"finish_job_v1({running}, 'succeeded', true)")  # delete_jobs
+    queue.team.run("DELETE FROM procrastinate_jobs WHERE status IN ('failed', 'cancelled')")  # remove_old_jobs
+    attached.scan()
+    alarms = attached.ours.execute("SELECT operation_id, alarm FROM mirrored_row WHERE alarm IS NOT NULL")
+    assert alarms.fetchall() == [(failed, "vanished")]
+
+
 @pytest.mark.programs
 def test_a_frozen_workers_late_write_is_rejected_only_while_its_job_is_parked(queue: Queue, attach) -> None:
     parked, claimed, waiting = ([queue.defer(), queue.defer(times_out=True)] for _ in range(3))
