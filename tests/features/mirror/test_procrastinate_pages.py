@@ -1,8 +1,6 @@
 """A team on procrastinate installs the wheel, attaches by its URL alone, and resolves its jobs in a browser."""
 
 import re
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -16,11 +14,11 @@ from tests.factories.guide_reader import WAIT_MS, Person, shows
 from tests.factories.payment_provider import answer
 from tests.features.mirror.procrastinate_queue import Queue, procrastinate_queue
 from tests.features.mirror.team import Team
-from tests.features.project.shop import UV, install
 from tests.fixtures import attach_folder
 from tests.fixtures.attach_folder import Folder
 from tests.fixtures.cluster import Cluster
-from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
+from tests.fixtures.processes import ROOT, wait_until
+from tests.fixtures.wheels import build_wheel, install
 
 GUIDE = (ROOT / "docs/migrate/attach.md").read_text()
 LET_SETTLE = """
@@ -41,10 +39,7 @@ def queue(team: Team, cluster: Cluster, tmp_path: Path) -> Iterator[Queue]:
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Folder]:
     """An empty folder, in which `fencewatch` is the program of a wheel."""
-    build = [UV, "build", "--quiet", "--wheel", "--no-build-isolation", "--python", sys.executable, "-o", tmp_path]
-    subprocess.run([*build, ROOT], check=True, timeout=WAIT_SECONDS)
-    (wheel,) = tmp_path.glob("*.whl")
-    programs = install(tmp_path / "venv", wheel=wheel, requirements=None)
+    programs = install(tmp_path / "venv", wheel=build_wheel(tmp_path), requirements=None)
     monkeypatch.setattr(attach_folder, "FENCEWATCH", (str(programs / "fencewatch"),))
     monkeypatch.delenv("PYTHONPATH", raising=False)
     (tmp_path / "ops").mkdir()

@@ -2,7 +2,6 @@
 
 import re
 import subprocess
-import sys
 import tomllib
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -12,8 +11,9 @@ import pytest
 from fencewatch.demo import servers
 from tests.factories.payment_provider import Provider, provider
 from tests.features.project.hosting import Service, service
-from tests.features.project.shop import UV, Server, Shop, install
-from tests.fixtures.processes import ROOT, WAIT_SECONDS
+from tests.features.project.shop import Server, Shop
+from tests.fixtures.processes import ROOT
+from tests.fixtures.wheels import build_wheel, install
 
 
 @pytest.fixture
@@ -45,11 +45,7 @@ def hosted() -> Iterator[Service]:
 @pytest.fixture(scope="session")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Fencewatch as people install it."""
-    folder = tmp_path_factory.mktemp("wheel")
-    build = [UV, "build", "--quiet", "--wheel", "--no-build-isolation", "--python", sys.executable, "--out-dir", folder]
-    subprocess.run([*build, ROOT], check=True, timeout=WAIT_SECONDS)
-    (found,) = folder.glob("*.whl")
-    return found
+    return build_wheel(tmp_path_factory.mktemp("wheel"))
 
 
 @pytest.fixture(scope="session")

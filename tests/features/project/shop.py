@@ -4,16 +4,14 @@ import os
 import re
 import secrets
 import subprocess
-import sys
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import psycopg
 
-from tests.fixtures.processes import LESS_COLLECTING, ROOT, WAIT_SECONDS
+from tests.fixtures.processes import ROOT, WAIT_SECONDS
 
-UV = ROOT / ".uv/bin/uv"
 YOUR_PROJECT = ROOT / "docs/start/your-project.md"
 
 
@@ -26,29 +24,6 @@ class Server:
 
     def connect(self, database: str = "postgres") -> psycopg.Connection:
         return psycopg.connect(self.url, dbname=database, autocommit=True)
-
-
-def install(folder: Path, *, wheel: Path, requirements: Path | None) -> Path:
-    """An environment with the wheel. Its packages are those of a file, or those of this checkout.
-
-    Returns its folder of programs.
-    """
-    environment = {**os.environ, "UV_SYSTEM_CERTS": "1", "UV_LINK_MODE": "copy"}
-
-    def uv(*arguments: str | Path) -> None:
-        subprocess.run([UV, *arguments, "--quiet"], check=True, env=environment, timeout=WAIT_SECONDS)
-
-    uv("venv", "--no-project", "--python", sys.executable, folder)
-    python = folder / "bin/python"
-    (site,) = folder.glob("lib/python*/site-packages")
-    (site / "quick.pth").write_text(LESS_COLLECTING)
-    if requirements is not None:  # uv checks the hashes of a locked file
-        uv("pip", "install", "--python", python, "--only-binary", ":all:", "-r", requirements)
-    else:
-        (packages,) = (ROOT / ".venv").glob("lib/python*/site-packages")
-        (site / "packages.pth").write_text(f"{packages}\n")
-    uv("pip", "install", "--python", python, "--no-deps", wheel)
-    return folder / "bin"
 
 
 def commands_of(page: Path) -> list[list[str]]:

@@ -20,9 +20,10 @@ from fencewatch.workitems.db.guards.versions import SCHEMA
 from tests.factories.mounted_pages import follow, submit
 from tests.features.project.deployments import run_apart
 from tests.features.project.hosting import Service, project_on
-from tests.features.project.shop import UV, Shop, commands_of
+from tests.features.project.shop import Shop, commands_of
 from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
 from tests.fixtures.releases import code_of
+from tests.fixtures.wheels import UV
 
 pytestmark = [pytest.mark.programs, pytest.mark.long]
 
