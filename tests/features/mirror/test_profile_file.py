@@ -8,7 +8,7 @@ from fencewatch.workitems.features.mirror import sql_text
 from fencewatch.workitems.features.mirror.mistakes import BadProfile, check_profile
 from fencewatch.workitems.features.mirror.names import names_of
 from fencewatch.workitems.features.mirror.privileges import missing_grants
-from fencewatch.workitems.features.mirror.profile import from_stored
+from fencewatch.workitems.features.mirror.profile import READ, WRITE, from_stored
 from fencewatch.workitems.features.mirror.profile_file import LIMIT_BYTES, read_profile
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source
 from fencewatch.workitems.features.mirror.table import inspect
@@ -73,6 +73,11 @@ def test_a_file_reads_alike_as_windows_saves_it_and_as_it_is_stored(read) -> Non
         read("\ntable = mails")
     with pytest.raises(CannotWatch, match=r"profile\.toml"):
         read("#" * (LIMIT_BYTES + 1))
+
+
+def test_the_manual_has_each_key() -> None:
+    text = (Path(__file__).parents[3] / "docs/reference/profiles.md").read_text()
+    assert [key for key in (*READ, *WRITE) if f"`{key}`" not in text] == []
 
 
 def test_all_mistakes_are_named_at_once(team: Team, mistakes) -> None:

@@ -2,10 +2,13 @@
 
 import pytest
 
+from tests.factories.guide_reader import blocks
 from tests.features.mirror.attached import Attached
 from tests.features.mirror.queues import CALLS, MAILS, POLLS, QUEUES, TRUTH, Queue
 from tests.features.mirror.team import Team
+from tests.fixtures.processes import ROOT
 
+OF_GUIDE = blocks((ROOT / "docs/migrate/attach.md").read_text(), "toml")[0]
 SHOWN = """
 SELECT operation_id, CASE WHEN lease_expires_at < fencewatch.page_clock() THEN 'stalled'
                           WHEN (state, outcome_code) = ('unknown', 'gave_up') AND foreign_claimed THEN 'dead'
@@ -33,7 +36,7 @@ def truth(queue: Queue) -> dict[str, str]:
     ],
 )
 def test_their_claim_skips_a_parked_row_and_takes_a_redriven_one_once(team: Team, attach, queue: Queue) -> None:
-    attached = queue.attached(team, attach)
+    attached = queue.attached(team, attach, profile=OF_GUIDE if queue is MAILS else queue.profile)
     assert shown(attached) == truth(queue)
 
     attached.act(queue.operation.format(3), "revoke")
