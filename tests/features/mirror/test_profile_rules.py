@@ -2,6 +2,7 @@
 
 import pytest
 
+from fencewatch.workitems.features.foreign.toml_file import BadFile
 from fencewatch.workitems.features.mirror import reader, their_row
 from fencewatch.workitems.features.mirror.reader import LIMITS
 from fencewatch.workitems.operations.messages import refusal_message
@@ -56,6 +57,19 @@ def test_with_a_token_a_heartbeat_voids_nothing_and_a_new_claim_does(team: Team,
     team.run("UPDATE steps SET lease_expires_at = now() + interval '1 hour', updated_at = now() WHERE id = 2")
     assert STEPS.claim(team, 3)
     assert [attached.send(form).status_code for form in forms] == [303, 409]
+
+
+def test_a_taken_row_is_queued_at_once_only_if_its_old_worker_cannot_commit(team: Team, attach) -> None:
+    attached, in_one = EVENTS.attached(team, attach), '[job_types.booking]\ntarget = "same transaction"'
+    attached.declare(in_one)
+    attached.act("3", "revoke")
+    assert (EVENTS.complete(team, {"id": 3, "lease_token": "b"}), bool(EVENTS.claim(team, 3))) == (False, True)
+
+    attached.map(profile=EVENTS.profile.replace('"rejected"', '"accepted"'))
+    attached.scan()
+    assert refused(attached, "2", "revoke", "table_refused")
+    with pytest.raises(BadFile, match="needs late_writes"):
+        attached.declare(in_one)
 
 
 def test_without_one_only_a_lease_that_is_expired_under_the_lock_is_taken(team: Team, attach) -> None:

@@ -90,12 +90,25 @@ def read(path: Path, *, by_name: bool | None = False) -> list[Declared]:
     return job_types
 
 
+def require_guarded(job_types: Sequence[Declared], *, late_writes: str | None) -> None:
+    """Raise BadFile for a target that rests on a guarded completion, if an attached table's profile declares none."""
+    for job in job_types:
+        if job.row["target"] == Target.A and late_writes not in (None, "rejected"):
+            job.table.refuse(
+                "target",
+                'needs late_writes = "rejected" in the profile. Otherwise an old worker can still commit its effect.',
+            )
+
+
 def declare(job_types: Sequence[Declared], *, using: str = "owner") -> list[str]:
     """Store `job_types` in place of all job types that came from a TOML file, and return the names that changed.
 
     Each change is audited. Raises BadFile, before any change, if a job type in Python code has the same name.
     """
     with audit_context(reason="a keeper read the file of job types", using=using):
+        require_guarded(
+            job_types, late_writes=fetch_value("SELECT fencewatch.mirror_names() ->> 'late_writes'", using=using)
+        )
         of_code = fetch_all("SELECT name FROM fencewatch.job_type WHERE declared_at IS NULL", using=using)
         for job in job_types:
             if (job.name,) in of_code:

@@ -33,6 +33,8 @@ def lists_for(table: Table, row: Row, item: Mapping[str, Any]) -> dict[str, str]
         if name not in write:
             raise TableRefused(f"the table has no state for {state}. Name it by --state {state}=…")
         return {name: ", ".join((write[name], *_copied(table, row, item).values()))}
+    if (row.state, state) == (State.CLAIMED, State.QUEUED) and table.profile.late_writes != "rejected":
+        raise TableRefused('its job type has the target "same transaction", but the profile accepts late writes')
     if state == State.QUEUED:  # only `park` stops an old worker
         names = ["park", "requeue"] if row.state == State.CLAIMED else ["requeue"]
     elif state == State.SUCCEEDED and "succeed" in write:
