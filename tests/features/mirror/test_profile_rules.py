@@ -165,6 +165,10 @@ def test_a_decision_outlasts_a_backfill_and_a_clean_up_but_not_another_run(team:
         ("unknown", False),
     ]
     assert alarms(attached) == dict.fromkeys("346", "contradicted")
+    for _ in range(2):
+        team.run("UPDATE mails SET id = -id WHERE abs(id) = 4")
+        attached.scan()
+    assert alarms(attached)["4"] == "contradicted", "also after its row was away"
 
 
 def test_a_late_write_contradicts_a_written_success_and_a_denial(team: Team, attach) -> None:

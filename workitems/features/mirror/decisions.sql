@@ -25,7 +25,8 @@ RETURNS text
 LANGUAGE sql STABLE
 RETURN CASE WHEN r.state = 'gone'
             THEN CASE WHEN was.state IN ('unknown', 'quarantined') AND NOT was.closed THEN 'vanished' END
-            WHEN r.facts IS NULL OR fencewatch.is_same_run(r, m, was) OR r.row_state = was.state AND was.state <> 'unknown'
+            WHEN r.facts IS NULL OR fencewatch.is_same_run(r, m, was)
+                 OR r.row_state = was.state AND was.state <> 'unknown'
             THEN NULL   -- the team may write what was decided
             WHEN m.is_decided THEN 'contradicted'
             WHEN r.state = 'succeeded' AND was.state = 'unknown'

@@ -58,8 +58,9 @@ BEGIN
     UPDATE fencewatch.mirrored_row m SET is_kept = true WHERE m.item_id = of_item;
     INSERT INTO fencewatch.intent (item_id, change, our_xid, their_xid, server, version)
     VALUES (of_item,
-            change::jsonb || (SELECT jsonb_object_agg(k, written -> k)
-                                FROM unnest('{outcome_code,row_state,facts,attempts,max_attempts,updated_at}'::text[]) k),
+            change::jsonb
+            || (SELECT jsonb_object_agg(k, written -> k)
+                  FROM unnest('{outcome_code,row_state,facts,attempts,max_attempts,updated_at}'::text[]) k),
             our_xid, their_xid, their_server, (written ->> 'version')::bigint);
     IF pg_xact_status(our_xid) IS DISTINCT FROM 'in progress' THEN
         RAISE EXCEPTION 'the transaction of this action has ended' USING ERRCODE = 'FW002';

@@ -9,7 +9,7 @@ CREATE TYPE fencewatch.read_row AS (
     payload_ref text, job_type text, was_claimed boolean, version bigint, is_shared boolean,
     row_key text[], row_state text, facts jsonb);
 
--- The attachment's profile or mapping, when it was first read, and the versions of the rows that a scan expects to find.
+-- The attachment's profile or mapping, when it was first read, and the versions that a scan expects to find.
 CREATE OR REPLACE FUNCTION fencewatch.mirror_names() RETURNS jsonb
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT a.names FROM fencewatch.attachment a $$;
@@ -332,7 +332,7 @@ BEGIN
            row_key = coalesce(r.row_key, o.row_key), row_state = coalesce(r.row_state, o.row_state),
            facts = coalesce(r.facts, o.facts), due_at = fencewatch.due_since(r, read_at, a),
            is_decided = o.is_decided AND (is_same_run OR r.state = 'gone'),
-           alarm = coalesce(new_alarm, nullif(o.alarm, 'vanished')),   -- a row that is back has not vanished
+           alarm = coalesce(nullif(o.alarm, 'vanished'), new_alarm),   -- a row that is back has not vanished
            alarm_at = CASE WHEN new_alarm IS NOT NULL THEN clock_timestamp()
                            WHEN o.alarm <> 'vanished' THEN o.alarm_at END,
            written_at = clock_timestamp()
