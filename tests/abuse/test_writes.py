@@ -118,6 +118,7 @@ TIMELINES = {
 CHECK_IN = {"this_run", "check_in", "suspension"}
 MAY_CALL: dict[str, set[str]] = {
     "web": {
+        *("table_bars", "alarms", "alarm_counts"),
         *("is_attached", "revision_of", "unsent_change", "close_intent"),
         *CHECK_IN,
         *("pauses", "seconds_waited", "assignees", "admitted_since", "limit_waits", "served_beside"),
@@ -251,6 +252,7 @@ MAY_CALL: dict[str, set[str]] = {
             "drop_passed",
             "analyze_mirror",
         ),
+        *("missed_items", "first_read", "mirrored_item", "open_row_intent", "take_described_rows", "alarms"),
         *("unsent_change", "open_intent", "close_intent", "open_intents", "settle_intent", "note_failed_write"),
         *("lost_seals", "why_seal_is_missing", "enter_lost_seals"),
         *CHECK_IN,

@@ -164,7 +164,7 @@ def submit_action(
     values = [verb, item, state, fence, subject, pairs, body, reason, evidence, token]
     with _span(verb, item, using=using) as span:
         try:
-            answer = write_through(
+            answer: ActionResult = write_through(
                 partial(_act, values, using=using),
                 using=using,
                 item=item if verb in _ON_ROW else None,

@@ -3,7 +3,7 @@
 import pytest
 
 from fencewatch.workitems.features.foreign.toml_file import BadFile
-from fencewatch.workitems.features.mirror import reader, their_row
+from fencewatch.workitems.features.mirror import reader, sync, their_row
 from fencewatch.workitems.features.mirror.reader import LIMITS
 from fencewatch.workitems.operations.messages import refusal_message
 from tests.factories import batches
@@ -182,6 +182,16 @@ def test_a_late_write_contradicts_a_written_success_and_a_denial(team: Team, att
     team.run("UPDATE events SET status = 'published' WHERE id = 5; DELETE FROM events WHERE id < 4")
     attached.scan()
     assert alarms(attached) == dict.fromkeys("45", "contradicted")
+
+
+def test_a_scan_that_began_under_another_profile_stores_nothing(team: Team, attach, monkeypatch) -> None:
+    attached = MAILS.attached(team, attach, profile=MAILS.profile.replace('tenant_id = "shop"', ""), scans=False)
+    look_up = sync.look_up
+    with monkeypatch.context() as patched:
+        patched.setattr(sync, "look_up", lambda *given: attached.map(profile=MAILS.profile) or look_up(*given))
+        attached.scan()
+    attached.scan()
+    assert attached.ours.execute("SELECT DISTINCT tenant_id FROM work_item").fetchall() == [("acme",)]
 
 
 def test_rows_with_one_operation_id_are_all_shown_and_none_is_redriven(team: Team, attach) -> None:

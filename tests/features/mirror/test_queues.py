@@ -69,6 +69,8 @@ def test_without_set_lists_only_decisions_are_offered_and_select_is_enough(team:
     attached.let_settle()
     attached.deny("4")
     assert (attached.form("4", "redrive"), attached.form("1", "abandon")) == (None, None)
+    menu = attached.ada.get("/work/?state=unknown").text
+    assert ('value="verdict"' in menu, 'value="redrive"' in menu) == (True, False)
     attached.act("4", "verdict", verdict="happened", evidence="the next attempt has delivered it")
     assert shown(attached) == {"1": "queued", "4": "succeeded"}
     assert team.run("SELECT xmin::text, xmax::text, * FROM calls").fetchall() == before

@@ -155,13 +155,21 @@ BEGIN
                         o (code));
 END $$;
 
+-- True if an attached table takes this action for no row: it is read-only, or its profile lacks the SET list.
+CREATE OR REPLACE FUNCTION fencewatch.table_bars(of_verb text) RETURNS boolean
+LANGUAGE sql STABLE
+RETURN EXISTS (SELECT FROM fencewatch.attachment a
+                WHERE a.read_only <> ''
+                   OR NOT a.names -> 'write' ? CASE WHEN of_verb IN ('redrive', 'approve') THEN 'requeue'
+                                                    WHEN of_verb = 'revoke' THEN 'park' END);
+
 -- The code by which an attached table's profile bars an action on an item, or null. An action has just read the lease
 -- under the row's lock; a page judges it as of the last scan.
 CREATE OR REPLACE FUNCTION fencewatch.profile_refusal(of_verb text, w fencewatch.work_item) RETURNS text
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN (SELECT CASE WHEN of_verb IN ('redrive', 'approve') AND NOT a.names -> 'write' ? 'requeue'
-                             OR of_verb IN ('revoke', 'abandon', 'reject') AND NOT a.names -> 'write' ? 'park'
+    RETURN (SELECT CASE WHEN fencewatch.table_bars(of_verb)
+                             OR of_verb IN ('abandon', 'reject') AND NOT a.names -> 'write' ? 'park'
                                 AND (m.facts -> 'is_parked')::boolean IS NOT TRUE
                         THEN 'not_in_profile'
                         WHEN of_verb = 'revoke' AND NOT a.names -> 'columns' ?| '{fence,claim}'
@@ -192,3 +200,4 @@ GRANT EXECUTE ON FUNCTION fencewatch.is_adopted() TO fencewatch_worker, fencewat
 GRANT EXECUTE ON FUNCTION fencewatch.is_attached TO fencewatch_web, fencewatch_worker, fencewatch_keeper,
     fencewatch_keeping, fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.mirror_refusal, fencewatch.mirror_allows_schedule TO fencewatch_reconciling;
+GRANT EXECUTE ON FUNCTION fencewatch.table_bars TO fencewatch_web;

@@ -40,6 +40,8 @@ class FirstRead(NamedTuple):
 
 
 class Ranked(NamedTuple):
+    """A row that competes for a place in a limited list."""
+
     rank: float  # the lowest come first
     version: int  # it breaks ties in the same way in each scan
     key: list[str]

@@ -23,6 +23,7 @@ class Mirror:
 
     def __init__(self, connection: psycopg.Connection[Any]) -> None:
         self._connection = connection
+        self._described = "{}"  # what `description` has returned last
 
     @classmethod
     @contextlib.contextmanager
@@ -43,7 +44,8 @@ class Mirror:
 
     def description(self) -> Description:
         """Return the stored profile or mapping."""
-        return from_stored(json.loads(self.call("SELECT fencewatch.mirror_names()::text")[0][0]))
+        ((self._described,),) = self.call("SELECT fencewatch.mirror_names()::text")
+        return from_stored(json.loads(self._described))
 
     def first_read(self) -> FirstRead:
         """Return when the table was first read. `take_server` notes it."""
@@ -80,7 +82,7 @@ class Mirror:
     ) -> None:
         """Store rows that were read after `read_at`. An item in `expected` that has no row among them is gone.
 
-        With `awaited`, wait for that item's lock.
+        With `awaited`, wait for that item's lock. Nothing is stored if the profile has changed since `description`.
         """
         found = defaultdict(list)
         for row in rows:
@@ -92,8 +94,8 @@ class Mirror:
             for item in expected
             if not any(map(item.is_of, found[item.tenant_id, item.operation_id]))
         ]
-        statement = "SELECT fencewatch.take_read_rows(%s::jsonb, to_timestamp(%s), %s::bytea)"
-        self.call(statement, json.dumps([*read, *gone]), read_at, awaited)
+        statement = "SELECT fencewatch.take_described_rows(%s::jsonb, to_timestamp(%s), %s::bytea, %s::jsonb)"
+        self.call(statement, json.dumps([*read, *gone]), read_at, awaited, self._described)
 
     def drop_passed(self, items: Collection[Item]) -> None:
         """Remove these items, and finished ones, unless they have ever needed an operator."""

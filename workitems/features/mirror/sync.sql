@@ -146,6 +146,17 @@ BEGIN
     PERFORM set_config('fencewatch.syncs', '', true);
 END $$;
 
+-- take_read_rows, unless the rows were read under another profile than the stored one. The lock waits for a change of
+-- the profile that is under way (identities.py).
+CREATE OR REPLACE FUNCTION fencewatch.take_described_rows(
+    rows jsonb, read_at timestamptz, awaited bytea, described jsonb)
+RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' AS $$
+BEGIN
+    LOCK fencewatch.work_item IN ROW EXCLUSIVE MODE;
+    PERFORM fencewatch.take_read_rows(rows, read_at, awaited) FROM fencewatch.attachment a WHERE a.names = described;
+END $$;
+
 -- The job type of a row: the one that its column names, or else the one with its prefixes.
 CREATE OR REPLACE FUNCTION fencewatch.type_of_read_row(r fencewatch.read_row, a fencewatch.attachment) RETURNS text
 LANGUAGE sql STABLE
@@ -472,5 +483,5 @@ GRANT EXECUTE ON FUNCTION
     fencewatch.mirror_names, fencewatch.mirrored_versions, fencewatch.missed_rows, fencewatch.mirrored_key,
     fencewatch.take_read_rows, fencewatch.drop_passed, fencewatch.take_scan, fencewatch.take_fault,
     fencewatch.take_read_only, fencewatch.analyze_mirror, fencewatch.first_read, fencewatch.missed_items,
-    fencewatch.mirrored_item
+    fencewatch.mirrored_item, fencewatch.take_described_rows
     TO fencewatch_keeper;

@@ -190,7 +190,7 @@ def permitted(verbs: Sequence[str]) -> set[str]:
     asked = (
         "SELECT DISTINCT r.verb FROM fencewatch.verb_right r JOIN fencewatch.membership m USING (role)"
         " WHERE r.verb = ANY (%(verbs)s::text[]) AND m.user_id = (SELECT fencewatch.context_user())"
-        " AND NOT EXISTS (SELECT FROM fencewatch.attachment a WHERE a.read_only <> '')"
+        " AND NOT fencewatch.table_bars(r.verb)"
     )
     return {verb for (verb,) in fetch_all(asked, {"verbs": list(verbs)}, using=DASHBOARD)}
 
