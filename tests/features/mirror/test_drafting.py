@@ -77,6 +77,34 @@ SHAPES = {
         "(1, NULL, NULL), (4, now(), 'no'), (5, now(), NULL)",
         "queued dead succeeded",
     ),
+    "deleted when done, with a delay": ("runnable_from timestamptz, payload text", f"(1, {LATER})", "queued"),
+    "dispatched before it is finished": (
+        "dispatched_at timestamptz, finished_at timestamptz, run_at timestamptz",
+        "(1, now(), NULL), (5, now(), now())",
+        "queued succeeded",
+    ),
+    "held without a lease": ("in_flight bool, retries_left int", "(1, false, 1), (3, true, 1)", "queued stalled"),
+    "sent by its producer": ("sent_at timestamptz DEFAULT now(), run_at timestamptz", "(1)", "queued"),
+    "zero for not yet": (
+        "sent_at bigint, run_at bigint",
+        f"(0, NULL), (1, 0), (5, {NOW_S})",
+        "queued queued succeeded",
+    ),
+    "processed when it is given up": (
+        "processed_at timestamptz, dead_at timestamptz, attempts int",
+        "(4, now(), now()), (5, now(), NULL)",
+        "dead succeeded",
+    ),
+    "a flag beside the end": (
+        "completed_at timestamptz, success bool",
+        "(1, NULL, NULL), (4, now(), false), (5, now(), true)",
+        "queued dead succeeded",
+    ),
+    "a flag beside the status": (
+        "status text, success bool",
+        "(1, 'new', NULL), (4, 'finished', false), (5, 'finished', true)",
+        "queued dead succeeded",
+    ),
     "numbers that a comment explains": (
         "status smallint); COMMENT ON COLUMN jobs.status IS '0=pending, 1=done, -1=failed'; SELECT (1",
         "(1, 0), (4, -1), (5, 1)",
@@ -159,6 +187,26 @@ def test_strange_values_are_listed_and_strange_names_stay_text(
     assert re.search("are not understood: .*(2|write)", draft.doubts[0], re.DOTALL)
     profile = uncommented(source, draft, tmp_path).profile
     assert not {"succeed", "fence", "claim"} & {*profile.write, *profile.read}
+
+
+@pytest.mark.parametrize(("tried", "limit"), [("now()", None), ("now() - interval '1 day'", "7")])
+def test_only_an_idle_row_suggests_a_limit(team: Team, source: Source, tried: str, limit: str | None) -> None:
+    team.run(
+        "DROP TABLE work_item; CREATE TABLE jobs (id int PRIMARY KEY, tries int, last_try timestamptz, sent bool);"
+        f" INSERT INTO jobs VALUES (1, 7, {tried})"
+    )
+    draft = drafted(source)
+    assert (draft.profile.read.get("max_attempts"), "park" in draft.profile.write) == (limit, bool(limit))
+    assert "depend on last_try" in str(draft.doubts)
+
+
+@pytest.mark.parametrize(("of_type", "is_due"), [("timestamptz", True), ("timestamp", False)])
+def test_a_start_that_surely_lies_ahead_is_the_due_time(team: Team, source: Source, of_type: str, is_due: bool) -> None:
+    team.run(
+        f"DROP TABLE work_item; CREATE TABLE jobs (id int PRIMARY KEY, status text, start_time {of_type});"
+        " INSERT INTO jobs VALUES (1, 'new', now() + interval '9 hours')"
+    )
+    assert ("start_time" in drafted(source).profile.read["claimable"]) == is_due
 
 
 def test_a_large_table_is_sampled_with_its_newest_rows(team: Team, source: Source, monkeypatch) -> None:

@@ -41,9 +41,15 @@ def _endings(evidence: Evidence, found: Lifecycle) -> list[tuple[str, str]]:
         evidence.doubts.append(f"No column marks a success. The draft assumes that a finished row {fate}.")
         return []
     found.moves["succeed"], found.unfinished = {}, done.is_unset
+    if went_well := evidence.fields.get("went_well"):
+        found.moves |= {"succeed": {went_well: "true"}, "park": {done: done.now, went_well: "false"}}
+        found.unfinished += f" OR {went_well.is_unset}"
+        return [(f"{done.is_set} AND {went_well.is_set}", "succeeded"), (done.is_set, "dead")]
     # Where rows are tried again, an error may be that of an earlier attempt.
     is_neutral = done.column.name.lower().startswith(("fin", "end"))
-    failure = (dead or error) if is_neutral or not evidence.having("attempts", "left") else None
+    failure = (
+        (dead or error) if is_neutral or not evidence.having("attempts", "left") else lifecycle.final_mark(evidence)
+    )
     if not failure:
         evidence.doubts.append(f"Is {done.column.name} set only on success? read.state assumes so.")
         return [(done.is_set, "succeeded")]
@@ -63,8 +69,15 @@ def _limit_reached(evidence: Evidence) -> str:
     if not attempts:
         return ""
     most = evidence.sample.value(f"max({attempts})") or 0
-    stays = done and " AND ".join((done.is_unset, f"{attempts} = {most}"))
+    # A row that was tried lately, or soon will be, may only be the one that has failed most often so far.
+    times = [one.time for one in evidence.having("tried", "updated", "due", "retry_due")]
+    is_idle = [f"({lifecycle.latest(times)} > now() - interval '1 hour') IS NOT TRUE"] if times else []
+    stays = done and " AND ".join((done.is_unset, f"{attempts} = {most}", *is_idle))
     is_reached = stays and most >= _LEAST_LIMIT and evidence.sample.value(f"bool_or({stays})")
     assumed = f"{most}, the highest in the table" if is_reached else "that no row stays behind for that reason"
     evidence.doubts.append(f"At which value of {attempts.column.name} do workers give up? The draft assumes {assumed}.")
+    if is_reached:
+        evidence.doubts.append(
+            f"If they go on after {most}, rows that show as dead still run, even if they are parked or cancelled."
+        )
     return str(int(most)) if is_reached else ""

@@ -30,6 +30,7 @@ class ByStatus:
             and "dispatched" in str(evidence.fields["done"]).lower()
         ):
             self._meant["succeeded"] = handed
+            evidence.doubts += [f"Is a row done once it is {value}? read.state assumes so." for value in handed]
         elif self._meant["succeeded"]:
             self._meant["claimed"] += handed
         if (
@@ -58,6 +59,8 @@ class ByStatus:
             value: f"'{_READ_AS.get(meaning, meaning)}'" for meaning in self._meant for value in self._meant[meaning]
         }
         arms |= dict.fromkeys(waiting, first_of(cases, "queued"))
+        for went_well in evidence.having("went_well"):
+            arms |= dict.fromkeys(self._meant["succeeded"], first_of([(went_well.is_set, "succeeded")], "dead"))
         state = "".join(f"\n    WHEN {self._sql(value)} THEN {sql}" for value, sql in arms.items())
         claimable = [self._among(waiting), *lifecycle.is_due(evidence), stop.opposite if stop else "", is_free]
         if not stop and evidence.limit.isdecimal():
@@ -86,7 +89,7 @@ class ByStatus:
             return False
         indexed = [set(evidence.compared([condition], "=")) for condition in evidence.declared("index")]
         is_polled = any(values & set(failed) and values & set(self._meant["queued"]) for values in indexed)
-        can_end = bool(evidence.mark("dead") and "fail" not in str(evidence.fields["dead"]).lower())
+        can_end = bool(lifecycle.final_mark(evidence))
         end = lifecycle.spent(evidence, evidence.limit)
         if end and not is_polled and (due := evidence.having("retry_due", "due")):
             is_polled = evidence.sample.value(
@@ -111,7 +114,7 @@ class ByStatus:
         evidence, column = self._evidence, self._status.column
         if self._parking() and (self._meant["dead"] or not self._retried):
             return None
-        if (dead := evidence.mark("dead")) and "fail" not in dead.column.name.lower():
+        if dead := lifecycle.final_mark(evidence):
             return Stop("dead", dead.is_set, dead.is_unset, {dead: dead.now})
         if end := lifecycle.spent(evidence, evidence.limit):
             return end
@@ -136,6 +139,8 @@ class ByStatus:
         for name, values in targets.items():
             if values:
                 moves[name] = {self._status: self._sql(values[0])}
+        if "succeed" in moves:
+            moves["succeed"] |= dict.fromkeys(evidence.having("went_well"), "true")
         if "park" in moves:
             value = targets["park"][0]
             stamped = evidence.having("dead") if value in self._of("dead", FAILED) else []
@@ -159,6 +164,7 @@ class ByStatus:
         if not self._meant["succeeded"]:
             return ""
         others = self._among(self._meant["succeeded"], operators=("<>", "NOT IN"))
+        others += "".join(f" OR {one.is_unset}" for one in self._evidence.having("went_well"))
         return others if self._status.column.is_not_null else f"{others} OR {self._status} IS NULL"
 
     def _doubt_values(self) -> None:

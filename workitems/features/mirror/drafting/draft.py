@@ -53,6 +53,7 @@ def draft_of(source: Reads, relation: Relation, *, time_zone: str = "") -> Draft
             del evidence.fields[role]
     lifecycle = ByStatus(evidence).lifecycle() if "status" in evidence.fields else by_marks(evidence)
     read, write = _read(evidence, lifecycle), set_lists(evidence, lifecycle)
+    _doubt_waiting(evidence)
     profile = Profile(table=relation.name, key=key, read=read, write=write, time_zone=time_zone)
     table = Table(relation=relation, profile=profile)
     if not time_zone and (columns := table.without_zone(" ".join((*read.values(), *write.values())))):
@@ -118,6 +119,19 @@ def _last_change(evidence: Evidence) -> str:
     return latest(past + [f"CASE WHEN {one.time} <= now() THEN {one.time} END" for one in ahead])
 
 
+def _doubt_waiting(evidence: Evidence) -> None:
+    """Where no due time was found, ask about the times that a claim may wait for all the same."""
+    if evidence.having("due"):
+        return
+    known = {one.column.name for role, one in evidence.fields.items() if role != "tried"}
+    times = [name for name, one in evidence.relation.columns.items() if one.category == "D" and name not in known]
+    if times:
+        evidence.doubts.append(
+            f"Does your claim depend on {' or '.join(times)}, as in a delay or a back-off? Then add that to"
+            " read.claimable and write.requeue."
+        )
+
+
 def _mistakes(source: Reads, profile: Profile) -> list[str]:
     write = {name: sql_text.set_list(sql) for name, sql in profile.write.items()}
     try:
@@ -129,7 +143,7 @@ def _mistakes(source: Reads, profile: Profile) -> list[str]:
 
 def _counts(evidence: Evidence, read: Mapping[str, str]) -> dict[str, int]:
     state = Table(relation=evidence.relation, profile=Profile(table="", key=(), read=read)).values["state"]
-    is_late = f"({read.get('lease_expires_at', 'NULL')}) < now()"
+    is_late = f"(({read.get('lease_expires_at', 'NULL')}) < now()) IS NOT FALSE"  # a claim without a lease is stalled
     counts = dict.fromkeys(_ALWAYS_COUNTED, 0)
     for found, has_expired, rows in evidence.sample.select(f"{state}, {is_late}, count(*)", "GROUP BY 1, 2 ORDER BY 1"):
         name = "stalled" if found == "claimed" and has_expired else found or "not understood"

@@ -2,11 +2,12 @@
 
 import re
 from collections.abc import Iterable
+from dataclasses import replace
 from functools import cached_property
 
 from fencewatch.workitems.features.mirror import sql_text
 from fencewatch.workitems.features.mirror.catalog import Relation
-from fencewatch.workitems.features.mirror.drafting.fields import Field
+from fencewatch.workitems.features.mirror.drafting.fields import BLANKS, Field
 from fencewatch.workitems.features.mirror.drafting.roles import kinds_of, roles_of
 from fencewatch.workitems.features.mirror.drafting.sample import Sample
 from fencewatch.workitems.features.mirror.drafting.vocabulary import ROLES
@@ -51,6 +52,8 @@ class Evidence:
         self.sample = Sample(source, relation, {"TimeZone": time_zone})
         self._definition = source.read(_DEFINITION, [relation.oid])
         self.fields = self._fields()
+        self._check_marks()
+        self._check_start()
 
     def declared(self, kind: str, of: Field | None = None) -> list[str]:
         """Return the table's checks, index conditions and so on, or only those of one column."""
@@ -133,6 +136,30 @@ class Evidence:
             role: Field(column, _per_second(column.name, unix[role] or max(unix.values())) if role in unix else 1)
             for role, column in found.items()
         }
+
+    def _check_marks(self) -> None:
+        """Keep a value that each new row gets from being read as its end or its claim."""
+        for role in ("done", "dead", "cancelled", "lease", "locked"):
+            mark = self.fields.get(role)
+            if not mark or mark.empty != "NULL":
+                continue
+            default = "".join(self.declared("default", mark)).partition("::")[0]
+            blank = BLANKS.get(mark.column.category)
+            if blank and (default in (blank, f"'{blank}'") or self.sample.value(f"bool_or({mark} = {blank})")):
+                self.fields[role] = replace(mark, has_blanks=True)
+            elif default not in ("", "NULL") and role not in ("lease", "locked"):
+                self.doubts.append(f"{mark.column.name} has a default, so it is not read as the end of a row.")
+                del self.fields[role]
+
+    def _check_start(self) -> None:
+        """Take a start that lies ahead for the due time. One without a zone may only seem to, by some hours."""
+        start = self.fields.get("started")
+        if not start or "due" in self.fields:
+            return
+        margin = "5 minutes" if "with time zone" in start.column.type else "27 hours"
+        if self.sample.value(f"bool_or({start.time} > now() + interval '{margin}')"):
+            self.doubts.append(f"Is {start.column.name} when a row is due? The draft assumes so, as some lie ahead.")
+            self.fields["due"] = self.fields.pop("started")
 
 
 def _per_second(name: str, largest: float) -> int:

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 from fencewatch.workitems.features.mirror.catalog import Column
 
+BLANKS = {"S": "''", "N": "0"}  # by the category of a type
 _ISO_NOW = """to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD"T"HH24:MI:SS.MS"Z"')"""
 
 
@@ -13,6 +14,7 @@ class Field:
 
     column: Column
     per_second: int = 1  # of a Unix time
+    has_blanks: bool = False  # 0 or '' stands for none, although the column takes NULL
 
     def __str__(self) -> str:
         return self.column.quoted
@@ -22,7 +24,9 @@ class Field:
         """The value that stands for none, or "" if the column takes no such value."""
         if self.column.category == "B":
             return "false"
-        return {"S": "''", "N": "0"}.get(self.column.category, "") if self.column.is_not_null else "NULL"
+        if self.column.is_not_null or self.has_blanks:
+            return BLANKS.get(self.column.category, "")
+        return "NULL"
 
     @property
     def is_set(self) -> str:
@@ -32,6 +36,8 @@ class Field:
     @property
     def is_unset(self) -> str:
         """The opposite of `is_set`."""
+        if self.has_blanks:
+            return f"({self} IS NULL OR {self} = {self.empty})"
         return {"false": f"{self} IS NOT TRUE", "NULL": f"{self} IS NULL"}.get(self.empty, f"{self} = {self.empty}")
 
     @property

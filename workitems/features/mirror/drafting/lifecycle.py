@@ -98,6 +98,12 @@ def holding(evidence: Evidence, *marks: str) -> tuple[str, str, str]:
     return "", "", ""
 
 
+def final_mark(evidence: Evidence) -> Field | None:
+    """Return the column that marks a dead row, unless it may only tell of a failed attempt."""
+    dead = evidence.mark("dead")
+    return dead if dead and not plain(dead.column.name).startswith(("fail", "isfail")) else None
+
+
 def spent(evidence: Evidence, limit: str) -> Stop | None:
     """Return how a row runs out of attempts, if the table tells."""
     if left := evidence.fields.get("left"):

@@ -4,9 +4,8 @@ import re
 
 _AT = "(at|on|time|date|ts|timestamp|datetime)?(utc|ms|millis|unix|unixms|epoch|epochms)?"
 _HOLD = "(processing|worker|delivery|dispatch|relay)?(lease|leased|lock|locked|claim|claimed|reserved|reservation|held)"
-_DONE = (
-    "(succeeded|completed|processed|published|sent|delivered|dispatched|done|handled|relayed|consumed|acked|executed)"
-)
+_DONE = "(processed|published|sent|delivered|done|handled|relayed|acked)"
+_HANDED = "(dispatched|consumed|executed)"  # beside a column for the end, this is only the beginning
 _DEAD = "(dead|deadletter|deadlettered|dlq|discarded|poisoned|exhausted|abandoned|gaveup|parked|permanentlyfailed)"
 _OF = "(job|task|work|run|event|message|delivery|processing|process|publish|send|dispatch|outbox|queue|execution|sync)"
 
@@ -35,16 +34,18 @@ ROLES = {
         (available|visible|due|ready|eligible)(after|from)?{_AT} vt
         (run|process|execute|start|send|deliver|publish|perform)(at|after){_AT} notbefore{_AT}
         (next)?retry(at|after){_AT} nextretry{_AT} scheduled?(for)?{_AT} (delay|delayed|backoff|wait)until
-        executiontime""",
+        executiontime (process|runn|execut|claim|deliver|send)able(at|after|from){_AT}""",
     ),
     "retry_due": ("time", f"nextretry{_AT} retry(at|after){_AT}"),
     "done": (
         "time flag",
-        f"(is|date)?{_DONE}{_AT} (is)?(finished|finalized|ended|complete|completion){_AT} (end|finish)time",
+        f"""(is|date)?succeeded{_AT} (is|date)?completed{_AT} (is|date)?{_DONE}{_AT}
+        (is)?(finished|finalized|ended|complete|completion){_AT} (end|finish)time (is|date)?{_HANDED}{_AT}""",
     ),
+    "went_well": ("flag", "(is|was)?(success|successful|ok)"),
     "dead": ("time flag", f"(is)?{_DEAD}{_AT} (is)?failed{_AT} expiredat"),
     "cancelled": ("time flag", f"(is)?cancell?ed{_AT}"),
-    "busy": ("flag", "(is)?(locked|picked|processing|running|inprogress|claimed|reserved)"),
+    "busy": ("flag", "(is)?(locked|picked|processing|running|inprogress|inflight|claimed|reserved)"),
     "updated": ("time", f"(last|date|status|state)?(updated?|modified|changed){_AT}"),
     "tried": ("time", f"last(attempt|attempted|tried|try|retry|run|error|failed|failure){_AT} attempted{_AT}"),
     "created": (
@@ -89,7 +90,7 @@ ROLES = {
     "payload": (
         "text other",
         f"""({_OF}|request|raw|serialized)?(payload|args|arguments|params|parameters|input|body|data|content)(json|data)?
-        kwargs message envelope handler""",
+        kwargs message envelope handler {_OF}?spec""",
     ),
     "type": (
         "text",
