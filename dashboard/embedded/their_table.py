@@ -1,7 +1,6 @@
 """The options and first steps that `fencewatch attach` and `watch` share: naming the team's table, and checking it."""
 
 import contextlib
-import logging
 import os
 import re
 import shlex
@@ -181,16 +180,10 @@ def reading(address: Mapping[str, str]) -> Iterator[Source]:
     """Connect to the team's database for the checks of a start. Its errors are raised as Unreadable."""
     with contextlib.closing(Source(address, ends=threading.Event())) as source:
         source.is_in_a_hurry = True
-        logging.getLogger("psycopg").addFilter(_is_news)
         try:
             yield source
         except psycopg.Error as error:
             raise Unreadable(f"the database cannot be read: {cause_of(error)}.") from None
-
-
-def _is_news(record: logging.LogRecord) -> bool:
-    """Return False for psycopg's warning after a failed statement, whose own error is raised. Checks expect some."""
-    return not record.getMessage().endswith("pipeline aborted")
 
 
 def _try_scan(source: Source, table: Table) -> None:

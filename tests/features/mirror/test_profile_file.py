@@ -61,6 +61,7 @@ def test_strings_and_names_stay_as_they_are() -> None:
     kept = """f(';  --)', "t.(", E'\\')', $x$ now(), $x$, ARRAY[1,2], snow(), at.b)"""
     assert sql_text.expression(f"\n {kept} -- why; not\n /* ) */") == kept
     assert sql_text.a_moment_later(kept) == sql_text.without_alias(kept) == kept
+    assert sql_text.expression("a\xa0IS\xa0'\xa0'") == "a IS '\xa0'"
     assert sql_text.set_list('A = f(1, 2), "B" = DEFAULT') == '"a" = (f(1, 2)), "B" = DEFAULT'
 
 

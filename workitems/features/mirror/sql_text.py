@@ -5,14 +5,16 @@ from collections.abc import Iterator
 
 from psycopg import sql
 
-_NAME = r"[A-Za-z_\x80-\U0010ffff][A-Za-z0-9_\x80-\U0010ffff]*+"
+_LETTER = r"[A-Za-z_]|[^\x00-\x7f\s]"  # as in PostgreSQL, but a pasted no-break space is a space
+_NAME = rf"(?:{_LETTER})(?:{_LETTER}|[0-9])*+"
+_WORD = rf"{_NAME}(?:{_LETTER}|[0-9$])*+"
 _PIECE = re.compile(
-    r"(?P<space>[ \t\n\r\f\v]++|--[^\n\r]*+|/\*(?:(?!/\*|\*/).)*+\*/)"
+    r"(?P<space>\s++|--[^\n\r]*+|/\*(?:(?!/\*|\*/).)*+\*/)"
     r"|[eE]'(?:[^'\\]|\\.|'')*+'|'(?:[^']|'')*+'"
     rf"|(?P<tag>\$(?:{_NAME})?\$).*?(?P=tag)"
     r'|"(?:[^"]|"")++"'
     r"""|(?P<open>[eE]?'|"|/\*|[$;\x00])"""
-    rf"|{_NAME}[\w$]*+|.",
+    rf"|{_WORD}|.",
     re.DOTALL,
 )
 _NOT_CLOSED = {";": "has a semicolon", "$": "has a parameter, or a $ quote that is not closed", "\x00": "has a NUL"}
@@ -64,7 +66,7 @@ def name_of(piece: str) -> str:
     """Return the name that an identifier stands for, or "" if `piece` is something else."""
     if re.fullmatch(r'"(?:[^"]|"")+"', piece):
         return piece[1:-1].replace('""', '"')
-    return piece.encode().lower().decode() if re.fullmatch(rf"{_NAME}[\w$]*", piece) else ""
+    return piece.encode().lower().decode() if re.fullmatch(_WORD, piece) else ""
 
 
 def names_in(text: str) -> set[str]:
