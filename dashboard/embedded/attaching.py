@@ -179,9 +179,8 @@ class Attach:
             self.say(f"For now, {error} The pages show what was read last.")
         described = checked.table.resolved if checked else stored
         if file := changes.get(JOB_TYPES, os.environ.get(JOB_TYPES)):
-            said = described.stored if described else {}
-            declared = job_types.read(Path(file), by_name=bool(said.get("columns", {}).get("job_type")))
-            job_types.require_guarded(declared, late_writes=said.get("late_writes"))
+            by_name = bool(described and described.stored["columns"].get("job_type"))
+            job_types.require_fit(job_types.read(Path(file), by_name=by_name), described)
         for why in bad_files():
             raise FencewatchError(why)
         return checked

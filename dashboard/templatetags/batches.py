@@ -87,6 +87,7 @@ _SENTENCES = {
     ("asking", None): "The reconcile is running",
     ("waiting", "did_not_happen"): "It did not happen, and has not run again",
     ("failed", "cannot_tell"): "The system could not tell",
+    ("done", "gone"): "Its row was deleted after the redrive, so how it ended is not known",
     ("failed", "gone"): "Its row is no longer seen in the table, so how it ended is not known",
     ("failed", "undecidable"): "It was sent to the table, and nobody can tell whether it was applied",
     ("failed", "no_answer"): "The system did not answer",

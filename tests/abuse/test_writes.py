@@ -252,6 +252,7 @@ MAY_CALL: dict[str, set[str]] = {
             "drop_passed",
             "analyze_mirror",
         ),
+        "decided_dead",
         *("missed_items", "first_read", "mirrored_item", "open_row_intent", "take_described_rows", "alarms"),
         *("unsent_change", "open_intent", "close_intent", "open_intents", "settle_intent", "note_failed_write"),
         *("lost_seals", "why_seal_is_missing", "enter_lost_seals"),

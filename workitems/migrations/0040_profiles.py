@@ -18,6 +18,7 @@ ALTER TABLE fencewatch.mirrored_row
     ADD COLUMN IF NOT EXISTS facts      jsonb,        -- mirror/decisions.sql
     ADD COLUMN IF NOT EXISTS due_at     timestamptz,  -- since when it is claimable, if it has no time of its own
     ADD COLUMN IF NOT EXISTS is_decided boolean NOT NULL DEFAULT false,  -- an action has parked or ended it
+    ADD COLUMN IF NOT EXISTS had_twin   boolean NOT NULL DEFAULT false,  -- a later row had its operation id
     -- `vanished` or `contradicted`, until a user acknowledges it
     ADD COLUMN IF NOT EXISTS alarm      text,
     ADD COLUMN IF NOT EXISTS alarm_at   timestamptz
@@ -42,6 +43,8 @@ class Migration(migrations.Migration):
     operations: ClassVar = [
         AlterTable(ATTACHMENT),
         AlterTable(ROWS),
+        AddIndex("mirrored_row_key", "mirrored_row USING hash (row_key)"),
+        AddIndex("mirrored_row_dead", "mirrored_row (item_id) WHERE row_state = 'dead' AND is_open"),
         AddIndex("mirrored_row_due", "mirrored_row (due_at) WHERE due_at IS NOT NULL"),
         AddIndex("mirrored_row_alarms", "mirrored_row (alarm, alarm_at) WHERE alarm IS NOT NULL"),
         AddIndex("mirrored_row_tenant_alarms", "mirrored_row (tenant_id, alarm, alarm_at) WHERE alarm IS NOT NULL"),

@@ -265,6 +265,9 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
         UPDATE fencewatch.batch_item i
            SET result = CASE WHEN l.state = 'succeeded'
                                   OR l.state IN ('queued', 'claimed') AND b.ended_well + b.ended_badly >= b.first_items
+                                  -- Some queues delete what succeeds.
+                                  OR l.state = 'gone' AND (SELECT m.row_state IN ('queued', 'claimed')
+                                                             FROM fencewatch.mirrored_row m WHERE m.item_id = i.item_id)
                              THEN 'done' ELSE 'failed' END,
                because = l.state
           FROM looked l

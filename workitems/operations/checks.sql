@@ -121,7 +121,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND w.tenant_id = c.tenant_id
        AND w.operation_id = c.operation_id
        AND w.fence = c.fence
-    RETURNING c.check_id, w.tenant_id, w.operation_id, w.job_type, w.fence, w.payload_ref, w.payload_hash, w.op_digest
+    RETURNING c.check_id, w.tenant_id, fencewatch.outside_id(w.item_id, w.operation_id),
+              w.job_type, w.fence, w.payload_ref, w.payload_hash, w.op_digest
 $$;
 
 -- Record a check's result, or return false if the item's fence has changed. If the payload store was unreachable

@@ -55,7 +55,8 @@ _BECAUSE = {
     "suspended": "No item can be changed while the database is suspended.",
     "not_offered": "This is not offered for an attached table, because your own programs decide about it.",
     "read_only": "Fencewatch cannot write to this table. The top of each page, and `fencewatch doctor`, say why.",
-    "identity_shared": "Another row has the same tenant and operation id, so Fencewatch changes neither.",
+    "identity_shared": "Another row has the same tenant and operation id, or had them, and may have done the work. If it is"
+    " still needed, enqueue it with your own program.",
     "gone": "Its row is no longer seen in the table.",
     "unreachable": "The table could not be reached, so nothing was done. Try again in a few seconds.",
     "table_refused": "The table refused the change by a constraint, trigger or policy, so nothing was done. The"

@@ -183,7 +183,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND w.fence = r.fence
        AND w.state = 'unknown'
        AND t.name = r.job_type
-    RETURNING r.run_id, w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.attempts, w.max_attempts,
+    RETURNING r.run_id, w.tenant_id, fencewatch.outside_id(w.item_id, w.operation_id),
+              w.job_type, t.target, w.fence, w.attempts, w.max_attempts,
               w.payload_ref, w.payload_hash, w.op_digest, w.first_effect_at,
               fencewatch.window_from(w, t.system, fencewatch.timeline()), t.system,
               fencewatch.acted_in(w, t, fencewatch.timeline()), w.traceparent, greatest(t.lease_seconds, 30),

@@ -101,10 +101,10 @@ def test_a_replica_that_refuses_to_tell_its_lag_is_read_all_the_same(team: Team,
     source = source_at(f"{team.url}?application_name=reader")
     table = inspect(source, Names())
     replica = replace(table, relation=table.relation._replace(is_standby=True))
-    assert identify(source, replica, our_clock=time.time).knows_lag
+    assert identify(source, replica, our_clock=time.monotonic).knows_lag
     team.run("REVOKE EXECUTE ON FUNCTION pg_last_wal_receive_lsn FROM PUBLIC")
     try:
-        assert not identify(source, replica, our_clock=time.time).knows_lag
+        assert not identify(source, replica, our_clock=time.monotonic).knows_lag
     finally:
         team.run("GRANT EXECUTE ON FUNCTION pg_last_wal_receive_lsn TO PUBLIC")
 

@@ -168,8 +168,6 @@ def test_a_redrive_leaves_a_job_as_its_own_retry_does_and_respects_its_locks(que
 
 def test_a_profile_adds_ids_from_the_arguments_to_a_queue_in_another_schema(queue: Queue, attach) -> None:
     queue.create_tables('"Our.jobs"')
-    queue.team.run(f"GRANT INSERT ON procrastinate_events TO {queue.team.role}")
-    queue.team.run(f"GRANT USAGE ON procrastinate_events_id_seq TO {queue.team.role}")
     jobs = [queue.finish(queue.running(shop="north", order=one), one) for one in ("failed", "aborted")]
     jobs += [queue.finish(queue.running(), "aborted"), queue.defer(shop="south", order="waiting")]
     attached = attach(

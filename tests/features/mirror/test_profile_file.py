@@ -120,7 +120,7 @@ def test_all_mistakes_are_named_at_once(team: Team, mistakes) -> None:
         "write.succeed": "is of type integer",
         "write.park, write.requeue, write.succeed": "GRANT UPDATE (status, attempts, run_at) ON public.mails",
     }
-    causes = dict(line.split(": ", 1) for line in found)
+    causes = dict(line.split("  -- ")[::-1] if line.startswith("GRANT") else line.split(": ", 1) for line in found)
     assert {
         key: expected[key] if expected.get(key, "?!") in cause else cause for key, cause in causes.items()
     } == expected
@@ -139,12 +139,12 @@ def test_the_named_grants_are_all_that_a_role_needs(team: Team, source: Source, 
     LETTERS.create(team)
     team.run(f"REVOKE ALL ON letters, lanes FROM {team.role}")
     found = mistakes(LETTERS.profile)
-    assert [line.partition(":")[0] for line in found] == [
+    assert [line.partition("-- ")[2] for line in found] == [
         "table",
         "read.state",
         "write.park, write.requeue, write.succeed",
     ]
-    team.run("".join(line.partition("needs:")[2] for line in found))
+    team.run("\n".join(found))
     table = check_profile(source, *read(LETTERS.profile), acts=True)
     assert (table.read_only, missing_grants(source, table)) == ("", ({}, {}))
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from fencewatch.workitems.features.foreign.runner import Runner
 from fencewatch.workitems.features.foreign.toml_file import BadFile
 from fencewatch.workitems.features.mirror import reader, sync, their_row
 from fencewatch.workitems.features.mirror.reader import LIMITS
@@ -10,7 +11,14 @@ from tests.factories import batches
 from tests.features.mirror.attached import Attached, words
 from tests.features.mirror.queues import ALERTS, EVENTS, LETTERS, MAILS, POLLS, RUNS, STEPS
 from tests.features.mirror.team import Team
+from tests.fixtures.processes import wait_until
 
+LOOKUP = """
+[job_types.receipt.reconcile]
+database = "${SHOP_URL}"
+query = "SELECT 'succeeded' FROM sent WHERE id = :operation_id AND shop = :tenant_id"
+not_found = "did not happen"
+"""
 HAPPENED = {"verdict": "happened", "evidence": "on the statement"}
 
 
@@ -70,6 +78,8 @@ def test_a_taken_row_is_queued_at_once_only_if_its_old_worker_cannot_commit(team
     assert refused(attached, "2", "revoke", "table_refused")
     with pytest.raises(BadFile, match="needs late_writes"):
         attached.declare(in_one)
+    with pytest.raises(BadFile, match=r"needs read\.fence"):
+        attached.declare()
 
 
 def test_without_one_only_a_lease_that_is_expired_under_the_lock_is_taken(team: Team, attach) -> None:
@@ -148,7 +158,7 @@ def test_a_decision_outlasts_a_backfill_and_a_clean_up_but_not_another_run(team:
     ]
     assert team.run("SELECT DISTINCT status FROM mails WHERE id > 2 AND id <> 5").fetchall() == [("failed",)]
 
-    team.run("UPDATE mails SET last_error = NULL, run_at = now(); DELETE FROM mails WHERE id = 7")
+    team.run("UPDATE mails SET last_error = NULL, shop = NULL, run_at = now(); DELETE FROM mails WHERE id = 7")
     attached.scan()
     assert (attached.ours.execute(decided).fetchall(), alarms(attached)) == (decisions, {})
 
@@ -166,9 +176,12 @@ def test_a_decision_outlasts_a_backfill_and_a_clean_up_but_not_another_run(team:
     ]
     assert alarms(attached) == dict.fromkeys("346", "contradicted")
     for _ in range(2):
-        team.run("UPDATE mails SET id = -id WHERE abs(id) = 4")
+        team.run("UPDATE mails SET id = -id, shop = 'acme' WHERE abs(id) = 4")
         attached.scan()
     assert alarms(attached)["4"] == "contradicted", "also after its row was away"
+    team.run("INSERT INTO mails (id, status) VALUES (7, 'failed')")
+    attached.scan()
+    assert attached.items()["7"] == "unknown", "a new row with the key of a deleted one"
 
 
 def test_a_late_write_contradicts_a_written_success_and_a_denial(team: Team, attach) -> None:
@@ -204,9 +217,13 @@ def test_rows_with_one_operation_id_are_all_shown_and_none_is_redriven(team: Tea
         attached.scan()
         assert attached.items() == dict.fromkeys(["a", "a (key 2)", "b", "c"], "unknown")
     attached.let_settle()
-    for operation in ("a (key 2)", "c", "b"):
+    for operation in ("a", "a (key 2)", "c", "b"):
         attached.deny(operation)
-        assert refused(attached, operation, "redrive", "identity_shared") == (operation != "b")
+    assert attached.form("a (key 2)", "redrive") is None
+    team.run("DELETE FROM mails WHERE id = 2")
+    attached.scan()
+    assert attached.form("a", "redrive") is None, "its twin may have run before it was deleted"
+    assert [refused(attached, operation, "redrive", "identity_shared") for operation in "cb"] == [True, False]
     assert attached.agree().status_code == 303
     assert team.run("SELECT id FROM mails WHERE status = 'queued'").fetchall() == [(3,)]
 
@@ -232,6 +249,49 @@ def test_old_dead_letters_are_counted_and_new_ones_listed(team: Team, attach, mo
 
     attached.map(profile=profile.replace("ELSE 'dead'", "WHEN id <= 20 THEN 'unknown' ELSE 'failed_terminal'"))
     assert (counts(attached, "dead"), list(attached.items().values()).count("unknown")) == ({}, 14)
+
+
+def test_a_lookup_sends_no_id_that_fencewatch_has_made_up(team: Team, attach, monkeypatch) -> None:
+    monkeypatch.setenv("SHOP_URL", team.url)
+    profile = MAILS.profile.replace("[write]", 'operation_id = "id % 4"\n[write]')
+    attached = MAILS.attached(team, attach, profile=profile.replace('tenant_id = "shop"', ""), scans=False)
+    with pytest.raises(BadFile, match="sends tenant_id"):
+        attached.declare(LOOKUP)
+    attached.map(profile=profile)
+    team.run("""UPDATE mails SET status = 'failed', shop = CASE id WHEN 5 THEN shop END WHERE id > 3;
+                CREATE TABLE sent AS SELECT '1' AS id, 'acme' AS shop""")
+    attached.scan()
+    keeper = Runner(attached.declare(LOOKUP))
+    attached.let_settle()
+    answers = "SELECT DISTINCT operation_id, verdict FROM reconcile_run WHERE ended_at IS NOT NULL"
+    wait_until(lambda: (keeper.step(), attached.ours.execute(answers).rowcount)[1] == 2, what="both are looked up")
+    assert dict(attached.ours.execute(answers).fetchall()) == {"0": "cannot_tell", "1 (key 5)": "happened"}
+
+
+def test_dead_letters_are_worked_off_on_a_queue_that_deletes_its_successes(team: Team, attach) -> None:
+    profile = RUNS.profile.replace("[write]", 'attempts = "note::int"\n[write]')
+    attached = RUNS.attached(team, attach, profile=profile, limits=LIMITS | {"dead": 1})
+    team.run("INSERT INTO runs VALUES (6, 'error'), (7, 'error')")
+    assert counts(attached, "dead") == {"unlisted": 1}
+    attached.let_settle()
+    attached.act(max(attached.items()), "verdict", **HAPPENED)
+    assert counts(attached, "dead") == {}, "a decided row makes room"
+
+    attached.deny("4")
+    batch = attached.start_batch("redrive", ["4"])
+    assert attached.ben
+    assert batches.decide(attached.people["ben"], "agree_to_batch", batch).outcome == "applied"
+    attached.run_batches()
+    assert RUNS.claim(team, 4)
+    team.run("DELETE FROM runs WHERE id = 4")
+    attached.scan()
+    attached.run_batches()
+    assert (batches.results(attached.ours, batch), alarms(attached)) == ([("done", "gone")], {})
+
+    team.run("UPDATE runs SET note = 'no number' WHERE id = 1")
+    attached.scan()
+    assert "read.attempts" in attached.said[0]
+    attached.act("3", "revoke")
 
 
 def test_a_row_without_a_time_is_overdue_once_it_was_claimable_for_long(team: Team, attach) -> None:

@@ -172,6 +172,9 @@ BEGIN
                              OR of_verb IN ('abandon', 'reject') AND NOT a.names -> 'write' ? 'park'
                                 AND (m.facts -> 'is_parked')::boolean IS NOT TRUE
                         THEN 'not_in_profile'
+                        -- The other row may have run the operation, even if it is deleted by now.
+                        WHEN of_verb IN ('redrive', 'approve') AND (m.had_twin OR m.item_operation IS NOT NULL)
+                        THEN 'identity_shared'
                         WHEN of_verb = 'revoke' AND NOT a.names -> 'columns' ?| '{fence,claim}'
                              AND w.lease_expires_at >= CASE WHEN current_setting('fencewatch.obstacles', true) <> ''
                                                             THEN clock_timestamp() ELSE a.scanned_at END
@@ -180,6 +183,12 @@ BEGIN
               JOIN fencewatch.mirrored_row m ON m.item_id = w.item_id
              WHERE a.names ? 'key');
 END $$;
+
+-- The id by which other systems know an item's operation. A further row with that id has an item with a longer one.
+CREATE OR REPLACE FUNCTION fencewatch.outside_id(of_item bigint, of_operation text) RETURNS text
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT coalesce((SELECT m.operation_id FROM fencewatch.mirrored_row m WHERE m.item_id = of_item), of_operation)
+$$;
 
 -- True if the schedule may change this item. It leaves a row alone for a minute after the team's table has refused it.
 CREATE OR REPLACE FUNCTION fencewatch.mirror_allows_schedule(of_item bigint) RETURNS boolean
@@ -201,3 +210,4 @@ GRANT EXECUTE ON FUNCTION fencewatch.is_attached TO fencewatch_web, fencewatch_w
     fencewatch_keeping, fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.mirror_refusal, fencewatch.mirror_allows_schedule TO fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.table_bars TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.outside_id TO fencewatch_reconciling;

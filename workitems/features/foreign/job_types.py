@@ -15,6 +15,7 @@ from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.features.foreign.lookup import LookUp
 from fencewatch.workitems.features.foreign.payloads import Payloads
 from fencewatch.workitems.features.foreign.toml_file import Table
+from fencewatch.workitems.features.mirror.profile import Description, Profile, from_stored
 from fencewatch.workitems.jobs.registration.definition_checks import is_address
 from fencewatch.workitems.states import LEGACY, NAMELESS, SideEffect, Target
 from fencewatch.workitems.verbs import TAKES_TWO
@@ -90,13 +91,20 @@ def read(path: Path, *, by_name: bool | None = False) -> list[Declared]:
     return job_types
 
 
-def require_guarded(job_types: Sequence[Declared], *, late_writes: str | None) -> None:
-    """Raise BadFile for a target that rests on a guarded completion, if an attached table's profile declares none."""
+def require_fit(job_types: Sequence[Declared], described: Description | None) -> None:
+    """Raise BadFile for a job type that relies on something which the attached table's profile lacks."""
+    if not isinstance(described, Profile):
+        return
     for job in job_types:
-        if job.row["target"] == Target.A and late_writes not in (None, "rejected"):
+        if job.row["target"] == Target.A and described.late_writes != "rejected":
             job.table.refuse(
-                "target",
-                'needs late_writes = "rejected" in the profile. Otherwise an old worker can still commit its effect.',
+                "target", 'needs late_writes = "rejected" in the profile, or an old worker can still commit.'
+            )
+        if job.row["target"] == Target.B and "fence" not in described.read:
+            job.table.refuse("target", "needs read.fence in the profile.")
+        if job.look_up and "tenant_id" in job.look_up.source.placeholders and "tenant_id" not in described.read:
+            job.table.refuse(
+                "reconcile", "sends tenant_id, but the profile has none. Write unique_across_tenants = true instead."
             )
 
 
@@ -106,9 +114,8 @@ def declare(job_types: Sequence[Declared], *, using: str = "owner") -> list[str]
     Each change is audited. Raises BadFile, before any change, if a job type in Python code has the same name.
     """
     with audit_context(reason="a keeper read the file of job types", using=using):
-        require_guarded(
-            job_types, late_writes=fetch_value("SELECT fencewatch.mirror_names() ->> 'late_writes'", using=using)
-        )
+        if stored := fetch_value("SELECT fencewatch.mirror_names()::text", using=using):
+            require_fit(job_types, from_stored(json.loads(stored)))
         of_code = fetch_all("SELECT name FROM fencewatch.job_type WHERE declared_at IS NULL", using=using)
         for job in job_types:
             if (job.name,) in of_code:

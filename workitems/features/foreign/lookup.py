@@ -13,6 +13,7 @@ import httpx
 from fencewatch.workitems.features.foreign.sources import Query, SourceError, Url, source_in
 from fencewatch.workitems.features.foreign.templates import Identifiers, NotSent
 from fencewatch.workitems.features.foreign.toml_file import Table
+from fencewatch.workitems.features.mirror.table import NO_TENANT
 from fencewatch.workitems.jobs.classification.classifier import OF_ENVELOPES, classify_quietly
 from fencewatch.workitems.jobs.classification.json_replies import at, json_of, names_an_error, reference_in
 from fencewatch.workitems.jobs.classification.outcome import Outcome
@@ -91,6 +92,8 @@ class LookUp:
         This does not wait for an earlier worker's call that may still be in flight. The database enforces that wait,
         the job type's `settle_time`, later.
         """
+        if tenant_id == NO_TENANT and "tenant_id" in self.source.placeholders:
+            return cannot_tell(but="the lookup needs a tenant, and the row has none")
         identifiers = {"tenant_id": tenant_id, "operation_id": operation_id}
         try:
             if isinstance(self.source, Query):

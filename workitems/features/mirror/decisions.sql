@@ -34,6 +34,38 @@ RETURN CASE WHEN r.state = 'gone'
                    WHERE a.item_id = was.item_id AND a.fence = was.fence AND a.verdict = 'did_not_happen'
                    LIMIT 1) END;
 
+-- The number of dead rows that need nobody any more. They take no place from those that do.
+CREATE OR REPLACE FUNCTION fencewatch.decided_dead() RETURNS bigint
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT count(*) FROM fencewatch.mirrored_row m
+     WHERE m.row_state = 'dead' AND m.is_open
+       AND (SELECT w.closed OR w.state = 'succeeded' FROM fencewatch.work_item w
+             WHERE (w.tenant_id, w.operation_id) = (m.tenant_id, coalesce(m.item_operation, m.operation_id)))
+$$;
+
+-- Leave a row with its item if its tenant has become null, as by a clean-up.
+CREATE OR REPLACE FUNCTION fencewatch.with_known_tenants(given fencewatch.read_row[]) RETURNS fencewatch.read_row[]
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT array_agg(coalesce((SELECT jsonb_populate_record(r, jsonb_build_object('tenant_id', m.tenant_id))
+                                 FROM fencewatch.mirrored_row m
+                                WHERE r.tenant_id = '(no tenant)' AND m.row_key = r.row_key
+                                  AND m.operation_id = r.operation_id AND m.version IS NOT NULL
+                                ORDER BY m.item_id DESC
+                                LIMIT 1), r))
+      FROM unnest(given) r
+$$;
+
+-- Mark the first item with each operation id that one of these rows repeats.
+CREATE OR REPLACE FUNCTION fencewatch.note_repeated_ids(given fencewatch.read_row[]) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    UPDATE fencewatch.mirrored_row m SET had_twin = true
+     WHERE NOT m.had_twin
+       AND m.item_id = ANY (ARRAY(SELECT (SELECT w.item_id FROM fencewatch.work_item w
+                                           WHERE (w.tenant_id, w.operation_id) = (r.tenant_id, r.operation_id))
+                                    FROM unnest(given) r
+                                   WHERE r.item_operation <> r.operation_id AND r.row_key IS NOT NULL))
+$$;
+
 -- Give each row its item's operation id. A profile's own operation_id need not be unique, so each further row with an
 -- id is named with its key.
 CREATE OR REPLACE FUNCTION fencewatch.with_item_names(given fencewatch.read_row[]) RETURNS fencewatch.read_row[]
@@ -52,3 +84,5 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
               FROM unnest(given) r,
                    format('%s (key %s)', r.operation_id, array_to_string(r.row_key, ',')) k (with_key)) n
 $$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.decided_dead TO fencewatch_keeper;

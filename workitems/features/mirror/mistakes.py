@@ -22,12 +22,13 @@ _SLOW = (psycopg.errors.QueryCanceled, psycopg.errors.LockNotAvailable)
 
 
 class BadProfile(CannotWatch):
-    """A profile has `mistakes`. The message has a line for each."""
+    """A profile has `mistakes`. The message has a line for each, and ends with the GRANTs, to be pasted."""
 
-    def __init__(self, profile: Profile, mistakes: Sequence[Mistake]) -> None:
-        lines = "".join(f"\n  {mistake}" for mistake in mistakes)
-        super().__init__(f"the profile {profile.source} cannot be used:{lines}")
-        self.mistakes = mistakes
+    def __init__(self, profile: Profile, mistakes: Sequence[Mistake], grants: Mapping[str, str] | None = None) -> None:
+        lines = [*map(str, mistakes), *(f"{grant}  -- {key}" for grant, key in (grants or {}).items())]
+        what = " and ".join(["has mistakes"] * bool(mistakes) + ["needs privileges that the role lacks"] * bool(grants))
+        super().__init__("\n  ".join((f"the profile {profile.source} {what}:", *lines)))
+        self.mistakes = [*mistakes, *(Mistake(key, f"needs {grant}") for grant, key in (grants or {}).items())]
 
 
 def check_profile(source: Reads, profile: Profile, of_file: Sequence[Mistake] = (), *, acts: bool) -> Table:
@@ -50,9 +51,7 @@ def check_profile(source: Reads, profile: Profile, of_file: Sequence[Mistake] = 
     mistakes += [*of_key, *_of_reads(source, table, is_granted=not grants.to_read), *_of_writes(source, table)]
     mistakes += _of_zones(table)
     if mistakes or grants.to_read:
-        needed = {**grants.to_read, **grants.to_write}
-        mistakes += [Mistake(key, f"the role {relation.role} needs: {grant}") for grant, key in needed.items()]
-        raise BadProfile(profile, mistakes)
+        raise BadProfile(profile, mistakes, grants.to_read | grants.to_write)
     return inspect(source, profile)
 
 

@@ -58,20 +58,20 @@ def missing_grants(source: Reads, table: Table) -> Grants:
     if not table.relation.may_read:
         need(grants.to_read, "table", f"SELECT ON {table.name}")
     for name, sql in profile.read.items():
-        need(grants.to_read, f"read.{name}", *_lacking(source, _TO_READ, "FROM|JOIN", sql))
+        need(grants.to_read, f"read.{name}", *_lacking(source, table, _TO_READ, "FROM|JOIN", sql))
     if table.is_view or not profile.write:
         return grants
     keys = ", ".join(f"write.{name}" for name in profile.write)
     if columns := [column.quoted for column in table.written if not column.may_update]:
         need(grants.to_write, keys, f"UPDATE ({', '.join(columns)}) ON {table.name}")
     for name, sql in profile.write.items():
-        need(grants.to_write, f"write.{name}", *_lacking(source, _TO_READ, "FROM|JOIN", sql))
+        need(grants.to_write, f"write.{name}", *_lacking(source, table, _TO_READ, "FROM|JOIN", sql))
     triggers = "\n".join(code for (code,) in source.read(_TRIGGERS, [table.relation.oid]))
-    need(grants.to_write, keys, *_lacking(source, _TO_INSERT, r"INSERT\s+INTO", triggers))
+    need(grants.to_write, keys, *_lacking(source, table, _TO_INSERT, r"INSERT\s+INTO", triggers))
     return grants
 
 
-def _lacking(source: Reads, statement: str, keywords: str, sql: str) -> list[str]:
+def _lacking(source: Reads, table: Table, statement: str, keywords: str, sql: str) -> list[str]:
     named = re.findall(rf"\b(?:{keywords}){_RELATION}", sql, re.IGNORECASE)
     parts = [[sql_text.name_of(one[part]) for one in named] for part in (0, 1)]
-    return [privilege for (privilege,) in source.read(statement, parts)] if named else []
+    return [privilege for (privilege,) in source.read(statement, parts, table.settings)] if named else []

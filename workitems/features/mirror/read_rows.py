@@ -7,7 +7,7 @@ import hashlib
 from typing import Any
 
 from fencewatch.workitems.features.mirror.profile import DEAD
-from fencewatch.workitems.features.mirror.rows import Row
+from fencewatch.workitems.features.mirror.rows import Item, Row
 from fencewatch.workitems.features.mirror.table import Table
 from fencewatch.workitems.states import GAVE_UP, State
 
@@ -40,6 +40,13 @@ def as_read_row(table: Table, row: Row, *, skew: float) -> dict[str, Any]:
     return read | {"fence": 1, "row_key": row.key, "row_state": row.state, "facts": _facts(table, row)}
 
 
+def as_gone(table: Table, item: Item, *, is_deleted: bool) -> dict[str, Any]:
+    """Return the fencewatch.read_row of an item whose row is deleted, or else is no longer understood."""
+    gone = {"tenant_id": item.tenant_id, "item_operation": item.item_operation, "state": "gone", "is_shared": False}
+    # A later row with its key is another run, whatever its values.
+    return gone | {"facts": {"is_parked": False}} if is_deleted and not table.mapped else gone
+
+
 def _may_have_acted(table: Table, row: Row) -> bool:
     """Return False only for a row that was never claimed. Attempts do not show that, for some count only retries."""
     proves = (State.QUEUED, State.QUARANTINED, State.FAILED_TERMINAL) if table.mapped else (State.QUEUED,)
@@ -54,6 +61,7 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
     """Return what tells a heartbeat from a new claim, and a backfill from another run (decisions.sql)."""
     profile, sql = table.profile, table.values
     marks = [name for name in ("fence", "attempts", "claim", "error", "outcome_code") if name in profile.read]
+    marks += ["payload_hash"] * (row.payload_hash is not None)
     marks += ["own_state"] if "fence" in marks else ["own_state", "updated_at"]
     values = {(sql[name], profile.time_zone * (name == "updated_at")): getattr(row, name) for name in marks}
     return {

@@ -21,6 +21,7 @@ from fencewatch.workitems.states import State
 
 # Every claimed, unknown and quarantined row is listed. Of these states, only so many are, and the rest is counted.
 LIMITS: Mapping[str, int] = {State.QUEUED.value: 1_000, State.FAILED_TERMINAL.value: 1_000, DEAD: 1_000}
+MOST_DECIDED = 20_000  # dead rows that are listed beyond the limit, in place of decided ones
 MANY_DEAD = 10_000  # with more that are only counted, a scan does not read them again
 SMALLEST, FIRST, LARGEST = 1, 256, 4096  # slice sizes in pages; an index slice has ROWS_OF_PAGE rows for each
 ROWS_OF_PAGE = 8
@@ -56,6 +57,7 @@ class Reader:
 
     def __init__(self, source: Source, *, limits: Mapping[str, int] = LIMITS) -> None:
         self._source, self._limits = source, {**limits, UNDATED: limits[DEAD] + 1}
+        self._most_dead = limits[DEAD]
         self._size = FIRST
         self._unfinished = 0  # rows, in the last scan
         self._trusts_index = True
@@ -64,6 +66,7 @@ class Reader:
 
     def read(self, scan: Scan) -> Iterator[Listed]:
         """Scan `scan.table` once, yielding the listed rows in parts. Raises what `Source.read` raises."""
+        self._limits[DEAD] = self._most_dead + min(scan.decided, MOST_DECIDED)
         if scan.table.is_view:
             yield self._slice(scan, lambda _: ("", []), OF_VIEW)[1]
         else:
@@ -86,9 +89,9 @@ class Reader:
         if unlisted > 0:
             scan.cut.add(DEAD)
         self._has_more_dead = len(newest) == self._limits[DEAD] or (self._has_more_dead and bool(scan.known))
-        is_due = self._has_more_dead and len(newest) < self._limits[DEAD] / 2  # to list the next ones
+        has_room = self._has_more_dead and len(newest) < self._limits[DEAD] - self._most_dead / 2
         known = Known(scan.table.profile, scan.first_read, scan.oldest_xid, {row.ctid for row in listed})
-        self._known = known if unlisted > MANY_DEAD and not is_due else None
+        self._known = known if unlisted > MANY_DEAD and not has_room else None
 
     def _in_slices(self, scan: Scan) -> Iterator[Listed]:
         scan.has_index = self._trusts_index and self._has_index(scan.table)

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from fencewatch.workitems.features.mirror.profile import PARKED
 from fencewatch.workitems.features.mirror.source import Reads
-from fencewatch.workitems.features.mirror.table import Table
+from fencewatch.workitems.features.mirror.table import NO_TENANT, Table
 
 BY_INDEX = {"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off"}
 _BY_KEY = {"enable_seqscan": "off", "enable_hashjoin": "off", "enable_mergejoin": "off"}
@@ -72,7 +72,8 @@ class Item(NamedTuple):
         """Return whether a row that this item's key has found is its own. Its tenant or its id may have changed."""
         if self.row_key is None or row.is_shared or self.item_operation.startswith(f"{self.operation_id} (row "):
             return (row.tenant_id, row.item_operation) == (self.tenant_id, self.item_operation)
-        return (row.tenant_id, row.operation_id, row.key) == (self.tenant_id, self.operation_id, self.row_key)
+        is_same = (row.operation_id, row.key) == (self.operation_id, self.row_key)
+        return is_same and row.tenant_id in (self.tenant_id, NO_TENANT)  # as in fencewatch.with_known_tenants
 
 
 def look_up(source: Reads, table: Table, keys: Collection[Key]) -> list[Row]:

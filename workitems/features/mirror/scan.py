@@ -63,6 +63,7 @@ class Scan:
 
     table: Table
     first_read: FirstRead = field(default_factory=FirstRead)
+    decided: int = 0  # dead rows whose items have ended
     known: Known | None = None
     oldest_xid: int = 0  # of the transactions that ran when it began
     newest: float = 0.0  # the latest updated_at

@@ -11,7 +11,7 @@ from django.db import connections
 
 from fencewatch.workitems.db.statements import array_text
 from fencewatch.workitems.features.mirror.profile import Description, from_stored
-from fencewatch.workitems.features.mirror.read_rows import as_read_row, moment
+from fencewatch.workitems.features.mirror.read_rows import as_gone, as_read_row, moment
 from fencewatch.workitems.features.mirror.rows import Item, Row
 from fencewatch.workitems.features.mirror.scan import FirstRead, Scan
 from fencewatch.workitems.features.mirror.server import Server
@@ -51,6 +51,10 @@ class Mirror:
         """Return when the table was first read. `take_server` notes it."""
         return FirstRead(*self.call("SELECT * FROM fencewatch.first_read()")[0])
 
+    def decided(self) -> int:
+        """Return the number of rows that are dead in the team's table, and whose items have ended here."""
+        return int(self.call("SELECT fencewatch.decided_dead()")[0][0])
+
     def item(self, item_id: int) -> Item:
         """Return what is needed to find an item's row."""
         return Item(*self.call("SELECT * FROM fencewatch.mirrored_item(%s)", item_id)[0])
@@ -84,18 +88,15 @@ class Mirror:
 
         With `awaited`, wait for that item's lock. Nothing is stored if the profile has changed since `description`.
         """
-        found = defaultdict(list)
+        read, found = [as_read_row(table, row, skew=skew) for row in rows if row.state], defaultdict(list)
         for row in rows:
-            if row.state:
-                found[row.tenant_id, row.operation_id].append(row)
-        read = [as_read_row(table, row, skew=skew) for same in found.values() for row in same]
-        gone = [
-            {"tenant_id": item.tenant_id, "item_operation": item.item_operation, "state": "gone", "is_shared": False}
-            for item in expected
-            if not any(map(item.is_of, found[item.tenant_id, item.operation_id]))
-        ]
+            found[row.operation_id].append(row)
+        for item in expected:
+            own = list(filter(item.is_of, found[item.operation_id]))
+            if not any(row.state for row in own):
+                read.append(as_gone(table, item, is_deleted=not own))
         statement = "SELECT fencewatch.take_described_rows(%s::jsonb, to_timestamp(%s), %s::bytea, %s::jsonb)"
-        self.call(statement, json.dumps([*read, *gone]), read_at, awaited, self._described)
+        self.call(statement, json.dumps(read), read_at, awaited, self._described)
 
     def drop_passed(self, items: Collection[Item]) -> None:
         """Remove these items, and finished ones, unless they have ever needed an operator."""

@@ -67,7 +67,8 @@ class Sync:
             self._scan(mirror)
         except (psycopg.Error, CannotWatch) as raised:
             error = self._with_key(raised, mirror)
-            mirror.take_fault(cause_of(error), stops_actions=isinstance(error, CannotWatch))
+            is_of_row = isinstance(raised, psycopg.DataError)  # an action reads only its own
+            mirror.take_fault(cause_of(error), stops_actions=isinstance(error, CannotWatch) and not is_of_row)
             if cause_of(error) != self._error:
                 self._error = cause_of(error)
                 self._say(f"The table cannot be read: {self._error}. Trying again.")
@@ -93,7 +94,7 @@ class Sync:
         table = inspect(self._source, mirror.description())
         server = identify(self._source, table, our_clock=mirror.clock)
         mirror.take_server(server)
-        scan, shown_at = Scan(table=table, first_read=mirror.first_read()), 0.0
+        scan, shown_at = Scan(table=table, first_read=mirror.first_read(), decided=mirror.decided()), 0.0
         for listed in self._reader.read(scan):
             for keys in itertools.batched(listed.without(unmet), KEYS_AT_ONCE):
                 self._take(mirror, table, server, keys)

@@ -126,6 +126,9 @@ BEGIN
     IF a.only_row IS NULL THEN
         RAISE EXCEPTION 'this database mirrors no table' USING ERRCODE = 'FW002';
     END IF;
+    IF a.names ? 'key' AND a.names -> 'columns' ? 'tenant_id' THEN
+        given := fencewatch.with_known_tenants(given);
+    END IF;
     IF a.names ? 'key' AND a.names -> 'columns' ? 'operation_id' THEN
         given := fencewatch.with_item_names(given);
     END IF;
@@ -143,6 +146,7 @@ BEGIN
         PERFORM fencewatch.take_known_row(found.r, found.was, read_at, a);
     END LOOP;
     PERFORM fencewatch.take_new_rows(given, read_at, a);
+    PERFORM fencewatch.note_repeated_ids(given);
     PERFORM set_config('fencewatch.syncs', '', true);
 END $$;
 
