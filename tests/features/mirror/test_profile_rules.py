@@ -231,7 +231,7 @@ def test_rows_with_one_operation_id_are_all_shown_and_none_is_redriven(team: Tea
 @pytest.mark.parametrize("time", ["", "updated_at = 'run_at'"], ids=["by xmin", "by their time"])
 @pytest.mark.parametrize("old", [50, pytest.param(1_000_000, marks=pytest.mark.long)])
 def test_old_dead_letters_are_counted_and_new_ones_listed(team: Team, attach, monkeypatch, time: str, old: int) -> None:
-    monkeypatch.setattr(reader, "MANY_DEAD", 10)
+    monkeypatch.setattr(reader, "MANY", 10)
     profile = MAILS.profile.replace("[write]", f"{time}\n[write]")
     attached = MAILS.attached(team, attach, profile=profile, limits=LIMITS | {"dead": 3}, scans=False)
     dead = "INSERT INTO mails (id, status, run_at) SELECT n, 'failed', now() - interval '{}' FROM generate_series({}, {}) n"

@@ -142,9 +142,9 @@ def test_the_listed_failures_follow_the_table(team: Team, watch) -> None:
 def test_a_scan_that_passes_over_old_dead_rows_finds_the_same(
     team: Team, source: Source, monkeypatch, has_index
 ) -> None:
-    monkeypatch.setattr(reader, "MANY_DEAD", 10)
+    monkeypatch.setattr(reader, "MANY", 10)
     team.run(partitioned("LIST (tenant_id)", "tenant_id, operation_id", "FOR VALUES IN ('acme')", "DEFAULT"))
-    for tenant, states in {"acme": ("dead", "unknown"), "other": ("unknown", "dead")}.items():
+    for tenant, states in {"acme": ("dead", "queued"), "other": ("queued", "dead")}.items():
         for state in (*states, "succeeded"):
             team.add(state, 1500 if state == "succeeded" else 30, tenant=tenant)
     read = {name: name for name in ("state", "tenant_id", "updated_at")}
@@ -159,6 +159,32 @@ def test_a_scan_that_passes_over_old_dead_rows_finds_the_same(
     assert (bool(quick.known), bool(whole.known), quick.share is None) == (True, False, has_index)
     assert sorted(chain(*found)) == sorted(chain(*expected))
     assert [items for items, _ in quick.counts.values()] == [30] * 4
+
+
+@both_ways
+def test_scans_that_pass_over_unchanged_stuck_rows_miss_no_change(team: Team, watch, monkeypatch, has_index) -> None:
+    monkeypatch.setattr(reader, "MANY", 10)
+    for state in ("unknown", "claimed", "quarantined", "succeeded"):
+        team.add(state, 1000 if state == "succeeded" else 30)
+    if has_index:
+        team.run(INDEX)
+    watched, read, passed = watch(), Reader.read, []
+    monkeypatch.setattr(Reader, "read", lambda *given: (passed.extend(one.passed) or one for one in read(*given)))
+    wait_until(lambda: (passed.clear(), watched.scan(), len(passed))[2] == 90, what="a scan passes over all of them")
+    rows = "SELECT operation_id, state, fence FROM work_item WHERE state NOT IN ('succeeded', 'gone') ORDER BY 1"
+    for change in (
+        "UPDATE work_item SET fence = 2 WHERE operation_id LIKE '%-7'",
+        "UPDATE work_item SET state = 'unknown' WHERE operation_id LIKE '%-8'",
+        "DELETE FROM work_item WHERE operation_id LIKE '%-1'; VACUUM FULL work_item",
+        "DELETE FROM work_item WHERE operation_id LIKE '%-2'",
+    ):
+        for statement in change.split(";"):
+            team.run(statement)
+        with monkeypatch.context() as patched:  # as if the changed items were locked during one scan
+            patched.setattr(watched.mirror, "take_rows", lambda *_, **__: None)
+            watched.scan()
+        watched.scan()
+        assert set(watched.ours.execute(rows)) == set(team.run(rows)), change
 
 
 def test_a_backlog_that_fills_the_table_is_read_page_by_page(team: Team, source: Source) -> None:

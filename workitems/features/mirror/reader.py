@@ -6,8 +6,9 @@ scan may be missed. Each scan reads all unfinished rows, without relying on time
 
 import contextlib
 import re
-from collections.abc import Callable, Iterator, Mapping
-from typing import NamedTuple
+import struct
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
 
 import psycopg
 
@@ -22,7 +23,7 @@ from fencewatch.workitems.states import State
 # Every claimed, unknown and quarantined row is listed. Of these states, only so many are, and the rest is counted.
 LIMITS: Mapping[str, int] = {State.QUEUED.value: 1_000, State.FAILED_TERMINAL.value: 1_000, DEAD: 1_000}
 MOST_DECIDED = 20_000  # dead rows that are listed beyond the limit, in place of decided ones
-MANY_DEAD = 10_000  # with more that are only counted, a scan does not read them again
+MANY = 10_000  # with more stuck rows, or unlisted dead ones, a scan passes over those that are unchanged
 SMALLEST, FIRST, LARGEST = 1, 256, 4096  # slice sizes in pages; an index slice has ROWS_OF_PAGE rows for each
 ROWS_OF_PAGE = 8
 QUICK_SECONDS, SLOW_SECONDS = 0.1, 0.25  # slices grow after a quick statement, and shrink after a slow one
@@ -34,7 +35,8 @@ _PAGES = """
 WITH RECURSIVE part (oid) AS (
     SELECT $1::bigint::oid UNION SELECT i.inhrelid FROM pg_inherits i JOIN part ON i.inhparent = part.oid)
 SELECT max(pg_relation_size(part.oid)) / current_setting('block_size')::int,
-       pg_snapshot_xmin(pg_current_snapshot())::text::bigint
+       pg_snapshot_xmin(pg_current_snapshot())::text::bigint,
+       array_agg(pg_relation_filenode(part.oid) ORDER BY part.oid)::text
   FROM part
 """
 NOT_LISTED = ("unmapped", "no_key")
@@ -45,6 +47,7 @@ class Listed(NamedTuple):
 
     versions: list[int]
     columns: list[list[str]]
+    passed: Sequence[int] = ()  # the versions of further rows, which the mirror has
 
     def without(self, known: set[int]) -> set[Key]:
         """Return the keys of the rows whose version is not in `known`."""
@@ -70,32 +73,34 @@ class Reader:
         if scan.table.is_view:
             yield self._slice(scan, lambda _: ("", []), OF_VIEW)[1]
         else:
-            if self._known and (self._known.profile, self._known.first_read) == (scan.table.profile, scan.first_read):
-                scan.known = self._known
             yield from self._in_slices(scan)
         self._unfinished = sum(items for items, _ in scan.counts.values())
-        self._limit_dead(scan)
+        listed_dead = self._limit_dead(scan)
+        is_worth_it = listed_dead is not None or len(scan.versions) > MANY
+        self._known = Known(scan.basis, scan.oldest_xid, listed_dead, scan.versions) if is_worth_it else None
         firsts = [row for rows in scan.firsts.values() for row in rows]
         columns = [[row.key[n] for row in firsts] for n in range(len(scan.table.found_by))]
         yield Listed([row.version for row in firsts], columns)
 
-    def _limit_dead(self, scan: Scan) -> None:
-        """Settle which dead rows a whole scan lists, and whether the next one may pass over the others."""
+    def _limit_dead(self, scan: Scan) -> set[str] | None:
+        """Settle which dead rows a whole scan lists. Return their places, if the next one may pass over the others."""
+        before = scan.known.listed_dead if scan.known else None
         undated, newest = scan.firsts.pop(UNDATED, []), scan.firsts.get(DEAD, [])
         if len(undated) < self._limits[UNDATED]:
-            scan.firsts[UNDATED] = [row for row in undated if not scan.known or row.ctid in scan.known.listed]
+            scan.firsts[UNDATED] = [row for row in undated if before is None or row.ctid in before]
         listed = [*newest, *scan.firsts.get(UNDATED, ())]
         unlisted = scan.dead - len(listed)
         if unlisted > 0:
             scan.cut.add(DEAD)
-        self._has_more_dead = len(newest) == self._limits[DEAD] or (self._has_more_dead and bool(scan.known))
+        self._has_more_dead = len(newest) == self._limits[DEAD] or (self._has_more_dead and before is not None)
         has_room = self._has_more_dead and len(newest) < self._limits[DEAD] - self._most_dead / 2
-        known = Known(scan.table.profile, scan.first_read, scan.oldest_xid, {row.ctid for row in listed})
-        self._known = known if unlisted > MANY_DEAD and not has_room else None
+        return {row.ctid for row in listed} if unlisted > MANY and not has_room else None
 
     def _in_slices(self, scan: Scan) -> Iterator[Listed]:
         scan.has_index = self._trusts_index and self._has_index(scan.table)
-        ((pages, scan.oldest_xid),) = self._source.read(_PAGES, [scan.table.relation.oid])
+        ((pages, scan.oldest_xid, scan.files),) = self._source.read(_PAGES, [scan.table.relation.oid])
+        known, self._known = self._known, None  # this scan uses it up
+        scan.known = known if known and known.basis == scan.basis else None
         if not scan.has_index and pages > LARGEST and self._finds_few(scan.table):
             with contextlib.suppress(psycopg.errors.QueryCanceled):
                 yield self._slice(scan, lambda _: ("", []), {}, tries=1)[1]
@@ -171,11 +176,9 @@ class Reader:
         """
         for left in reversed(range(tries)):
             size = self._size
-            rest, values = of_size(size)
-            statement = slice_query(scan, rest, self._limits, last_of=size * ROWS_OF_PAGE if is_ordered else None)
             try:
-                ((counts, firsts, last, versions, *columns),) = self._source.read(
-                    statement, values, {**settings, **scan.table.settings}
+                counts, firsts, last, listed = self._ask(
+                    scan, *of_size(size), settings, last_of=size * ROWS_OF_PAGE if is_ordered else None
                 )
                 break
             except _PASSING:  # too slow, or cancelled by a replica's recovery
@@ -199,4 +202,24 @@ class Reader:
             scan.firsts[kind] = sorted([*scan.firsts.get(kind, ()), *new])[:limit]
             if len(scan.firsts[kind]) == limit and kind not in (DEAD, UNDATED):
                 scan.cut.add(kind)
-        return size, Listed(versions or [], [column or [] for column in columns]), last
+        return size, listed, last
+
+    def _ask(
+        self, scan: Scan, rest: str, values: list[str], settings: Mapping[str, str], *, last_of: int | None
+    ) -> tuple[Any, Any, list[str] | None, Listed]:
+        """Run a slice's query. If it has passed over a row that the mirror lacks, run it again to read each row."""
+        for known in (scan.known, None):
+            statement = slice_query(scan, rest, self._limits, last_of=last_of, known=known)
+            ((counts, firsts, last, of_passed, of_read, versions, *columns),) = self._source.read(
+                statement, values, {**settings, **scan.table.settings}
+            )
+            passed = {stamp: known.versions.pop(stamp, 0) for stamp in _stamps(of_passed)} if known else {}
+            if all(version in scan.mirrored for version in passed.values()):
+                break
+        scan.versions.update(passed)
+        scan.versions.update(zip(_stamps(of_read), versions or (), strict=True))
+        return counts, firsts, last, Listed(versions or [], [column or [] for column in columns], list(passed.values()))
+
+
+def _stamps(packed: bytes | None) -> tuple[int, ...]:
+    return struct.unpack(f">{len(packed) // 8}q", packed) if packed else ()

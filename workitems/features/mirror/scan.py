@@ -1,10 +1,10 @@
 """The state of one scan of the team's table, and the query that counts and lists the rows of its next slice."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from fencewatch.workitems.features.mirror.profile import DEAD, Profile
+from fencewatch.workitems.features.mirror.profile import DEAD
 from fencewatch.workitems.features.mirror.rows import MOST_TENANT_BYTES, has_identity
 from fencewatch.workitems.features.mirror.table import Table
 
@@ -21,6 +21,8 @@ _IS_UTF8 = r"'^([\x01-\x7f]|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\x
 # The first condition finds the rows. The second tells partitions apart, and IS TRUE keeps it from becoming a join.
 _NOT_PASSED = """t.ctid = ANY (ARRAY(SELECT unnest(m.places) FROM fencewatch_met m))
     AND ((t.tableoid, t.ctid) IN (SELECT m.part, unnest(m.places) FROM fencewatch_met m)) IS TRUE"""
+# It names one version of a row as `version` does, but costs a fraction of that.
+_STAMP = "hashtextextended(state || tenant_id || xid::text, hashtidextended(place, part::bigint))"
 _NEXT_XID = "pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
 
 
@@ -49,12 +51,12 @@ class Ranked(NamedTuple):
 
 
 class Known(NamedTuple):
-    """What the last scan has found. A dead row that it did not list, and that is unchanged since, is only counted."""
+    """What the last scan has found. The next one passes over stuck and unlisted dead rows that nobody has written since."""
 
-    profile: Profile
-    first_read: FirstRead
+    basis: tuple[object, ...]
     oldest_xid: int
-    listed: set[str]  # the places of the dead rows that it has listed
+    listed_dead: set[str] | None  # their places; None if all dead rows are to be read
+    versions: dict[int, int]  # of the stuck rows, by stamp
 
 
 @dataclass(kw_only=True)
@@ -64,7 +66,10 @@ class Scan:
     table: Table
     first_read: FirstRead = field(default_factory=FirstRead)
     decided: int = 0  # dead rows whose items have ended
+    mirrored: Container[int] = ()  # the versions that need no key, because the mirror has them
     known: Known | None = None
+    versions: dict[int, int] = field(default_factory=dict)  # of the stuck rows so far, by stamp
+    files: str = ""  # of the table. A rewrite changes them, and each row's place
     oldest_xid: int = 0  # of the transactions that ran when it began
     newest: float = 0.0  # the latest updated_at
     has_index: bool = True
@@ -74,15 +79,21 @@ class Scan:
     cut: set[str] = field(default_factory=set)  # the states of which rows are left out, or may be
 
     @property
+    def basis(self) -> tuple[object, ...]:
+        """All that must stay the same for the next scan to rely on this one."""
+        return self.table.profile, self.first_read, self.files
+
+    @property
     def dead(self) -> int:
         """The number of dead rows so far."""
         return sum(items for group, (items, _) in self.counts.items() if (group.state, group.flaw) == (DEAD, ""))
 
 
-def slice_query(scan: Scan, rest: str, limits: Mapping[str, int], *, last_of: int | None) -> str:
+def slice_query(scan: Scan, rest: str, limits: Mapping[str, int], *, last_of: int | None, known: Known | None) -> str:
     """Return the query that counts and lists the unfinished rows in the slice that `rest` selects.
 
-    With `last_of`, it also returns the key of the row with that number.
+    With `last_of`, it also returns the key of the row with that number. With `known`, it returns only the stamps
+    of the stuck rows that it passes over.
     """
     table, value = scan.table, scan.table.values
     key = {f"key_{n}": f"t.{column.quoted}::text" for n, column in enumerate(table.key)}
@@ -92,18 +103,22 @@ def slice_query(scan: Scan, rest: str, limits: Mapping[str, int], *, last_of: in
     if table.relation.encoding == "SQL_ASCII":  # with a byte replaced, a key would not find its row
         has_key += f" AND concat_ws(' ', tenant_id, operation_id, {whole}) ~ {_IS_UTF8}"
     read = {name: value[name] for name in ("tenant_id", "operation_id", "state", "own_state", "updated_at", "version")}
-    read |= {"xid": "NULL::xid", "place": "''::text"} if table.is_view else {"xid": "t.xmin", "place": "t.ctid"}
+    read |= (
+        {"xid": "NULL::xid", "place": "''::text"}
+        if table.is_view
+        else {"xid": "t.xmin", "place": "t.ctid", "part": "t.tableoid"}
+    )
+    stamp = "0::bigint" if table.is_view else _STAMP
     chosen, met, passed = f"({table.unfinished}) {rest}", "", ""
-    if scan.known:
-        met = _met(table, scan.known, f"{_named(key)} FROM {table.name} t WHERE {chosen}", last)
+    if known:
+        met = _met(table, known, f"{_named(key)} FROM {table.name} t WHERE {chosen}", last)
         chosen = _NOT_PASSED
-        passed = (
-            "UNION ALL SELECT tenant_id, '', 'dead', true, '', passed, NULL, NULL FROM fencewatch_met WHERE passed > 0"
-        )
+        passed = "UNION ALL SELECT tenant_id, '', state, true, '', passed, NULL, NULL FROM fencewatch_met"
+        passed += " WHERE state IS NOT NULL"
     return f"""
 WITH {met} slice AS MATERIALIZED (
     SELECT tenant_id, state, own_state, updated_at, version, sign, xid, place, {", ".join(found_by)}, {last} AS last,
-           {has_key} AS has_key,
+           {has_key} AS has_key, {stamp} AS stamp,
            CASE WHEN sign <> 'due' THEN sign
                 WHEN sign = 'due' AND updated_at < (SELECT date_part('epoch', now()) - {OVERDUE_SECONDS})
                 THEN 'overdue' END AS flaw
@@ -116,26 +131,37 @@ SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= {M
        (SELECT json_agg(json_build_array(kind, rank, version, ARRAY[{", ".join(found_by)}], place))
           FROM ({" UNION ALL ".join(_firsts(scan, limits))}) f),
        (SELECT last FROM {"fencewatch_met" if met else "slice"} WHERE last IS NOT NULL),
-       array_agg(version), {", ".join(f"array_agg({name})" for name in found_by)}
+       {"(SELECT string_agg(stamps, '') FROM fencewatch_met)" if met else "NULL::bytea"},
+       string_agg(int8send(stamp), ''), array_agg(version), {", ".join(f"array_agg({name})" for name in found_by)}
   FROM slice
  WHERE state IN ('claimed', 'unknown', 'quarantined') AND has_key
 """
 
 
 def _met(table: Table, known: Known, keys_of_slice: str, last: str) -> str:
-    """Return a WITH query that counts the slice's dead rows that need no reading, and collects the others' places."""
-    places = ",".join(f'"{place}"' for place in known.listed)
+    """Return a WITH query that counts the slice's rows that need no reading, and collects the others' places.
+
+    `state` is null for those others. A live lease may be in another table, so it is always read.
+    """
+    places = ",".join(f'"{place}"' for place in known.listed_dead or ())
+    is_unlisted = "false" if known.listed_dead is None else f"(t.ctid = ANY ('{{{places}}}'::tid[])) IS FALSE"
     # The age of a very old, frozen row may be negative.
-    is_passed = f"""({table.profile.read["state"]})::text IS NOT DISTINCT FROM 'dead'
-        AND age(t.xmin) NOT BETWEEN 0 AND (SELECT age('{known.oldest_xid % 2**32}'::xid))
-        AND (t.ctid = ANY ('{{{places}}}'::tid[])) IS FALSE"""
+    state = f"""
+CASE WHEN age(t.xmin) NOT BETWEEN 0 AND (SELECT age('{known.oldest_xid % 2**32}'::xid)) THEN
+CASE ({table.profile.read["state"]})::text
+     WHEN 'unknown' THEN 'unknown'
+     WHEN 'quarantined' THEN 'quarantined'
+     WHEN 'claimed' THEN CASE WHEN ({table.profile.read.get("lease_expires_at", "NULL")}) < now() THEN 'claimed' END
+     WHEN 'dead' THEN CASE WHEN {is_unlisted} THEN 'dead' END
+END END"""
     return f"""fencewatch_met AS MATERIALIZED (
-    SELECT tenant_id, part, count(*) - count(place) AS passed, max(last) AS last,
-           array_agg(place) FILTER (WHERE place IS NOT NULL) AS places
-      FROM (SELECT tenant_id, part, place, {last} AS last
-              FROM (SELECT {table.values["tenant_id"]} AS tenant_id, t.tableoid AS part,
-                           CASE WHEN NOT ({is_passed}) THEN t.ctid END AS place, {keys_of_slice} OFFSET 0) r) n
-     GROUP BY 1, 2),"""
+    SELECT tenant_id, part, state, count(*) AS passed, max(last) AS last,
+           array_agg(place) FILTER (WHERE state IS NULL) AS places,
+           string_agg(int8send(coalesce({_STAMP}, 0)), '') FILTER (WHERE state <> 'dead') AS stamps
+      FROM (SELECT tenant_id, part, state, place, xid, {last} AS last
+              FROM (SELECT {table.values["tenant_id"]} AS tenant_id, t.tableoid AS part, {state} AS state,
+                           t.ctid AS place, t.xmin AS xid, {keys_of_slice} OFFSET 0) r) n
+     GROUP BY 1, 2, 3),"""
 
 
 def _named(values: Mapping[str, str]) -> str:

@@ -13,7 +13,7 @@ import psycopg
 
 from fencewatch.workitems.features.mirror.mistakes import BadProfile, check_profile
 from fencewatch.workitems.features.mirror.profile import Profile
-from fencewatch.workitems.features.mirror.reader import LIMITS, MANY_DEAD, Reader
+from fencewatch.workitems.features.mirror.reader import LIMITS, MANY, Reader
 from fencewatch.workitems.features.mirror.rows import Item, Key, Row, look_up
 from fencewatch.workitems.features.mirror.scan import Scan
 from fencewatch.workitems.features.mirror.server import Server, identify
@@ -94,12 +94,18 @@ class Sync:
         table = inspect(self._source, mirror.description())
         server = identify(self._source, table, our_clock=mirror.clock)
         mirror.take_server(server)
-        scan, shown_at = Scan(table=table, first_read=mirror.first_read(), decided=mirror.decided()), 0.0
+        scan, shown_at = (
+            Scan(table=table, first_read=mirror.first_read(), decided=mirror.decided(), mirrored=unmet),
+            0.0,
+        )
         for listed in self._reader.read(scan):
             for keys in itertools.batched(listed.without(unmet), KEYS_AT_ONCE):
                 self._take(mirror, table, server, keys)
-            unmet.difference_update(listed.versions)
-            if not scan.known and scan.dead > 2 * MANY_DEAD and not table.is_view:  # later scans pass over them
+            unmet.difference_update(listed.versions, listed.passed)
+            passes_dead = scan.known and scan.known.listed_dead is not None
+            if (
+                not passes_dead and scan.dead - scan.decided > 2 * MANY and not table.is_view
+            ):  # later scans pass over them
                 self._source.is_in_a_hurry = True
             if time.monotonic() - shown_at > REST_SECONDS:
                 mirror.take_scan(scan, server, began_at=server.read_at, is_complete=False)
