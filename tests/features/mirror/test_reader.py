@@ -187,6 +187,14 @@ def test_scans_that_pass_over_unchanged_stuck_rows_miss_no_change(team: Team, wa
         assert set(watched.ours.execute(rows)) == set(team.run(rows)), change
 
 
+def test_failed_rows_of_a_mapping_without_a_state_for_doubt_may_be_dead(team: Team, source: Source) -> None:
+    team.add("failed", 3)
+    team.run("UPDATE work_item SET outcome_code = 'abandoned' WHERE operation_id = 'failed-1'")
+    for more, expected in (([], {"maybe_dead": 2, "": 1}), (["unknown=in_doubt"], {"": 3})):
+        scan, _ = scanned(source, names_of("work_item", states=["failed_terminal=failed", *more]))
+        assert {group.flaw: items for group, (items, _) in scan.counts.items()} == expected
+
+
 def test_a_backlog_that_fills_the_table_is_read_page_by_page(team: Team, source: Source) -> None:
     team.add("queued", 200)
     team.run(INDEX)

@@ -6,7 +6,6 @@ scan may be missed. Each scan reads all unfinished rows, without relying on time
 
 import contextlib
 import re
-import struct
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -76,6 +75,7 @@ class Reader:
             yield from self._in_slices(scan)
         self._unfinished = sum(items for items, _ in scan.counts.values())
         listed_dead = self._limit_dead(scan)
+        scan.versions.sort()
         is_worth_it = listed_dead is not None or len(scan.versions) > MANY
         self._known = Known(scan.basis, scan.oldest_xid, listed_dead, scan.versions) if is_worth_it else None
         firsts = [row for rows in scan.firsts.values() for row in rows]
@@ -99,8 +99,7 @@ class Reader:
     def _in_slices(self, scan: Scan) -> Iterator[Listed]:
         scan.has_index = self._trusts_index and self._has_index(scan.table)
         ((pages, scan.oldest_xid, scan.files),) = self._source.read(_PAGES, [scan.table.relation.oid])
-        known, self._known = self._known, None  # this scan uses it up
-        scan.known = known if known and known.basis == scan.basis else None
+        scan.known = self._known if self._known and self._known.basis == scan.basis else None
         if not scan.has_index and pages > LARGEST and self._finds_few(scan.table):
             with contextlib.suppress(psycopg.errors.QueryCanceled):
                 yield self._slice(scan, lambda _: ("", []), {}, tries=1)[1]
@@ -213,13 +212,9 @@ class Reader:
             ((counts, firsts, last, of_passed, of_read, versions, *columns),) = self._source.read(
                 statement, values, {**settings, **scan.table.settings}
             )
-            passed = {stamp: known.versions.pop(stamp, 0) for stamp in _stamps(of_passed)} if known else {}
-            if all(version in scan.mirrored for version in passed.values()):
+            passed = known.versions.find(of_passed) if known else []
+            if all(version in scan.mirrored for version in passed):
                 break
-        scan.versions.update(passed)
-        scan.versions.update(zip(_stamps(of_read), versions or (), strict=True))
-        return counts, firsts, last, Listed(versions or [], [column or [] for column in columns], list(passed.values()))
-
-
-def _stamps(packed: bytes | None) -> tuple[int, ...]:
-    return struct.unpack(f">{len(packed) // 8}q", packed) if packed else ()
+        scan.versions.add(of_passed, passed)
+        scan.versions.add(of_read, versions or ())
+        return counts, firsts, last, Listed(versions or [], [column or [] for column in columns], passed)

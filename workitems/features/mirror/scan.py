@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from fencewatch.workitems.features.mirror.profile import DEAD
 from fencewatch.workitems.features.mirror.rows import MOST_TENANT_BYTES, has_identity
+from fencewatch.workitems.features.mirror.stamps import Stamped
 from fencewatch.workitems.features.mirror.table import Table
 
 OLD_SECONDS = 7 * 24 * 3600  # a row that died so long before the table was first read is only counted
@@ -56,7 +57,7 @@ class Known(NamedTuple):
     basis: tuple[object, ...]
     oldest_xid: int
     listed_dead: set[str] | None  # their places; None if all dead rows are to be read
-    versions: dict[int, int]  # of the stuck rows, by stamp
+    versions: Stamped
 
 
 @dataclass(kw_only=True)
@@ -68,7 +69,7 @@ class Scan:
     decided: int = 0  # dead rows whose items have ended
     mirrored: Container[int] = ()  # the versions that need no key, because the mirror has them
     known: Known | None = None
-    versions: dict[int, int] = field(default_factory=dict)  # of the stuck rows so far, by stamp
+    versions: Stamped = field(default_factory=Stamped)
     files: str = ""  # of the table. A rewrite changes them, and each row's place
     oldest_xid: int = 0  # of the transactions that ran when it began
     newest: float = 0.0  # the latest updated_at
