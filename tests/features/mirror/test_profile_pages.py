@@ -25,9 +25,10 @@ STAYS = "its row stays as it is"
 
 
 def test_the_redrive_of_a_row_that_was_taken_needs_the_word_that_its_worker_has_exited(team: Team, attach) -> None:
-    attached = MAILS.attached(team, attach)
+    profile = MAILS.profile.replace("[write]", 'fence = "attempts"\n[write]')
+    attached = MAILS.attached(team, attach, profile=profile)
     for declared in LATE_WRITES:
-        attached.map(profile=MAILS.profile, late_writes=declared)
+        attached.map(profile=profile, late_writes=declared)
         text = attached.text(attached.page("3"))
         assert [one for one, promise in LATE_WRITES.items() if promise in text] == [declared]
         assert "This does not stop the worker b" in text

@@ -9,21 +9,22 @@
 CREATE OR REPLACE FUNCTION fencewatch.is_same_run(
     r fencewatch.read_row, m fencewatch.mirrored_row, was fencewatch.work_item)
 RETURNS boolean
-LANGUAGE sql STABLE
-RETURN CASE WHEN m.facts IS NULL   -- it was last read under a mapping
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+SELECT CASE WHEN m.facts IS NULL   -- it was last read under a mapping
             THEN (r.facts -> 'is_parked')::boolean AND was.closed AND r.attempts <= was.attempts
             WHEN r.row_state = 'succeeded' THEN m.row_state = 'succeeded'
             ELSE (r.facts -> 'is_parked')::boolean AND (m.facts -> 'is_parked')::boolean AND r.row_key = m.row_key
                  AND NOT EXISTS (SELECT FROM jsonb_each(r.facts -> 'marks') k
-                                  WHERE k.value <> 'null' AND k.value <> m.facts -> 'marks' -> k.key) END IS TRUE;
+                                  WHERE k.value <> 'null' AND k.value <> m.facts -> 'marks' -> k.key) END IS TRUE
+$$;
 
 -- The alarm that a reading raises about an item, or null. A claimed or queued row may vanish, because some queues
 -- delete what succeeds.
 CREATE OR REPLACE FUNCTION fencewatch.alarm_of(
     r fencewatch.read_row, m fencewatch.mirrored_row, was fencewatch.work_item)
 RETURNS text
-LANGUAGE sql STABLE
-RETURN CASE WHEN r.state = 'gone'
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+SELECT CASE WHEN r.state = 'gone'
             THEN CASE WHEN was.state IN ('unknown', 'quarantined') AND NOT was.closed THEN 'vanished' END
             WHEN r.facts IS NULL OR fencewatch.is_same_run(r, m, was)
                  OR r.row_state = was.state AND was.state <> 'unknown'
@@ -32,7 +33,8 @@ RETURN CASE WHEN r.state = 'gone'
             WHEN r.state = 'succeeded' AND was.state = 'unknown'
             THEN (SELECT 'contradicted' FROM fencewatch.reconcile_run a
                    WHERE a.item_id = was.item_id AND a.fence = was.fence AND a.verdict = 'did_not_happen'
-                   LIMIT 1) END;
+                   LIMIT 1) END
+$$;
 
 -- The number of dead rows that need nobody any more. They take no place from those that do.
 CREATE OR REPLACE FUNCTION fencewatch.decided_dead() RETURNS bigint
