@@ -1,4 +1,4 @@
-"""What a start does with a table that nothing describes yet: it drafts a profile, and tells the next steps."""
+"""Drafts a profile for a table that has no profile or mapping yet, and gives the next steps."""
 
 from collections.abc import Callable, Iterator, Sequence
 

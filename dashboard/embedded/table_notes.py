@@ -1,4 +1,4 @@
-"""What a start says of an accepted table: what the dashboard cannot show, do or guarantee."""
+"""Start-up messages about an accepted table: what the dashboard cannot show, do or guarantee."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""What holds on a table without a fence: stale forms, checked writes, and decisions that their table cannot hold."""
+"""Actions on a table without a fence: stale forms, checked writes, and decisions that their table cannot hold."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What `attach` and `watch` make of their options and of what is stored, before anything starts."""
+"""The start-up checks of `attach` and `watch`, on their options and the stored profile or mapping."""
 
 import re
 import shlex

@@ -1,4 +1,4 @@
-"""What PostgreSQL's catalog says of the team's table."""
+"""Reads the columns, indexes and privileges of the team's table from PostgreSQL's catalog."""
 
 import re
 from collections.abc import Mapping, Sequence

@@ -40,7 +40,7 @@ class _Item(NamedTuple):
 
     @property
     def place(self) -> int:
-        """Which of the rows that its key finds is this item's, from 1 (`rows.Row.item_operation`)."""
+        """The position of this item's row among those with the same key, from 1 (`rows.Row.item_operation`)."""
         rest = self.item_operation.removeprefix(self.operation_id)
         return int(rest.removeprefix(" (row ").removesuffix(")")) if rest.startswith(" (row ") else 1
 

@@ -56,7 +56,7 @@ class Profile:
 
 
 type Description = Profile | Names
-"""What a user has said of the table. A mapping becomes a profile once the catalog is known (mapping.py)."""
+"""A user's profile or mapping of the table. A mapping becomes a profile once the catalog is known (mapping.py)."""
 
 
 def from_stored(stored: Mapping[str, Any]) -> Description:

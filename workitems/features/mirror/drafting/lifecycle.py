@@ -1,4 +1,4 @@
-"""What all kinds of tables share: when a row is due, held or spent, and how it is parked without a state for that."""
+"""Draft SQL for all kinds of tables: when a row is due, held or spent, and how it is parked without a state for that."""
 
 from dataclasses import dataclass, field
 from typing import NamedTuple
