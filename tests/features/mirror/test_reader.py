@@ -331,6 +331,15 @@ def test_a_statement_is_followed_by_a_pause_of_twenty_times_its_length(team: Tea
     assert ends_at[-1] - began >= 21 * 0.05
 
 
+def test_the_first_two_scans_take_shorter_pauses(team: Team, attach) -> None:
+    team.add("unknown")
+    attached, hurried = attach(scans=False), []
+    for _ in range(3):
+        attached.scan()
+        hurried.append(attached.source.is_in_a_hurry)
+    assert hurried == [True, True, False]
+
+
 def test_a_slice_that_is_cancelled_is_read_again(team: Team, source: Source, monkeypatch: pytest.MonkeyPatch) -> None:
     team.add("unknown", 200)
     read, faults = source.read, [psycopg.errors.QueryCanceled(), psycopg.errors.SerializationFailure()]

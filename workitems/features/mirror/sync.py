@@ -24,6 +24,8 @@ from fencewatch.workitems.features.mirror.table import Table, inspect
 log = logging.getLogger(__name__)
 
 REST_SECONDS = 2.0  # between two scans
+# The first scan reads each stuck row in full, which may take minutes. The second catches up on that time.
+HURRIED_SCANS = 2
 KEYS_AT_ONCE = 1_000
 # Of the queued, failed and dead items that a scan has not listed, so many are looked up: those that needed an operator in
 # turns, and the others once, because somebody may be looking at one.
@@ -38,6 +40,7 @@ class Sync:
         self._source, self._say, self._limits = source, say, limits
         self._reader = Reader(source, limits=limits)
         self._error = ""
+        self._scans = 0  # failed ones too, so that a server in trouble gets the full pauses
         self._taken = self._analyzed_at = 0  # in rows
         self._newest = self._newest_seen_at = 0.0  # the latest updated_at of any scan, and when the last scan began
         self._is_behind = False
@@ -90,23 +93,20 @@ class Sync:
 
     def _scan(self, mirror: Mirror) -> None:
         unmet = mirror.versions()
-        self._source.is_in_a_hurry = not unmet  # nothing is shown yet
+        self._scans += 1
+        self._source.is_in_a_hurry = self._scans <= HURRIED_SCANS or not unmet
         table = inspect(self._source, mirror.description())
         server = identify(self._source, table, our_clock=mirror.clock)
         mirror.take_server(server)
-        scan, shown_at = (
-            Scan(table=table, first_read=mirror.first_read(), decided=mirror.decided(), mirrored=unmet),
-            0.0,
-        )
+        scan = Scan(table=table, first_read=mirror.first_read(), decided=mirror.decided(), mirrored=unmet)
+        shown_at = 0.0
         for listed in self._reader.read(scan):
             for keys in itertools.batched(listed.without(unmet), KEYS_AT_ONCE):
                 self._take(mirror, table, server, keys)
             unmet.difference_update(listed.versions, listed.passed)
             passes_dead = scan.known and scan.known.listed_dead is not None
-            if (
-                not passes_dead and scan.dead - scan.decided > 2 * MANY and not table.is_view
-            ):  # later scans pass over them
-                self._source.is_in_a_hurry = True
+            if not passes_dead and scan.dead - scan.decided > 2 * MANY and not table.is_view:
+                self._source.is_in_a_hurry = True  # later scans pass over them
             if time.monotonic() - shown_at > REST_SECONDS:
                 mirror.take_scan(scan, server, began_at=server.read_at, is_complete=False)
                 shown_at = time.monotonic()
