@@ -268,6 +268,25 @@ def test_a_lookup_sends_no_id_that_fencewatch_has_made_up(team: Team, attach, mo
     assert dict(attached.ours.execute(answers).fetchall()) == {"0": "cannot_tell", "1 (key 5)": "happened"}
 
 
+@pytest.mark.parametrize(
+    ("column", "shop", "verdict"),
+    [("", ":tenant_id", "cannot_tell"), ("tenant_id", ":tenant_id", "did_not_happen"), ("", "shop", "did_not_happen")],
+)
+def test_no_record_for_the_made_up_tenant_of_a_mapping_proves_nothing(
+    team: Team, attach, monkeypatch, column: str, shop: str, verdict: str
+) -> None:
+    monkeypatch.setenv("SHOP_URL", team.url)
+    team.add("unknown", 2, tenant="main")
+    team.run("""CREATE UNIQUE INDEX ON work_item (operation_id);
+                CREATE TABLE sent AS SELECT 'unknown-1' AS id, 'main' AS shop""")
+    attached = attach(columns=[f"tenant_id={column}"])
+    keeper = Runner(attached.declare(LOOKUP.replace(":tenant_id", shop) + "unique_across_tenants = true"))
+    attached.let_settle()
+    answers = "SELECT DISTINCT operation_id, verdict FROM reconcile_run WHERE ended_at IS NOT NULL"
+    wait_until(lambda: (keeper.step(), attached.ours.execute(answers).rowcount)[1] == 2, what="both are looked up")
+    assert dict(attached.ours.execute(answers).fetchall()) == {"unknown-1": "happened", "unknown-2": verdict}
+
+
 def test_dead_letters_are_worked_off_on_a_queue_that_deletes_its_successes(team: Team, attach) -> None:
     profile = RUNS.profile.replace("[write]", 'attempts = "note::int"\n[write]')
     attached = RUNS.attached(team, attach, profile=profile, limits=LIMITS | {"dead": 1})

@@ -86,15 +86,22 @@ class LookUp:
             words=_words(table),
         )
 
-    def ask(self, *, tenant_id: str, operation_id: str) -> Answer:
+    def ask(self, *, tenant_id: str, operation_id: str, is_tenant_made_up: bool = False) -> Answer:
         """Query the target system for whether an operation happened, and return the verdict.
 
         This does not wait for an earlier worker's call that may still be in flight. The database enforces that wait,
         the job type's `settle_time`, later.
         """
-        if tenant_id == NO_TENANT and "tenant_id" in self.source.placeholders:
+        sends_tenant = "tenant_id" in self.source.placeholders
+        if sends_tenant and tenant_id == NO_TENANT:
             return cannot_tell(but="the lookup needs a tenant, and the row has none")
-        identifiers = {"tenant_id": tenant_id, "operation_id": operation_id}
+        answer = self._answer({"tenant_id": tenant_id, "operation_id": operation_id})
+        if sends_tenant and is_tenant_made_up and answer.verdict == Verdict.DID_NOT_HAPPEN:
+            but = "the lookup sends tenant_id, and the table has none; write unique_across_tenants = true instead"
+            return cannot_tell(**answer.evidence, but=but)
+        return answer
+
+    def _answer(self, identifiers: Identifiers) -> Answer:
         try:
             if isinstance(self.source, Query):
                 return self._of_rows(*self.source.records(identifiers, maximum=_MAX_ROWS))

@@ -16,9 +16,11 @@ from threading import Event, Thread
 from django.db import connections
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.features.foreign.job_types import Declared, fingerprints
 from fencewatch.workitems.features.foreign.lookup import PAUSE
+from fencewatch.workitems.features.mirror.attachment import has_tenants
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell
 from fencewatch.workitems.worker import payload_checker, reconciler
 from fencewatch.workitems.worker.runner import worker_name
@@ -62,7 +64,7 @@ class Runner(Thread):
                 self.step()
             except Exception as error:  # usually an unreachable database; the leases on taken work then expire
                 log.error("the lookups and payload checks of the job types file failed", exc_info=error)
-                connections[self._using].close()
+                connections.close_all()
                 self._ends.wait(5)
         connections.close_all()
 
@@ -119,7 +121,12 @@ class Runner(Thread):
         while run := (free := self._free("reconcile")) and reconciler.take(free, owner=self._owner, using=self._using):
             look_up, claim = self._job_types[run.claim.job_type].look_up, run.claim
             assert look_up is not None
-            ask = partial(look_up.ask, tenant_id=claim.tenant_id, operation_id=claim.operation_id)
+            ask = partial(
+                look_up.ask,
+                tenant_id=claim.tenant_id,
+                operation_id=claim.operation_id,
+                is_tenant_made_up=is_mirror() and not has_tenants(using="keeper"),
+            )
             self._start(("reconcile", claim.job_type), run, ask)
         while taken := (free := self._free("check")) and payload_checker.take(
             free, owner=self._owner, using=self._using
