@@ -27,6 +27,7 @@ SCHEMAS = {
     17: "fc1c325d",
     18: "1f1c4ea8",
     19: FORMATS[4],
+    20: "019a171c",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

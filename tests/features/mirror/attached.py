@@ -111,6 +111,9 @@ class Attached:
         """The mirror's states, by operation id."""
         return dict(self.ours.execute("SELECT operation_id, state FROM work_item").fetchall())
 
+    def alarms(self) -> dict[str, str]:
+        return dict(self.ours.execute("SELECT operation_id, alarm FROM mirrored_row WHERE alarm <> ''").fetchall())
+
     def form(self, operation: str, verb: str, client: Client | None = None) -> tuple[str, dict[str, str]] | None:
         """The address and the hidden fields of the form for an action or for its request, if the page offers one."""
         return _form((client or self.ada).get(self.page(operation)).text, f"/{verb}/")

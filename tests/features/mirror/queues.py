@@ -29,8 +29,10 @@ class Queue:
     def create(self, team: Team) -> None:
         team.run(f"DROP TABLE work_item; {self.schema}")
 
-    def attached(self, team: Team, attach: Any, **more: Any) -> Any:
+    def attached(self, team: Team, attach: Any, first: str = "", **more: Any) -> Any:
+        """Create the table, run the statements `first`, and attach it."""
         self.create(team)
+        team.run(first)
         return attach(**{"profile": self.profile, "url": team.url + self.url_query, **self.options, **more})
 
     def claim(self, team: Team, row: int) -> dict[str, Any] | None:

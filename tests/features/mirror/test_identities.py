@@ -175,3 +175,46 @@ def test_what_a_mapping_has_closed_stays_closed_under_the_profile_that_replaces_
     ]
     with pytest.raises(CannotWatch, match="a mapping would lose"):
         attached.map(**mapping)
+
+
+def test_ids_with_a_time_keep_their_zone(team: Team, attach) -> None:
+    profile = MAILS.profile.replace('["id"]', '["id", "made"]')
+    url = f"{team.url}?options=-cTimeZone%3DAsia/Tokyo"
+    attached = MAILS.attached(
+        team, attach, "ALTER TABLE mails ADD made timestamptz DEFAULT now()", profile=profile, url=url
+    )
+    before = attached.items()
+    with pytest.raises(CannotWatch, match="--time-zone Asia/Tokyo"):
+        attached.map(profile=profile, time_zone="Europe/Berlin")
+    attached.source.close()
+    attached.source.address = {**attached.source.address, "options": "-cTimeZone=UTC"}
+    attached.scan()
+    assert (attached.items(), attached.said) == (before, [])
+
+
+def test_a_tenant_that_became_null_does_not_bar_a_new_name_for_its_column(team: Team, attach) -> None:
+    attached = MAILS.attached(team, attach)
+    team.run("UPDATE mails SET shop = NULL WHERE id = 4; ALTER TABLE mails RENAME shop TO store")
+    with pytest.raises(CannotWatch, match="gives no tenant to any row"):
+        attached.map(profile=MAILS.profile.replace('"shop"', """\"payload->>'store'\""""))
+    attached.map(profile=MAILS.profile.replace('"shop"', '"store"'))
+    attached.scan()
+    assert attached.ours.execute("SELECT tenant_id FROM work_item").fetchall() == [("acme",)] * 4
+
+
+def test_rows_with_one_id_are_redriven_only_if_their_tenants_are_known_to_differ(team: Team, attach) -> None:
+    profile = MAILS.profile.replace("[write]", 'operation_id = "id / 10"\n[write]')
+    rows = """TRUNCATE mails; INSERT INTO mails (id, status, shop) VALUES (10, 'failed', 'a'), (11, 'failed', 'b'),
+        (20, 'running', 'a'), (21, 'failed', 'a'), (30, 'done', NULL), (31, 'failed', 'a')"""
+    attached = MAILS.attached(team, attach, rows, profile=profile.replace('tenant_id = "shop"', ""))
+    team.run("DELETE FROM mails WHERE id = 20")  # it has succeeded
+    attached.scan()
+    attached.map(profile=profile)
+    attached.scan()
+    attached.let_settle()
+    attached.digest = lambda digest: digest  # two items have the same name
+    for (item,) in attached.ours.execute("SELECT op_digest FROM work_item WHERE state = 'unknown'").fetchall():
+        attached.deny(item)
+        if (form := attached.form(item, "redrive")) and attached.send(form).status_code == 303:
+            attached.agree()
+    assert team.run("SELECT id FROM mails WHERE status = 'queued' ORDER BY id").fetchall() == [(10,), (11,)]

@@ -22,12 +22,6 @@ not_found = "did not happen"
 HAPPENED = {"verdict": "happened", "evidence": "on the statement"}
 
 
-def alarms(attached: Attached) -> dict[str, str]:
-    return dict(
-        attached.ours.execute("SELECT operation_id, alarm FROM mirrored_row WHERE alarm IS NOT NULL").fetchall()
-    )
-
-
 def counts(attached: Attached, state: str) -> dict[str, int]:
     attached.scan()
     return dict(attached.ours.execute("SELECT flaw, items FROM mirror_count WHERE state = %s", [state]).fetchall())
@@ -160,7 +154,7 @@ def test_a_decision_outlasts_a_backfill_and_a_clean_up_but_not_another_run(team:
 
     team.run("UPDATE mails SET last_error = NULL, shop = NULL, run_at = now(); DELETE FROM mails WHERE id = 7")
     attached.scan()
-    assert (attached.ours.execute(decided).fetchall(), alarms(attached)) == (decisions, {})
+    assert (attached.ours.execute(decided).fetchall(), attached.alarms()) == (decisions, {})
 
     team.run(
         "UPDATE mails SET attempts = attempts + 1 WHERE id IN (4, 8); UPDATE mails SET status = 'queued' WHERE id = 6"
@@ -174,11 +168,11 @@ def test_a_decision_outlasts_a_backfill_and_a_clean_up_but_not_another_run(team:
         ("queued", False),
         ("unknown", False),
     ]
-    assert alarms(attached) == dict.fromkeys("346", "contradicted")
+    assert attached.alarms() == dict.fromkeys("346", "contradicted")
     for _ in range(2):
         team.run("UPDATE mails SET id = -id, shop = 'acme' WHERE abs(id) = 4")
         attached.scan()
-    assert alarms(attached)["4"] == "contradicted", "also after its row was away"
+    assert attached.alarms()["4"] == "contradicted", "also after its row was away"
     team.run("INSERT INTO mails (id, status) VALUES (7, 'failed')")
     attached.scan()
     assert attached.items()["7"] == "unknown", "a new row with the key of a deleted one"
@@ -194,7 +188,7 @@ def test_a_late_write_contradicts_a_written_success_and_a_denial(team: Team, att
     assert team.run("UPDATE events SET status = 'pending' WHERE status = 'published' RETURNING id").fetchall() == [(4,)]
     team.run("UPDATE events SET status = 'published' WHERE id = 5; DELETE FROM events WHERE id < 4")
     attached.scan()
-    assert alarms(attached) == dict.fromkeys("45", "contradicted")
+    assert attached.alarms() == dict.fromkeys("45", "contradicted")
 
 
 def test_a_scan_that_began_under_another_profile_stores_nothing(team: Team, attach, monkeypatch) -> None:
@@ -305,7 +299,7 @@ def test_dead_letters_are_worked_off_on_a_queue_that_deletes_its_successes(team:
     team.run("DELETE FROM runs WHERE id = 4")
     attached.scan()
     attached.run_batches()
-    assert (batches.results(attached.ours, batch), alarms(attached)) == ([("done", "gone")], {})
+    assert (batches.results(attached.ours, batch), attached.alarms()) == ([("done", "gone")], {})
 
     team.run("UPDATE runs SET note = 'no number' WHERE id = 1")
     attached.scan()

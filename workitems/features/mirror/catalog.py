@@ -9,7 +9,7 @@ import psycopg
 
 from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
 
-WITHOUT_ZONE = "timestamp without time zone"
+WITH_ZONE, WITHOUT_ZONE = "timestamp with time zone", "timestamp without time zone"
 # The name is parsed as an SQL identifier first. If no such table exists, it is taken literally.
 _FIND = """
 SELECT format('%I.%I', n.nspname, c.relname), c.oid::bigint, c.relkind::text,

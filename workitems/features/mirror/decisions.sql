@@ -18,6 +18,24 @@ SELECT CASE WHEN m.facts IS NULL   -- it was last read under a mapping
                                   WHERE k.value <> 'null' AND k.value <> m.facts -> 'marks' -> k.key) END IS TRUE
 $$;
 
+-- True if a row's fence, attempts or token show a claim since it was last read or written.
+CREATE OR REPLACE FUNCTION fencewatch.was_claimed_again(r fencewatch.read_row, m fencewatch.mirrored_row)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+SELECT EXISTS (SELECT FROM jsonb_array_elements_text(r.facts -> 'claim_marks') k
+                WHERE r.facts -> 'marks' -> k NOT IN ('null', m.facts -> 'marks' -> k))
+$$;
+
+-- True if the row of a gone item is back. Under a profile, another job may have got the key of a deleted row, so such a
+-- row counts only if it still needs an operator.
+CREATE OR REPLACE FUNCTION fencewatch.is_back(
+    r fencewatch.read_row, m fencewatch.mirrored_row, was fencewatch.work_item)
+RETURNS boolean
+LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+SELECT was.state = 'gone' AND r.payload_hash = was.payload_hash
+       AND (r.facts IS NULL OR m.row_state = 'unmapped' OR r.state IN ('unknown', 'quarantined'))
+$$;
+
 -- The alarm that a reading raises about an item, or null. A claimed or queued row may vanish, because some queues
 -- delete what succeeds.
 CREATE OR REPLACE FUNCTION fencewatch.alarm_of(
@@ -27,7 +45,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 SELECT CASE WHEN r.state = 'gone'
             THEN CASE WHEN was.state IN ('unknown', 'quarantined') AND NOT was.closed THEN 'vanished' END
             WHEN r.facts IS NULL OR fencewatch.is_same_run(r, m, was)
-                 OR r.row_state = was.state AND was.state <> 'unknown'
+                 OR r.row_state = was.state AND was.state <> 'unknown' AND NOT fencewatch.was_claimed_again(r, m)
             THEN NULL   -- the team may write what was decided
             WHEN m.is_decided THEN 'contradicted'
             WHEN r.state = 'succeeded' AND was.state = 'unknown'

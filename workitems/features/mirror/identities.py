@@ -27,6 +27,16 @@ _ITEMS = """
 SELECT item_id, tenant_id, operation_id, coalesce(item_operation, operation_id), row_key, version IS NULL
   FROM fencewatch.mirrored_row WHERE item_id > %s ORDER BY item_id LIMIT %s
 """
+# An item that moves to a tenant may lose the longer name that shows it to have a twin.
+_MARK_TWINS = "UPDATE fencewatch.mirrored_row SET had_twin = true WHERE item_operation IS NOT NULL"
+# It has none only if the other rows with its operation id are known to be in other tenants.
+_PART_TWINS = """
+UPDATE fencewatch.mirrored_row m SET had_twin = false
+  FROM (SELECT item_id, count(*) OVER everywhere > 1 AND bool_and(tenant_id <> %s) OVER everywhere
+                        AND count(*) OVER (PARTITION BY operation_id, tenant_id) = 1 AS is_alone
+          FROM fencewatch.mirrored_row WHERE had_twin WINDOW everywhere AS (PARTITION BY operation_id)) o
+ WHERE m.item_id = o.item_id AND o.is_alone
+"""
 
 
 class _Item(NamedTuple):
@@ -82,14 +92,23 @@ def follow(connection: psycopg.Connection[Any], source: Reads, table: Table) -> 
     with connection.transaction():
         connection.execute("SET LOCAL lock_timeout = '10s'")
         connection.execute("LOCK fencewatch.work_item IN EXCLUSIVE MODE")  # no scan and no action meanwhile
+        if change.adds_tenant:
+            connection.execute(_MARK_TWINS)
         expected = found = 0
+        has_tenant: set[bool] = set()  # of the rows that had one
         for items in _batches(connection):
             rows = change.rows_of(items)
             expected, found = expected + sum(not item.has_vanished for item in items), found + len(rows)
+            had_tenant = rows.keys() & {item.item_id for item in items if item.tenant_id != NO_TENANT}
+            has_tenant |= {rows[item_id].tenant_id != NO_TENANT for item_id in had_tenant}
             followed = [change.followed(item, rows.get(item.item_id))._asdict() for item in items]
             connection.execute("SELECT fencewatch.follow_items(%s::jsonb)", [json.dumps(followed)])
         if expected and not found and change.renamed:
             raise _refusal(change.renamed, "it finds none of the rows that Fencewatch has read before")
+        if change.adds_tenant:
+            connection.execute(_PART_TWINS, [NO_TENANT])
+        elif has_tenant == {False} and "tenant_id" in change.reworded:
+            raise _refusal("read.tenant_id", "it gives no tenant to any row that had one")
 
 
 def _batches(connection: psycopg.Connection[Any]) -> Iterator[list[_Item]]:
@@ -139,16 +158,17 @@ class _Change:
     @cached_property
     def reworded(self) -> list[str]:
         """The ids that may be read in another way. If any other differs, the row has changed, which a scan follows."""
-        is_same = self.keeps_key and not self.renamed
+        is_same = self.keeps_key and not self.renamed and not self._changes_zone
         return [name for name in _IDS if not is_same or self._former_ids.get(name) != self.table.profile.read.get(name)]
 
     def followed(self, item: _Item, row: _Identity | None) -> _Item:
         """Return the item as the new profile names it. Raises CannotWatch if that is another identity."""
         if row is None:
             item = item._replace(row_key=item.row_key if self.keeps_key else None)
-            return self._in_tenant(item, NO_TENANT) if self._adds_tenant else item
+            return self._in_tenant(item, NO_TENANT) if self.adds_tenant else item
+        may_differ = self.adds_tenant or row.tenant_id == NO_TENANT  # a clean-up may have set it to null
         for name in self.reworded:
-            if getattr(row, name) != getattr(item, name) and not (name == "tenant_id" and self._adds_tenant):
+            if getattr(row, name) != getattr(item, name) and not (name == "tenant_id" and may_differ):
                 raise self._other_id(name)
         item = item._replace(row_key=row.key)
         if not isinstance(self.before, Profile) and not self.before.columns.get("attempts"):
@@ -159,13 +179,18 @@ class _Change:
             and "operation_id" in self.table.profile.read
         ):
             item = item.named_with_key()
-        if self._adds_tenant and not row.is_valid:
+        if self.adds_tenant and not row.is_valid:
             raise _refusal("read.tenant_id", f"it gives a row a tenant of more than {MOST_TENANT_BYTES} bytes")
-        return self._in_tenant(item, row.tenant_id) if self._adds_tenant else item
+        return self._in_tenant(item, row.tenant_id) if self.adds_tenant else item
 
     @property
-    def _adds_tenant(self) -> bool:
+    def adds_tenant(self) -> bool:
+        """True if only the new profile reads a tenant."""
         return "tenant_id" in self.table.profile.read and "tenant_id" not in self._former_ids
+
+    @property
+    def _changes_zone(self) -> bool:
+        return bool(self.table.times_in_ids) and self.before.time_zone != self.table.profile.time_zone
 
     def _in_tenant(self, item: _Item, tenant_id: str) -> _Item:
         """Return the item in its tenant, where its operation id may no longer be another row's too."""
@@ -177,6 +202,9 @@ class _Change:
         return moved if is_first else moved.named_with_key()
 
     def _other_id(self, name: str) -> CannotWatch:
+        if self._changes_zone:
+            cause = f"its ids contain {self.table.times_in_ids[0]}, which reads differently in this time zone"
+            return _refusal("key", f"{cause}. Name the former one: --time-zone {self.before.time_zone or 'ZONE'}")
         if name in self.table.profile.read:
             return _refusal(f"read.{name}", f"it gives a row another {name} than before")
         if name in self._former_ids:

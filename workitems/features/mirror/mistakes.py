@@ -8,14 +8,16 @@ from dataclasses import replace
 import psycopg
 
 from fencewatch.workitems.features.mirror import sql_text
+from fencewatch.workitems.features.mirror.hidden_rows import hidden_states
 from fencewatch.workitems.features.mirror.mapping import TYPES
 from fencewatch.workitems.features.mirror.privileges import missing_grants
-from fencewatch.workitems.features.mirror.profile import CONDITION, READ, ROW_STATES, Profile
+from fencewatch.workitems.features.mirror.profile import CONDITION, READ, Profile
 from fencewatch.workitems.features.mirror.profile_file import Mistake
 from fencewatch.workitems.features.mirror.source import CannotWatch, Reads, cause_of
 from fencewatch.workitems.features.mirror.table import Table, inspect, key_mistakes, relation_of
 
 SAMPLE_ROWS = 2_000
+SEARCHED_ROWS = 100_000  # for one that `unfinished` hides. Scans search the others
 _TYPES: Mapping[str, Sequence[str]] = {**TYPES, CONDITION: ("boolean",)}
 _PASSING = ("08", "40", "53", "55P03", "57")  # SQLSTATE prefixes of errors that say nothing about the SQL
 _SLOW = (psycopg.errors.QueryCanceled, psycopg.errors.LockNotAvailable)
@@ -52,6 +54,9 @@ def check_profile(source: Reads, profile: Profile, of_file: Sequence[Mistake] = 
     mistakes += _of_zones(table)
     if mistakes or grants.to_read:
         raise BadProfile(profile, mistakes, grants.to_read | grants.to_write)
+    if table.times_in_ids and not profile.time_zone:  # it is stored, so that the ids outlast a new default
+        ((zone,),) = source.read("SELECT current_setting('TimeZone')")
+        profile = replace(profile, time_zone=zone)
     return inspect(source, profile)
 
 
@@ -79,17 +84,14 @@ def _of_reads(source: Reads, table: Table, *, is_granted: bool) -> Iterator[Mist
 
 def _of_states(source: Reads, table: Table, sound: set[str]) -> Iterator[Mistake]:
     """Yield the ways in which the sample's rows make `unfinished` or `claimable` disagree with `state`."""
-    read = {name: table.profile.read[name] for name in sound}
-    sample = (
-        f"SELECT ({read['state']})::text, ({read.get('unfinished', 'true')}) IS TRUE,"
-        f" ({read.get('claimable', 'false')}) IS TRUE FROM {table.name} t LIMIT {SAMPLE_ROWS}"
-    )
-    rows = source.read(f"SELECT DISTINCT * FROM ({sample}) s", (), table.settings)
-    if left_out := {state for state, is_in, _ in rows if not is_in} - {"succeeded", "failed_terminal"}:
-        states = " or ".join(sorted({state if state in ROW_STATES else "not understood" for state in left_out}))
+    read = table.profile.read
+    if "claimable" in sound:
+        is_wrong = f"({read['state']})::text = 'succeeded' AND ({read['claimable']})"
+        sample = f"SELECT {is_wrong} AS is_wrong FROM {table.name} t LIMIT {SAMPLE_ROWS}"
+        if source.read(f"SELECT bool_or(is_wrong) FROM ({sample}) s", (), table.settings) == [(True,)]:
+            yield Mistake("read.claimable", "is true for rows that have succeeded. Give the whole WHERE of your claim")
+    if "unfinished" in sound and (states := " or ".join(hidden_states(source, table, f"LIMIT {SEARCHED_ROWS}"))):
         yield Mistake("read.unfinished", f"is not true for rows that are {states}, so no scan would see them")
-    if any(is_claimable and state == "succeeded" for state, _, is_claimable in rows):
-        yield Mistake("read.claimable", "is true for rows that have succeeded. Give the whole WHERE of your claim")
 
 
 def _of_writes(source: Reads, table: Table) -> Iterator[Mistake]:

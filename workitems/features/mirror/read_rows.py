@@ -43,8 +43,10 @@ def as_read_row(table: Table, row: Row, *, skew: float) -> dict[str, Any]:
 def as_gone(table: Table, item: Item, *, is_deleted: bool) -> dict[str, Any]:
     """Return the fencewatch.read_row of an item whose row is deleted, or else is no longer understood."""
     gone = {"tenant_id": item.tenant_id, "item_operation": item.item_operation, "state": "gone", "is_shared": False}
-    # A later row with its key is another run, whatever its values.
-    return gone | {"facts": {"is_parked": False}} if is_deleted and not table.mapped else gone
+    if table.mapped:
+        return gone
+    # A later row with the key of a deleted one is another run, whatever its values.
+    return gone | {"facts": {"is_parked": False}} if is_deleted else gone | {"row_state": "unmapped"}
 
 
 def _may_have_acted(table: Table, row: Row) -> bool:
@@ -60,16 +62,20 @@ def _may_have_acted(table: Table, row: Row) -> bool:
 def _facts(table: Table, row: Row) -> dict[str, Any]:
     """Return what tells a heartbeat from a new claim, and a backfill from another run (decisions.sql)."""
     profile, sql = table.profile, table.values
-    marks = [name for name in ("fence", "attempts", "claim", "error", "outcome_code") if name in profile.read]
-    marks += ["payload_hash"] * (row.payload_hash is not None)
-    marks += ["own_state"] if "fence" in marks else ["own_state", "updated_at"]
-    values = {(sql[name], profile.time_zone * (name == "updated_at")): getattr(row, name) for name in marks}
+    of_claims = [name for name in ("fence", "attempts", "claim") if name in profile.read]
+    marks = [*of_claims, *(name for name in ("error", "outcome_code") if name in profile.read)]
+    marks += ["payload_hash"] * (row.payload_hash is not None) + ["updated_at"] * ("fence" not in marks)
+    # `state` may quarantine a row by its error, which a clean-up may set to null.
+    marks += ["own_state"] * (row.own_state != State.QUARANTINED or "error" not in marks)
+    keys = {name: _short(sql[name], profile.time_zone * (name == "updated_at")) for name in marks}
+    values = {key: getattr(row, name) for name, key in keys.items()}
     return {
         "is_parked": row.is_parked,
         "is_due": row.state == State.QUEUED and row.is_claimable,
         "claim": _short(row.fence, row.attempts, row.claim, row.lease_owner, row.payload_hash),
         "fence": [_short(sql["fence"]), row.fence],
-        "marks": {_short(*how): None if value is None else _short(value) for how, value in values.items()},
+        "marks": {key: None if value is None else _short(value) for key, value in values.items()},
+        "claim_marks": [keys[name] for name in of_claims],
     }
 
 

@@ -13,7 +13,7 @@ import psycopg
 
 from fencewatch.workitems.features.mirror import sql_text
 from fencewatch.workitems.features.mirror.profile import DEAD
-from fencewatch.workitems.features.mirror.rows import BY_INDEX, OF_VIEW, Key
+from fencewatch.workitems.features.mirror.rows import BY_INDEX, BY_PAGES, OF_VIEW, Key
 from fencewatch.workitems.features.mirror.scan import UNDATED, Group, Known, Ranked, Scan, slice_query
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source
 from fencewatch.workitems.features.mirror.table import Table
@@ -28,7 +28,6 @@ ROWS_OF_PAGE = 8
 QUICK_SECONDS, SLOW_SECONDS = 0.1, 0.25  # slices grow after a quick statement, and shrink after a slow one
 TRIES = 3
 MAX_UNMAPPED = 100
-_BY_PAGES = {**BY_INDEX, "enable_indexscan": "off"}
 _PASSING = (psycopg.errors.QueryCanceled, psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetected)
 _PAGES = """
 WITH RECURSIVE part (oid) AS (
@@ -65,6 +64,7 @@ class Reader:
         self._trusts_index = True
         self._known: Known | None = None
         self._has_more_dead = False  # than it lists, of those that are not old
+        self._other_dead = 0  # the dead rows that the last scan has not listed, also malformed ones
 
     def read(self, scan: Scan) -> Iterator[Listed]:
         """Scan `scan.table` once, yielding the listed rows in parts. Raises what `Source.read` raises."""
@@ -92,23 +92,27 @@ class Reader:
         unlisted = scan.dead - len(listed)
         if unlisted > 0:
             scan.cut.add(DEAD)
-        self._has_more_dead = len(newest) == self._limits[DEAD] or (self._has_more_dead and before is not None)
+        died_unwritten = scan.passed_dead > self._other_dead  # by the clock, or by a change in another table
+        self._other_dead = sum(items for group, (items, _) in scan.counts.items() if group.state == DEAD) - len(listed)
+        self._has_more_dead = (
+            len(newest) == self._limits[DEAD] or died_unwritten or (self._has_more_dead and before is not None)
+        )
         has_room = self._has_more_dead and len(newest) < self._limits[DEAD] - self._most_dead / 2
         return {row.ctid for row in listed} if unlisted > MANY and not has_room else None
 
     def _in_slices(self, scan: Scan) -> Iterator[Listed]:
         scan.has_index = self._trusts_index and self._has_index(scan.table)
-        ((pages, scan.oldest_xid, scan.files),) = self._source.read(_PAGES, [scan.table.relation.oid])
+        ((scan.pages, scan.oldest_xid, scan.files),) = self._source.read(_PAGES, [scan.table.relation.oid])
         scan.known = self._known if self._known and self._known.basis == scan.basis else None
-        if not scan.has_index and pages > LARGEST and self._finds_few(scan.table):
+        if not scan.has_index and scan.pages > LARGEST and self._finds_few(scan.table):
             with contextlib.suppress(psycopg.errors.QueryCanceled):
                 yield self._slice(scan, lambda _: ("", []), {}, tries=1)[1]
                 scan.has_index = True
                 return
         # If most rows are unfinished, reading the table page by page beats the index.
-        is_sparse = self._unfinished <= max(pages, LARGEST) * ROWS_OF_PAGE
+        is_sparse = self._unfinished <= max(scan.pages, LARGEST) * ROWS_OF_PAGE
         try:
-            yield from self._along_index(scan) if scan.has_index and is_sparse else self._page_by_page(scan, pages)
+            yield from self._along_index(scan) if scan.has_index and is_sparse else self._page_by_page(scan)
         except psycopg.errors.QueryCanceled:
             self._trusts_index = not scan.has_index  # the planner may have ignored the index for some slices
             raise
@@ -134,16 +138,16 @@ class Reader:
         asked = f"EXPLAIN SELECT * FROM {table.name} t WHERE ({table.unfinished}) {rest}"
         return "\n".join(line for (line,) in self._source.read(asked, (), {**settings, **table.settings}))
 
-    def _page_by_page(self, scan: Scan, pages: int) -> Iterator[Listed]:
+    def _page_by_page(self, scan: Scan) -> Iterator[Listed]:
         start = 0
 
         def next_pages(size: int) -> tuple[str, list[str]]:
             return "AND t.ctid >= $1::tid AND t.ctid < $2::tid", [f"({start},0)", f"({start + size},0)"]
 
-        while start < pages:
-            size, listed, _ = self._slice(scan, next_pages, _BY_PAGES)
+        while start < scan.pages:
+            size, listed, _ = self._slice(scan, next_pages, BY_PAGES)
             start += size
-            scan.share = min(1.0, start / pages)
+            scan.share = min(1.0, start / scan.pages)
             yield listed
 
     def _along_index(self, scan: Scan) -> Iterator[Listed]:
@@ -209,12 +213,13 @@ class Reader:
         """Run a slice's query. If it has passed over a row that the mirror lacks, run it again to read each row."""
         for known in (scan.known, None):
             statement = slice_query(scan, rest, self._limits, last_of=last_of, known=known)
-            ((counts, firsts, last, of_passed, of_read, versions, *columns),) = self._source.read(
+            ((counts, firsts, last, dead, of_passed, of_read, versions, *columns),) = self._source.read(
                 statement, values, {**settings, **scan.table.settings}
             )
             passed = known.versions.find(of_passed) if known else []
             if all(version in scan.mirrored for version in passed):
                 break
+        scan.passed_dead += dead or 0
         scan.versions.add(of_passed, passed)
         scan.versions.add(of_read, versions or ())
         return counts, firsts, last, Listed(versions or [], [column or [] for column in columns], passed)

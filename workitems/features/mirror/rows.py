@@ -8,6 +8,7 @@ from fencewatch.workitems.features.mirror.source import Reads
 from fencewatch.workitems.features.mirror.table import NO_TENANT, Table
 
 BY_INDEX = {"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off"}
+BY_PAGES = {**BY_INDEX, "enable_indexscan": "off"}
 _BY_KEY = {"enable_seqscan": "off", "enable_hashjoin": "off", "enable_mergejoin": "off"}
 OF_VIEW = {"statement_timeout": "30s"}  # it cannot be read in slices
 MOST_TENANT_BYTES, MOST_OPERATION_BYTES = 128, 2_500

@@ -70,6 +70,8 @@ class Scan:
     mirrored: Container[int] = ()  # the versions that need no key, because the mirror has them
     known: Known | None = None
     versions: Stamped = field(default_factory=Stamped)
+    passed_dead: int = 0
+    pages: int = 0  # of the table, or of its largest partition
     files: str = ""  # of the table. A rewrite changes them, and each row's place
     oldest_xid: int = 0  # of the transactions that ran when it began
     newest: float = 0.0  # the latest updated_at
@@ -132,6 +134,7 @@ SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= {M
        (SELECT json_agg(json_build_array(kind, rank, version, ARRAY[{", ".join(found_by)}], place))
           FROM ({" UNION ALL ".join(_firsts(scan, limits))}) f),
        (SELECT last FROM {"fencewatch_met" if met else "slice"} WHERE last IS NOT NULL),
+       {"(SELECT sum(passed)::bigint FROM fencewatch_met WHERE state = 'dead')" if met else "0"},
        {"(SELECT string_agg(stamps, '') FROM fencewatch_met)" if met else "NULL::bytea"},
        string_agg(int8send(stamp), ''), array_agg(version), {", ".join(f"array_agg({name})" for name in found_by)}
   FROM slice

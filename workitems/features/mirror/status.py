@@ -24,6 +24,7 @@ DOUBTS = {
     "stale": "The data is old",
     "row_security": "Row security may hide rows of the table",
     "odd_rows": "Some rows are left out, or no worker will claim them",
+    "hidden_rows": "The profile hides rows that have not ended",
     "dead_rows": "Some dead rows are only counted",
     "maybe_dead": "Some failed rows may have acted",
     "overdue": "Some queued rows are still unclaimed",
@@ -36,6 +37,7 @@ DOUBTS = {
 NEXT_STEPS = {
     "row_security": "The dashboard shows only what Fencewatch's role may read.",
     "odd_rows": "The top of each dashboard page counts them.",
+    "hidden_rows": "Let read.unfinished be true for each row that is neither succeeded nor failed_terminal.",
     "dead_rows": "Let read.state call them 'unknown' to bring them in, or 'failed_terminal' to write them off.",
     "maybe_dead": "A mapping takes them as final. Use --profile, and let read.state call them 'dead'.",
     "overdue": "Check that your workers run. If the rows are not due, say so in a profile's read.claimable.",

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 import django.db
 import psycopg
 
+from fencewatch.workitems.features.mirror.hidden_rows import Search
 from fencewatch.workitems.features.mirror.mistakes import BadProfile, check_profile
 from fencewatch.workitems.features.mirror.profile import Profile
 from fencewatch.workitems.features.mirror.reader import LIMITS, MANY, Reader
@@ -39,6 +40,7 @@ class Sync:
     def __init__(self, source: Source, *, say: Callable[[str], None], limits: Mapping[str, int] = LIMITS) -> None:
         self._source, self._say, self._limits = source, say, limits
         self._reader = Reader(source, limits=limits)
+        self._search = Search(source)
         self._error = ""
         self._scans = 0  # failed ones too, so that a server in trouble gets the full pauses
         self._taken = self._analyzed_at = 0  # in rows
@@ -110,10 +112,11 @@ class Sync:
             if time.monotonic() - shown_at > REST_SECONDS:
                 mirror.take_scan(scan, server, began_at=server.read_at, is_complete=False)
                 shown_at = time.monotonic()
+        doubts = ["hidden_rows"] * self._search.step(table, pages=scan.pages)
         self._source.rest()
         end = identify(self._source, table, our_clock=mirror.clock)
         self._follow(mirror, scan, end, mirror.missed(unmet, since=server.replayed_at, until=end.replayed_at))
-        doubts = ["off_clock"] * self._is_off_clock(scan, began_at=server.replayed_at, end=end)
+        doubts += ["off_clock"] * self._is_off_clock(scan, began_at=server.replayed_at, end=end)
         mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True, doubts=doubts)
 
     def _is_off_clock(self, scan: Scan, *, began_at: float, end: Server) -> bool:

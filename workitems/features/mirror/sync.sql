@@ -211,7 +211,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
         SELECT n.tenant_id, n.item_operation, n.payload_hash, n.payload_ref, fencewatch.type_of_read_row(n.whole, a),
                n.state, n.fence, n.attempts, n.max_attempts, n.lease_owner,
                CASE WHEN n.state = 'claimed' THEN coalesce(n.lease_expires_at, n.seen_at - interval '1 ms') END,
-               n.outcome_code, coalesce(n.updated_at, read_at), n.seen_at, n.seen_at,
+               n.outcome_code, coalesce(CASE WHEN n.facts IS NULL THEN n.updated_at END, n.seen_at),
+               n.seen_at, n.seen_at,
                fencewatch.claim_of_read_row(n.whole, read_at, a), n.was_claimed,
                CASE WHEN n.was_claimed THEN '?' ELSE '' END, fencewatch.timeline(),
                (n.fence >> 32) - fencewatch.timeline(),
@@ -261,6 +262,7 @@ DECLARE
     is_same_run boolean;
     went_back boolean;
     new_alarm text;
+    ends_alarm boolean;
 BEGIN
     SELECT * INTO m FROM fencewatch.mirrored_row o WHERE o.item_id = was.item_id;
     IF m.written_at >= read_at
@@ -270,6 +272,7 @@ BEGIN
         RETURN;
     END IF;
     new_alarm := fencewatch.alarm_of(r, m, was);
+    ends_alarm := CASE WHEN m.alarm = 'vanished' THEN fencewatch.is_back(r, m, was) END;
     IF has_profile THEN
         is_same_run := fencewatch.is_same_run(r, m, was);
         IF (was.closed OR m.is_decided) AND was.state IN ('succeeded', 'failed_terminal')
@@ -288,6 +291,9 @@ BEGIN
                         IS TRUE;
         went_back := r.facts #> '{fence,0}' = m.facts #> '{fence,0}'
                      AND (r.facts #>> '{fence,1}')::bigint < (m.facts #>> '{fence,1}')::bigint;
+        IF r.updated_at > read_at THEN   -- the time of a retry, for which the settle time must not wait
+            r.updated_at := read_at;
+        END IF;
         r.fence := was.fence + (NOT is_heartbeat)::int;
     ELSE
         is_same_run := (r.state, r.fence) IS NOT DISTINCT FROM (was.state, was.fence);
@@ -345,11 +351,13 @@ BEGIN
                         THEN o.moves
                         ELSE o.moves + 1 END,
            row_key = coalesce(r.row_key, o.row_key), row_state = coalesce(r.row_state, o.row_state),
-           facts = coalesce(r.facts, o.facts), due_at = fencewatch.due_since(r, read_at, a),
+           facts = coalesce(r.facts, o.facts),
+           due_at = (SELECT CASE WHEN fencewatch.was_claimed_again(r, m) THEN since ELSE least(since, o.due_at) END
+                       FROM fencewatch.due_since(r, read_at, a) since WHERE since IS NOT NULL),
            is_decided = o.is_decided AND (is_same_run OR r.state = 'gone'),
-           alarm = coalesce(nullif(o.alarm, 'vanished'), new_alarm),   -- a row that is back has not vanished
+           alarm = CASE WHEN ends_alarm THEN new_alarm ELSE least(o.alarm, new_alarm) END,   -- `contradicted` wins
            alarm_at = CASE WHEN new_alarm IS NOT NULL THEN clock_timestamp()
-                           WHEN o.alarm <> 'vanished' THEN o.alarm_at END,
+                           WHEN ends_alarm IS NOT TRUE THEN o.alarm_at END,
            written_at = clock_timestamp()
      WHERE o.item_id = was.item_id;
     IF is_heartbeat THEN

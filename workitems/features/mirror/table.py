@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 
 from fencewatch.workitems.features.mirror import sql_text
-from fencewatch.workitems.features.mirror.catalog import WITHOUT_ZONE, Column, Relation, find
+from fencewatch.workitems.features.mirror.catalog import WITH_ZONE, WITHOUT_ZONE, Column, Relation, find
 from fencewatch.workitems.features.mirror.mapping import Mapped
 from fencewatch.workitems.features.mirror.names import COLUMNS, NUMBER, TIME, Names
 from fencewatch.workitems.features.mirror.profile import ROW_STATES, Description, Profile
@@ -100,6 +100,12 @@ class Table:
         """Return the names of the timestamps without a zone that an expression or a list uses."""
         used = sql_text.names_in(sql)
         return [one.name for one in self.relation.columns.values() if one.type == WITHOUT_ZONE and one.name in used]
+
+    @property
+    def times_in_ids(self) -> list[str]:
+        """The names of the columns whose text, and so a row's key or operation id, depends on the time zone."""
+        used = {*self.profile.key, *sql_text.names_in(self.profile.read.get("operation_id", ""))}
+        return [one.name for one in self.relation.columns.values() if one.type == WITH_ZONE and one.name in used]
 
     @property
     def unfinished(self) -> str:

@@ -112,10 +112,12 @@ class Transaction:
         if table.mapped or "operation_id" not in read:  # the key has found all of them
             return
         # The ids are compared in their own types, so that the team's index serves.
-        ids = [read["operation_id"]] + [read["tenant_id"]] * ("tenant_id" in read and row.tenant_id != NO_TENANT)
-        same = [f"({sql}) = (SELECT ({sql}) FROM {table.name} t WHERE {_equal(table.key)})" for sql in ids]
+        of_row = f"FROM {table.name} t WHERE {_equal(table.key)}"
+        same = f"({read['operation_id']}) = (SELECT ({read['operation_id']}) {of_row})"
+        if (tenant := read.get("tenant_id")) and row.tenant_id != NO_TENANT:  # a row without one may be anybody's
+            same += f" AND (({tenant}) = (SELECT ({tenant}) {of_row}) OR ({tenant}) IS NULL)"
         statement = (
-            f"SELECT 1 FROM {table.name} t WHERE {' AND '.join(same)} AND NOT ({_equal(table.key)})"
+            f"SELECT 1 FROM {table.name} t WHERE {same} AND NOT ({_equal(table.key)})"
             f" AND {value['state']} IS DISTINCT FROM 'failed_terminal' LIMIT 1"
         )
         try:

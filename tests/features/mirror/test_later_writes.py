@@ -1,0 +1,118 @@
+"""What the team's own writes do to decisions, alarms and doubts under a profile."""
+
+import pytest
+
+from fencewatch.workitems.features.mirror import hidden_rows, reader
+from fencewatch.workitems.features.mirror.mistakes import BadProfile
+from tests.factories import batches
+from tests.features.mirror.queues import MAILS, RUNS
+from tests.features.mirror.team import Team
+
+HAPPENED = {"verdict": "happened", "evidence": "on the statement"}
+NO_SUCCEED = MAILS.profile.partition("succeed =")[0]
+
+
+def reading(line: str) -> str:
+    return MAILS.profile.replace("[write]", f"{line}\n[write]")
+
+
+def test_a_success_after_happened_is_an_alarm_if_the_row_was_claimed_again(team: Team, attach) -> None:
+    attached = MAILS.attached(team, attach, "UPDATE mails SET status = 'failed'", profile=NO_SUCCEED)
+    attached.let_settle()
+    for row in "34":
+        attached.act(row, "verdict", **HAPPENED)
+    team.run("UPDATE mails SET status = CASE id WHEN 3 THEN 'done' ELSE 'queued' END WHERE id IN (3, 4)")
+    assert MAILS.complete(team, MAILS.claim(team, 4))
+    attached.scan()
+    assert attached.alarms() == {"4": "contradicted"}
+
+
+def test_a_decision_stands_if_a_clean_up_removes_the_error_that_quarantined_its_row(team: Team, attach) -> None:
+    profile = NO_SUCCEED.replace("CASE status WHEN", "CASE WHEN").replace("WHEN '", "WHEN status = '")
+    attached = MAILS.attached(team, attach, "UPDATE mails SET last_error = 'Invalid address'", profile=profile)
+    attached.act("4", "reject")
+    attached.let_settle()
+    attached.act("4", "verdict", **HAPPENED)
+    team.run("UPDATE mails SET last_error = NULL")
+    attached.scan()
+    assert (attached.items()["4"], attached.alarms()) == ("succeeded", {})
+
+
+def test_another_job_with_the_key_of_a_vanished_row_does_not_end_its_alarm(team: Team, attach) -> None:
+    attached = MAILS.attached(team, attach, "UPDATE mails SET status = 'failed'")
+    team.run("ALTER TABLE mails DROP CONSTRAINT mails_status_check")
+    team.run("DELETE FROM mails WHERE id < 4; UPDATE mails SET status = 'odd' WHERE id = 4")
+    attached.scan()
+    assert attached.alarms() == dict.fromkeys("1234", "vanished")
+    team.run("""INSERT INTO mails (id, status, payload) VALUES (1, 'queued', '{}'), (2, 'failed', '[]'), (3, 'failed', '{}');
+                UPDATE mails SET status = 'queued' WHERE id = 4""")
+    for status in ("failed", "done", "done"):
+        attached.scan()
+        assert attached.alarms() == dict.fromkeys("12", "vanished")
+        team.run(f"UPDATE mails SET status = '{status}'")
+    assert "2 unresolved rows have vanished" in attached.text()
+    assert "may be another job" in attached.text(attached.page("1"))
+
+
+def test_a_batch_fails_a_redriven_row_that_is_no_longer_understood(team: Team, attach) -> None:
+    attached = RUNS.attached(team, attach)
+    attached.let_settle()
+    attached.deny("4")
+    batch = attached.start_batch("redrive", ["4"])
+    assert attached.ben
+    batches.decide(attached.people["ben"], "agree_to_batch", batch)
+    attached.run_batches()
+    team.run("UPDATE runs SET status = 'timed_out' WHERE id = 4")
+    attached.scan()
+    attached.run_batches()
+    assert batches.results(attached.ours, batch) == [("failed", "gone")]
+
+
+def test_the_settle_time_does_not_wait_for_a_time_in_the_future(team: Team, attach) -> None:
+    later = "UPDATE mails SET run_at = 'infinity', status = 'failed' WHERE id = "
+    attached = MAILS.attached(team, attach, f"{later} 4", profile=reading("updated_at = 'run_at'"))
+    team.run(f"{later} 1")
+    attached.scan()
+    assert not any(attached.form(row, "verdict") for row in "14")
+    attached.let_settle()
+    assert all(attached.form(row, "verdict") for row in "14")
+
+
+def test_a_row_stays_overdue_until_it_is_claimed_or_put_off(team: Team, attach) -> None:
+    attached = MAILS.attached(team, attach, "UPDATE mails SET status = 'queued'")
+    team.run("UPDATE mails SET attempts = attempts + (id = 1)::int, run_at = run_at + (id / 5) * interval '1 day'")
+    attached.scan()
+    assert "3 queued rows are due" in attached.text()
+
+
+def test_scans_find_a_row_that_unfinished_hides(team: Team, attach, monkeypatch) -> None:
+    monkeypatch.setattr(hidden_rows, "MOST_PAGES", 32)
+    monkeypatch.setattr(hidden_rows, "STEP_SECONDS", 60)
+    rows = """TRUNCATE mails; ALTER TABLE mails SET (fillfactor = 10);
+              INSERT INTO mails (id, status) SELECT generate_series(1, 800), 'done'"""
+    profile = reading("unfinished = \"status IN ('queued', 'running')\"")
+    attached = MAILS.attached(team, attach, rows, profile=profile)
+    for status, shown in (("failed", "The profile hides rows"), ("done", "All clear")) * 2:
+        team.run(f"UPDATE mails SET status = '{status}' WHERE id = 1")
+        for _ in range(4):
+            attached.scan()
+        text = attached.text()
+        assert [words for words in ("The profile hides rows", "All clear") if words in text] == [shown]
+
+    team.run("INSERT INTO mails (id, status) SELECT generate_series(801, 3000), 'done' UNION ALL SELECT 0, 'failed'")
+    with pytest.raises(BadProfile, match="is not true for rows that are dead"):
+        attached.map(profile=profile)
+
+
+def test_rows_that_die_without_a_write_are_listed_among_many_old_ones(team: Team, attach, monkeypatch) -> None:
+    monkeypatch.setattr(reader, "MANY", 10)
+    dies = "THEN CASE WHEN t.id IN (TABLE failures) THEN 'dead' ELSE 'queued' END"
+    rows = """TRUNCATE mails; CREATE TABLE failures (id int);
+        INSERT INTO mails (id, status, run_at) SELECT generate_series(1001, 1050), 'failed', '2020-01-01';
+        INSERT INTO mails (id, status) SELECT generate_series(1, 300), 'queued'"""
+    profile = reading("updated_at = 'run_at'").replace("THEN 'queued'", dies)
+    attached = MAILS.attached(team, attach, rows, profile=profile)
+    team.run("INSERT INTO failures SELECT generate_series(1, 300)")
+    attached.scan()
+    attached.scan()
+    assert list(attached.items().values()) == ["unknown"] * 300
