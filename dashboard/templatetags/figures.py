@@ -7,6 +7,7 @@ from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.queries.common.cause_labels import NO_CODE
 from fencewatch.workitems.queries.common.rows import Row
 from fencewatch.workitems.queries.common.scope import UNREGISTERED
@@ -45,6 +46,8 @@ def inbox_query(cause: Cause) -> str:
 def headline(cause: Waiting) -> str:
     """Return a cause's label for the overview's table: that of its most frequent error, without a leading "the"."""
     if cause.state == STALLED:
+        if is_mirror():  # its lease may be a mere time limit, which says nothing of the worker
+            return "lease expired"
         return "lease expired while paused" if cause.is_paused else "worker unresponsive"
     return cause.kinds[0].words.removeprefix("the ")
 

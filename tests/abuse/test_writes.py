@@ -119,7 +119,7 @@ CHECK_IN = {"this_run", "check_in", "suspension"}
 MAY_CALL: dict[str, set[str]] = {
     "web": {
         *("table_bars", "alarms", "alarm_counts"),
-        *("is_attached", "revision_of", "unsent_change", "close_intent"),
+        *("is_attached", "revision_of", "is_row_parked", "unsent_change", "close_intent"),
         *CHECK_IN,
         *("pauses", "seconds_waited", "assignees", "admitted_since", "limit_waits", "served_beside"),
         *READ_CONTEXT,

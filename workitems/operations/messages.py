@@ -36,7 +36,7 @@ _BECAUSE = {
     "second_person_asked": "A request already waits for a second approver.",
     "one_person_is_enough": "This needs no second approver. Do it yourself.",
     "no_such_request": "There is no such request, or you may not see it.",
-    "decided_already": "Another person decided first.",
+    "decided_already": "Another person decided first, or the request has ended because its item changed.",
     "request_expired": "The request expired. Send a new one if it is still needed.",
     "requester_may_no_longer": "The user who sent the request no longer has the permission, or their account was reset"
     " or unconfirmed. Send a new request if it is still needed.",

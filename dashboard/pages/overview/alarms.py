@@ -42,7 +42,9 @@ def alarms_page(request: PersonRequest) -> HttpResponse:
         return SeeOther(request.path if filters["item"] else request.get_full_path())
     if answer.because in ABSENT:
         return missing(request)
-    context = _context(request, filters, form.refused(answer.because, {"reason": reason}))
+    # If those alarms have ended, the new form is about others, which one more click must not acknowledge.
+    kept = {} if answer.outcome == "changed" else {"reason": reason}
+    context = _context(request, filters, form.refused(answer.because, kept))
     return page(request, "overview/alarms", context, status=status_of(answer))
 
 

@@ -68,7 +68,9 @@ def test_vanished_rows_are_reported_until_those_seen_are_acknowledged_on_a_read_
     team.add("unknown")  # back, and gone again
     team.add("unknown", name="new")
     vanish(attached)
-    assert [attached.send(one).status_code for one in (seen, seen, too_late)] == [303, 303, 409]
+    assert [attached.send(seen).status_code for _ in range(2)] == [303, 303]
+    refused = attached.send(too_late, reason="these were paid")
+    assert (refused.status_code, "these were paid" in refused.text) == (409, False), "its form is about other alarms"
     assert (alarms(attached), "2 rows vanished" in notified()) == ({"unknown-1", "new-1"}, True)
     last = form(attached.ada)
     attached.send(last, item=last[1]["shown"].split()[0])

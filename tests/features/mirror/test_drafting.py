@@ -218,3 +218,10 @@ def test_a_large_table_is_sampled_with_its_newest_rows(team: Team, source: Sourc
     )
     draft = drafted(source)
     assert (draft.is_sample, draft.counts["dead"], 0 < draft.counts["succeeded"] < 3000) == (True, 1, True)
+
+
+def test_an_unread_flag_and_an_unclear_unit_are_asked_about(team: Team, source: Source) -> None:
+    team.run(f"""DROP TABLE work_item; CREATE TABLE jobs (id int PRIMARY KEY, status bool, attempts int, run_at bigint);
+                 INSERT INTO jobs (id, run_at) VALUES (1, {NOW_S}), (2, {2**63 - 1})""")
+    doubts = str(drafted(source).doubts)
+    assert ("If status marks a success" in doubts, "Check its unit" in doubts) == (True, True)

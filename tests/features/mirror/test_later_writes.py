@@ -7,6 +7,7 @@ from fencewatch.workitems.features.mirror.mistakes import BadProfile
 from tests.factories import batches
 from tests.features.mirror.queues import MAILS, RUNS
 from tests.features.mirror.team import Team
+from tests.fixtures.processes import wait_until
 
 HAPPENED = {"verdict": "happened", "evidence": "on the statement"}
 NO_SUCCEED = MAILS.profile.partition("succeed =")[0]
@@ -36,6 +37,41 @@ def test_a_decision_stands_if_a_clean_up_removes_the_error_that_quarantined_its_
     team.run("UPDATE mails SET last_error = NULL")
     attached.scan()
     assert (attached.items()["4"], attached.alarms()) == ("succeeded", {})
+
+
+def test_a_due_time_that_passes_ends_no_decision_but_a_new_one_does(team: Team, attach) -> None:
+    last_change = 'updated_at = "greatest(locked_at, CASE WHEN run_at <= now() THEN run_at END)"'
+    attached = MAILS.attached(team, attach, "UPDATE mails SET status = 'queued'", profile=reading(last_change))
+    team.run("UPDATE mails SET run_at = now() + interval '1 day'")
+    attached.scan()
+    attached.act("2", "abandon")
+    attached.act("3", "abandon")
+    team.run("UPDATE mails SET run_at = now() + interval '1 second' WHERE id = 1")
+    attached.scan()
+    attached.act("1", "abandon")
+    wait_until(lambda: team.run("SELECT FROM mails WHERE run_at < now()").rowcount, what="it is due")
+    team.run(
+        "UPDATE mails SET run_at = run_at + (id = 2)::int * interval '1 day', locked_at = CASE id WHEN 3 THEN now() END"
+    )
+    attached.scan()
+    assert attached.alarms() == dict.fromkeys("23", "contradicted")
+    assert "Next step On-call: look into the alarm" in attached.text(attached.page("2"))
+
+
+def test_after_a_change_of_the_profile_items_keep_their_age_and_pages_stay_true(team: Team, attach) -> None:
+    attached = MAILS.attached(team, attach, "UPDATE mails SET status = 'failed'", profile=NO_SUCCEED)
+    attached.let_settle()
+    attached.deny("2")
+    attached.act("3", "verdict", **HAPPENED)
+    attached.map(profile=MAILS.profile)
+    team.run("UPDATE mails SET attempts = 9 WHERE id = 5")
+    attached.scan()
+    old = "SELECT operation_id FROM work_item WHERE updated_at < now() - interval '1 hour' AND operation_id > '3'"
+    assert (attached.ours.execute(old).fetchall(), attached.form("4", "verdict")) == ([("4",)], None)
+    assert "does not count: the row or the profile has changed" in attached.text(attached.page("2"))
+    attached.let_settle()
+    attached.act("4", "verdict", **HAPPENED)
+    assert [row for row in "34" if "its row stays as it is" in attached.text(attached.page(row))] == ["3"]
 
 
 def test_another_job_with_the_key_of_a_vanished_row_does_not_end_its_alarm(team: Team, attach) -> None:
@@ -116,3 +152,17 @@ def test_rows_that_die_without_a_write_are_listed_among_many_old_ones(team: Team
     attached.scan()
     attached.scan()
     assert list(attached.items().values()) == ["unknown"] * 300
+
+
+def test_a_row_has_the_marks_that_schema_20_has_stored(team: Team, attach) -> None:
+    """With other keys, the first run after an upgrade would go unseen. With other values, a backfill would look like one."""
+    rows = "UPDATE mails SET run_at = '2100-01-01Z', last_error = 'timeout'"
+    attached = MAILS.attached(team, attach, rows, profile=reading("updated_at = 'run_at'"), time_zone="UTC")
+    ((marks,),) = attached.ours.execute("SELECT facts -> 'marks' FROM mirrored_row WHERE operation_id = '4'")
+    assert marks == {
+        "19981f1fc8b6": "3912a1d67a34",
+        "496e07c21902": "0a6854c29fba",
+        "6be6e5c319b0": "133044a81076",
+        "7e6ef63fb953": "a76529fe8b03",
+        "bfe4e58435d4": "b0b2796024c2",
+    }

@@ -14,7 +14,9 @@ from tests.features.mirror.crawling import crawl
 from tests.features.mirror.queues import MAILS, RUNS
 from tests.features.mirror.team import Team
 
-UNTRUE = re.compile(r".{0,60}(?:[Ll]egacy|never runs|no longer write|prevents that|has no column|\b5 of 4).{0,30}")
+UNTRUE = re.compile(
+    r".{0,60}(?:[Ll]egacy|unresponsive|never runs|no longer write|prevents that|has no column|\b5 of 4).{0,30}"
+)
 LATE_WRITES = {
     "accepted": "can still overwrite or requeue the row",
     "rejected while parked": "Once the row is queued again, it can",
@@ -90,6 +92,7 @@ def test_no_page_promises_more_than_the_profile_or_calls_its_rows_legacy(team: T
         assert GAVE_UP in text.lower()
         assert UNTYPED in text
     assert {row for row, text in shown.items() if STAYS in text} == {"6", "7", "8"}
+    assert "Your table may have the row" in words(attached.ada.post("/work/find/", {"q": "5"}))
     assert "Closed as unresolved" in shown["7"]
     assert "workers had it" not in shown["1"]
     assert not [row for row, text in shown.items() if re.search(r"[Ff]ence \d", text)]

@@ -275,7 +275,11 @@ def test_it_reads_all_partitions_with_numbers_as_keys_and_states(team: Team, sou
         ("", {"table": "no.such"}, "there is no table no.such in the database team_"),
         ("", {"table": 'a"; DROP TABLE work_item; --'}, "there is no table"),
         ("", {"table": "work_item_pkey"}, "there is no table"),
-        ("REVOKE ALL ON SCHEMA public FROM {role}", {"table": "public.work_item"}, "GRANT USAGE ON SCHEMA public TO"),
+        (
+            "REVOKE ALL ON SCHEMA public FROM {role}",
+            {"table": "public.work_item"},
+            "GRANT USAGE ON SCHEMA public TO .*; GRANT SELECT",
+        ),
         ("REVOKE SELECT ON work_item FROM {role}", {}, "GRANT SELECT ON public.work_item TO team_"),
         ("ALTER TABLE work_item RENAME state TO status", {}, "--column state=NAME. It has these: .* status"),
         ("ALTER TABLE work_item RENAME tenant_id TO shop", {}, r"no primary key or unique index on \(operation_id\)"),

@@ -99,6 +99,7 @@ def find(source: Reads, table: str, *, time_zone: str = "") -> Relation | None:
         schema = re.findall(_PART, table)[0]
         raise CannotWatch(
             f"the role {role} may not use the schema {schema}. It needs: GRANT USAGE ON SCHEMA {schema} TO {role};"
+            f" GRANT SELECT ON {table} TO {role};"
         ) from None
     if not found or found[0][2] not in "rpvmf":
         return None

@@ -54,6 +54,16 @@ SELECT CASE WHEN r.state = 'gone'
                    LIMIT 1) END
 $$;
 
+-- True if an item's row was parked at its last reading, whatever was decided about it.
+CREATE OR REPLACE FUNCTION fencewatch.is_row_parked(of_item bytea) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT (m.facts -> 'is_parked')::boolean
+      FROM fencewatch.work_item w
+      JOIN fencewatch.mirrored_row m ON m.item_id = w.item_id
+     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
+       AND fencewatch.context_sees(w.tenant_digest)
+$$;
+
 -- The number of dead rows that need nobody any more. They take no place from those that do.
 CREATE OR REPLACE FUNCTION fencewatch.decided_dead() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
@@ -106,3 +116,4 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.decided_dead TO fencewatch_keeper;
+GRANT EXECUTE ON FUNCTION fencewatch.is_row_parked TO fencewatch_web;

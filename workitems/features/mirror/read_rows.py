@@ -8,7 +8,7 @@ from typing import Any
 
 from fencewatch.workitems.features.mirror.profile import DEAD
 from fencewatch.workitems.features.mirror.rows import Item, Row
-from fencewatch.workitems.features.mirror.table import Table
+from fencewatch.workitems.features.mirror.table import STILL_CLOCKS, Table
 from fencewatch.workitems.states import GAVE_UP, State
 
 _MOST_ATTEMPTS = 1_000_000_000
@@ -64,10 +64,10 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
     profile, sql = table.profile, table.values
     of_claims = [name for name in ("fence", "attempts", "claim") if name in profile.read]
     marks = [*of_claims, *(name for name in ("error", "outcome_code") if name in profile.read)]
-    marks += ["payload_hash"] * (row.payload_hash is not None) + ["updated_at"] * ("fence" not in marks)
+    marks += ["payload_hash"] * (row.payload_hash is not None) + [*STILL_CLOCKS] * ("fence" not in marks)
     # `state` may quarantine a row by its error, which a clean-up may set to null.
     marks += ["own_state"] * (row.own_state != State.QUARANTINED or "error" not in marks)
-    keys = {name: _short(sql[name], profile.time_zone * (name == "updated_at")) for name in marks}
+    keys = {name: _short(sql[name], profile.time_zone * (name in STILL_CLOCKS)) for name in marks}
     values = {key: getattr(row, name) for name, key in keys.items()}
     return {
         "is_parked": row.is_parked,

@@ -24,6 +24,8 @@ class Row(NamedTuple):
     state: str | None  # None if it is not understood
     lease_expires_at: float | None
     updated_at: float | None
+    updated_early: float | None  # table.STILL_CLOCKS
+    updated_late: float | None
     fence: int | None
     attempts: int | None
     max_attempts: int | None

@@ -85,7 +85,12 @@ def a_moment_later(text: str) -> str:
     now() stands still in a transaction, so `run_at < now()` is false after `run_at = now()`. The second covers columns
     that round their times.
     """
-    return _replaced(_replaced(text, _CLOCKS, _SOON), r"localtimestamp\b(\(\d\))?", f"{_SOON}::timestamp")
+    return with_clock(text, _SOON)
+
+
+def with_clock(text: str, clock: str) -> str:
+    """Return an expression with the SQL `clock` in place of now() and its synonyms."""
+    return _replaced(_replaced(text, _CLOCKS, clock), r"localtimestamp\b(\(\d\))?", f"{clock}::timestamp")
 
 
 def _replaced(text: str, pattern: str, by: str) -> str:

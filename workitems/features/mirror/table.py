@@ -15,6 +15,8 @@ from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
 
 ONLY_TENANT = "main"  # the tenant id used for a table without tenants
 NO_TENANT = "(no tenant)"  # and for a row whose profile gives it none
+# `updated_at` may count a due time once it has passed. Under a clock that stands still, only a write changes it.
+STILL_CLOCKS = {"updated_early": "to_timestamp(0)", "updated_late": "to_timestamp(2147483647)"}
 _LONGEST = {"payload_ref": 2000, "outcome_code": 100, "job_type": 100}  # characters, as in Fencewatch's work table
 _STATE_COLUMN = re.compile(r'CASE ((?:t\.)?(?:\w+|"(?:[^"]|"")+"))(?:::text)? WHEN ', re.IGNORECASE)
 
@@ -137,6 +139,7 @@ class Table:
             "error": f"hashtextextended({self._text('error')}, 0)",
             "key": f"ARRAY[{', '.join(f't.{one.quoted}::text' for one in self.key)}]",
         }
+        values |= {name: sql_text.with_clock(values["updated_at"], clock) for name, clock in STILL_CLOCKS.items()}
         if self.mapped:
             return values | {"state": state, "version": self.mapped.version}
         if "operation_id" not in read:

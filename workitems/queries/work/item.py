@@ -89,7 +89,7 @@ class Item(Row):
     place: QueuePlace | None = None  # of a due item that Fencewatch's own workers run
     revision: int | None = None  # of a mirrored item: it rises when others move the row, even if the fence stays
     was_taken: bool  # a user took it from its worker, and it has been unknown since
-    is_settled_here: bool  # of a mirrored item: it succeeded by a verdict or a reconcile, not by what a scan saw
+    is_settled_here: bool  # of a mirrored item: it has succeeded, but its row is still parked
     has_errors: bool  # a handler's or reconciler's exception is stored and can be revealed
     began_before_history: bool  # the item predates the table's adoption, so its early history is missing
 
@@ -256,7 +256,7 @@ def read_item(scope: Scope, digest: bytes, *, before_event: int | None = None) -
         contradiction=contradiction,
         late_outcome=_relevant_late_outcome(most_significant_outcome(newest), row, newest),
         was_taken=_was_taken(row, newest),
-        is_settled_here=row.state is State.SUCCEEDED and any(not event.is_seen for event in newest[:1]),
+        is_settled_here=row.state is State.SUCCEEDED and _is_row_parked(row.digest),
         has_errors=any(event.verb == "error" for event in newest),
         began_before_history=history is not None
         and len(newest) <= EVENTS_READ
@@ -271,6 +271,10 @@ def _named(worker: str | None) -> str:
 def _was_taken(row: Row, newest: Sequence[Event]) -> bool:
     since = itertools.takewhile(lambda event: event.state_after == State.UNKNOWN, newest)
     return row.state is State.UNKNOWN and (row.outcome_code == "revoked" or any(one.verb == "revoke" for one in since))
+
+
+def _is_row_parked(digest: bytes) -> bool:
+    return is_mirror() and bool(fetch_value("SELECT fencewatch.is_row_parked(%s)", [digest], using=DASHBOARD))
 
 
 def _revision(digest: bytes) -> int | None:

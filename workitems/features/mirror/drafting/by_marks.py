@@ -39,6 +39,8 @@ def _endings(evidence: Evidence, found: Lifecycle) -> list[tuple[str, str]]:
     if not done:
         fate = "waits for its next time" if lifecycle.is_recurring(evidence) else "is deleted"
         evidence.doubts.append(f"No column marks a success. The draft assumes that a finished row {fate}.")
+        if flags := [name for name, column in evidence.relation.columns.items() if column.category == "B"]:
+            evidence.doubts.append(f"If {' or '.join(flags)} marks a success, say so in read.state and read.claimable.")
         return []
     found.moves["succeed"], found.unfinished = {}, done.is_unset
     if went_well := evidence.fields.get("went_well"):

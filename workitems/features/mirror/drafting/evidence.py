@@ -132,6 +132,11 @@ class Evidence:
         }
         if unix and not any(unix.values()):
             self.doubts.append("No row shows whether times are Unix seconds or milliseconds. Check each to_timestamp.")
+        for role, largest in unix.items():
+            name, quoted = times[role].name, times[role].quoted
+            smallest = self.sample.value(f"min({quoted}) FILTER (WHERE {quoted} > 0)") or largest
+            if _per_second(name, smallest) != _per_second(name, largest):
+                self.doubts.append(f"{name} ranges from {smallest} to {largest}. Check its unit in each to_timestamp.")
         return {
             role: Field(column, _per_second(column.name, unix[role] or max(unix.values())) if role in unix else 1)
             for role, column in found.items()
