@@ -1,13 +1,18 @@
 """Start-up messages about an accepted table: what the dashboard cannot show, do or guarantee."""
 
+import contextlib
 from collections.abc import Iterator
 
+import psycopg
+
 from fencewatch.workitems.features.mirror.catalog import Relation
+from fencewatch.workitems.features.mirror.hidden_rows import hidden_states, may_hide_rows
 from fencewatch.workitems.features.mirror.privileges import missing_grants
 from fencewatch.workitems.features.mirror.profile import Profile
 from fencewatch.workitems.features.mirror.source import Reads
 from fencewatch.workitems.features.mirror.table import Table
 
+SEARCHED_ROWS = 100_000  # for one that `unfinished` hides. Scans search the others
 _LATE_WRITES = {
     "accepted": "an old worker can overwrite or requeue a row that was taken from it",
     "rejected while parked": "an old worker cannot change a row that was taken from it, until that row is redriven",
@@ -31,6 +36,7 @@ def notes_on(source: Reads, table: Table, *, acts: bool) -> Iterator[str]:
         yield from _on_mapping(source, table)
     else:
         yield f"It is read by the profile {table.profile.source}."
+    yield from _on_hidden_rows(source, table)
     yield from on_row_security(source, table.relation)
     if not acts:
         return
@@ -50,6 +56,12 @@ def on_row_security(source: Reads, relation: Relation) -> Iterator[str]:
         yield f"It has row security, so the role {relation.role} may not see all rows."
         for (setting,) in source.read(_POLICY_SETTINGS, [relation.oid]):
             yield f"""A policy reads {setting}. To give it a value: ALTER ROLE {relation.role} SET "{setting}" = '…';"""
+
+
+def _on_hidden_rows(source: Reads, table: Table) -> Iterator[str]:
+    with contextlib.suppress(psycopg.Error):
+        if may_hide_rows(table) and (states := hidden_states(source, table, f"LIMIT {SEARCHED_ROWS}", seconds=1)):
+            yield f"Warning: read.unfinished is not true for rows that are {' or '.join(states)}, so no scan sees them."
 
 
 def _on_mapping(source: Reads, table: Table) -> Iterator[str]:

@@ -26,6 +26,10 @@ class Queue:
     options: dict[str, Any] = field(default_factory=dict)
     url_query: str = ""
 
+    def reading(self, line: str) -> str:
+        """The profile, with one more line under [read]."""
+        return self.profile.replace("[write]", f"{line}\n[write]")
+
     def create(self, team: Team) -> None:
         team.run(f"DROP TABLE work_item; {self.schema}")
 

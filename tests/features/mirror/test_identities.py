@@ -205,7 +205,8 @@ def test_a_tenant_that_became_null_does_not_bar_a_new_name_for_its_column(team: 
 def test_rows_with_one_id_are_redriven_only_if_their_tenants_are_known_to_differ(team: Team, attach) -> None:
     profile = MAILS.profile.replace("[write]", 'operation_id = "id / 10"\n[write]')
     rows = """TRUNCATE mails; INSERT INTO mails (id, status, shop) VALUES (10, 'failed', 'a'), (11, 'failed', 'b'),
-        (20, 'running', 'a'), (21, 'failed', 'a'), (30, 'done', NULL), (31, 'failed', 'a')"""
+        (20, 'running', 'a'), (21, 'failed', 'a'), (30, 'done', NULL), (31, 'failed', 'a'),
+        (40, 'done', ''), (41, 'failed', 'a')"""
     attached = MAILS.attached(team, attach, rows, profile=profile.replace('tenant_id = "shop"', ""))
     team.run("DELETE FROM mails WHERE id = 20")  # it has succeeded
     attached.scan()

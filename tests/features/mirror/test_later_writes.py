@@ -1,9 +1,9 @@
 """What the team's own writes do to decisions, alarms and doubts under a profile."""
 
-import pytest
+import json
 
-from fencewatch.workitems.features.mirror import hidden_rows, reader
-from fencewatch.workitems.features.mirror.mistakes import BadProfile
+from fencewatch.dashboard.embedded.table_notes import notes_on
+from fencewatch.workitems.features.mirror import hidden_rows, read_rows, reader
 from tests.factories import batches
 from tests.features.mirror.queues import MAILS, RUNS
 from tests.features.mirror.team import Team
@@ -11,10 +11,6 @@ from tests.fixtures.processes import wait_until
 
 HAPPENED = {"verdict": "happened", "evidence": "on the statement"}
 NO_SUCCEED = MAILS.profile.partition("succeed =")[0]
-
-
-def reading(line: str) -> str:
-    return MAILS.profile.replace("[write]", f"{line}\n[write]")
 
 
 def test_a_success_after_happened_is_an_alarm_if_the_row_was_claimed_again(team: Team, attach) -> None:
@@ -41,7 +37,7 @@ def test_a_decision_stands_if_a_clean_up_removes_the_error_that_quarantined_its_
 
 def test_a_due_time_that_passes_ends_no_decision_but_a_new_one_does(team: Team, attach) -> None:
     last_change = 'updated_at = "greatest(locked_at, CASE WHEN run_at <= now() THEN run_at END)"'
-    attached = MAILS.attached(team, attach, "UPDATE mails SET status = 'queued'", profile=reading(last_change))
+    attached = MAILS.attached(team, attach, "UPDATE mails SET status = 'queued'", profile=MAILS.reading(last_change))
     team.run("UPDATE mails SET run_at = now() + interval '1 day'")
     attached.scan()
     attached.act("2", "abandon")
@@ -106,7 +102,7 @@ def test_a_batch_fails_a_redriven_row_that_is_no_longer_understood(team: Team, a
 
 def test_the_settle_time_does_not_wait_for_a_time_in_the_future(team: Team, attach) -> None:
     later = "UPDATE mails SET run_at = 'infinity', status = 'failed' WHERE id = "
-    attached = MAILS.attached(team, attach, f"{later} 4", profile=reading("updated_at = 'run_at'"))
+    attached = MAILS.attached(team, attach, f"{later} 4", profile=MAILS.reading("updated_at = 'run_at'"))
     team.run(f"{later} 1")
     attached.scan()
     assert not any(attached.form(row, "verdict") for row in "14")
@@ -126,7 +122,7 @@ def test_scans_find_a_row_that_unfinished_hides(team: Team, attach, monkeypatch)
     monkeypatch.setattr(hidden_rows, "STEP_SECONDS", 60)
     rows = """TRUNCATE mails; ALTER TABLE mails SET (fillfactor = 10);
               INSERT INTO mails (id, status) SELECT generate_series(1, 800), 'done'"""
-    profile = reading("unfinished = \"status IN ('queued', 'running')\"")
+    profile = MAILS.reading("unfinished = \"status IN ('queued', 'running')\"")
     attached = MAILS.attached(team, attach, rows, profile=profile)
     for status, shown in (("failed", "The profile hides rows"), ("done", "All clear")) * 2:
         team.run(f"UPDATE mails SET status = '{status}' WHERE id = 1")
@@ -136,8 +132,22 @@ def test_scans_find_a_row_that_unfinished_hides(team: Team, attach, monkeypatch)
         assert [words for words in ("The profile hides rows", "All clear") if words in text] == [shown]
 
     team.run("INSERT INTO mails (id, status) SELECT generate_series(801, 3000), 'done' UNION ALL SELECT 0, 'failed'")
-    with pytest.raises(BadProfile, match="is not true for rows that are dead"):
-        attached.map(profile=profile)
+    attached.map(profile=profile)
+    assert "is not true for rows that are dead" in " ".join(notes_on(attached.source, attached.table, acts=False))
+
+
+def test_the_search_for_hidden_rows_gets_past_a_finished_row_that_cannot_be_read(
+    team: Team, attach, monkeypatch
+) -> None:
+    monkeypatch.setattr(hidden_rows, "STEP_SECONDS", 60)
+    profile = MAILS.reading("unfinished = \"status = 'queued'\"").replace(
+        "'succeeded'", "repeat('succeeded', (id / id)::int)"
+    )
+    attached = MAILS.attached(team, attach, "TRUNCATE mails", profile=profile)
+    team.run("INSERT INTO mails (id, status) SELECT 301, 'failed' UNION ALL SELECT generate_series(300, 0, -1), 'done'")
+    for _ in range(8):
+        attached.scan()
+    assert ("The profile hides rows" in attached.text(), attached.said) == (True, [])
 
 
 def test_rows_that_die_without_a_write_are_listed_among_many_old_ones(team: Team, attach, monkeypatch) -> None:
@@ -146,7 +156,7 @@ def test_rows_that_die_without_a_write_are_listed_among_many_old_ones(team: Team
     rows = """TRUNCATE mails; CREATE TABLE failures (id int);
         INSERT INTO mails (id, status, run_at) SELECT generate_series(1001, 1050), 'failed', '2020-01-01';
         INSERT INTO mails (id, status) SELECT generate_series(1, 300), 'queued'"""
-    profile = reading("updated_at = 'run_at'").replace("THEN 'queued'", dies)
+    profile = MAILS.reading("updated_at = 'run_at'").replace("THEN 'queued'", dies)
     attached = MAILS.attached(team, attach, rows, profile=profile)
     team.run("INSERT INTO failures SELECT generate_series(1, 300)")
     attached.scan()
@@ -157,7 +167,7 @@ def test_rows_that_die_without_a_write_are_listed_among_many_old_ones(team: Team
 def test_a_row_has_the_marks_that_schema_20_has_stored(team: Team, attach) -> None:
     """With other keys, the first run after an upgrade would go unseen. With other values, a backfill would look like one."""
     rows = "UPDATE mails SET run_at = '2100-01-01Z', last_error = 'timeout'"
-    attached = MAILS.attached(team, attach, rows, profile=reading("updated_at = 'run_at'"), time_zone="UTC")
+    attached = MAILS.attached(team, attach, rows, profile=MAILS.reading("updated_at = 'run_at'"), time_zone="UTC")
     ((marks,),) = attached.ours.execute("SELECT facts -> 'marks' FROM mirrored_row WHERE operation_id = '4'")
     assert marks == {
         "19981f1fc8b6": "3912a1d67a34",
@@ -166,3 +176,23 @@ def test_a_row_has_the_marks_that_schema_20_has_stored(team: Team, attach) -> No
         "7e6ef63fb953": "a76529fe8b03",
         "bfe4e58435d4": "b0b2796024c2",
     }
+
+
+def test_what_schema_20_has_stored_of_a_time_still_tells_a_run_and_still_settles(team: Team, attach) -> None:
+    profile = NO_SUCCEED.replace("[write]", 'updated_at = "CASE WHEN run_at <= now() THEN run_at END"\n[write]')
+    rows = "UPDATE mails SET status = 'failed', run_at = date_trunc('second', now())"
+    attached = MAILS.attached(team, attach, rows, profile=profile)
+    attached.let_settle()
+    for row in "12":
+        attached.act(row, "verdict", **HAPPENED)
+    sql = attached.table.values["updated_at"]
+    marks = {read_rows._short(sql, ""): read_rows._short(*team.run(f"SELECT {sql} FROM mails").fetchone())}
+    attached.ours.execute("UPDATE mirrored_row SET facts = jsonb_set(facts, '{marks}', %s)", [json.dumps(marks)])
+    with attached.ours.transaction():
+        attached.ours.execute("SET LOCAL ROLE fencewatch_owner; SET LOCAL fencewatch.syncs = 'on'")
+        attached.ours.execute("UPDATE work_item SET updated_at = '2100-01-01Z' WHERE operation_id = '3'")
+    team.run("UPDATE mails SET run_at = CASE id WHEN 2 THEN now() ELSE run_at END")
+    attached.scan()
+    attached.let_settle()
+    assert (attached.alarms(), bool(attached.form("3", "verdict"))) == ({"2": "contradicted"}, True)
+    assert "This is about an earlier run" in attached.text(attached.page("2"))

@@ -15,7 +15,9 @@ SELECT CASE WHEN m.facts IS NULL   -- it was last read under a mapping
             WHEN r.row_state = 'succeeded' THEN m.row_state = 'succeeded'
             ELSE (r.facts -> 'is_parked')::boolean AND (m.facts -> 'is_parked')::boolean AND r.row_key = m.row_key
                  AND NOT EXISTS (SELECT FROM jsonb_each(r.facts -> 'marks') k
-                                  WHERE k.value <> 'null' AND k.value <> m.facts -> 'marks' -> k.key) END IS TRUE
+                                  WHERE k.value <> 'null' AND k.value <> m.facts -> 'marks' -> k.key)
+                 AND NOT EXISTS (SELECT FROM jsonb_each(r.facts -> 'former_marks') k
+                                  WHERE NOT k.value @> (m.facts -> 'marks' -> k.key)) END IS TRUE
 $$;
 
 -- True if a row's fence, attempts or token show a claim since it was last read or written.

@@ -3,26 +3,28 @@
 import psycopg
 
 from fencewatch.workitems.features.mirror.rows import BY_PAGES
-from fencewatch.workitems.features.mirror.source import Reads, Source
+from fencewatch.workitems.features.mirror.source import LONGEST_SECONDS, Reads, Source
 from fencewatch.workitems.features.mirror.table import Table
 
 MOST_PAGES = 256  # in one step
-STEP_SECONDS = 0.02  # steps shrink if they take longer
+STEP_SECONDS = 0.05  # steps shrink if they take longer, and are cancelled after twice that
 
 
-def hidden_states(source: Reads, table: Table, rest: str) -> list[str]:
-    """Return the states of such rows among those that `rest` selects, or none if these cannot be read in time."""
+def may_hide_rows(table: Table) -> bool:
+    """Return whether a user has written the table's `unfinished`."""
+    return not table.mapped and "unfinished" in table.profile.read
+
+
+def hidden_states(source: Reads, table: Table, rest: str, *, seconds: float = LONGEST_SECONDS) -> list[str]:
+    """Return the states of such rows among those that `rest` selects. Raises psycopg.Error, also after `seconds`."""
     statement = f"""
 SELECT DISTINCT state
   FROM (SELECT CASE WHEN ({table.unfinished}) IS NOT TRUE THEN coalesce({table.values["state"]}, 'not understood') END
           FROM {table.name} t {rest}) r (state)
  WHERE state NOT IN ('succeeded', 'failed_terminal')
 """
-    try:
-        found = source.read(statement, (), ({} if table.is_view else BY_PAGES) | table.settings)
-    except (psycopg.errors.QueryCanceled, psycopg.errors.SerializationFailure, psycopg.DataError):
-        return []  # `unfinished` may be there to spare the scans just these rows
-    return sorted(state for (state,) in found)
+    settings = {"statement_timeout": f"{seconds}s", **({} if table.is_view else BY_PAGES), **table.settings}
+    return sorted(state for (state,) in source.read(statement, (), settings))
 
 
 class Search:
@@ -31,16 +33,25 @@ class Search:
     def __init__(self, source: Source) -> None:
         self._source = source
         self._end, self._size = 0, MOST_PAGES
+        self._has_found = False
 
     def step(self, table: Table, *, pages: int) -> bool:
-        """Return whether the next few of the table's `pages` have such a row. Raises what `Source.read` raises."""
-        if table.mapped or table.is_view or "unfinished" not in table.profile.read:
+        """Search the next few of the table's `pages`, and return whether such a row is known."""
+        if table.is_view or not may_hide_rows(table):
             return False
         self._end = min(self._end, pages) or pages
         start = max(0, self._end - self._size)
-        if hidden_states(self._source, table, f"WHERE t.ctid >= '({start},0)' AND t.ctid < '({self._end},0)'"):
-            return True
-        self._end = start
-        is_slow = self._source.last_seconds > STEP_SECONDS
-        self._size = max(MOST_PAGES // 32, self._size // 4) if is_slow else min(MOST_PAGES, self._size * 2)
-        return False
+        chosen = f"WHERE t.ctid >= '({start},0)' AND t.ctid < '({self._end},0)'"
+        try:
+            self._has_found, has_failed = (
+                bool(hidden_states(self._source, table, chosen, seconds=2 * STEP_SECONDS)),
+                False,
+            )
+        except psycopg.Error:  # `unfinished` may be there to spare the scans just these rows
+            has_failed = True
+        if not self._has_found:
+            if not has_failed or self._size == 1:
+                self._end = start
+            shrinks = has_failed or self._source.last_seconds > STEP_SECONDS
+            self._size = max(1, self._size // 4) if shrinks else min(MOST_PAGES, self._size * 2)
+        return self._has_found

@@ -17,7 +17,6 @@ from fencewatch.workitems.features.mirror.source import CannotWatch, Reads, caus
 from fencewatch.workitems.features.mirror.table import Table, inspect, key_mistakes, relation_of
 
 SAMPLE_ROWS = 2_000
-SEARCHED_ROWS = 100_000  # for one that `unfinished` hides. Scans search the others
 _TYPES: Mapping[str, Sequence[str]] = {**TYPES, CONDITION: ("boolean",)}
 _PASSING = ("08", "40", "53", "55P03", "57")  # SQLSTATE prefixes of errors that say nothing about the SQL
 _SLOW = (psycopg.errors.QueryCanceled, psycopg.errors.LockNotAvailable)
@@ -90,7 +89,7 @@ def _of_states(source: Reads, table: Table, sound: set[str]) -> Iterator[Mistake
         sample = f"SELECT {is_wrong} AS is_wrong FROM {table.name} t LIMIT {SAMPLE_ROWS}"
         if source.read(f"SELECT bool_or(is_wrong) FROM ({sample}) s", (), table.settings) == [(True,)]:
             yield Mistake("read.claimable", "is true for rows that have succeeded. Give the whole WHERE of your claim")
-    if "unfinished" in sound and (states := " or ".join(hidden_states(source, table, f"LIMIT {SEARCHED_ROWS}"))):
+    if "unfinished" in sound and (states := " or ".join(hidden_states(source, table, f"LIMIT {SAMPLE_ROWS}"))):
         yield Mistake("read.unfinished", f"is not true for rows that are {states}, so no scan would see them")
 
 

@@ -68,15 +68,23 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
     # `state` may quarantine a row by its error, which a clean-up may set to null.
     marks += ["own_state"] * (row.own_state != State.QUARANTINED or "error" not in marks)
     keys = {name: _short(sql[name], profile.time_zone * (name in STILL_CLOCKS)) for name in marks}
-    values = {key: getattr(row, name) for name, key in keys.items()}
-    return {
+    facts = {
         "is_parked": row.is_parked,
         "is_due": row.state == State.QUEUED and row.is_claimable,
         "claim": _short(row.fence, row.attempts, row.claim, row.lease_owner, row.payload_hash),
         "fence": [_short(sql["fence"]), row.fence],
-        "marks": {key: None if value is None else _short(value) for key, value in values.items()},
+        "marks": {key: _mark(getattr(row, name)) for name, key in keys.items()},
         "claim_marks": [keys[name] for name in of_claims],
     }
+    # Schema 20 marked `updated_at` under the running clock. Without a write since, that mark is one of these.
+    if "fence" not in marks and row.updated_at and sql["updated_at"] != sql["updated_late"]:
+        times = (row.updated_at, row.updated_early, row.updated_late)
+        facts["former_marks"] = {_short(sql["updated_at"], profile.time_zone): list(map(_mark, times))}
+    return facts
+
+
+def _mark(value: object) -> str | None:
+    return None if value is None else _short(value)
 
 
 def _short(*values: object) -> str:

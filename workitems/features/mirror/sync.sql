@@ -320,7 +320,8 @@ BEGIN
                -- The settle time counts from here, so a move that left updated_at alone counts as new. Under a
                -- profile, lease_until sees to that, and a parked row keeps its age.
                updated_at = CASE WHEN r.updated_at > was.updated_at THEN r.updated_at
-                                 WHEN is_heartbeat OR has_profile AND is_same_run THEN was.updated_at
+                                 WHEN is_heartbeat THEN was.updated_at
+                                 WHEN has_profile AND is_same_run THEN least(was.updated_at, read_at)
                                  ELSE read_at END,
                available_at = least(r.updated_at, read_at),
                claimed_at = CASE WHEN is_heartbeat THEN was.claimed_at

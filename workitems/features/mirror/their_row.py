@@ -113,15 +113,17 @@ class Transaction:
             return
         # The ids are compared in their own types, so that the team's index serves.
         of_row = f"FROM {table.name} t WHERE {_equal(table.key)}"
-        same = f"({read['operation_id']}) = (SELECT ({read['operation_id']}) {of_row})"
-        if (tenant := read.get("tenant_id")) and row.tenant_id != NO_TENANT:  # a row without one may be anybody's
-            same += f" AND (({tenant}) = (SELECT ({tenant}) {of_row}) OR ({tenant}) IS NULL)"
-        statement = (
-            f"SELECT 1 FROM {table.name} t WHERE {same} AND NOT ({_equal(table.key)})"
-            f" AND {value['state']} IS DISTINCT FROM 'failed_terminal' LIMIT 1"
+        twins = (
+            f"SELECT 1 FROM {table.name} t WHERE ({read['operation_id']}) = (SELECT ({read['operation_id']}) {of_row})"
+            f" AND NOT ({_equal(table.key)}) AND {value['state']} IS DISTINCT FROM 'failed_terminal'"
         )
+        if (tenant := read.get("tenant_id")) and row.tenant_id != NO_TENANT:  # a row without one may be anybody's
+            of_type = f"SELECT typcategory = 'S' FROM pg_type WHERE oid = pg_typeof((SELECT ({tenant}) {of_row}))"
+            ((is_text,),) = self.read(of_type, row.key)
+            has_none = f"({tenant}) IS NULL" + f" OR ({tenant}) = ''" * is_text
+            twins += f" AND (({tenant}) = (SELECT ({tenant}) {of_row}) OR {has_none})"
         try:
-            if self.read(statement, row.key):
+            if self.read(f"{twins} LIMIT 1", row.key):
                 raise TableRefused("another row has its operation id", because="identity_shared")
         except psycopg.errors.QueryCanceled:
             raise TableRefused("the search for rows with the same read.operation_id needs an index on it") from None
