@@ -17,6 +17,7 @@ from fencewatch.workitems.features.mirror.profile import Profile
 from fencewatch.workitems.features.mirror.reader import LIMITS, Group, Reader, Scan
 from fencewatch.workitems.features.mirror.server import identify
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source, parse_url
+from fencewatch.workitems.features.mirror.stamps import Stamped
 from fencewatch.workitems.features.mirror.table import inspect
 from tests.factories.plain_table import INDEX, KEY, TABLE
 from tests.features.mirror.kinds import partitioned
@@ -185,6 +186,18 @@ def test_scans_that_pass_over_unchanged_stuck_rows_miss_no_change(team: Team, wa
             watched.scan()
         watched.scan()
         assert set(watched.ours.execute(rows)) == set(team.run(rows)), change
+
+
+def test_stamps_keep_their_newest_version_and_do_not_pile_up() -> None:
+    stamped, stamps = Stamped(), b"stamp--astamp--bstamp--c"
+    stamped.add(stamps[:16], [1, -2])
+    stamped.add(stamps[:8], [3])
+    assert stamped.find(stamps) == [3, -2, 0]
+    stamped.prune({3})
+    assert stamped.find(stamps) == [3, 0, 0]
+    stamped.add(stamps[8:], [3, 3])
+    stamped.prune({3})
+    assert stamped.find(stamps) == [0, 0, 0]
 
 
 def test_failed_rows_of_a_mapping_without_a_state_for_doubt_may_be_dead(team: Team, source: Source) -> None:

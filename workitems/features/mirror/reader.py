@@ -75,8 +75,7 @@ class Reader:
             yield from self._in_slices(scan)
         self._unfinished = sum(items for items, _ in scan.counts.values())
         listed_dead = self._limit_dead(scan)
-        scan.versions.sort()
-        is_worth_it = listed_dead is not None or len(scan.versions) > MANY
+        is_worth_it = listed_dead is not None or scan.stuck > MANY
         self._known = Known(scan.basis, scan.oldest_xid, listed_dead, scan.versions) if is_worth_it else None
         firsts = [row for rows in scan.firsts.values() for row in rows]
         columns = [[row.key[n] for row in firsts] for n in range(len(scan.table.found_by))]
@@ -104,6 +103,9 @@ class Reader:
         scan.has_index = self._trusts_index and self._has_index(scan.table)
         ((scan.pages, scan.oldest_xid, scan.files),) = self._source.read(_PAGES, [scan.table.relation.oid])
         scan.known = self._known if self._known and self._known.basis == scan.basis else None
+        if scan.known:
+            scan.versions = scan.known.versions
+            scan.versions.prune(scan.mirrored)
         if not scan.has_index and scan.pages > LARGEST and self._finds_few(scan.table):
             with contextlib.suppress(psycopg.errors.QueryCanceled):
                 yield self._slice(scan, lambda _: ("", []), {}, tries=1)[1]
@@ -217,9 +219,9 @@ class Reader:
                 statement, values, {**settings, **scan.table.settings}
             )
             passed = known.versions.find(of_passed) if known else []
-            if all(version in scan.mirrored for version in passed):
+            if scan.mirrored.issuperset(passed):
                 break
         scan.passed_dead += dead or 0
-        scan.versions.add(of_passed, passed)
+        scan.stuck += len(passed) + len(versions or ())
         scan.versions.add(of_read, versions or ())
         return counts, firsts, last, Listed(versions or [], [column or [] for column in columns], passed)

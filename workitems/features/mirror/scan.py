@@ -1,6 +1,6 @@
 """The state of one scan of the team's table, and the query that counts and lists the rows of its next slice."""
 
-from collections.abc import Container, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -67,9 +67,10 @@ class Scan:
     table: Table
     first_read: FirstRead = field(default_factory=FirstRead)
     decided: int = 0  # dead rows whose items have ended
-    mirrored: Container[int] = ()  # the versions that need no key, because the mirror has them
+    mirrored: set[int] = field(default_factory=set)  # the versions that need no key, because the mirror has them
     known: Known | None = None
     versions: Stamped = field(default_factory=Stamped)
+    stuck: int = 0  # claimed, unknown and quarantined rows so far
     passed_dead: int = 0
     pages: int = 0  # of the table, or of its largest partition
     files: str = ""  # of the table. A rewrite changes them, and each row's place

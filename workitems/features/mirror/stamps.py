@@ -1,37 +1,43 @@
-"""The versions of the stuck rows that a scan has met, by their stamps (scan.py)."""
+"""The versions of the stuck rows that scans have read, by their stamps (scan.py)."""
 
 import struct
-from array import array
-from bisect import bisect_left
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+
+SLACK = 1.5  # entries for each mirrored row
+_BUCKETS = 4096
+_ENTRY = struct.Struct("8sq")  # a stamp and a version
 
 
 class Stamped:
-    """A map from stamps to versions. It is two arrays, because a dict would take seven times the memory."""
+    """A map from stamps to versions, in packed buckets, because a dict would take seven times the memory.
+
+    Scans hand it on, because building it anew would be most of their work.
+    """
 
     def __init__(self) -> None:
-        self._stamps, self._versions = array("q"), array("q")
-
-    def __len__(self) -> int:
-        return len(self._stamps)
+        self._buckets = [bytearray() for _ in range(_BUCKETS)]
 
     def add(self, stamps: bytes | None, versions: Iterable[int]) -> None:
         """Add rows. `stamps` has eight bytes for each, as int8send gives them."""
-        self._stamps.extend(_unpacked(stamps))
-        self._versions.extend(versions)
-
-    def sort(self) -> None:
-        """Prepare for `find`, after the last `add`."""
-        order = sorted(range(len(self)), key=self._stamps.__getitem__)
-        self._stamps, self._versions = (
-            array("q", map(one.__getitem__, order)) for one in (self._stamps, self._versions)
-        )
+        for (stamp,), version in zip(struct.iter_unpack("8s", stamps or b""), versions, strict=True):
+            self._buckets[hash(stamp) % _BUCKETS] += _ENTRY.pack(stamp, version)
 
     def find(self, stamps: bytes | None) -> list[int]:
-        """Return the version for each stamp, or 0 for one that was not added."""
-        places = ((bisect_left(self._stamps, stamp), stamp) for stamp in _unpacked(stamps))
-        return [self._versions[at] if stamp in self._stamps[at : at + 1] else 0 for at, stamp in places]
+        """Return the version that was added last for each stamp, or 0 if there is none."""
+        found = []
+        for (stamp,) in struct.iter_unpack("8s", stamps or b""):
+            bucket = self._buckets[hash(stamp) % _BUCKETS]
+            at = bucket.rfind(stamp)
+            found.append(0 if at % _ENTRY.size else _ENTRY.unpack_from(bucket, at)[1])
+        return found
 
-
-def _unpacked(stamps: bytes | None) -> tuple[int, ...]:
-    return struct.unpack(f">{len(stamps) // 8}q", stamps) if stamps else ()
+    def prune(self, mirrored: Collection[int]) -> None:
+        """Once there are too many entries, drop those whose version is not in `mirrored`."""
+        most = SLACK * len(mirrored) * _ENTRY.size
+        if sum(map(len, self._buckets)) > most:
+            for bucket in self._buckets:
+                newest = dict(_ENTRY.iter_unpack(bytes(bucket)))
+                bucket[:] = b"".join(_ENTRY.pack(*entry) for entry in newest.items() if entry[1] in mirrored)
+        if sum(map(len, self._buckets)) > most:  # under a mapping, a write may keep the version
+            for bucket in self._buckets:
+                bucket.clear()

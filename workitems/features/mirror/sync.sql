@@ -230,7 +230,9 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
                -- A profile's updated_at may be the row's creation. One that the last scan did not list has just run.
                greatest(n.lease_expires_at, CASE WHEN n.facts IS NOT NULL AND a.is_complete THEN read_at END)
                AS lease_until
-          FROM item i JOIN new_row n ON (n.tenant_id, n.item_operation) = (i.tenant_id, i.operation_id)),
+          -- The planner expects one row, and would nest loops for any join that it can make an inner one.
+          FROM item i FULL JOIN new_row n ON (n.tenant_id, n.item_operation) = (i.tenant_id, i.operation_id)
+         WHERE num_nulls(i.item_id) = 0),
     keys AS (
         INSERT INTO fencewatch.item_key (op_digest, tenant_digest, tenant_id, operation_id)
         SELECT m.op_digest, m.tenant_digest, m.tenant_id, m.operation_id FROM made m),

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.begun import BEGUN
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, statements
 from fencewatch.workitems.queries.common.reading import in_parts, items_clock, stamp_of
@@ -183,10 +184,11 @@ def _queued(scope: Scope, params: dict[str, Any]) -> list[Tile]:
     # their backlog.
     unregistered = "NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.name = part.kind)"
     pending, asked = pending_range(State.QUEUED, scope), pending_range(State.CLAIMED, scope)
+    most_asked = 0 if is_mirror() else CAP + 1  # no mirrored item is pending, and the search reads every claim
     sql = statements(_SQL)["queue"].format(
         pending=capped_count_sql(pending, ()),
         oldest_pending=pending.each(f"{pending.since} AS since", (), f"ORDER BY {pending.since} LIMIT 1"),
-        asked=asked.each(f"{asked.since} AS since", (), f"ORDER BY i.claimed_at LIMIT {CAP + 1}"),
+        asked=asked.each(f"{asked.since} AS since", (), f"ORDER BY i.claimed_at LIMIT {most_asked}"),
         queued=capped_count_sql(queue, ()),
         oldest_queued=queue.each(f"{queue.since} AS since", (), f"ORDER BY {queue.since} LIMIT 1"),
         unregistered=queue.each(
