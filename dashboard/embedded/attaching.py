@@ -42,6 +42,7 @@ POSTGRES = {
     "shared_buffers": "24MB",
     "maintenance_work_mem": "16MB",
     "autovacuum_max_workers": "1",
+    "default_statistics_target": "10",  # as in fencewatch.analyze_mirror. A busy mirror is analyzed each minute
     "max_connections": "60",
     "max_wal_size": "256MB",
     "min_wal_size": "32MB",
