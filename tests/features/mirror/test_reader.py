@@ -188,6 +188,20 @@ def test_scans_that_pass_over_unchanged_stuck_rows_miss_no_change(team: Team, wa
         assert set(watched.ours.execute(rows)) == set(team.run(rows)), change
 
 
+def test_few_rows_are_listed_of_a_long_queue_that_turns_over_between_scans(team: Team, watch, monkeypatch) -> None:
+    monkeypatch.setattr(reader, "FEW_QUEUED", 2)
+    team.add("queued", 8)
+    watched, listed = watch(limits=LIMITS | {"queued": 5}), []
+    for name, rows in (("b", 8), ("", 0), ("c", 4), ("d", 8)):
+        if rows:
+            team.run("UPDATE work_item SET state = 'succeeded'")
+            team.add("queued", rows, name=name)
+        watched.scan()
+        ((counted,),) = watched.ours.execute("SELECT sum(items) FROM mirror_count WHERE flaw = 'unlisted'")
+        listed.append((list(watched.items().values()).count("queued"), counted))
+    assert listed == [(2, 6), (5, 3), (4, None), (5, 3)]
+
+
 def test_stamps_keep_their_newest_version_and_do_not_pile_up() -> None:
     stamped, stamps = Stamped(), b"stamp--astamp--bstamp--c"
     stamped.add(stamps[:16], [1, -2])

@@ -21,6 +21,7 @@ from fencewatch.workitems.states import State
 
 # Every claimed, unknown and quarantined row is listed. Of these states, only so many are, and the rest is counted.
 LIMITS: Mapping[str, int] = {State.QUEUED.value: 1_000, State.FAILED_TERMINAL.value: 1_000, DEAD: 1_000}
+FEW_QUEUED = 100
 MOST_DECIDED = 20_000  # dead rows that are listed beyond the limit, in place of decided ones
 MANY = 10_000  # with more stuck rows, or unlisted dead ones, a scan passes over those that are unchanged
 SMALLEST, FIRST, LARGEST = 1, 256, 4096  # slice sizes in pages; an index slice has ROWS_OF_PAGE rows for each
@@ -63,6 +64,7 @@ class Reader:
         self._unfinished = 0  # rows, in the last scan
         self._trusts_index = True
         self._known: Known | None = None
+        self._queued: set[int] = set()  # the versions of the oldest queued rows, if they have reached their limit
         self._has_more_dead = False  # than it lists, of those that are not old
         self._other_dead = 0  # the dead rows that the last scan has not listed, also malformed ones
 
@@ -74,12 +76,20 @@ class Reader:
         else:
             yield from self._in_slices(scan)
         self._unfinished = sum(items for items, _ in scan.counts.values())
+        self._limit_queued(scan)
         listed_dead = self._limit_dead(scan)
         is_worth_it = listed_dead is not None or scan.stuck > MANY
         self._known = Known(scan.basis, scan.oldest_xid, listed_dead, scan.versions) if is_worth_it else None
         firsts = [row for rows in scan.firsts.values() for row in rows]
         columns = [[row.key[n] for row in firsts] for n in range(len(scan.table.found_by))]
         yield Listed([row.version for row in firsts], columns)
+
+    def _limit_queued(self, scan: Scan) -> None:
+        """List few rows of a long queue that turns over between scans. They are done before anybody can look."""
+        oldest = scan.firsts[State.QUEUED] if State.QUEUED in scan.cut else []
+        before, self._queued = self._queued, {row.version for row in oldest}
+        if before and before.isdisjoint(self._queued):
+            del oldest[FEW_QUEUED:]
 
     def _limit_dead(self, scan: Scan) -> set[str] | None:
         """Settle which dead rows a whole scan lists. Return their places, if the next one may pass over the others."""
