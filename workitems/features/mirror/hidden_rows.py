@@ -19,7 +19,7 @@ def hidden_states(source: Reads, table: Table, rest: str, *, seconds: float = LO
     """Return the states of such rows among those that `rest` selects. Raises psycopg.Error, also after `seconds`."""
     statement = f"""
 SELECT DISTINCT state
-  FROM (SELECT CASE WHEN ({table.unfinished}) IS NOT TRUE THEN coalesce({table.values["state"]}, 'not understood') END
+  FROM (SELECT CASE WHEN ({table.unfinished}) IS NOT TRUE THEN coalesce({table.state}, 'not understood') END
           FROM {table.name} t {rest}) r (state)
  WHERE state NOT IN ('succeeded', 'failed_terminal')
 """

@@ -110,6 +110,11 @@ class Table:
         return [one.name for one in self.relation.columns.values() if one.type == WITH_ZONE and one.name in used]
 
     @property
+    def state(self) -> str:
+        """The SQL for a row's state, which is NULL if it is not understood. It needs no other key of the profile."""
+        return f"CASE {self._text('state')} {' '.join(f"WHEN '{one}' THEN '{one}'" for one in ROW_STATES)} END"
+
+    @property
     def unfinished(self) -> str:
         """The SQL condition for this table's rows that have not succeeded, used in scans and in the suggested index."""
         return self.profile.read.get("unfinished") or f"{self._text('state')} IS DISTINCT FROM 'succeeded'"
@@ -132,7 +137,7 @@ class Table:
         read, state = self.profile.read, self._text("state")
         column = _STATE_COLUMN.match(read["state"])
         values = {name: self._value(name) for name in COLUMNS} | {
-            "state": f"CASE {state} {' '.join(f"WHEN '{one}' THEN '{one}'" for one in ROW_STATES)} END",
+            "state": self.state,
             "own_state": f"{column[1]}::text" if column else state,
             "is_claimable": f"(({read['claimable']}) IS TRUE)",
             "claim": f"hashtextextended({self._text('claim')}, 0)",
