@@ -1,4 +1,4 @@
-"""What the team's own writes do to decisions, alarms and doubts under a profile."""
+"""Decisions, alarms and doubts under a profile, after the team's own writes."""
 
 import json
 
