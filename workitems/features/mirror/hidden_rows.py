@@ -11,7 +11,7 @@ STEP_SECONDS = 0.05  # steps shrink if they take longer, and are cancelled after
 
 
 def may_hide_rows(table: Table) -> bool:
-    """Return whether a user has written the table's `unfinished`."""
+    """Return whether `unfinished` comes from a profile. A mapping's is always right."""
     return not table.mapped and "unfinished" in table.profile.read
 
 
@@ -43,10 +43,8 @@ class Search:
         start = max(0, self._end - self._size)
         chosen = f"WHERE t.ctid >= '({start},0)' AND t.ctid < '({self._end},0)'"
         try:
-            self._has_found, has_failed = (
-                bool(hidden_states(self._source, table, chosen, seconds=2 * STEP_SECONDS)),
-                False,
-            )
+            self._has_found = bool(hidden_states(self._source, table, chosen, seconds=2 * STEP_SECONDS))
+            has_failed = False
         except psycopg.Error:  # `unfinished` may be there to spare the scans just these rows
             has_failed = True
         if not self._has_found:
