@@ -5,7 +5,7 @@ from typing import Any
 
 import django
 
-from fencewatch.workitems.conf import databases, environment
+from fencewatch.workitems.conf import databases, environment, start_up
 
 with environment.exit_if_misconfigured():
     environment.required("FENCEWATCH_WEB_DATABASE_URL", because="the dashboard reads the work table under that role")
@@ -24,7 +24,13 @@ def on_starting(server: Any) -> None:
     This loads the application before the workers fork, so a new version needs a restart: SIGHUP keeps the old code.
     """
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "fencewatch.dashboard.settings")
+    start_up.begin()
     django.setup()
     from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
 
     require_safe_roles(databases.DASHBOARD, "accounts")
+
+
+def post_request(worker: Any, request: Any, environ: Any, response: Any) -> None:
+    """End a worker's start-up, because its first request has imported the pages."""
+    start_up.end()

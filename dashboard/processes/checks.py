@@ -22,7 +22,7 @@ def check_roles(*, databases: Sequence[str] | None = None, **ignored: Any) -> li
     ]
 
 
-@register()
+@register(Tags.files)
 def check_files(**ignored: Any) -> list[CheckMessage]:
     """Report errors in the files that FENCEWATCH_NOTICES and FENCEWATCH_MESSAGES name."""
     return [Error(why, id="fencewatch.E002") for why in bad_files()]

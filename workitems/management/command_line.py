@@ -13,6 +13,7 @@ from django.utils.connection import ConnectionDoesNotExist
 
 from fencewatch.compat import variables
 from fencewatch.version import __version__
+from fencewatch.workitems.conf import start_up
 from fencewatch.workitems.db import poolers
 from fencewatch.workitems.db.guards.versions import SCHEMA
 from fencewatch.workitems.errors import FencewatchError
@@ -82,6 +83,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     if words[1:] in ([], ["help"], ["--help"], ["-h"]):
         sys.stdout.write(HELP)
         return
+    if arguments is None:  # otherwise the process is the caller's
+        start_up.begin()
     try:
         _run(words)
     except (ImproperlyConfigured, FencewatchError, ConnectionDoesNotExist, OperationalError) as error:

@@ -3,11 +3,13 @@
 import sys
 import traceback
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Literal
 
+from django.core.checks import Tags
 from django.core.management.base import BaseCommand, CommandError, CommandParser, OutputWrapper
 from django.core.management.color import Style, no_style
 
+from fencewatch.workitems.conf import start_up
 from fencewatch.workitems.management.aliases import add_aliases
 from fencewatch.workitems.text.control_characters import escaped
 
@@ -24,6 +26,8 @@ class PlainCommand(BaseCommand):
     `self.stdout.write(text, style_func=self.colours.ERROR)`.
     """
 
+    # Django's checks of URLs and templates import every page, so they are left to `web` and `check`.
+    requires_system_checks: list[str] | tuple[str, ...] | Literal["__all__"] = (Tags.files,)
     style = no_style()
     colours: Style
     expected_errors: tuple[type[Exception], ...] = ()  # printed as one line, like CommandError
@@ -55,6 +59,7 @@ class PlainCommand(BaseCommand):
         """Run from the command line, with an exception hook that escapes tracebacks."""
         if sys.excepthook is sys.__excepthook__:
             sys.excepthook = _print_traceback
+        start_up.end()
         super().run_from_argv(argv)
 
     def write_script(self, text: str) -> None:

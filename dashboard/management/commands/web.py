@@ -30,6 +30,7 @@ BIND, URL = "FENCEWATCH_BIND", "FENCEWATCH_URL"
 
 class Command(PlainCommand):
     help = "Serve the dashboard until Ctrl-C. Also run the keeper (the maintenance process) and, with a broker, Celery beat."
+    requires_system_checks = "__all__"
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         parser.add_argument(

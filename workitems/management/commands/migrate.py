@@ -3,6 +3,7 @@ from contextlib import nullcontext
 from functools import cache, partial
 from typing import Any
 
+from django.core.checks import Tags
 from django.core.management.base import CommandError, CommandParser
 from django.core.management.commands import migrate
 from django.db import connections, transaction
@@ -17,6 +18,8 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 class Command(PlainCommand, migrate.Command):
     """Django's `migrate`, run on every shard as the schema's owner role, after checking that each can be migrated."""
+
+    requires_system_checks = (Tags.files, Tags.database, Tags.models)
 
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)

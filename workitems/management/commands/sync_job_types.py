@@ -5,6 +5,7 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
+from fencewatch.workitems.conf.options import is_own_project
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.features.project import pairing
 from fencewatch.workitems.features.project.host import NO_JOBS, job_modules
@@ -21,6 +22,10 @@ class Command(MainShardCommand):
         parser.add_argument("--check", action="store_true", help="only compare; exits with 1 if there are differences")
         parser.add_argument("--reason", default="", help="why, for the audit log")
         parser.add_argument("--database", default="owner", help="the database alias (default: owner)")
+
+    def get_check_kwargs(self, options: dict[str, Any]) -> dict[str, Any]:
+        """Run all system checks in a host project, where they include those of its jobs."""
+        return super().get_check_kwargs(options) if is_own_project() else {}
 
     def handle(self, *args: Any, check: bool, database: str, reason: str, **options: Any) -> None:
         pairing.require(database)
