@@ -57,7 +57,7 @@ def find_payment(work: Work) -> Answer:
         source="the demo's payment API: deploy/demo/world/payments.py",
         verified_on=date(2025, 1, 15),
         verified_by="Treasury",
-        expires_on=date(2036, 1, 15),
+        expires_on=date(2099, 1, 15),
     ),
     schema=schema(account=TEXT, amount=MONEY),
 )

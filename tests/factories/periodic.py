@@ -1,13 +1,17 @@
-"""Periodic jobs whose last scheduled time, the latest New Year, lies in the past."""
+"""Periodic jobs that run once a year, on a day that is always months away from today."""
 
 from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from fencewatch.workitems.features.periodic.periodic_jobs import PeriodicJob
 from tests.factories.deploys import Release, release, start
 
 NAME = "billing.close_year"
-YEARLY = "0 0 1 1 *"
+LAST = (datetime.now(UTC) - timedelta(days=180)).replace(day=15, hour=0, minute=0, second=0, microsecond=0)
+LAST_KEY = f"{LAST:%FT%TZ}"
+ON_THE_DAY = f"{LAST.day} {LAST.month} *"  # the last three fields of a schedule
+YEARLY = f"0 0 {ON_THE_DAY}"
 _BACK_DATE = """
     UPDATE periodic_job
        SET since = since - %(by)s::interval,
@@ -32,12 +36,6 @@ def years_go_by(superuser: Any, by: str = "3 years") -> None:
     """Make the schedules and the tenants older, as if no worker had run since."""
     superuser.execute(_BACK_DATE, {"by": by})
     superuser.execute("UPDATE tenant SET created_at = created_at - %s::interval", [by])
-
-
-def new_year(superuser: Any) -> str:
-    """The key of the latest New Year in UTC, by the database's clock."""
-    (year,) = superuser.execute("SELECT extract(year FROM now() AT TIME ZONE 'UTC')").fetchone()
-    return f"{year}-01-01T00:00:00Z"
 
 
 def tick(code: Release, name: str = NAME) -> None:

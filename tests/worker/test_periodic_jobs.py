@@ -17,14 +17,14 @@ from fencewatch.workitems.jobs.producer import Call, submit
 from fencewatch.workitems.jobs.registration import job_type_table
 from tests.factories.deploys import release
 from tests.factories.jobs import define_and_sync, run_once
-from tests.factories.periodic import NAME, YEARLY, deploy, new_year, nothing, tick, years_go_by
+from tests.factories.periodic import LAST, LAST_KEY, NAME, ON_THE_DAY, YEARLY, deploy, nothing, tick, years_go_by
 from tests.factories.restores import restore, suspend
 from tests.factories.tombstones import age_items, hour_goes_by, retire
 from tests.fixtures.cluster import TENANTS
 
 NORTH, SOUTH = TENANTS
 ONE: dict[str, Any] = {"cron_tenants": [NORTH]}
-pytestmark = [pytest.mark.system, pytest.mark.usefixtures("own_job_types")]
+pytestmark = pytest.mark.usefixtures("own_job_types")
 
 
 def items(superuser: Any) -> list[tuple[str, str]]:
@@ -32,8 +32,8 @@ def items(superuser: Any) -> list[tuple[str, str]]:
     return sorted(superuser.execute("SELECT tenant_id, operation_id FROM work_item").fetchall())
 
 
-def of_new_year(superuser: Any, *tenants: str) -> list[tuple[str, str]]:
-    return [(tenant, f"{NAME}/{new_year(superuser)}") for tenant in tenants]
+def of_last_time(*tenants: str) -> list[tuple[str, str]]:
+    return [(tenant, f"{NAME}/{LAST_KEY}") for tenant in tenants]
 
 
 def begin_erasure(superuser: Any, tenant: str) -> None:
@@ -48,7 +48,7 @@ def test_a_first_deploy_does_not_run_the_past_and_downtime_only_its_latest_time(
     years_go_by(superuser)
     tick(code)
     tick(code)
-    assert items(superuser) == of_new_year(superuser, NORTH)
+    assert items(superuser) == of_last_time(NORTH)
 
 
 def test_the_handler_gets_its_arguments_and_its_time_in_its_zone(superuser: Any) -> None:
@@ -66,7 +66,7 @@ def test_the_handler_gets_its_arguments_and_its_time_in_its_zone(superuser: Any)
     for name, jobs in ((NAME, code), ("billing.other", other)):
         tick(jobs, name)
         run_once(jobs[name])
-    assert seen == [("01-01 00:00+0530", Decimal("1.50"), 7), new_year(superuser).replace("Z", "+00:00")]
+    assert seen == [(f"{LAST:%m-%d} 00:00+0530", Decimal("1.50"), 7), LAST.isoformat()]
 
 
 def test_the_long_form_takes_the_fields_of_its_payload(superuser: Any) -> None:
@@ -93,7 +93,7 @@ def test_a_time_is_not_repeated_after_retention_has_removed_its_item(superuser: 
 
 
 @pytest.mark.parametrize(
-    "change", [{"cron": "0 0 1 1 */1"}, {"timezone": "Europe/London"}, {"cron_arguments": {"days": 2}}]
+    "change", [{"cron": f"{YEARLY}/1"}, {"timezone": "Atlantic/Reykjavik"}, {"cron_arguments": {"days": 2}}]
 )
 def test_a_time_is_not_repeated_by_another_schedule_zone_or_argument(superuser: Any, change: Any) -> None:
     old = deploy(**ONE)
@@ -103,10 +103,10 @@ def test_a_time_is_not_repeated_by_another_schedule_zone_or_argument(superuser: 
     years_go_by(superuser)
     superuser.execute("UPDATE periodic_job SET closed_until = NULL")  # only the key is left to prevent it
     tick(new)
-    assert items(superuser) == of_new_year(superuser, NORTH)
+    assert items(superuser) == of_last_time(NORTH)
 
 
-@pytest.mark.parametrize("change", [{"cron": "0 1 1 1 *"}, {"timezone": "Asia/Tokyo"}])
+@pytest.mark.parametrize("change", [{"cron": f"0 1 {ON_THE_DAY}"}, {"timezone": "Asia/Tokyo"}])
 def test_a_changed_schedule_starts_at_its_deploy_and_stops_the_old_workers(superuser: Any, change: Any) -> None:
     old = deploy(**ONE)
     years_go_by(superuser)
@@ -116,12 +116,12 @@ def test_a_changed_schedule_starts_at_its_deploy_and_stops_the_old_workers(super
     assert items(superuser) == []
 
 
-@pytest.mark.parametrize("change", [{"lease": 5}, {"cron": "0 0,1 1 1 *"}, {"timezone": "Europe/London"}])
+@pytest.mark.parametrize("change", [{"lease": 5}, {"cron": f"0 0,1 {ON_THE_DAY}"}, {"timezone": "Atlantic/Reykjavik"}])
 def test_a_time_that_is_missed_during_another_deploy_is_enqueued(superuser: Any, change: Any) -> None:
     deploy(**ONE)
     years_go_by(superuser)
     tick(deploy(**ONE | change))
-    assert items(superuser) == of_new_year(superuser, NORTH)
+    assert items(superuser) == of_last_time(NORTH)
 
 
 def test_a_removed_schedule_stops_and_does_not_catch_up_when_it_returns(superuser: Any) -> None:
@@ -152,7 +152,7 @@ def test_the_names_of_a_renamed_job_share_their_times(superuser: Any, order: tup
     codes["billing.renamed"] = deploy(name="billing.renamed", former_names=[NAME], **ONE)
     for name in order:
         tick(codes[name], name)
-        assert items(superuser) == of_new_year(superuser, NORTH)
+        assert items(superuser) == of_last_time(NORTH)
 
 
 @pytest.mark.parametrize("why", ["hold", "suspension"])
@@ -170,7 +170,7 @@ def test_a_stopped_job_type_gets_only_its_latest_time_and_only_afterwards(superu
     else:
         restore()
     periodic.enqueue_due()
-    assert items(superuser) == of_new_year(superuser, NORTH)
+    assert items(superuser) == of_last_time(NORTH)
 
 
 @pytest.mark.parametrize("safe", [{}, {"harmless": True}, {"same_database": True}])
@@ -182,11 +182,11 @@ def test_a_time_from_before_a_failover_is_enqueued_only_if_a_repeat_is_safe(
     superuser.execute("UPDATE periodic_job SET timeline = timeline - 1")
     periodic.enqueue_due()
     periodic.enqueue_due()
-    assert items(superuser) == (of_new_year(superuser, NORTH) if safe else [])
-    assert caplog.text.count(f"is not enqueued for {new_year(superuser)}") == (not safe)
+    assert items(superuser) == (of_last_time(NORTH) if safe else [])
+    assert caplog.text.count(f"is not enqueued for {LAST_KEY}") == (not safe)
     superuser.execute("UPDATE periodic_job SET timeline_since = timeline_since - interval '2 years'")
     PeriodicJob(periodic.job).enqueue_due()
-    assert items(superuser) == of_new_year(superuser, NORTH)
+    assert items(superuser) == of_last_time(NORTH)
 
 
 def test_times_overlap_with_a_running_one_and_are_no_suspected_duplicates(superuser: Any) -> None:
@@ -214,7 +214,7 @@ def test_without_cron_tenants_it_needs_exactly_one_tenant(superuser: Any, caplog
     assert [(one.levelno, 'cron_tenants="all"' in one.message) for one in caplog.records] == [(logging.ERROR, True)]
     begin_erasure(superuser, NORTH)
     periodic.enqueue_due()
-    assert items(superuser) == of_new_year(superuser, SOUTH)
+    assert items(superuser) == of_last_time(SOUTH)
 
 
 def test_all_tenants_are_those_that_existed_at_the_time_and_are_not_erased(
@@ -229,7 +229,7 @@ def test_all_tenants_are_those_that_existed_at_the_time_and_are_not_erased(
     execute(add, ["new"], using="owner")
     begin_erasure(superuser, "erased")
     tick(code)
-    assert items(superuser) == of_new_year(superuser, NORTH, SOUTH)
+    assert items(superuser) == of_last_time(NORTH, SOUTH)
 
 
 def test_an_unknown_tenant_stops_no_other_and_a_newly_named_one_gets_no_past_time(
@@ -241,7 +241,7 @@ def test_an_unknown_tenant_stops_no_other_and_a_newly_named_one_gets_no_past_tim
     assert "names a tenant in cron_tenants that does not exist" in caplog.text
     assert "misspelt" not in caplog.text
     tick(deploy(cron_tenants=[NORTH, SOUTH]))
-    assert items(superuser) == of_new_year(superuser, NORTH)
+    assert items(superuser) == of_last_time(NORTH)
 
 
 def test_a_worker_that_fails_between_two_tenants_leaves_the_rest_to_the_next(
@@ -259,7 +259,7 @@ def test_a_worker_that_fails_between_two_tenants_leaves_the_rest_to_the_next(
             tick(code)
     assert len(items(superuser)) == 1
     tick(code)
-    assert items(superuser) == of_new_year(superuser, NORTH, SOUTH)
+    assert items(superuser) == of_last_time(NORTH, SOUTH)
 
 
 def test_the_database_refuses_a_time_in_its_future(superuser: Any) -> None:

@@ -9,14 +9,14 @@ from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.features.periodic.periodic_jobs import PeriodicJob
 from fencewatch.workitems.jobs.producer import Call, submit
 from fencewatch.workitems.jobs.registration import job_type_table
-from tests.factories.periodic import NAME, deploy, new_year, tick, years_go_by
+from tests.factories.periodic import LAST, LAST_KEY, NAME, ON_THE_DAY, deploy, tick, years_go_by
 from tests.fixtures.cluster import TENANTS
 
 NORTH, _ = TENANTS
 ONE: dict[str, Any] = {"cron_tenants": [NORTH]}
-WIDER, OTHER = "0 0,1 1 1 *", "0 1 1 1 *"
-LAST_SECOND = "59 59 23 31 12 *"  # on any day it comes before the next New Year, so a change to it jumps over no time
-pytestmark = [pytest.mark.system, pytest.mark.usefixtures("own_job_types")]
+WIDER, OTHER = f"0 0,1 {ON_THE_DAY}", f"0 1 {ON_THE_DAY}"
+LAST_SECOND = f"59 59 23 {LAST.day - 1} {LAST.month} *"  # before the next time, so a change to it jumps over none
+pytestmark = pytest.mark.usefixtures("own_job_types")
 
 
 def keys(superuser: Any) -> list[str]:
@@ -28,8 +28,8 @@ def skips(superuser: Any) -> list[tuple[str, int]]:
     return [(skip["reason"], skip["count"]) for skip in skipped or ()]
 
 
-def years_before(superuser: Any, years: int) -> str:
-    return f"{int(new_year(superuser)[:4]) - years}-01-01T00:00:00Z"
+def years_before(years: int) -> str:
+    return f"{LAST.replace(year=LAST.year - years):%FT%TZ}"
 
 
 @pytest.mark.parametrize(
@@ -49,14 +49,14 @@ def test_a_time_of_both_schedules_runs_after_deploys(superuser: Any, changes: li
     for _ in range(2):
         tick(code, changes[-1].get("name", NAME))
         tick(old)
-    assert (keys(superuser), skips(superuser)) == ([new_year(superuser)], [])
+    assert (keys(superuser), skips(superuser)) == ([LAST_KEY], [])
 
 
 def test_a_missed_time_runs_for_the_tenants_of_the_new_release(superuser: Any) -> None:
     deploy()
     years_go_by(superuser, "1 year")
     tick(deploy(cron_tenants="all"))
-    assert keys(superuser) == [new_year(superuser)] * 2
+    assert keys(superuser) == [LAST_KEY] * 2
 
 
 def test_a_time_that_ran_is_not_given_to_the_tenants_of_the_new_release(superuser: Any) -> None:
@@ -64,7 +64,7 @@ def test_a_time_that_ran_is_not_given_to_the_tenants_of_the_new_release(superuse
     years_go_by(superuser, "1 year")
     tick(old)
     tick(deploy(cron=WIDER, cron_tenants="all"))
-    assert (keys(superuser), skips(superuser)) == ([new_year(superuser)], [])
+    assert (keys(superuser), skips(superuser)) == ([LAST_KEY], [])
 
 
 def test_a_time_of_the_old_schedule_is_reported_and_stays_skipped_after_a_rollback(superuser: Any, caplog: Any) -> None:
@@ -74,7 +74,7 @@ def test_a_time_of_the_old_schedule_is_reported_and_stays_skipped_after_a_rollba
     job_type_table.sync(old)
     tick(old)
     assert (keys(superuser), skips(superuser)) == ([], [("changed", 1)])
-    assert caplog.text.count(f"is not enqueued for {new_year(superuser)}") == 1
+    assert caplog.text.count(f"is not enqueued for {LAST_KEY}") == 1
 
 
 @pytest.mark.parametrize("is_held", [False, True])
@@ -87,16 +87,16 @@ def test_times_beyond_the_catch_up_are_reported_once(superuser: Any, caplog: Any
         job_type_table.release_hold(NAME)
     tick(code)
     tick(code)
-    assert (keys(superuser), skips(superuser)) == ([new_year(superuser)], [("missed", 2)])
+    assert (keys(superuser), skips(superuser)) == ([LAST_KEY], [("missed", 2)])
     (record,) = caplog.records
     assert record.levelname == "WARNING"
-    assert [years_before(superuser, years) in record.message for years in range(4)] == [False, True, True, False]
+    assert [years_before(years) in record.message for years in range(4)] == [False, True, True, False]
 
 
 def test_a_time_that_a_user_has_enqueued_is_not_reported(superuser: Any) -> None:
     code = deploy(**ONE)
     years_go_by(superuser)
-    call = Call(operation_id=f"{NAME}/{years_before(superuser, 1)}", job_type=NAME, body=b'{"version":1}')
+    call = Call(operation_id=f"{NAME}/{years_before(1)}", job_type=NAME, body=b'{"version":1}')
     submit([call], tenant=NORTH, using="worker")
     tick(code)
     assert skips(superuser) == [("missed", 1)]

@@ -1,6 +1,5 @@
 """People state who answers for job types. Each statement has an end, an entry in the audit log, and a warning before."""
 
-import datetime
 import re
 from typing import Any
 
@@ -144,7 +143,7 @@ def test_a_channel_gets_one_line_for_all_its_job_types_each_week(superuser: Any)
 def test_doctor_names_who_must_confirm(superuser: Any) -> None:
     state("ledger.post", "--runbook", "x")
     let_end(superuser, days=7)
-    day = database_clock().date() + datetime.timedelta(days=7)
+    ((day,),) = superuser.execute("SELECT expires_on FROM statement")
     (finding,) = [found for about, found in run_checks() if about == "attestations"]
     assert (finding.mark, finding.says) == (
         "note",

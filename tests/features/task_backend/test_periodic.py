@@ -9,7 +9,7 @@ from fencewatch.tasks import job_options
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.features.task_backend import catalogue
 from fencewatch.workitems.jobs.registration import job_type_table, registry
-from tests.factories.periodic import YEARLY, new_year, tick, years_go_by
+from tests.factories.periodic import LAST_KEY, YEARLY, tick, years_go_by
 from tests.features.task_backend.tasks import CALLS, work
 from tests.fixtures.cluster import TENANTS
 
@@ -45,7 +45,7 @@ def test_a_periodic_task_runs_with_its_arguments_in_its_own_queue(superuser: Any
     years_go_by(superuser)
     tick(registry.job_types(), by_queue["default"].name)
     work(close)
-    assert [(new_year(superuser), "1.0", {"share": 1.0})] == CALLS
+    assert [(LAST_KEY, "1.0", {"share": 1.0})] == CALLS
     assert superuser.execute("SELECT state, claim_priority FROM work_item").fetchall() == [("succeeded", 7)]
 
 

@@ -10,9 +10,7 @@ import pytest
 from fencewatch.workitems.jobs.registration import job_type_table
 from tests.factories.api_client import api_of
 from tests.factories.people import add_person, signed_in
-from tests.factories.periodic import NAME, YEARLY, deploy, new_year, tick, years_go_by
-
-pytestmark = pytest.mark.system
+from tests.factories.periodic import LAST, NAME, ON_THE_DAY, YEARLY, deploy, tick, years_go_by
 
 ALL: dict[str, Any] = {"cron_tenants": "all"}
 
@@ -46,25 +44,24 @@ def test_the_next_time_is_shown_in_the_zone_of_the_job(ada: Any) -> None:
 def test_a_missed_time_is_shown_until_it_is_enqueued(ada: Any, superuser: Any) -> None:
     code = deploy(**ALL)
     years_go_by(superuser)
-    last = datetime.fromisoformat(new_year(superuser))
-    times = {"cron": YEARLY, "timezone": "UTC", "next_at": last.replace(year=last.year + 1).isoformat()}
-    assert f"01 Jan {last.year} 00:00 UTC was not enqueued" in card(ada)
-    assert schedule(ada) == times | {"last_at": None, "missed_at": last.isoformat()}
+    times = {"cron": YEARLY, "timezone": "UTC", "next_at": LAST.replace(year=LAST.year + 1).isoformat()}
+    assert f"{LAST:%d %b %Y} 00:00 UTC was not enqueued" in card(ada)
+    assert schedule(ada) == times | {"last_at": None, "missed_at": LAST.isoformat()}
     tick(code)
-    assert f"Last time {last:%a} 01 Jan {last.year} 00:00 UTC" in card(ada)
+    assert f"Last time {LAST:%a %d %b %Y} 00:00 UTC" in card(ada)
     assert "not enqueued" not in card(ada)
-    assert schedule(ada) == times | {"last_at": last.isoformat(), "missed_at": None}
+    assert schedule(ada) == times | {"last_at": LAST.isoformat(), "missed_at": None}
 
 
 def test_skipped_times_are_shown_and_a_change_hides_no_missed_time(ada: Any, superuser: Any) -> None:
     deploy(**ALL)
     years_go_by(superuser)
-    code = deploy(cron="0 0,1 1 1 *", **ALL)
-    year = int(new_year(superuser)[:4])
-    assert schedule(ada)["missed_at"] == f"{year}-01-01T00:00:00+00:00"
+    code = deploy(cron=f"0 0,1 {ON_THE_DAY}", **ALL)
+    day, year = f"{LAST:%d %b}", LAST.year
+    assert schedule(ada)["missed_at"] == LAST.isoformat()
     assert "Last skipped" not in card(ada)
     tick(code)
-    assert re.search(rf"Last skipped 2 times from \w+ 01 Jan {year - 2} 00:00 UTC to \w+ 01 Jan {year - 1}", card(ada))
+    assert re.search(rf"Last skipped 2 times from \w+ {day} {year - 2} 00:00 UTC to \w+ {day} {year - 1}", card(ada))
 
 
 def test_a_hold_explains_a_missed_time(ada: Any, superuser: Any) -> None:
