@@ -1,15 +1,22 @@
 """A running demo, as a person starts it, and its outage."""
 
+import json
 import os
 import re
 import shlex
+import signal
 import subprocess
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+import httpx
+
 from fencewatch.demo import servers
-from tests.fixtures.processes import ROOT
+from fencewatch.demo.descendants import descendants
+from tests.fixtures.processes import ROOT, WAIT_SECONDS
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,6 +50,21 @@ def start(*, folder: Path, port: int, output_file: Path, has_trends: bool = True
     return Demo(process=process, folder=folder, port=port, output_file=output_file)
 
 
+@contextmanager
+def faults_suspended(demo: Demo) -> Iterator[None]:
+    """Stop the demo's random faults, wake the workers that they have paused, and drop those planned for payments."""
+    injector = json.loads((demo.folder / "pids.json").read_text())["faults"]
+    os.kill(injector, signal.SIGSTOP)
+    try:
+        for pid in set(descendants(demo.process.pid)) - {injector}:
+            with suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGCONT)
+        httpx.delete(f"{demo.exports['FENCEWATCH_DEMO_PAYMENTS_URL']}/control", timeout=60).raise_for_status()
+        yield
+    finally:
+        os.kill(injector, signal.SIGCONT)
+
+
 def begin_outage(demo: Demo) -> subprocess.Popen[str]:
     """Let the payment API be down while 70 payouts are sent, as `make outage` does."""
     return subprocess.Popen(
@@ -55,7 +77,7 @@ def begin_outage(demo: Demo) -> subprocess.Popen[str]:
 
 
 def assert_many_are_unknown(outage: subprocess.Popen[str]) -> None:
-    printed, _ = outage.communicate(timeout=120)
+    printed, _ = outage.communicate(timeout=WAIT_SECONDS)
     found = re.search(r"^(\d+) payouts are unknown", printed, re.MULTILINE)
     assert found is not None, printed
     assert int(found[1]) >= 70

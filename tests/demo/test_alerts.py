@@ -9,8 +9,9 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.demo.prometheus import prometheus
-from tests.demo.running import Demo, assert_many_are_unknown, begin_outage
+from tests.demo.running import Demo, assert_many_are_unknown, begin_outage, faults_suspended
 from tests.factories.dashboard import queries
+from tests.fixtures.processes import WAIT_SECONDS
 
 pytestmark = [pytest.mark.programs, pytest.mark.long, pytest.mark.timeout(1800)]
 
@@ -27,16 +28,17 @@ def test_an_outage_raises_one_alert_and_its_runbook_ends_it(
         time.sleep(QUIET_SECONDS)  # nothing happens in this time, and this is what the test waits for
         assert watch.firing() == {}
 
-        assert_many_are_unknown(begin_outage(demo))
-        wait(watch.firing, "an alert fires", seconds=120)
-        time.sleep(QUIET_SECONDS)
-        fired = watch.firing()
-        assert set(fired) == {OUTAGE}
-        assert "items of payout.send are unknown" in fired[OUTAGE]["description"]
-        assert [query for query in queries() if not watch.query(query)] == []
+        with faults_suspended(demo):  # one of them keeps a payment pending for minutes, and the batch would follow it
+            assert_many_are_unknown(begin_outage(demo))
+            wait(watch.firing, "an alert fires", seconds=120)
+            time.sleep(QUIET_SECONDS)
+            fired = watch.firing()
+            assert set(fired) == {OUTAGE}
+            assert "items of payout.send are unknown" in fired[OUTAGE]["description"]
+            assert [query for query in queries() if not watch.query(query)] == []
 
-        follow_runbook(new_page(), fired[OUTAGE]["runbook_url"], demo)
-        wait(lambda: not watch.firing(), "the alert ended", seconds=300)
+            follow_runbook(new_page(), fired[OUTAGE]["runbook_url"], demo)
+            wait(lambda: not watch.firing(), "the alert ended", seconds=300)
 
 
 def wait(happened: Callable[[], object], what: str, *, seconds: float) -> None:
@@ -65,8 +67,7 @@ def follow_runbook(page: Page, address: str, demo: Demo) -> None:
     page.fill("[name=reason]", "The payment API works again")
     page.locator("button", has_text=re.compile(run.replace("…", ".+"))).click()
     expect(page.locator(".answer")).to_contain_text("Started")
-    # The demo's provider keeps some payments pending. A batch follows such an item for five minutes: a canary, then others.
-    deadline = time.monotonic() + 2 * 300 + 120
+    deadline = time.monotonic() + WAIT_SECONDS
     while not (stage := page.locator(".batch h2").inner_text()).startswith("Finished"):
         assert time.monotonic() < deadline, stage
         if stage.startswith("Stopped"):

@@ -1,9 +1,6 @@
 """On-call, an approver and an auditor finish their jobs on a new demo, with the mouse and with the keyboard alone."""
 
-import contextlib
 import datetime
-import json
-import os
 import re
 import shutil
 import signal
@@ -18,9 +15,8 @@ from playwright.sync_api import expect
 from python_calamine import CalamineWorkbook
 
 from fencewatch.demo import incident, servers
-from fencewatch.demo.descendants import descendants
 from fencewatch.demo.past import FAULTY_RELEASE
-from tests.demo.running import start
+from tests.demo.running import faults_suspended, start
 from tests.fixtures.processes import WAIT_SECONDS, wait_until
 from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
@@ -109,16 +105,9 @@ def user(request, demo, new_page):
 
 @pytest.fixture
 def without_faults(demo):
-    """Suspend the demo's fault injection. A seal waits for every older transaction, also a paused worker's."""
-    injector = json.loads((demo.folder / "pids.json").read_text())["faults"]
-    os.kill(injector, signal.SIGSTOP)
-    try:
-        for pid in set(descendants(demo.process.pid)) - {injector}:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGCONT)
+    """A seal waits for every older transaction, also a paused worker's."""
+    with faults_suspended(demo):
         yield
-    finally:
-        os.kill(injector, signal.SIGCONT)
 
 
 def ask(demo, sql, *values):
