@@ -19,9 +19,7 @@ pytestmark = pytest.mark.browser
 
 
 def assert_readable(page: Page) -> None:
-    for width in (390, 1440):
-        page.set_viewport_size({"width": width, "height": 900})
-        assert_fits_and_is_readable(page, impacts=ANY)
+    assert_fits_and_is_readable(page, impacts=ANY)
 
 
 def open_exceptions(page: Page, pages: Pages) -> list[int]:

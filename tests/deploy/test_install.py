@@ -128,14 +128,21 @@ def test_a_source_without_links_gives_the_whole_package(way: Way, repository: Pa
     assert_whole(python, repository)
 
 
+@pytest.fixture(scope="module")
+def earlier(repository: Path, tmp_path_factory: pytest.TempPathFactory) -> list[str | Path]:
+    """The wheel of the repository's first commit."""
+    folder = tmp_path_factory.mktemp("earlier")
+    run("git", "clone", repository, folder / "source")
+    run("git", "checkout", "HEAD~", cwd=folder / "source")
+    return wheel(folder / "source", folder / "dist")
+
+
 @pytest.mark.parametrize("way", [git_url, wheel, source_zip])
-def test_pip_replaces_an_earlier_release(way: Way, repository: Path, tmp_path: Path) -> None:
+def test_pip_replaces_an_earlier_release(way: Way, earlier, repository: Path, tmp_path: Path) -> None:
     python = new_environment(tmp_path / "venv")
     pip = (ROOT / ".uv/bin/python", "-m", "pip", "--python", python)
     install = (*pip, "install", "--no-deps", "--no-index", "--no-cache-dir", "--no-build-isolation", "--no-compile")
-    run("git", "clone", repository, tmp_path / "earlier")
-    run("git", "checkout", "HEAD~", cwd=tmp_path / "earlier")
-    for source in (wheel(tmp_path / "earlier", tmp_path / "dist"), way(repository, tmp_path / "source")):
+    for source in (earlier, way(repository, tmp_path / "source")):
         run(*install, *source, PYTHONPATH=sysconfig.get_path("purelib"))
     assert_whole(python, repository)
 

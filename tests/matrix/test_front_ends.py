@@ -164,9 +164,20 @@ def operator_of_all(ends):
     return next(one for one in ends.users if one.role == "operator" and one.everywhere)
 
 
-@pytest.mark.parametrize(
-    "name", [name if name == "redrive" else pytest.param(name, marks=pytest.mark.system) for name in ACTIONS]
-)
+# First, because a refusal shows all job types, and the tests below add hundreds.
+@pytest.mark.parametrize("verb", ["hold", "release_hold"])
+def test_a_hold_has_one_outcome_for_each_role(ends, world, verb):
+    def make():
+        world.own.superuser.execute("UPDATE job_type SET held_until = NULL, held_by = NULL, held_reason = ''")
+        return {"fields": {"hours": "1"}}
+
+    action = Action(f"/job-types/{verb.replace('_', '-')}/", "holds" if verb == "hold" else "holds/release")
+    told = {str(user): agreed(ends.outcomes(action, user, make), user)[0] for user in ends.users}
+    assert told.pop("operator of all tenants") == ("applied" if verb == "hold" else "changed")
+    assert set(told.values()) == {"refused"}
+
+
+@pytest.mark.parametrize("name", ACTIONS)
 def test_an_action_has_one_outcome_for_each_role(ends, world, name):
     action, told = ACTIONS[name], {}
     row = page_rows.ROWS[action.page]
@@ -205,7 +216,6 @@ def test_a_digest_from_before_a_key_rotation_acts_in_each(ends, world, name):
     assert (told, woken) == ("applied", ("wake_on_commit",) * (name == "redrive"))
 
 
-@pytest.mark.system
 def test_a_new_batch_has_one_outcome_for_each_role(ends, world):
     def make():
         job_type = items.add_job_type(subjects.unique("test.batch"))
@@ -218,20 +228,6 @@ def test_a_new_batch_has_one_outcome_for_each_role(ends, world):
     assert told == {role: "applied" if role == "operator" else "refused" for role in told}
 
 
-@pytest.mark.system
-@pytest.mark.parametrize("verb", ["hold", "release_hold"])
-def test_a_hold_has_one_outcome_for_each_role(ends, world, verb):
-    def make():
-        world.own.superuser.execute("UPDATE job_type SET held_until = NULL, held_by = NULL, held_reason = ''")
-        return {"fields": {"hours": "1"}}
-
-    action = Action(f"/job-types/{verb.replace('_', '-')}/", "holds" if verb == "hold" else "holds/release")
-    told = {str(user): agreed(ends.outcomes(action, user, make), user)[0] for user in ends.users}
-    assert told.pop("operator of all tenants") == ("applied" if verb == "hold" else "changed")
-    assert set(told.values()) == {"refused"}
-
-
-@pytest.mark.system
 def test_closing_a_double_effect_has_one_outcome_for_each_role(ends, world):
     def make():
         it = subjects.item(world.own)

@@ -7,7 +7,7 @@ from itertools import combinations_with_replacement, product
 from threading import Event
 
 import pytest
-from django.db import OperationalError, transaction
+from django.db import OperationalError, connections, transaction
 
 from fencewatch import job
 from fencewatch.workitems import protocol
@@ -31,8 +31,6 @@ from tests.factories.people import add_person
 from tests.fixtures.processes import wait_until
 from tests.fixtures.threads import in_thread
 
-pytestmark = pytest.mark.system
-
 STATES = {"succeeded": "succeeded", "failed": "failed_terminal"}
 LOOK_UP = {"look_up": "/payments/{key}"}
 PAID, PENDING, FAILED = (answer(200, {"id": "re_1", "status": one}) for one in ("succeeded", "pending", "failed"))
@@ -51,8 +49,16 @@ def elsewhere(function):
         return thread.submit(in_thread, function).result()
 
 
-def settle(shop, result, **names):
-    settled = elsewhere(lambda: shop.job.settle(result, tenant=shop.tenant, **names))
+@pytest.fixture
+def in_view():
+    """Like `elsewhere`, but all calls of a test share their connections."""
+    with ThreadPoolExecutor(1) as thread:
+        yield lambda function: thread.submit(function).result()
+        thread.submit(connections.close_all)
+
+
+def settle(shop, result, *, where=elsewhere, **names):
+    settled = where(lambda: shop.job.settle(result, tenant=shop.tenant, **names))
     return settled.because or settled.outcome
 
 
@@ -76,6 +82,7 @@ class Order:
     """One item's story. Each webhook is a moment, a result, and by what it names the item."""
 
     shop: object = field(repr=False)
+    in_view: object = field(repr=False)
     key: str
     reply: str
     poll: str | None
@@ -103,7 +110,7 @@ class Order:
         while self.webhooks and MOMENTS.index(self.webhooks[0][0]) <= MOMENTS.index(moment):
             _, result, by = self.webhooks.pop(0)
             names = {"key": self.key, "reference": f"re_{self.key}"}
-            answered = settle(self.shop, result, **(names if by == "both" else {by: names[by]}))
+            answered = settle(self.shop, result, where=self.in_view, **(names if by == "both" else {by: names[by]}))
             self.answers.append((result, answered))
             (self.unmatched if by == "reference" else self.heard).add(result)
             self.knows_reference |= by == "both" and answered != "contradicts"
@@ -133,7 +140,7 @@ class Order:
             assert (state, follow_ups) == ("unknown", 0), self
 
 
-def play_all(shop, call, orders, *, is_async=False):
+def play_all(shop, in_view, call, orders, *, is_async=False):
     playing = []
 
     def rest():
@@ -152,19 +159,19 @@ def play_all(shop, call, orders, *, is_async=False):
     shop.define(pays_async if is_async else pays, options={"only_through_work": True}, **of_api)
     shop.run(FAILED)
     for number, webhooks in enumerate(orders, start=2):
-        playing.append(Order(shop, str(number), *call, list(webhooks)))
+        playing.append(Order(shop, in_view, str(number), *call, list(webhooks)))
         playing[-1].play()
         playing[-1].check()
         if shop.stands(str(number))[0] == "queued":  # out of the next one's way
-            settle(shop, "failed", key=str(number))
+            settle(shop, "failed", where=in_view, key=str(number))
     calls = Counter(key for method, key in shop.bank.requests if method == "POST")
     assert (len(calls), set(calls.values()), shop.bank.repeats) == (len(playing) + 1, {1}, 0)
 
 
 @pytest.mark.parametrize("is_async", [False, True], ids=["sync", "async"])
 @pytest.mark.parametrize("call", CALLS, ids=str)
-def test_every_order_with_one_webhook(shop, call, is_async):
-    play_all(shop, call, [[(at, *webhook)] for at in MOMENTS for webhook in WEBHOOKS], is_async=is_async)
+def test_every_order_with_one_webhook(shop, in_view, call, is_async):
+    play_all(shop, in_view, call, [[(at, *webhook)] for at in MOMENTS for webhook in WEBHOOKS], is_async=is_async)
 
 
 def pairs():
@@ -175,8 +182,8 @@ def pairs():
 
 @pytest.mark.parametrize("step", [13, pytest.param(1, marks=pytest.mark.long)], ids=["some", "all"])
 @pytest.mark.parametrize("call", CALLS, ids=str)
-def test_every_order_with_two_webhooks(shop, call, step):
-    play_all(shop, call, list(pairs())[CALLS.index(call) % step :: step])
+def test_every_order_with_two_webhooks(shop, in_view, call, step):
+    play_all(shop, in_view, call, list(pairs())[CALLS.index(call) % step :: step])
 
 
 class Killed(BaseException):
