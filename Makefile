@@ -30,10 +30,10 @@ outage: ## let the payment API of the running demo fail for some seconds, so tha
 	@test -f .demo/env || { echo "No demo runs. Start it with \`make demo\`, and use another terminal for this."; exit 1; }
 	@. .demo/env && FENCEWATCH_DEMO=1 exec $(PYTHON) -m fencewatch.demo.outage
 
-test: $(if $(ARGS),venv,lint) ## the linters, the core's tests and the smoke tests; ARGS=tests/protocol runs only that folder's
+test: $(if $(ARGS),venv,lint) ## the linters, and the tests of protocol, actions, tenants, audit and attach; ARGS=tests/protocol runs only that folder's
 	@exec $(PYTEST) --tier core $(ARGS)
 
-test-system: system-packages .venv-fuzzer/installed .venv-procrastinate/installed ## the tests of optional features, and those that start programs; ARGS=tests/features/cluster
+test-system: system-packages .venv-fuzzer/installed .venv-procrastinate/installed ## all other tests that run on every commit; ARGS=tests/features/cluster
 	@exec $(PYTEST) --tier system $(ARGS)
 
 test-long: system-packages .venv-fuzzer/installed .venv-procrastinate/installed ## the long tests; SLICE=3 runs one slice of them, and SLICE=HEAD the one that this commit chooses
@@ -104,7 +104,7 @@ wheel: venv ## build the sdist, and the wheel from it, in dist/
 	@.uv/bin/uv build --quiet --python $(PYTHON) --out-dir dist && ls dist/*
 
 lint: venv ## run the linters: ruff, mypy, import-linter, djade, missing migrations
-	@$(MAKE) --no-print-directory --jobs=2 --output-sync types style imports templates migrations $(COMPILE)
+	@$(MAKE) --no-print-directory --jobs=2 --output-sync types $(COMPILE) style imports templates migrations
 
 types:
 	$(PYTHON) -m mypy
@@ -117,7 +117,7 @@ imports:
 	.venv/bin/lint-imports
 
 bytecode:
-	@$(PYTHON) -m pytest -n 0 -q --collect-only > /dev/null || true  # an error here shows again when the tests run
+	@$(PYTHON) -m pytest --tier core -n 0 -q --collect-only > /dev/null || true  # an error here shows again when the tests run
 
 templates:
 	@$(DJADE) --check

@@ -120,6 +120,7 @@ def is_kept(name: str, graph: grimp.ImportGraph) -> bool:
         ("layers", "workitems.protocol.lease", "fencewatch.workitems.jobs.work"),
     ],
 )
+@pytest.mark.system
 def test_a_planted_import_breaks_its_contract(contract: str, importer: str, imported: str) -> None:
     def graph() -> grimp.ImportGraph:
         return grimp.build_graph("fencewatch", include_external_packages=True, cache_dir=None)

@@ -115,7 +115,6 @@ def stopped(
     return process, log
 
 
-@pytest.mark.smoke
 @pytest.mark.parametrize("target", [Target.A, Target.B, Target.C])
 def test_a_worker_that_was_paused_until_its_lease_ran_out_adds_no_effect_later(
     scenario: Scenario, target: Target
@@ -144,7 +143,6 @@ def test_a_worker_that_was_paused_until_its_lease_ran_out_adds_no_effect_later(
     )
 
 
-@pytest.mark.smoke
 def test_a_plain_call_that_was_paused_until_its_lease_ran_out_happens_once_and_is_left_to_a_person(
     scenario: Scenario,
 ) -> None:
@@ -192,7 +190,6 @@ def test_a_worker_that_was_paused_before_its_stamp_never_begins(scenario: Scenar
     assert scenario.late_events() == [("rejected", None, settled["fence"] - 1)]
 
 
-@pytest.mark.smoke
 @pytest.mark.parametrize("target", list(MAX_EFFECTS))
 def test_after_a_worker_was_killed_after_its_effect_there_is_no_second_effect(
     scenario: Scenario, target: Target

@@ -46,7 +46,7 @@ MUST_MEET = {
 MUST_MEET_RARELY = {"unknown reconcile failed_terminal refused_failed", "webhook by key: refused"}
 
 # Shortening a history that breaks a rule takes up to five minutes.
-pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
+pytestmark = pytest.mark.timeout(900)
 
 
 @pytest.fixture(scope="module")

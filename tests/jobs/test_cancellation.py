@@ -232,7 +232,6 @@ def test_harmless_work_that_may_have_started_is_in_doubt(shop, how):
     assert (shop.stands()[0], refusal(shop)) == ("queued", "in_doubt")
 
 
-@pytest.mark.system
 @pytest.mark.parametrize(
     ("reply", "state"),
     [
@@ -247,7 +246,6 @@ def test_an_item_that_was_sent_is_too_late(shop, reply, state):
     assert (shop.run(reply)[0], refusal(shop)) == (state, "too_late")
 
 
-@pytest.mark.system
 def test_an_item_that_its_provider_turned_away_is_cancelled(shop):
     shop.define()
     assert shop.run(answer(429))[0] == "queued"
@@ -357,7 +355,6 @@ def test_a_second_cancel_awaits_the_first(shop, superuser, commits, outcome):
     assert second.result(timeout=60).outcome == outcome
 
 
-@pytest.mark.system
 def test_an_item_that_stays_locked_is_busy(shop, superuser):
     define(shop)
     with open_transaction(superuser) as other:

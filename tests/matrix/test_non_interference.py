@@ -34,8 +34,6 @@ from tests.matrix.planting import MARK, PUBLISHED, ROWS
 from tests.matrix.rows import fill, routes
 from tests.matrix.worlds import FOREIGN, OWN, ROLES, World, make_world, with_all_roles
 
-pytestmark = pytest.mark.system
-
 DOWNLOADS = ("/work/ids/", "/audit/export/", "/audit/reviews/<period>/bundle/", "/work/find/", "/api/v1/items/find")
 # Parts of an answer that differ between any two requests.
 VOLATILE = re.compile(

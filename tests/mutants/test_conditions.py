@@ -6,8 +6,6 @@ from tests.mutants.accepted import accepted
 from tests.mutants.conditions import conditions
 from tests.mutants.definitions import Definition, definitions
 
-pytestmark = pytest.mark.system
-
 
 @pytest.mark.parametrize(
     ("text", "found"),

@@ -20,7 +20,6 @@ from tests.factories.readers import BOTH, EVERYBODY, NORTH, add_people, reading_
 from tests.fixtures.cluster import Cluster, Database
 
 pytestmark = [
-    pytest.mark.system,
     pytest.mark.xdist_group("a full table"),
 ]  # one runner makes the table and runs all these tests
 

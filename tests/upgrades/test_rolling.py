@@ -31,7 +31,6 @@ def hosts(request: pytest.FixtureRequest, database: Database, tmp_path: Path) ->
         yield running
 
 
-@pytest.mark.smoke
 @pytest.mark.parametrize("hosts", [FORMATS[2], LAST_FORMAT], indirect=True)
 def test_work_goes_on_through_an_upgrade_and_each_item_has_one_effect(hosts: Hosts) -> None:
     assert hosts.start("upgrade", "fencewatch", "migrate").wait(300) == 0, hosts.log("upgrade")

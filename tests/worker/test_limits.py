@@ -24,8 +24,6 @@ from tests.factories.items import guard_off, let_leases_run_out
 from tests.factories.jobs import define_and_sync
 from tests.factories.limits import NAME, add, limited, pass_time
 
-pytestmark = pytest.mark.system
-
 HOUR = timedelta(hours=1)
 
 

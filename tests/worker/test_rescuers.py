@@ -18,8 +18,6 @@ from tests.factories import limits as limited_jobs
 from tests.factories.items import guard_off, row
 from tests.factories.jobs import define_and_sync, enqueue
 
-pytestmark = pytest.mark.system
-
 SHARED = ["--side-by-side", "--concurrency=50"]
 
 

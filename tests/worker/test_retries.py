@@ -18,8 +18,6 @@ from tests.factories.items import add_job_type, claim_one, let_leases_run_out, r
 from tests.factories.jobs import define_and_sync, enqueue, make_due, run_once, state_and_outcome
 from tests.factories.payment_provider import answer
 
-pytestmark = pytest.mark.system
-
 PAID = answer(200, {"id": "re_1", "status": "succeeded"})
 
 

@@ -18,7 +18,7 @@ from tests.factories.provider_files import line, provider_file
 from tests.factories.routes import page_routes
 from tests.fixtures.cluster import TENANTS, Cluster
 
-pytestmark = [pytest.mark.system, pytest.mark.xdist_group("budgets")]
+pytestmark = pytest.mark.xdist_group("budgets")
 
 PLAIN = "/work/find/"
 # By the name of its route: a page's address, the most statements, and how many times as long as the plain page it may

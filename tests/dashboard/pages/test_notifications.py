@@ -3,7 +3,6 @@
 from datetime import timedelta
 from typing import Any
 
-import pytest
 from django.urls import reverse
 
 from fencewatch.workitems.features.alerting.notifications.channels import Channel, Message, Sent
@@ -11,8 +10,6 @@ from fencewatch.workitems.features.alerting.notifications.notifier import notify
 from fencewatch.workitems.states import State
 from tests.factories.items import add_job_type, make_item
 from tests.factories.people import add_person, signed_in
-
-pytestmark = pytest.mark.system
 
 POLL = {"HX-Request": "true"}
 

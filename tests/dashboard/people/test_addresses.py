@@ -12,8 +12,6 @@ from tests.factories.page_forms import text
 from tests.factories.people import add_person, signed_in
 from tests.factories.second_factor import proved
 
-pytestmark = pytest.mark.system
-
 SHARED, MARK = "ines@example.org", "(not verified)"
 
 

@@ -24,8 +24,6 @@ from tests.factories.people import add_person, user_of_token
 from tests.fixtures.cluster import Database, signed_in_as
 from tests.fixtures.threads import AtOnce
 
-pytestmark = pytest.mark.system
-
 TABLE, COLUMNS = "public.accounts_user", ["key", "email", "password", "is_active"]
 PASSWORD, ADA, BEN = "open sesame 7", "ada@example.com", "ben@example.com"
 SETTINGS: dict[str, Any] = {

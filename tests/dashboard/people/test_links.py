@@ -39,8 +39,6 @@ from tests.factories.people import PASSWORD, add_person, signed_in
 from tests.factories.second_factor import set_clock, set_up
 from tests.fixtures.processes import wait_until
 
-pytestmark = pytest.mark.system
-
 INVITATIONS, REVOKE = "/people/invitations/", "/people/invitations/revoke/"
 
 

@@ -15,8 +15,6 @@ from tests.factories.links import form_of, invitation, link_in, open_link, use
 from tests.factories.people import PASSWORD
 from tests.fixtures.mounted import Mounted
 
-pytestmark = pytest.mark.system
-
 TABLE, COLUMNS = "public.staff", ["id", "name", "password"]
 OPERATORS = "SELECT username FROM membership JOIN fencewatch.auth_user ON id = user_id WHERE role = 'operator'"
 

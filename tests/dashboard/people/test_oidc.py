@@ -19,8 +19,6 @@ from fencewatch.workitems.conf import oidc
 from tests.factories.account_page import add_token, is_signed_in, secret_on
 from tests.factories.oidc import METADATA, TOKEN, VARIABLES, Mock, command
 
-pytestmark = pytest.mark.system
-
 CONFIRM = "/sign-in/oidc/confirm/?next=/account/"
 
 

@@ -21,8 +21,6 @@ from tests.factories.oidc import Mock, command
 from tests.factories.people import PASSWORD, add_person
 from tests.fixtures.cluster import TENANTS
 
-pytestmark = pytest.mark.system
-
 NORTH, SOUTH = TENANTS
 RIGHTS = """
 SELECT r.name, r.place, r.from_group

@@ -12,8 +12,6 @@ from fencewatch.dashboard.processes.oidc_checks import check_provider
 from fencewatch.workitems.conf import oidc
 from tests.factories.oidc import METADATA, TOKEN, VARIABLES, Mock, command
 
-pytestmark = pytest.mark.system
-
 USERINFO = "/userinfo"
 
 

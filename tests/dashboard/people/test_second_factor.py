@@ -35,8 +35,6 @@ from tests.factories.second_factor import (
     set_up,
 )
 
-pytestmark = pytest.mark.system
-
 
 @pytest.fixture
 def ada(tenants: tuple[str, str], monkeypatch: pytest.MonkeyPatch) -> Any:

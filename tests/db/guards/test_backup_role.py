@@ -12,8 +12,6 @@ from fencewatch.workitems.features.readiness.doctor.backups import faults_of
 from tests.fixtures.cluster import Cluster, Database
 from tests.fixtures.dba import DBA, changed, dba_of
 
-pytestmark = pytest.mark.system
-
 ALLOWED = f"""
 CREATE ROLE nightly LOGIN; CREATE TABLE public.invoice (); {script("nightly")}
 GRANT USAGE ON SCHEMA fencewatch TO fencewatch_backup

@@ -14,8 +14,6 @@ from fencewatch.workitems.features.project.table_grants import of_producers
 from tests.fixtures.cluster import Cluster, Database
 from tests.fixtures.dba import DBA, changed, dba_of
 
-pytestmark = pytest.mark.system
-
 RULES = (  # a change, the object that must be named, and whether installing the rules again repairs it
     ("ALTER TABLE work_item DISABLE TRIGGER guard_claim", "trigger guard_claim on work_item", True),
     ("ALTER TABLE work_item ENABLE REPLICA TRIGGER guard_claim", "trigger guard_claim on work_item", True),

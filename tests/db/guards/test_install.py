@@ -16,8 +16,6 @@ from tests.fixtures.cluster import Cluster, Database
 from tests.fixtures.processes import wait_until
 from tests.fixtures.threads import in_thread, start_until_it_waits
 
-pytestmark = pytest.mark.system
-
 
 def test_a_worker_that_writes_goes_on_while_the_rules_are_installed(
     cluster: Cluster, database: Database, superuser: Any

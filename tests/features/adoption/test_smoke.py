@@ -17,7 +17,7 @@ from tests.factories.plain_worker import CLAIM, COMPLETE, QUARANTINE, SWEEP, cla
 from tests.fixtures.processes import WAIT_SECONDS, wait_until
 from tests.fixtures.warm import start_python
 
-pytestmark = [pytest.mark.smoke, pytest.mark.programs, pytest.mark.xdist_group("adoption smoke")]
+pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("adoption smoke")]
 
 TENANT = "acme"
 

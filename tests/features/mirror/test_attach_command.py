@@ -95,6 +95,7 @@ def of_children(running: Running, file: str) -> list[bytes]:
     return found
 
 
+@pytest.mark.smoke
 def test_an_empty_folder_leads_to_a_redrive_and_a_restart_keeps_everything(shop: Team, folder: Folder) -> None:
     shop.run("ALTER TABLE work_item RENAME attempts TO tries")
     (folder.path / ".gitignore").touch()
@@ -145,7 +146,6 @@ def test_an_empty_folder_leads_to_a_redrive_and_a_restart_keeps_everything(shop:
     assert "no column for attempts" in folder.attach("--column", "attempts=").said
 
 
-@pytest.mark.long
 def test_it_starts_again_after_it_was_killed(shop: Team, folder: Folder) -> None:
     words = ("--url", shop.url, *USERS, "--port", str(servers.free_port()))
     for sign in ("fencewatch-data/data/PG_VERSION", "fencewatch.env"):  # during initdb, and during set-up
@@ -178,7 +178,6 @@ def test_it_starts_again_after_it_was_killed(shop: Team, folder: Folder) -> None
     assert "the embedded PostgreSQL has ended" in running.said
 
 
-@pytest.mark.long
 def test_a_refusal_proposes_a_command_line_that_runs_as_printed(shop: Team, folder: Folder) -> None:
     shop.run(
         'UPDATE work_item SET state = upper(state); ALTER TABLE work_item RENAME state TO "Status";'
@@ -198,7 +197,6 @@ def test_a_refusal_proposes_a_command_line_that_runs_as_printed(shop: Team, fold
     assert folder.ask("SELECT DISTINCT progress_seconds FROM job_type") == [(90,)]
 
 
-@pytest.mark.long
 def test_with_select_alone_it_names_the_grant_and_a_profile_can_replace_the_mapping(team: Team, folder: Folder) -> None:
     team.run(ROWS)
     running = folder.attach("--url", team.url)
@@ -215,7 +213,6 @@ def test_with_select_alone_it_names_the_grant_and_a_profile_can_replace_the_mapp
     assert (folder.page("stalled"), folder.ask("SELECT DISTINCT progress_seconds FROM job_type")) == (page, [(21600,)])
 
 
-@pytest.mark.long
 def test_a_refused_start_changes_nothing(shop: Team, folder: Folder, cluster) -> None:
     attach = ("attach", "--url", shop.url, "--port", str(servers.free_port()))
     theirs = psycopg.conninfo.make_conninfo(cluster.superuser_url, dbname=shop.role)
@@ -238,7 +235,6 @@ def test_a_refused_start_changes_nothing(shop: Team, folder: Folder, cluster) ->
     assert (folder.names, folder.file.read_text()) == (["fencewatch.env"], text)
 
 
-@pytest.mark.long
 def test_two_dashboards_of_an_ordinary_installation_change_a_row_once(
     other_server: Postgres, shop: Team, folder: Folder
 ) -> None:
@@ -269,7 +265,6 @@ def test_two_dashboards_of_an_ordinary_installation_change_a_row_once(
     assert (folder.ask(APPLIED, ["revoke"]), row(shop, "stalled")) == ([("revoke",)], ("unknown", 2))
 
 
-@pytest.mark.long
 def test_a_database_that_setup_has_prepared_is_taken_only_if_it_has_no_work(
     other_server: Postgres, shop: Team, folder: Folder
 ) -> None:
@@ -292,7 +287,6 @@ def test_a_database_that_setup_has_prepared_is_taken_only_if_it_has_no_work(
     folder.page("stalled")
 
 
-@pytest.mark.long
 def test_it_acts_through_a_pooler_and_starts_while_that_is_down(shop: Team, folder: Folder) -> None:
     pooler = Pooler(folder=Path(tempfile.mkdtemp(prefix="pgbouncer-", dir=FOLDER)), others={shop.role: "sesame-open"})
     with contextlib.ExitStack() as stack:
@@ -315,7 +309,6 @@ def test_it_acts_through_a_pooler_and_starts_while_that_is_down(shop: Team, fold
         assert row(shop, "stalled") == ("unknown", 2)
 
 
-@pytest.mark.long
 def test_a_restored_backup_acts_only_after_the_command_restored(
     shop: Team, folder: Folder, new_folder: Callable[[str], Folder]
 ) -> None:

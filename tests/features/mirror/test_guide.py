@@ -1,5 +1,6 @@
 """The page `docs/migrate/attach.md`, followed word by word by a team whose Node.js workers are frozen and killed."""
 
+import re
 import secrets
 import shlex
 import signal
@@ -47,11 +48,14 @@ def team(tmp_path: Path, stripe_mock: StripeMock) -> Iterator[Team]:
 
 
 def install(team: Team) -> None:
-    """Install a wheel of this checkout, and leave nothing else on the team's PATH."""
+    """Install a wheel of this checkout with the locked packages, and leave nothing else on the team's PATH."""
     dist = team.folder.with_name("dist")
     build = [ROOT / ".uv/bin/uv", "build", "--wheel", "--no-build-isolation", "--python", sys.executable, "-o", dist]
     team.start(shlex.join(map(str, [*build, ROOT]))).finish()
     (wheel,) = dist.glob("*.whl")
+    locked = re.findall(r"^(\S+==.*) \\$", (ROOT / "requirements/dev.txt").read_text(), re.MULTILINE)
+    (dist / "locked.txt").write_text("\n".join(locked))
+    team.environment |= {"PIP_CONSTRAINT": str(dist / "locked.txt"), "PIP_COMPILE": "false"}
     team.start(shlex.join(["sh", "-c", INSTALL.replace("/path/to/fencewatch", str(wheel))])).finish()
     team.environment["PATH"] = f"{team.folder}/venv/bin:/usr/bin:/bin"
     team.environment.pop("PYTHONPATH", None)
@@ -108,7 +112,6 @@ def test_two_commands_lead_to_the_first_redrive_and_the_readme_has_them() -> Non
     assert {f"{INSTALL}\n{ATTACH}\n", f"{WITH_PROFILE}\n"} <= set(blocks((ROOT / "README.md").read_text(), "sh"))
 
 
-@pytest.mark.long
 @pytest.mark.browser
 def test_the_guide_leads_to_one_effect_for_each_operation(team: Team, new_page: Callable[..., Page]) -> None:
     worker = team.node()
@@ -201,7 +204,6 @@ def outlast_a_call(team: Team, ada: Person) -> None:
     team.wait_for(charge, "succeeded")
 
 
-@pytest.mark.long
 @pytest.mark.browser
 def test_web_serves_another_database_and_resumes_after_a_restore(team: Team, new_page: Callable[..., Page]) -> None:
     team.node()

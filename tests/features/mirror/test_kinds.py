@@ -15,7 +15,6 @@ from tests.features.mirror.kinds import KINDS, ROWS, Kind
 from tests.features.mirror.team import Team
 
 pytestmark = pytest.mark.programs
-IN_CORE = ("plain", "other names", "partitions by date")
 
 
 def their_rows(attached: Attached) -> dict[str, Any]:
@@ -65,10 +64,7 @@ def act_on_each_row(attached: Attached) -> None:
     assert not seen_to_move.rowcount, "no scan takes our own writes for the team's"
 
 
-@pytest.mark.parametrize(
-    "kind",
-    [pytest.param(kind, id=name, marks=[pytest.mark.smoke] * (name in IN_CORE)) for name, kind in KINDS.items()],
-)
+@pytest.mark.parametrize("kind", KINDS.values(), ids=KINDS)
 def test_the_actions_change_the_row_once_and_leave_the_schema_alone(team: Team, attach, kind: Kind) -> None:
     team.run(f"{ROWS}; {kind.change}")
     schema = schema_of(team)

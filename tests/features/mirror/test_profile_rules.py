@@ -32,7 +32,6 @@ def refused(attached: Attached, operation: str, verb: str, because: str, **given
     return answer.status_code == 422 and refusal_message(because) in words(answer)
 
 
-@pytest.mark.smoke
 def test_a_run_that_ends_with_equal_values_voids_forms_verdicts_and_requests(team: Team, attach) -> None:
     attached = RUNS.attached(team, attach)
     before = team.run("SELECT * FROM runs ORDER BY id").fetchall()

@@ -19,8 +19,6 @@ from tests.factories.api_jobs import DAY, pays, pays_async
 from tests.factories.jobs import make_due
 from tests.factories.payment_provider import act_and_answer, act_and_hang_up, answer
 
-pytestmark = pytest.mark.system
-
 LIMITED = ("queued", "away:rate_limited")
 REFUSED = answer(400, {"error": "no such charge"})
 

@@ -16,8 +16,6 @@ from tests.factories.payment_provider import act_and_hang_up, answer
 from tests.factories.people import add_person
 from tests.factories.releases import Release
 
-pytestmark = pytest.mark.system
-
 PENDING = answer(200, {"id": "re_1", "status": "pending"})
 BY_TOKEN = "SELECT because FROM fencewatch.settle_by_token(%s, %s, 'shop.pay', '1', NULL, 'succeeded', 'paid')"
 

@@ -17,8 +17,6 @@ from tests.factories.items import guard_off
 from tests.factories.payment_provider import act_and_hang_up, answer, hang_up
 from tests.fixtures.threads import in_thread
 
-pytestmark = pytest.mark.system
-
 PENDING = answer(200, {"id": "re_1", "status": "pending"})
 PAID = answer(200, {"id": "re_1", "status": "succeeded"})
 ENDS = {"succeeded": ("succeeded", "settled_by_webhook"), "failed": ("failed_terminal", "refused_by_webhook")}

@@ -17,8 +17,6 @@ from tests.factories.jobs import make_due
 from tests.factories.payment_provider import answer, provider
 from tests.factories.releases import Release, conflicts, enqueue_as_schema_6, put_away
 
-pytestmark = pytest.mark.system
-
 NOT_JSON = object()
 SIGNATURES = {
     "none": lambda work, n: None,

@@ -18,8 +18,6 @@ from fencewatch.workitems.worker.runner import ClaimOutcome, run_one, work_until
 from tests.factories.jobs import define_and_sync, enqueue, state_and_outcome
 from tests.jobs.github_examples import PERMISSIVE, Example, examples, strict
 
-pytestmark = pytest.mark.system
-
 ALL = examples()
 ONE_OF_EACH = tuple({example.event: example for example in ALL}.values())
 SAMPLE = ALL[::16]

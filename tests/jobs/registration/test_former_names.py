@@ -22,8 +22,6 @@ from tests.factories.releases import Release, conflicts, items, put_away
 from tests.fixtures.processes import wait_until
 from tests.fixtures.threads import in_thread
 
-pytestmark = pytest.mark.system
-
 A, B, C = "shop.a", "shop.b", "other_app.c"
 
 

@@ -29,8 +29,6 @@ from tests.factories.account_page import (
 from tests.factories.page_forms import text
 from tests.factories.people import PASSWORD, add_person, signed_in
 
-pytestmark = pytest.mark.system
-
 FORMS = ("password", "sessions/end", "sessions/end-others", "tokens", "tokens/revoke")
 
 

@@ -23,8 +23,6 @@ from tests.factories.items import add_job_type, make_item
 from tests.factories.page_forms import form_on, text
 from tests.factories.people import add_person, digest_of, signed_in
 
-pytestmark = pytest.mark.system
-
 
 @pytest.fixture(autouse=True)
 def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:

@@ -13,8 +13,6 @@ from tests.factories.page_forms import text
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.fixtures.cluster import Cluster, Database
 
-pytestmark = pytest.mark.system
-
 
 @pytest.fixture
 def ada(tenants: tuple[str, str]) -> Client:

@@ -17,8 +17,6 @@ from tests.factories.jobs import BODY, SCHEMA, define_and_sync
 from tests.factories.page_forms import group_form, group_page
 from tests.factories.people import add_person, digest_of, signed_in
 
-pytestmark = pytest.mark.system
-
 CHECK = "/inbox/check/"
 
 

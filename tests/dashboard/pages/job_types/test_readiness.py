@@ -16,8 +16,6 @@ from tests.factories.items import add_job_type
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, signed_in
 
-pytestmark = pytest.mark.system
-
 REVIEW = ATTESTATIONS["data_flow_review"]
 REFUND = "/readiness/?type=billing.refund"
 

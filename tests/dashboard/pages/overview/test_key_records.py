@@ -8,8 +8,6 @@ from tests.factories.items import add_job_type, claim_one, enqueue, let_leases_r
 from tests.factories.jobs import expire_key_records
 from tests.factories.people import add_person, digest_of, signed_in
 
-pytestmark = pytest.mark.system
-
 
 @pytest.fixture
 def north(tenants: tuple[str, str]) -> Any:

@@ -19,8 +19,6 @@ from tests.factories.links import just_signed_in
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, digest_of, signed_in
 
-pytestmark = pytest.mark.system
-
 
 @pytest.fixture(autouse=True)
 def _labels(database: Any) -> None:

@@ -13,8 +13,6 @@ from tests.factories.people import PASSWORD, add_person
 from tests.factories.provider_files import covering, line, provider_file, unknown_payments
 from tests.fixtures.processes import Pages
 
-pytestmark = pytest.mark.system
-
 PADDING = "x" * 130
 
 

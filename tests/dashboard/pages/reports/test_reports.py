@@ -16,8 +16,6 @@ from tests.factories.people import add_person, signed_in
 from tests.factories.provider_files import HEADINGS, covering, line, provider_file, unknown_payments
 from tests.factories.report_pages import answer, compare, findings, form_of, report_of, send
 
-pytestmark = pytest.mark.system
-
 
 @pytest.fixture
 def ada(tenants: tuple[str, str]) -> Any:

@@ -15,8 +15,6 @@ from tests.factories.page_forms import text
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.tombstones import age_items
 
-pytestmark = pytest.mark.system
-
 
 @pytest.fixture
 def udo(tenants: tuple[str, str]) -> Any:

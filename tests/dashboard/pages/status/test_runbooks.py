@@ -13,8 +13,6 @@ from tests.factories.items import add_job_type, make_item
 from tests.factories.page_forms import form_on, press
 from tests.factories.people import add_person, digest_of, signed_in
 
-pytestmark = pytest.mark.system
-
 OWN = "https://wiki.example/payouts?a=1&b=2"
 
 

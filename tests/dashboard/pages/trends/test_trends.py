@@ -15,8 +15,6 @@ from tests.factories.people import add_person, signed_in
 from tests.factories.rollups import MINUTE, add_minute
 from tests.factories.trends import rise
 
-pytestmark = pytest.mark.system
-
 AT = datetime.datetime(2026, 3, 1, 0, 0, 20, tzinfo=datetime.UTC)
 
 

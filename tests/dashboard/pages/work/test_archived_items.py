@@ -21,8 +21,6 @@ from tests.factories.items import add_job_type, claim_one, make_item
 from tests.factories.page_forms import form_on, press, text
 from tests.factories.people import add_person, signed_in
 
-pytestmark = pytest.mark.system
-
 MOVED = "It moved to the archive"
 
 

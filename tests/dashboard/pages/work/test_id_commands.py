@@ -15,8 +15,6 @@ from fencewatch.workitems.protocol import Claim
 from tests.factories.items import parked
 from tests.factories.people import add_person
 
-pytestmark = pytest.mark.system
-
 
 @pytest.fixture
 def claim(tenants: tuple[str, str], monkeypatch: pytest.MonkeyPatch) -> Claim:

@@ -29,8 +29,6 @@ from tests.factories.people import add_person, digest_of, signed_in
 from tests.fixtures.cluster import TENANTS
 from tests.fixtures.threads import AtOnce
 
-pytestmark = pytest.mark.system
-
 NORTH, SOUTH = TENANTS
 UNKNOWN = "/work/ids/?state=unknown"
 ENTRIES = (

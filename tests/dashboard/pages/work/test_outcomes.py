@@ -10,8 +10,6 @@ from tests.factories.items import add_job_type
 from tests.factories.outcomes import complete_items
 from tests.factories.people import add_person, signed_in
 
-pytestmark = pytest.mark.system
-
 POLL = {"HX-Request": "true"}
 
 

@@ -27,8 +27,6 @@ from tests.factories.payment_provider import act_and_hang_up, answer, provider
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.worker_reports import report
 
-pytestmark = pytest.mark.system
-
 LOOK_UP = "/payments/{key}"
 PENDING = {"id": "re_1", "status": "pending"}
 

@@ -20,8 +20,6 @@ from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.readers import EVERYBODY, NORTH, reading_as
 from tests.factories.worker_reports import report, wait_minutes
 
-pytestmark = pytest.mark.system
-
 NORTH_ID = "tenant-north"
 
 
