@@ -65,10 +65,18 @@ def test_garbage_is_collected_rarely_during_the_imports_and_as_usual_afterwards(
     assert done.stdout.endswith("True True\n"), done.stdout + done.stderr
 
 
-def test_a_threshold_that_a_project_sets_while_it_loads_stays(request):
+@pytest.mark.programs
+def test_a_shell_collects_garbage_as_usual(database):
+    done = run_python("-c", WATCH_COLLECTOR, "shell", "-c0", environment=database.environment, python=sys.executable)
+    assert done.stdout.endswith(" True\n"), done.stdout + done.stderr
+
+
+def test_a_threshold_that_a_project_sets_while_it_loads_stays(request, monkeypatch):
     before = gc.get_threshold()
+    monkeypatch.setattr(start_up, "_USUAL", before[0])
     request.addfinalizer(lambda: gc.set_threshold(*before))
     start_up.begin()
+    assert gc.get_threshold() > before
     gc.set_threshold(12_345)
     start_up.end()
     assert gc.get_threshold()[0] == 12_345

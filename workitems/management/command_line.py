@@ -83,7 +83,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     if words[1:] in ([], ["help"], ["--help"], ["-h"]):
         sys.stdout.write(HELP)
         return
-    if arguments is None:  # otherwise the process is the caller's
+    # With `arguments` the process is the caller's. Django's own long-running commands would never end their start-up.
+    if arguments is None and words[1] not in ("shell", "runserver"):
         start_up.begin()
     try:
         _run(words)

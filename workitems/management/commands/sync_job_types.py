@@ -23,7 +23,7 @@ class Command(MainShardCommand):
         parser.add_argument("--reason", default="", help="why, for the audit log")
         parser.add_argument("--database", default="owner", help="the database alias (default: owner)")
 
-    def get_check_kwargs(self, options: dict[str, Any]) -> dict[str, Any]:
+    def get_check_kwargs(self, options: dict[str, Any]) -> dict[Any, Any]:
         """Run all system checks in a host project, where they include those of its jobs."""
         return super().get_check_kwargs(options) if is_own_project() else {}
 
