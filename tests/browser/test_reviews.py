@@ -18,10 +18,6 @@ from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 pytestmark = pytest.mark.browser
 
 
-def assert_readable(page: Page) -> None:
-    assert_fits_and_is_readable(page, impacts=ANY)
-
-
 def open_exceptions(page: Page, pages: Pages) -> list[int]:
     """Open a month with two pages of exceptions, and return them, newest first."""
     add_person("noor", NORTH, role="auditor")
@@ -52,7 +48,7 @@ def test_many_exceptions_are_marked_and_signed_below_by_mouse(page: Page, pages:
     page.click("button[value=follow_up]")
     expect(page.locator("#fault")).to_be_focused()
     expect(page.locator("#selected")).to_have_text("53 selected")
-    assert_readable(page)
+    assert_fits_and_is_readable(page, impacts=ANY)
     page.fill("#mark-note", "Ticket 7")
     page.dblclick("button[value=fine]")
     expect(page.locator("[data-applied]")).to_contain_text("53 marked")
@@ -99,7 +95,7 @@ def test_an_auditor_marks_signs_off_and_takes_the_bundle(page: Page, pages: Page
     made = past_month(add_person("udo", None, role="auditor").pk)
     give_session(page, pages, "udo")
     page.goto(f"{pages.url}/audit/reviews/")
-    assert_readable(page)
+    assert_fits_and_is_readable(page, impacts=ANY)
     page.click("text=March 2025")
     page.click("#kind-reveals")
     expect(page.locator("#entries-title")).to_have_text("Reveals")
@@ -107,7 +103,7 @@ def test_an_auditor_marks_signs_off_and_takes_the_bundle(page: Page, pages: Page
     page.fill("#mark-note", "Ask for the ticket")
     page.keyboard.press("Enter")
     expect(page.locator(f"#a-{made['reveal']} .c-marked")).to_contain_text("Follow up")
-    assert_readable(page)
+    assert_fits_and_is_readable(page, impacts=ANY)
     page.get_by_role("button", name="Sign off March 2025").press("Enter")
     expect(page.locator("#review-status")).to_contain_text("Signed off")
     page.fill("#bundle-reason", "the yearly audit")

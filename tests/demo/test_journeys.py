@@ -198,7 +198,8 @@ def test_an_approver_reads_on_the_page_of_a_group_what_is_wrong(user):
 @pytest.mark.usefixtures("without_faults")
 def test_an_auditor_signs_off_last_month_and_verifies_its_bundle_offline(user, demo, tmp_path):
     name = "udo" if user.has_mouse else "ute"  # of all tenants, and of three
-    ((month,),) = ask(demo, "SELECT date_trunc('month', clock_timestamp() AT TIME ZONE 'UTC') - interval '1 month'")
+    started = "pg_postmaster_start_time() AT TIME ZONE 'UTC'"  # a month may have ended since
+    ((month,),) = ask(demo, f"SELECT date_trunc('month', {started}) - interval '1 month'")
     user.sign_in(name)
     user.use(".main-nav a:text-is('Audit')")
     user.use(".tabs a:text-is('Reviews')")

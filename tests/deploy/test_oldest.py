@@ -29,6 +29,7 @@ TOOLS = (
     "hypothesis",
     "openpyxl",
     "playwright",
+    "psutil",
     "pytest",
     "pytest-timeout",
     "pytest-xdist",

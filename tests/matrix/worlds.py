@@ -19,6 +19,7 @@ from tests.matrix.sites import Caller, Mounted, StandAlone
 
 ROLES = sorted(STAFF | ADMINISTRATOR)
 OWN, FOREIGN = "tenant-north", "tenant-south"
+WITH_LAST_LOGIN = ("auth_user", "personal_token", "second_factor")
 # A refused request may change these tables, and no other.
 RECORDS = (
     "audit_entry",
@@ -111,8 +112,9 @@ def checksums_of(superuser):
         " AND NOT relispartition AND relname <> ALL (%s)",
         [list(RECORDS)],
     )
-    return " UNION ALL ".join(
-        f"SELECT '{name}', sum(hashtext((to_jsonb(t) - 'last_login')::text)) FROM {name} t" for (name,) in tables
+    rows = {name: "(to_jsonb(t) - 'last_login')" if name in WITH_LAST_LOGIN else "t" for (name,) in tables}
+    return "VALUES " + ", ".join(
+        f"('{name}', (SELECT sum(hashtext({row}::text)) FROM {name} t))" for name, row in rows.items()
     )
 
 

@@ -29,11 +29,7 @@ def truth(queue: Queue) -> dict[str, str]:
 
 @pytest.mark.parametrize(
     "queue",
-    [
-        pytest.param(one, id=name, marks=[pytest.mark.smoke] * (one is MAILS))
-        for name, one in QUEUES.items()
-        if one is not CALLS
-    ],
+    [pytest.param(one, id=name) for name, one in QUEUES.items() if one is not CALLS],
 )
 def test_their_claim_skips_a_parked_row_and_takes_a_redriven_one_once(team: Team, attach, queue: Queue) -> None:
     attached = queue.attached(team, attach, profile=OF_GUIDE if queue is MAILS else queue.profile)
