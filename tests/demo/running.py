@@ -16,7 +16,7 @@ import httpx
 
 from fencewatch.demo import servers
 from fencewatch.demo.descendants import descendants
-from tests.fixtures.processes import ROOT, WAIT_SECONDS
+from tests.fixtures.processes import ROOT
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -77,7 +77,7 @@ def begin_outage(demo: Demo) -> subprocess.Popen[str]:
 
 
 def assert_many_are_unknown(outage: subprocess.Popen[str]) -> None:
-    printed, _ = outage.communicate(timeout=WAIT_SECONDS)
+    printed, _ = outage.communicate(timeout=120)
     found = re.search(r"^(\d+) payouts are unknown", printed, re.MULTILINE)
     assert found is not None, printed
     assert int(found[1]) >= 70

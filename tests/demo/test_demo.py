@@ -21,6 +21,7 @@ from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.programs
 
+CLEARED_WITHIN = 150.0  # seconds after the batch for the unknown payouts began
 KINDS_OF_WORK = {
     *("stalled", "without_progress", "takeover", "unknown, may have acted", "registered nowhere", "legacy"),
     *("queued", "claimed", "succeeded", "failed_terminal", "unknown", "quarantined"),
@@ -164,7 +165,7 @@ def clear_outage(demo: Demo, page: Page) -> None:
     page.keyboard.type("The payment API works again")
     page.keyboard.press("Enter")
     expect(page.locator(".answer")).to_contain_text("Started")
-    presses, deadline = 2, time.monotonic() + WAIT_SECONDS
+    presses, deadline = 2, time.monotonic() + CLEARED_WITHIN
     while (stage := page.locator(".batch h2").inner_text()) != "Finished" and time.monotonic() < deadline:
         if stage.startswith("Stopped"):  # too many payments were too slow on this machine
             page.locator("button", has_text="Resume").press("Enter")
