@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import httpx
+import psycopg
 
 from fencewatch.demo import servers
 from fencewatch.demo.descendants import descendants
@@ -63,6 +64,22 @@ def faults_suspended(demo: Demo) -> Iterator[None]:
         yield
     finally:
         os.kill(injector, signal.SIGCONT)
+
+
+@contextmanager
+def schedule_suspended(demo: Demo) -> Iterator[None]:
+    """Leave unknown items to the user. Scheduled reconciles would resolve more of them the slower the user is."""
+    with psycopg.connect(demo.exports["FENCEWATCH_OWNER_DATABASE_URL"], autocommit=True) as owner:
+        owner.execute("SET ROLE fencewatch_owner")
+        ((original,),) = owner.execute("SELECT pg_get_functiondef('fencewatch.schedule_horizon'::regproc)")
+        owner.execute(
+            "CREATE OR REPLACE FUNCTION fencewatch.schedule_horizon() RETURNS timestamptz"
+            " LANGUAGE sql STABLE RETURN 'infinity'::timestamptz"
+        )
+        try:
+            yield
+        finally:
+            owner.execute(original)
 
 
 def begin_outage(demo: Demo) -> subprocess.Popen[str]:

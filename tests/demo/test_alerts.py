@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.demo.prometheus import prometheus
-from tests.demo.running import Demo, assert_many_are_unknown, begin_outage, faults_suspended
+from tests.demo.running import Demo, assert_many_are_unknown, begin_outage, faults_suspended, schedule_suspended
 from tests.factories.dashboard import queries
 from tests.fixtures.processes import WAIT_SECONDS
 
@@ -28,7 +28,8 @@ def test_an_outage_raises_one_alert_and_its_runbook_ends_it(
         time.sleep(QUIET_SECONDS)  # nothing happens in this time, and this is what the test waits for
         assert watch.firing() == {}
 
-        with faults_suspended(demo):  # one of them keeps a payment pending for minutes, and the batch would follow it
+        # One of the faults keeps a payment pending for minutes, and the batch would follow it.
+        with faults_suspended(demo), schedule_suspended(demo):
             assert_many_are_unknown(begin_outage(demo))
             wait(watch.firing, "an alert fires", seconds=120)
             time.sleep(QUIET_SECONDS)

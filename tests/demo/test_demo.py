@@ -16,7 +16,14 @@ from playwright.sync_api import Page, expect
 
 from fencewatch.demo import incident, servers
 from fencewatch.demo.descendants import all_processes, descendants
-from tests.demo.running import Demo, assert_many_are_unknown, begin_outage, command, faults_suspended
+from tests.demo.running import (
+    Demo,
+    assert_many_are_unknown,
+    begin_outage,
+    command,
+    faults_suspended,
+    schedule_suspended,
+)
 from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
 
 pytestmark = pytest.mark.programs
@@ -79,7 +86,7 @@ def test_the_demo_fills_the_pages_lets_on_call_clear_an_outage_and_leaves_nothin
     assert_a_printed_user_signs_in(demo)
     assert "A demo already runs" in run_refused(folder=demo.folder, port=servers.free_port())
     wait_until(lambda: all_targets_acted(demo), what="the counter saw effects at A, B and C", process=demo.process)
-    with faults_suspended(demo):
+    with faults_suspended(demo), schedule_suspended(demo):
         assert_many_are_unknown(begin_outage(demo))
         clear_outage(demo, new_page(java_script_enabled=False, viewport={"width": 390, "height": 800}))
     counted = len(reports(demo))
@@ -176,5 +183,5 @@ def clear_outage(demo: Demo, page: Page) -> None:
     shown = page.locator("#batch").inner_text()
     found = re.search(r"Run again: (\d+) items.*Finished.*Done (\d+)", shown, re.DOTALL)
     assert found is not None, shown
-    assert int(found[1]) > 60, f"The schedule resolves a few before. {shown}"
+    assert int(found[1]) > 60, shown
     assert int(found[2]) > 0.8 * int(found[1]), shown
