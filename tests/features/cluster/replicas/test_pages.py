@@ -226,12 +226,18 @@ def test_a_page_that_the_replica_does_not_finish_comes_from_the_primary(
     await_source(ada, CURRENT)
     read = workers.workers
 
+    def vacuum_ends(reader: int) -> bool:
+        """VACUUM spares the row while a query on the primary, such as the monitor's, has an older snapshot."""
+        superuser.execute("VACUUM worker_presence")
+        replica.catch_up()
+        return not replica.ask(f"SELECT count(backend_xmin) FROM pg_stat_activity WHERE pid = {reader}")
+
     def disturbed(scope: Any) -> Any:
         if fetch_all("SELECT pg_is_in_recovery()", using=DASHBOARD)[0][0]:
             if fault == "conflict":  # the primary removes a row that this snapshot needs
                 report_work()
-                superuser.execute("VACUUM worker_presence")
-                replica.catch_up()
+                ((reader,),) = fetch_all("SELECT pg_backend_pid()", using=DASHBOARD)
+                wait_until(lambda: vacuum_ends(reader), what="a conflict with recovery")
             else:
                 faults.enter_context(getattr(replica, fault)())
         return read(scope)
