@@ -45,7 +45,6 @@ def mail_job(**options: Any) -> Job:
     return mail
 
 
-@pytest.mark.usefixtures("no_running_loop")
 def test_a_call_has_the_priority_of_its_job_unless_it_names_one(tenants: tuple[str, str], superuser: Any) -> None:
     mail, north = mail_job(priority=7), tenants[0]
     mail.using(priority=-100).enqueue(key="low", tenant=north, priority="an argument")

@@ -1,6 +1,5 @@
 """Other systems on loopback, and files that name them."""
 
-import asyncio
 import json
 import threading
 from collections.abc import Callable, Iterator
@@ -102,12 +101,3 @@ def read(file) -> Callable[[str | bytes], list[job_types.Declared]]:
         return job_types.read(file)
 
     return read
-
-
-@pytest.fixture(autouse=True)
-def without_the_browsers_loop():
-    """The keeper asks in new threads. Tests ask in this one, where an earlier browser test may have left its loop."""
-    left = asyncio._get_running_loop()
-    asyncio._set_running_loop(None)
-    yield
-    asyncio._set_running_loop(left)

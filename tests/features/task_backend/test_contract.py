@@ -31,7 +31,6 @@ def north(tenants: tuple[str, str]) -> Any:
 
 
 @pytest.mark.usefixtures("north")
-@pytest.mark.usefixtures("no_running_loop")
 def test_a_result_has_every_field_and_the_signals_of_djangos_own_backend(heard: list[Any]) -> None:
     expected = add.using(backend="immediate").enqueue(2, b=3)
     of_django, heard[:] = heard[:], []
@@ -113,7 +112,6 @@ def test_with_any_queue_allowed_a_task_runs_in_the_queue_that_it_declares() -> N
 
 
 @pytest.mark.usefixtures("north")
-@pytest.mark.usefixtures("no_running_loop")
 def test_async_decorated_lazy_and_oddly_named_tasks_run_to_their_end() -> None:
     for task, args, value in (
         (tasks.awaited, [7], [7, True]),

@@ -28,7 +28,7 @@ from tests.factories.items import let_leases_run_out, row
 from tests.factories.jobs import make_due
 from tests.factories.payment_provider import answer, hang_up
 
-pytestmark = pytest.mark.usefixtures("no_running_loop", "own_job_types")
+pytestmark = pytest.mark.usefixtures("own_job_types")
 
 NO_NETWORK = "fencewatch.workitems.features.testing.running.no_network"
 LOST = "lost"

@@ -1,12 +1,10 @@
 """Jobs: the short form of a job type, from `enqueue` to the outcome."""
 
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import ContextVar
 from datetime import datetime, timedelta
 from decimal import Decimal
-from functools import partial
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -29,7 +27,6 @@ from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.items import guard_off, let_leases_run_out
 from tests.factories.jobs import make_due, state_and_outcome
 from tests.factories.payment_provider import Provider, act_and_hang_up, answer, provider
-from tests.fixtures.threads import in_thread
 
 
 @pytest.fixture(autouse=True)
@@ -145,10 +142,7 @@ def test_an_option_can_name_the_tenant_by_the_request(tenants: tuple[str, str], 
     with override_settings(TENANT=f"{__name__}.tenant_of_request"):
         for tenant in tenants:
             request = RequestFactory(headers={"X-Customer": tenant}).get("/")
-            call = partial(async_to_sync(answer_to) if is_async else answer_to, request)
-            # A browser of earlier tests keeps an event loop running in this thread, which refuses a second one.
-            with ThreadPoolExecutor(1) as thread:
-                answered = thread.submit(in_thread, call).result()
+            answered = (async_to_sync(answer_to) if is_async else answer_to)(request)
             assert answered.content == b"enqueued"
         with pytest.raises(TenantNeeded):
             remind.enqueue(key="2")
