@@ -37,7 +37,7 @@ def enqueue(tenant: str, number: int) -> list[bytes]:
 
 def work(maximum: int, over: Event, superuser: Any) -> None:
     """Complete some items, and let the leases of others run out, which the sweep then puts back into the queue."""
-    worked = 0
+    worked, pauses = 0, random.Random(0)
     while worked < maximum and not over.is_set():
         claims = protocol.claim(job_type=JOB_TYPE, worker="host/1/aaaa", limit=10)
         worked += len(claims)
@@ -46,7 +46,7 @@ def work(maximum: int, over: Event, superuser: Any) -> None:
             "UPDATE work_item SET lease_expires_at = clock_timestamp() - interval '1 second' WHERE state = 'claimed'"
         )
         protocol.sweep()
-        time.sleep(random.random() / 50)  # so that the changes meet the batch at different moments
+        time.sleep(pauses.random() / 50)  # so that the changes meet the batch at different moments
     connections.close_all()
 
 
