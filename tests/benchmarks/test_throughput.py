@@ -121,7 +121,7 @@ def test_claim_and_complete_have_at_least_seventy_percent_of_a_bare_tables_speed
     assert found >= AT_LEAST
 
 
-@pytest.mark.long  # in `make test`, tests/protocol/test_plans.py shows it with fewer heartbeats
+@pytest.mark.long  # on every commit, tests/protocol/test_plans.py shows it with fewer heartbeats
 def test_heartbeats_are_hot_updates(both: tuple[str, str], superuser: Any) -> None:
     fill(superuser, both[0], 0)
     claim, heartbeat = STATEMENTS["claim"], STATEMENTS["heartbeat"]

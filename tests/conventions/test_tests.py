@@ -43,7 +43,8 @@ def test_what_must_be_absent_cannot_appear_by_chance() -> None:
     found = {
         f"{path.relative_to(ROOT)} looks for {text!r}"
         for path in TESTS.rglob("test_*.py")
-        for text in _absent(ast.parse(path.read_text()))
+        if "not in" in (source := path.read_text())
+        for text in _absent(ast.parse(source))
         if re.fullmatch(r"(?i)[0-9a-f]{2,7}", text)
     }
     assert found == set()
@@ -60,10 +61,8 @@ def _absent(tree: ast.AST) -> Iterator[str]:
             yield from (text.value for text in texts if isinstance(text, ast.Constant) and isinstance(text.value, str))
 
 
-def _imported(path: Path) -> Iterator[str]:
-    for node in ast.walk(ast.parse(path.read_text())):
-        if isinstance(node, ast.ImportFrom) and (node.module or "").startswith("tests."):
-            yield str(node.module)
+def _imported(path: Path) -> list[str]:
+    return re.findall(r"^ *from (tests\.[\w.]+) import", path.read_text(), re.MULTILINE)
 
 
 def _is_shared_with(name: str, path: Path) -> bool:

@@ -15,6 +15,8 @@ from fencewatch.workitems.protocol.writes import keys_of
 from tests.factories.items import add_job_type, enqueue, guard_off
 from tests.fixtures.cluster import TENANTS, Cluster, Database, point_aliases_at
 
+pytestmark = pytest.mark.system
+
 IN_FLIGHT = 2_000
 BATCH = 1_000
 
