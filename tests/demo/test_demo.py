@@ -76,9 +76,7 @@ def test_a_taken_port_gets_a_sentence_and_the_next_step(tmp_path: Path) -> None:
     assert int(found[1]) > port
 
 
-def test_the_demo_fills_the_pages_lets_on_call_clear_an_outage_and_leaves_nothing_behind(
-    demo: Demo, new_page: Callable[..., Page]
-) -> None:
+def test_the_demo_fills_the_pages_and_leaves_nothing_behind(demo: Demo) -> None:
     started = set(descendants(demo.process.pid))
     assert oct((demo.folder / "env").stat().st_mode & 0o777) == "0o600"
     missing = wait_for_everything(demo, started)
@@ -86,11 +84,6 @@ def test_the_demo_fills_the_pages_lets_on_call_clear_an_outage_and_leaves_nothin
     assert_a_printed_user_signs_in(demo)
     assert "A demo already runs" in run_refused(folder=demo.folder, port=servers.free_port())
     wait_until(lambda: all_targets_acted(demo), what="the counter saw effects at A, B and C", process=demo.process)
-    with faults_suspended(demo), schedule_suspended(demo):
-        assert_many_are_unknown(begin_outage(demo))
-        clear_outage(demo, new_page(java_script_enabled=False, viewport={"width": 390, "height": 800}))
-    counted = len(reports(demo))
-    wait_until(lambda: len(reports(demo)) > counted, what="the effects were counted again", process=demo.process)
     assert {duplicates for *_, duplicates in reports(demo)} == {"0"}
     assert "can start a retry" in demo.text()
 
@@ -116,6 +109,15 @@ def test_one_job_type_is_a_go_and_another_becomes_one_by_the_step_that_the_board
     (step,) = re.findall(r"Run `(.*?)`", refunds.stdout)
     assert run(f"{step} --yes").stdout.count("\npassed ") == 5
     assert run("fencewatch readiness billing.refund").returncode == 0
+
+
+def test_an_outage_is_cleared_with_a_few_clicks(demo: Demo, new_page: Callable[..., Page]) -> None:
+    with faults_suspended(demo), schedule_suspended(demo):
+        assert_many_are_unknown(begin_outage(demo))
+        clear_outage(demo, new_page(java_script_enabled=False, viewport={"width": 390, "height": 800}))
+    counted = len(reports(demo))
+    wait_until(lambda: len(reports(demo)) > counted, what="the effects were counted again", process=demo.process)
+    assert {duplicates for *_, duplicates in reports(demo)} == {"0"}
 
 
 def reports(demo: Demo) -> list[tuple[str, str, str, str]]:
