@@ -4,7 +4,6 @@ import asyncio
 import json
 import socket
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from http import HTTPStatus
@@ -233,8 +232,7 @@ def test_paypals_token_is_kept_until_it_is_old(
         async with api.async_client as client:
             return [await Exchange(client.build_request("GET", "/a")).send_async(client) for _ in range(2)]
 
-    with ThreadPoolExecutor(1) as thread:  # a browser of earlier tests may keep an event loop running in this one
-        replies = thread.submit(asyncio.run, ask_twice()).result() if is_async else [api.get("/a"), api.get("/a")]
+    replies = asyncio.run(ask_twice()) if is_async else [api.get("/a"), api.get("/a")]
     assert ([reply.status_code for reply in replies], len(tokens)) == ([201, 201], tokens_for_two)
 
 

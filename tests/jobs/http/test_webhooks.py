@@ -1,8 +1,5 @@
 """A project's webhook view settles a job in one line."""
 
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
-
 import pytest
 from asgiref.sync import async_to_sync
 from django.db import DatabaseError, connections
@@ -15,7 +12,6 @@ from fencewatch.workitems.worker.runner import run_one
 from tests.factories.api_jobs import DAY
 from tests.factories.items import guard_off
 from tests.factories.payment_provider import act_and_hang_up, answer, hang_up
-from tests.fixtures.threads import in_thread
 
 PENDING = answer(200, {"id": "re_1", "status": "pending"})
 PAID = answer(200, {"id": "re_1", "status": "succeeded"})
@@ -67,11 +63,7 @@ def test_it_ends_a_pending_item_under_a_new_fence_with_an_audit_entry_and_can_be
 def test_it_ends_an_unknown_item_and_keeps_the_reference(shop):
     shop.define()
     shop.run(act_and_hang_up)
-    call = partial(
-        async_to_sync(shop.job.asettle), "succeeded", key="1", reference="re_9", tenant=shop.tenant, code="paid"
-    )
-    with ThreadPoolExecutor(1) as thread:  # a browser of earlier tests may keep an event loop running in this one
-        settled = thread.submit(in_thread, call).result()
+    settled = async_to_sync(shop.job.asettle)("succeeded", key="1", reference="re_9", tenant=shop.tenant, code="paid")
     assert settled == Settled(outcome="applied", because=None, state="succeeded")
     assert shop.stands() == ("succeeded", "paid")
     assert settle(shop, reference="re_9") == "replay"
