@@ -128,6 +128,7 @@ def test_a_worker_stops_listening_while_enqueues_are_frequent(tenants, superuser
         assert reports.is_flooded()
 
 
+@pytest.mark.usefixtures("usual_give_back")
 def test_prefetched_items_that_cannot_start_go_back_at_no_cost(gate, tenants, superuser, monkeypatch):
     monkeypatch.setattr(Lane, "ahead", lambda *_: 0 if gate.started else 8)
     gate.fill(tenants[0], 10)
@@ -139,6 +140,7 @@ def test_prefetched_items_that_cannot_start_go_back_at_no_cost(gate, tenants, su
         assert superuser.execute(back).fetchall() == [(1, 1, True)] * 8
 
 
+@pytest.mark.usefixtures("usual_give_back")
 def test_a_worker_finds_the_items_that_it_gave_back_without_searching_the_whole_queue(tenants, superuser, monkeypatch):
     gate = Gate()
     monkeypatch.setattr(Lane, "ahead", lambda *_: 0 if gate.started else 8)
