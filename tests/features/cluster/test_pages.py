@@ -16,10 +16,13 @@ from django.conf import settings
 from django.test import Client
 
 from fencewatch.dashboard.services import fan_out
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.db.tenancy import add_membership, remove_membership
 from fencewatch.workitems.features.audit import seals
 from fencewatch.workitems.features.cluster import availability, shards
 from fencewatch.workitems.features.cluster.sharding import metadata_sync
+from fencewatch.workitems.queries.work.lists import read_items
 from fencewatch.workitems.states import State
 from tests.factories.actions import WHY
 from tests.factories.audit_log import write_entries
@@ -262,6 +265,12 @@ def test_a_database_that_is_slow_or_silent_holds_nobody_up(
     monkeypatch.setattr(fan_out, "GRACE_SECONDS", 1.5)
     for limit in ("dashboard.people.access.STATEMENT", "dashboard.services.items.STATEMENT"):
         monkeypatch.setattr(f"fencewatch.{limit}_MILLISECONDS", 50_000)  # main gives up before the page would
+
+    def without_lock_timeout(*arguments: Any) -> Any:
+        execute("SET LOCAL lock_timeout = 0", using=DASHBOARD)  # the role's ends half a second after the grace period
+        return read_items(*arguments)
+
+    monkeypatch.setattr("fencewatch.dashboard.services.items.read_items", without_lock_timeout)
     with three.superusers["main"].transaction(), only_late("main"):
         three.superusers["main"].execute("LOCK work_item")
         answer = omar.get("/work/")
