@@ -49,21 +49,17 @@ def test_after_a_missing_answer_the_key_is_looked_up(tenants: tuple[str, str], b
 
 @pytest.mark.parametrize("trouble", [*TROUBLE, "a redirect", "a challenge"])
 def test_a_request_is_sent_once(tenants: tuple[str, str], bank: Provider, trouble: str) -> None:
-    more = {
-        "a redirect": answer(307, headers={"Location": "/payments"}),
-        "a challenge": answer(401),
-        "429": answer(429, headers={"Retry-After": "3600"}),  # or the worker could claim it again before it is idle
-    }
+    more = {"a redirect": answer(307, headers={"Location": "/payments"}), "a challenge": answer(401)}
     bank.answers = [{**TROUBLE, **more}[trouble]]
     job = define_with(
         async_http(base_url=bank.url, timeout=timeout_for(trouble)),
         reconcile=None,
         no_reconciler_because="not asked here",
-        backoff=3_600,
     )
     enqueue(tenants[0], job=job)
     ends = ClaimOutcome.RELEASED if trouble in ("429", "a challenge") else ClaimOutcome.PARKED
-    assert work_until_idle([job], seconds=30, concurrency=5) == {ends: 1}
+    # Without `stop`, a slow worker would claim a released item again before it is idle.
+    assert work_until_idle([job], seconds=30, concurrency=5, stop=lambda: bool(bank.requests)) == {ends: 1}
     wait_until(lambda: bank.requests, what="the provider has read the request")
     assert len(bank.requests) == 1
 
