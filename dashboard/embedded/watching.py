@@ -49,6 +49,22 @@ VARIABLES = {
 END_SECONDS = 3.0
 
 
+class MirrorForUsers(Mirror):
+    """A mirror that warns, after its first complete scan, of each user's tenant in which it has found no row."""
+
+    def __init__(self, connection: psycopg.Connection[Any], people: Mapping[str, Sequence[str]], *, say: Say) -> None:
+        super().__init__(connection)
+        self._unchecked = [(name, tenant) for name, tenants in people.items() for tenant in tenants]
+        self._say = say
+
+    def take_scan(self, *scanned: Any, is_complete: bool, **more: Any) -> None:
+        super().take_scan(*scanned, is_complete=is_complete, **more)
+        while is_complete and self._unchecked:
+            name, tenant = self._unchecked.pop(0)
+            if not self.call("SELECT 1 FROM fencewatch.work_item WHERE tenant_id = %s LIMIT 1", tenant):
+                self._say(f"--user {name}={tenant}: this tenant has no row to show so far. Check its spelling.")
+
+
 def parse_users(options: Sequence[str]) -> dict[str, list[str]]:
     """Parse NAME=TENANT options into the tenants of each user. Raises: CannotWatch."""
     people: dict[str, list[str]] = {}
@@ -90,7 +106,7 @@ def watch(
             passwords = _add_users(connection, people)
             os.environ["FENCEWATCH_ENV_FILE"] = installed.environment["FENCEWATCH_ENV_FILE"]
             variables = environment_file.needed_by("pages", {**environment_file.read(), **installed.environment})
-            with _polling(Sync(source, say=say), Mirror(connection), ends=ends):
+            with _polling(Sync(source, say=say), MirrorForUsers(connection, people, say=say), ends=ends):
                 pages = {"the dashboard": Program(PAGES, variables)}
                 welcome = how_to_sign_in(f"http://127.0.0.1:{port}/", passwords)
                 serve(pages, bind=f"127.0.0.1:{port}", welcome=welcome, say=say)

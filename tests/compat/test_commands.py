@@ -102,9 +102,9 @@ def test_a_producer_has_the_old_key(database: Any) -> None:
 
 def test_worker_takes_the_subcommands_of_worker_scope(database: Any) -> None:
     role = ("fencewatch_keeper", "--tenant", NORTH, "--reason", "a trial")
-    assert printed("worker", "allow", *role) == "done\n"
+    assert printed("worker", "allow", *role).startswith("done\n")
     assert "fencewatch_keeper  tn_" in printed("worker", "list")
-    assert printed("worker", "withdraw", *role) == "done\n"
+    assert printed("worker", "withdraw", *role).startswith("done\n")
     assert "fencewatch_keeper" not in printed("worker_scope", "list")
 
 

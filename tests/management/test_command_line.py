@@ -230,7 +230,7 @@ def test_the_token_command_asks_for_the_password(ada: Any, monkeypatch: pytest.M
     assert user_of_token(made) == ada
     number, status, *_ = told("list", "ada").splitlines()[0].split()
     assert status == "good"
-    assert told("revoke", "ada", number) == "Revoked."
+    assert told("revoke", "ada", number).split()[:3] == ["Revoked.", number, "revoked"]
     for arguments in (("revoke", "ada", number), ("add", "ada", "--days", "367")):
         with pytest.raises(CommandError):
             told(*arguments)
@@ -325,13 +325,13 @@ def test_a_team_is_given_and_taken_by_command(tenants: tuple[str, str]) -> None:
 
     assert "checkout: nobody" in team("list")
     assert warned.getvalue() == "", "without teams every approver decides"
-    assert team("add", "pia", "checkout") == "pia is in checkout now"
+    assert team("add", "pia", "checkout") == "pia is in checkout now\nMembers of checkout: pia."
     assert warned.getvalue() == "", "the other approvers still decide for shipping"
     assert team("strict", "on") == "strict mode is on now"
     assert ": shipping. Nobody" in warned.getvalue()
-    assert team("add", "pia", "checkout") == "pia is in checkout already"
+    assert team("add", "pia", "checkout") == "pia is in checkout already\nMembers of checkout: pia."
     assert "checkout: pia" in team("list")
-    assert team("remove", "pia", "checkout") == "pia is no longer in checkout"
+    assert team("remove", "pia", "checkout") == "pia is no longer in checkout\nMembers of checkout: nobody."
     assert ": checkout, shipping. Nobody" in warned.getvalue()
     with pytest.raises(CommandError, match="not in this team"):
         team("remove", "pia", "checkout")

@@ -202,6 +202,7 @@ def test_two_persons_can_confirm_a_failover_on_the_command_line(
     with pytest.raises(CommandError, match="Another person must confirm"):
         call_command("failover", "confirm", "ada", number, why)
     call_command("failover", "confirm", "ben", number, why)
+    assert capsys.readouterr().out.startswith(f"Done.\n{number}  timeline 1 to 2  confirmed")
     call_command("failover", "list", "ben")
     assert "timeline 1 to 2  confirmed" in capsys.readouterr().out
     monkeypatch.setattr("fencewatch.dashboard.management.commands.failover.getpass", lambda prompt: "wrong")

@@ -15,6 +15,7 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.db.guards import drift
 from fencewatch.workitems.db.guards import safe_roles as checks
 from fencewatch.workitems.db.tenancy import allow_worker, withdraw_worker
+from fencewatch.workitems.management.commands import worker
 from tests.factories import periodic
 from tests.factories.items import HASH, add_job_type, enqueue, row
 from tests.factories.limit_waits import limit
@@ -244,8 +245,9 @@ def test_the_command_lists_roles_with_their_tenants_and_reports_errors(
     call_command("worker_scope", "allow", group[0], "--tenant", work[0], "--reason", "test", stdout=output)
     call_command("worker_scope", "list", stdout=output)
     lines = output.getvalue().splitlines()
-    assert lines[:2] == ["done", "nothing to change"]
-    assert lines[2].startswith(f"{group[0]}  tn_")
+    assert lines[:4] == ["done", lines[1], "nothing to change", lines[1]]
+    assert lines[1].startswith(f"Workers of {group[0]} see: North (tn_")
+    assert lines[4].startswith(f"{group[0]}  tn_")
     for arguments, sentence in (
         (("allow", "nobody_at_all", "--all", "--reason", "x"), "there is no such role"),
         (("allow", group[0], "--tenant", "nobody", "--reason", "x"), "there is no such tenant"),
@@ -253,6 +255,18 @@ def test_the_command_lists_roles_with_their_tenants_and_reports_errors(
     ):
         with pytest.raises(CommandError, match=sentence):
             call_command("worker_scope", *arguments)
+
+
+def test_a_worker_warns_at_its_start_if_it_sees_no_tenant(
+    group: tuple[str, str], work: tuple[str, str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with psycopg.connect(group[1], autocommit=True) as connection:
+        monkeypatch.setattr(worker, "fetch_value", lambda query, using: connection.execute(query).fetchall()[0][0])
+        worker.Command()._warn([])
+        assert "sees no tenant" in capsys.readouterr().err
+        allow_worker(role=group[0], tenant_id=work[0])
+        worker.Command()._warn([])
+        assert "sees no tenant" not in capsys.readouterr().err
 
 
 def test_a_role_can_check_the_rules_but_cannot_stop_the_work_of_others(

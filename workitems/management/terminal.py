@@ -2,7 +2,7 @@
 
 import sys
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, Literal
 
 from django.core.checks import Tags
@@ -61,6 +61,13 @@ class PlainCommand(BaseCommand):
             sys.excepthook = _print_traceback
         start_up.end()
         super().run_from_argv(argv)
+
+    def write_result(self, *lines: str, warnings: Iterable[str] = ()) -> None:
+        """Print what was done and the state that results, and on stderr why it may not have the intended effect."""
+        for line in lines:
+            self.stdout.write(line)
+        for warning in warnings:
+            self.stderr.write(warning)
 
     def write_script(self, text: str) -> None:
         """Print an SQL script. Escape control characters only on a terminal, so that a saved script stays exact."""

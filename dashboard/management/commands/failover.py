@@ -54,18 +54,21 @@ class Command(PlainCommand):
                     answer = failovers.confirm(options["failover"], reason=options["reason"])
                 case _:
                     answer = failovers.withdraw(options["failover"], reason=options["reason"])
+            changed = answer.failover_id or options.get("failover")
+            state = [_line(record) for record in failovers.list_records() if record.failover_id == changed]
         if answer.because is not None:
             raise CommandError(answer.sentence)
         number = f" Record {answer.failover_id} waits until another user confirms it." if answer.failover_id else ""
-        self.stdout.write(answer.sentence + number)
+        self.write_result(answer.sentence + number, *state)
 
     def _list(self) -> None:
         found = failovers.list_records()
         for record in found:
-            at = f"{record.proposed_at:%Y-%m-%d %H:%M}"
-            self.stdout.write(
-                f"{record.failover_id}  timeline {record.from_timeline} to {record.to_timeline}  {record.status}  {at}"
-                " UTC"
-            )
+            self.stdout.write(_line(record))
         if not found:
             self.stdout.write("There are no records, or you may not see them.")
+
+
+def _line(record: failovers.Failover) -> str:
+    at = f"{record.proposed_at:%Y-%m-%d %H:%M} UTC"
+    return f"{record.failover_id}  timeline {record.from_timeline} to {record.to_timeline}  {record.status}  {at}"

@@ -47,10 +47,15 @@ class Command(MainShardCommand):
                 self.stdout.write(made)
             case "list":
                 for token in tokens.tokens_of(user_id=user.pk):
-                    until = f"until {token.expires_at:%Y-%m-%d %H:%M} UTC"
-                    limits = "  (read only)" * (token.scope == "read") + "  (some tenants)" * bool(token.tenants)
-                    self.stdout.write(f"{token.token_id}  {token.status:<16} {until}  {token.label}{limits}".rstrip())
+                    self.stdout.write(_line(token))
             case "revoke":
                 if not tokens.revoke(user_id=user.pk, token_id=options["number"]):
                     raise CommandError("there is no valid token with this number. `fencewatch token list` shows all.")
-                self.stdout.write("Revoked.")
+                stored = tokens.tokens_of(user_id=user.pk)
+                self.write_result("Revoked.", *(_line(one) for one in stored if one.token_id == options["number"]))
+
+
+def _line(token: tokens.StoredToken) -> str:
+    until = f"until {token.expires_at:%Y-%m-%d %H:%M} UTC"
+    limits = "  (read only)" * (token.scope == "read") + "  (some tenants)" * bool(token.tenants)
+    return f"{token.token_id}  {token.status:<16} {until}  {token.label}{limits}".rstrip()

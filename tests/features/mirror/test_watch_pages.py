@@ -9,6 +9,7 @@ from django.test import Client
 from django.urls import URLPattern
 
 from fencewatch.dashboard import urls
+from fencewatch.dashboard.embedded.watching import MirrorForUsers
 from fencewatch.dashboard.watch import urls as watch_urls
 from fencewatch.dashboard.watch.views import READ_ONLY_ROUTES
 from fencewatch.workitems.features.mirror import server
@@ -74,6 +75,16 @@ def test_the_pages_show_troubled_work_by_digests_and_say_how_to_act(team: Team, 
     assert "Last workernode-1" in watching.text(items[1])
     assert "the quarantine rate are not known" in watching.text()
     assert watching.client.post("/work/find/", {"q": "canary-unknown-1"}).url == items[1]
+
+
+def test_a_user_whose_tenant_has_no_rows_is_warned_of_once(team: Team, watch, superuser) -> None:
+    team.add("unknown")
+    said: list[str] = []
+    watched = watch(scans=False)
+    mirror = MirrorForUsers(superuser, {"ann": ["acme"], "bob": ["acne"]}, say=said.append)
+    for _ in range(2):
+        watched.sync.poll(mirror)
+    assert [line.partition(":")[0] for line in said] == ["--user bob=acne"]
 
 
 def test_no_form_changes_the_mirror_and_only_reveal_works(team: Team, watching: Watching) -> None:

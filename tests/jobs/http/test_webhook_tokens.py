@@ -144,9 +144,8 @@ def test_the_command_adds_lists_and_revokes_with_an_entry_for_each_tenant(tenant
     whose = ("--tenant", tenants[0], "--tenant", tenants[1], "--job-type", JOB_TYPE)
     made = json.loads(command("add", *whose, "--label", "gateway", "--days", "9", "--reason", "goes live", "--json"))
     assert webhook_tokens.id_of(made["token"]) == made["id"]
-    assert [command("revoke", str(made["id"]), "--reason", "leaked") for _ in range(2)] == [
-        *("revoked\n", "it was already revoked\n")
-    ]
+    for said in ("revoked", "it was already revoked"):
+        assert command("revoke", str(made["id"]), "--reason", "leaked") == f"{said}\n{command('list')}"
     (listed,) = json.loads(command("list", "--json"))
     assert (listed["status"], listed["job_types"], len(listed["tenants"])) == ("revoked", [JOB_TYPE], 2)
     sql = (
@@ -163,8 +162,8 @@ def test_the_command_says_what_is_wrong(tenants):
     add_job_type()
     right = {"--tenant": tenants[0], "--job-type": JOB_TYPE, "--label": "gateway", "--days": "9"}
     for wrong, says in (
-        ({"--tenant": "absent"}, "tenants does not exist"),
-        ({"--job-type": "absent"}, "job types does not exist"),
+        ({"--tenant": "absent"}, "no such tenant"),
+        ({"--job-type": "absent"}, "no such job type"),
         ({"--days": "367"}, "1 to 366 days"),
         ({"--label": ""}, "a label is one line"),
     ):

@@ -1,6 +1,7 @@
 """`fencewatch group`: map the OpenID provider's groups to roles and teams."""
 
 from argparse import ArgumentParser
+from collections.abc import Iterator
 from typing import Any
 
 from django.core.management.base import CommandError
@@ -10,10 +11,21 @@ from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.db.tenancy import MEMBER_ROLES
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.management.cross_shard import MainShardCommand
+from fencewatch.workitems.management.names import TEAMS, TENANTS, Names, require_tenant_for_role, tenant_words
 from fencewatch.workitems.management.team_warnings import warning_of_teams
+from fencewatch.workitems.text.spelling import did_you_mean
 
-_TENANT = "SELECT FROM fencewatch.tenant WHERE tenant_id = %s"
-_TEAM = "SELECT FROM fencewatch.job_type WHERE producer_team = %s LIMIT 1"
+_GROUPS = Names(
+    noun="mapping",
+    query="SELECT DISTINCT group_name FROM fencewatch.group_mapping",
+    advice="`fencewatch group list` shows all.",
+)
+_GIVEN = """
+SELECT g.role, g.team, g.tenant_digest, t.label
+  FROM fencewatch.group_mapping g LEFT JOIN fencewatch.tenant t USING (tenant_id)
+ WHERE g.group_name = %s ORDER BY 1, 2, g.mapping_id
+"""
+_WAS_SEEN = "SELECT EXISTS (SELECT FROM fencewatch.oidc_identity WHERE %s = ANY (groups))"
 _MAPPINGS = "SELECT group_name, role, team, tenant_digest FROM fencewatch.group_mapping ORDER BY 1, 2, 3, mapping_id"
 
 
@@ -48,10 +60,12 @@ class Command(MainShardCommand):
             raise CommandError("a group's name has 1 to 300 printable characters.")
         if (role is None) == (team is None):
             raise CommandError("give either a role with --tenant or --all-tenants, or only --team.")
-        if tenant is not None and not fetch_all(_TENANT, [tenant], using="owner"):
-            raise CommandError("there is no such tenant. `fencewatch tenant list` shows all.")
-        if is_added and team is not None and not fetch_all(_TEAM, [team], using="owner"):
-            raise CommandError("there is no such producer team. `fencewatch team list` shows all.")
+        if tenant is not None:
+            TENANTS.require(tenant)
+        if is_added and tenant is not None:
+            require_tenant_for_role(tenant)
+        if is_added and team is not None:
+            TEAMS.require(team)
         sql = f"SELECT fencewatch.{'map_group' if is_added else 'unmap_group'}(%s, %s, %s, %s)"
         if is_added and team is not None:
             self.stderr.write(
@@ -62,8 +76,24 @@ class Command(MainShardCommand):
             changed = fetch_value(sql, [group, tenant, role, team], using="owner")
         right = role or f"the team {team}"
         if is_added:
-            self.stdout.write(f"{group} gives {right} {'from the next sign-in' if changed else 'already'}")
+            said = f"{group} gives {right} {'from the next sign-in' if changed else 'already'}"
+            self.write_result(said, _given_by(group), warnings=_warnings(group))
         elif changed:
-            self.stdout.write(f"{group} no longer gives {right}")
+            self.write_result(f"{group} no longer gives {right}", _given_by(group))
         else:
-            raise CommandError("there is no such mapping. `fencewatch group list` shows all.")
+            raise _GROUPS.no_such(group)
+
+
+def _given_by(group: str) -> str:
+    rights = [
+        f"{role} in {tenant_words(digest, label)}" if role else f"the team {team}"
+        for role, team, digest, label in fetch_all(_GIVEN, [group], using="owner")
+    ]
+    return f"Members of {group} get: {'; '.join(rights) or 'nothing'}."
+
+
+def _warnings(group: str) -> Iterator[str]:
+    """Yield a warning unless a sign-in has shown that the group exists. Only the provider has the list of groups."""
+    if not fetch_value(_WAS_SEEN, [group], using="owner"):
+        hint = did_you_mean(group, _GROUPS.known())
+        yield f"No member of {group} is known yet. Check that the provider spells it exactly so.{hint}"

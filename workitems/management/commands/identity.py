@@ -9,6 +9,7 @@ from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.features.accounts.host_users import user_id_of
 from fencewatch.workitems.management.cross_shard import MainShardCommand
+from fencewatch.workitems.management.names import USERS
 
 _IDENTITIES = """
 SELECT u.username, i.issuer, i.subject, i.valid_until
@@ -37,5 +38,8 @@ class Command(MainShardCommand):
         user_id = user_id_of(options["username"])
         with audit_context(reason=options["reason"]):
             if not fetch_value("SELECT fencewatch.unlink_identity(%s)", [user_id], using="owner"):
-                raise CommandError("there is no linked account of this name. `fencewatch identity list` shows all.")
+                hint = USERS.hint(options["username"])
+                raise CommandError(
+                    f"there is no linked account of this name.{hint} `fencewatch identity list` shows all."
+                )
         self.stdout.write(f"{options['username']} is unlinked, and has no password")

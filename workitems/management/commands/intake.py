@@ -14,6 +14,7 @@ from django.db import connections
 from fencewatch.workitems.features.messages.configuration import BadConfiguration, Configuration, read
 from fencewatch.workitems.features.messages.loop import take_messages
 from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.text.spelling import did_you_mean
 
 
 class Command(PlainCommand):
@@ -38,7 +39,8 @@ class Command(PlainCommand):
             return
         source = next((each for each in configuration.sources if each.name == options["source"]), None)
         if source is None:
-            raise CommandError("the file has no such queue. `fencewatch intake list` shows all.")
+            hint = did_you_mean(options["source"], (each.name for each in configuration.sources))
+            raise CommandError(f"the file has no such queue.{hint} `fencewatch intake list` shows all.")
         if "intake" not in settings.DATABASES:
             raise CommandError("FENCEWATCH_INTAKE_DATABASE_URL is missing. The intake needs this database role.")
         stop = Event()

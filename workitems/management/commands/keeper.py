@@ -69,6 +69,8 @@ class Command(PlainCommand):
         elif given["declare"]:
             environment.required("FENCEWATCH_OWNER_DATABASE_URL", because="job types are declared with it")
             self._declare(declared or ())
+            stored = sorted(job_types.fingerprints(using="owner"))
+            self.stdout.write(f"Declared job types: {', '.join(stored) or 'none'}.")
         else:
             self._keep(file, declared)
 

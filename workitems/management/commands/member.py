@@ -1,6 +1,7 @@
 """`fencewatch member`: manage users' roles in tenants."""
 
 from argparse import ArgumentParser
+from collections.abc import Iterator
 from typing import Any
 
 from django.conf import settings
@@ -12,6 +13,13 @@ from fencewatch.workitems.features.accounts.host_users import user_id_of
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 from fencewatch.workitems.management.end_dates import add_until, end_of, until_words
+from fencewatch.workitems.management.names import (
+    TENANTS,
+    USERS,
+    require_tenant_for_role,
+    tenant_words,
+    warnings_of_user,
+)
 from fencewatch.workitems.management.team_warnings import warning_of_teams
 
 _TENANT = "SELECT tenant_digest FROM fencewatch.tenant WHERE tenant_id = %s"
@@ -21,6 +29,21 @@ SELECT u.username, m.role, m.tenant_digest, m.ends_at
   FROM fencewatch.membership m JOIN fencewatch.auth_user u ON u.id = m.user_id
  WHERE fencewatch.in_force(m.ends_at)
  ORDER BY u.username, m.role, m.membership_id
+"""
+_ROLES = """
+SELECT m.role, m.tenant_digest, t.label, m.ends_at
+  FROM fencewatch.membership m LEFT JOIN fencewatch.tenant t USING (tenant_id)
+ WHERE m.user_id = %s AND fencewatch.in_force(m.ends_at)
+ ORDER BY m.role, m.membership_id
+"""
+# The user's groups that give this role where the user does not have it.
+_GROUPS = """
+SELECT DISTINCT g.group_name
+  FROM fencewatch.oidc_identity i JOIN fencewatch.group_mapping g ON g.group_name = ANY (i.groups)
+ WHERE i.user_id = %s AND g.role = %s
+   AND NOT EXISTS (SELECT FROM fencewatch.membership m
+                    WHERE (m.user_id, m.role, m.tenant_id) IS NOT DISTINCT FROM (i.user_id, g.role, g.tenant_id))
+ ORDER BY 1
 """
 
 
@@ -52,13 +75,14 @@ class Command(MainShardCommand):
         if user_id is None:
             where = settings.PEOPLE_TABLE and f"{settings.PEOPLE_COLUMNS[1]} in {settings.PEOPLE_TABLE} has the names"
             make = "make one with `fencewatch createsuperuser --database accounts`"
-            raise CommandError(f"there is no such user: {where or make}.")
+            raise CommandError(f"there is no such user: {where or make}.{USERS.hint(options['username'])}")
         tenants = [None] if options["all_tenants"] else list(dict.fromkeys(options["tenant"]))
         with warning_of_teams(self.stderr.write):
             execute("SELECT fencewatch.lock_people()", using="owner")
             said = [self._change(user_id, tenant, options) for tenant in tenants]
         for tenant, line in zip(tenants, said, strict=True):
             self.stdout.write(f"{tenant}: {line}" if len(tenants) > 1 else line)
+        self.write_result(_roles_of(user_id, options["username"]), warnings=_warnings(user_id, options))
 
     def _change(self, user_id: int, tenant: str | None, options: dict[str, Any]) -> str:
         """Give or take the role in one tenant, and return the line to print."""
@@ -66,7 +90,7 @@ class Command(MainShardCommand):
         right = {"user_id": user_id, "tenant_id": tenant, "role": role, "reason": options["reason"]}
         digest = tenant and fetch_value(_TENANT, [tenant], using="owner")
         if tenant is not None and not digest:
-            raise CommandError("there is no such tenant. `fencewatch tenant list` shows all.")
+            raise TENANTS.no_such(tenant)
         ends_it = role == ADMINISTRATOR and (options["verb"] == "remove" or until)
         if ends_it and not options["even_if_last"] and fetch_value(_IS_LAST, [user_id, digest], using="owner"):
             raise CommandError(
@@ -74,10 +98,31 @@ class Command(MainShardCommand):
                 " --until, or add --even-if-last."
             )
         if options["verb"] == "add":
-            if tenant and fetch_value("SELECT fencewatch.is_no_tenant(%s)", [tenant], using="owner"):
-                raise CommandError("rows without a tenant need a role in all tenants. Use --all-tenants.")
+            if tenant:
+                require_tenant_for_role(tenant)
             changed = add_membership(**right, until=until)
             return f"{name} is {role} {'now' if changed else 'already'}{until_words(until)}"
         if not remove_membership(**right):
-            raise CommandError("this user does not have this role there.")
+            raise CommandError("this user does not have this role there. `fencewatch member list` shows all.")
         return f"{name} is no longer {role}"
+
+
+def _roles_of(user_id: int, name: str) -> str:
+    roles = [
+        f"{role} in {tenant_words(digest, label)}{until_words(until)}"
+        for role, digest, label, until in fetch_all(_ROLES, [user_id], using="owner")
+    ]
+    return f"Roles of {name}: {'; '.join(roles) or 'none'}."
+
+
+def _warnings(user_id: int, options: dict[str, Any]) -> Iterator[str]:
+    """Yield the reasons why a role that was given does not count, or why one that was taken still does."""
+    name, role = options["username"], options["role"]
+    if options["verb"] == "add":
+        yield from warnings_of_user(user_id)
+        return
+    for other, digest, label, _ in fetch_all(_ROLES, [user_id], using="owner"):
+        if other == role and (digest is None or options["all_tenants"]):
+            yield f"{name} is still {role} in {tenant_words(digest, label)}."
+    for (group,) in fetch_all(_GROUPS, [user_id, role], using="owner"):
+        yield f"The group {group} makes {name} {role} again at the next sign-in."

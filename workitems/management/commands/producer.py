@@ -7,18 +7,20 @@ from typing import Any
 from django.core.management.base import CommandError
 
 from fencewatch.compat.commands import with_old_keys
-from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.errors import FencewatchError, UnknownTenant
 from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.features.cluster.sharding import joining, metadata_sync
 from fencewatch.workitems.features.messages.http.producers import (
     LONGEST_DAYS,
     Listed,
+    UnknownJobType,
     add_producer,
     producers,
     revoke_producer,
 )
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.management.cross_shard import usable
+from fencewatch.workitems.management.names import JOB_TYPES, TENANTS, refuse_if_attached, warnings_of_job_types
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.text.times import duration_in
 
@@ -58,6 +60,7 @@ class Command(PlainCommand):
     def _add(self, options: dict[str, Any]) -> None:
         try:
             with shards.on_shard(joining.home_of(options["tenant"])):
+                refuse_if_attached("an attached table takes no work over HTTP. Your own programs add its rows.")
                 made = add_producer(
                     tenant_id=options["tenant"],
                     job_type=options["job_type"],
@@ -65,6 +68,11 @@ class Command(PlainCommand):
                     days=options["days"],
                     reason=options["reason"],
                 )
+                self.write_result(warnings=warnings_of_job_types([options["job_type"]]))
+        except UnknownTenant as error:
+            raise CommandError(f"{error}{TENANTS.hint(options['tenant'])}") from None
+        except UnknownJobType as error:
+            raise CommandError(f"{error}{JOB_TYPES.hint(options['job_type'])}") from None
         except (FencewatchError, ValueError) as error:
             raise CommandError(str(error)) from None
         if options["json"]:
@@ -87,12 +95,13 @@ class Command(PlainCommand):
             )
         with shards.on_shard(homes[0] if homes else shards.current_shard()):
             ended = revoke_producer(producer_id=options["producer_id"], reason=options["reason"])
+            state = [_as_line(one) for one in producers() if one.producer_id == options["producer_id"]]
         if ended is None:
             raise CommandError("there is no such producer. `fencewatch producer list` shows all.")
         if options["json"]:
             self.stdout.write(json.dumps({"producer": options["producer_id"], "changed": ended}))
             return
-        self.stdout.write("revoked" if ended else "it was already revoked")
+        self.write_result("revoked" if ended else "it was already revoked", *state)
 
     def _list(self, *, as_json: bool) -> None:
         found, faults = _all_producers()

@@ -1,6 +1,7 @@
 """`fencewatch right`, also `fencewatch permission`: manage which roles may perform which actions."""
 
 from argparse import ArgumentParser
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from django.core.management.base import CommandError
@@ -9,7 +10,14 @@ from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.db.tenancy import ROLES, give_right, take_right
 from fencewatch.workitems.management.arguments import required_reason
 from fencewatch.workitems.management.cross_shard import MainShardCommand
+from fencewatch.workitems.management.names import is_offered
 from fencewatch.workitems.management.team_warnings import warning_of_teams
+from fencewatch.workitems.text.spelling import did_you_mean
+from fencewatch.workitems.verbs import VERBS, labels
+
+# The steps of a request or a batch have no default roles, because they go by the permission for its action.
+_STEPS = {verb.code for verb in VERBS.values() if not verb.roles}
+PERMISSIONS = sorted(labels.PERMISSIONS.keys() - _STEPS)
 
 
 class Command(MainShardCommand):
@@ -29,15 +37,48 @@ class Command(MainShardCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         if options["what"] == "list":
-            for role, verb in fetch_all("SELECT role, verb FROM fencewatch.verb_right ORDER BY 1, 2", using="owner"):
-                self.stdout.write(f"{role}  {verb}")
+            rows = fetch_all("SELECT role, verb FROM fencewatch.verb_right ORDER BY 1, 2", using="owner")
+            self.write_result(*(f"{role}  {verb}" for role, verb in rows), warnings=_unknown(rows))
             return
-        given = {"role": options["role"], "verb": options["verb"], "reason": required_reason(options)}
+        role, verb, reason = options["role"], options["verb"], required_reason(options)
+        is_given = options["what"] == "give"
+        if is_given or verb not in _stored(role):
+            _require_permission(verb)
         with warning_of_teams(self.stderr.write):
-            changed = give_right(**given) if options["what"] == "give" else take_right(**given)
-        if changed:
-            self.stdout.write("done")
-        elif options["what"] == "give":
-            self.stdout.write("this role already has this permission")
-        else:
+            changed = (give_right if is_given else take_right)(role=role, verb=verb, reason=reason)
+        if not changed and not is_given:
             raise CommandError("this role does not have this permission. `fencewatch permission list` shows all.")
+        stored = _stored(role)
+        in_force = [one for one in stored if one in PERMISSIONS and is_offered(one)]
+        self.write_result(
+            "done" if changed else "this role already has this permission",
+            f"Permissions of {role}: {', '.join(in_force) or 'none'}.",
+            warnings=_unknown((role, one) for one in stored),
+        )
+        if is_given and verb not in in_force:
+            self.stderr.write(f"{verb} allows nothing on an attached table.")
+
+
+def _stored(role: str) -> list[str]:
+    query = "SELECT verb FROM fencewatch.verb_right WHERE role = %s ORDER BY 1"
+    return [verb for (verb,) in fetch_all(query, [role], using="owner")]
+
+
+def _require_permission(verb: str) -> None:
+    if verb in _STEPS:
+        raise CommandError(
+            f"{verb} has no permission of its own. Name the action of the request or batch, such as redrive."
+        )
+    if verb not in PERMISSIONS:
+        hint = did_you_mean(verb, PERMISSIONS) or f" The permissions are {', '.join(PERMISSIONS)}."
+        raise CommandError(f"there is no such permission.{hint}")
+
+
+def _unknown(stored: Iterable[Sequence[str]]) -> Iterator[str]:
+    """Yield a warning for each stored pair of a role and a name that is no permission."""
+    for role, verb in stored:
+        if verb not in PERMISSIONS:
+            yield (
+                f"{role} has {verb}, which allows nothing in this version.{did_you_mean(verb, PERMISSIONS)}"
+                " `fencewatch permission revoke` removes it."
+            )

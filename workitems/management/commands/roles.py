@@ -48,4 +48,9 @@ class Command(PlainCommand):
             raise CommandError("FENCEWATCH_SUPERUSER_URL is missing. --execute needs it.")
         with psycopg.connect(url) as connection:
             connection.execute(text.encode())
-        self.stdout.write("Done.")
+            given = {role_names.of(role): password for role, password in passwords.items()}
+            query = "SELECT rolname FROM pg_roles WHERE rolname = ANY (%s) ORDER BY 1"
+            found = connection.execute(query, [list(given)]).fetchall()
+        self.write_result(
+            "Done.", *(f"{name}  password {'set' if given[name] else 'not changed'}" for (name,) in found)
+        )

@@ -1,6 +1,7 @@
 """`fencewatch team`: manage the members of producer teams, which decide about their own quarantined items."""
 
 from argparse import ArgumentParser
+from collections.abc import Iterator
 from typing import Any
 
 from django.core.management.base import CommandError
@@ -10,6 +11,7 @@ from fencewatch.workitems.db.tenancy import add_to_team, remove_from_team, set_s
 from fencewatch.workitems.features.accounts.host_users import user_id_of
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 from fencewatch.workitems.management.end_dates import add_until, end_of, until_words
+from fencewatch.workitems.management.names import TEAMS, USERS, warnings_of_user
 from fencewatch.workitems.management.team_warnings import warning_of_teams
 
 _TEAMS = """
@@ -25,6 +27,14 @@ SELECT DISTINCT t.producer_team FROM fencewatch.job_type t, fencewatch.teams_dec
  WHERE t.name <> 'legacy' AND NOT EXISTS (SELECT FROM fencewatch.team_member m
    JOIN fencewatch.auth_user u ON u.id = m.user_id WHERE m.team = t.producer_team AND u.is_active
     AND fencewatch.in_force(m.ends_at)) ORDER BY 1
+"""
+_MAY_DECIDE = """
+SELECT EXISTS (SELECT FROM fencewatch.membership m JOIN fencewatch.verb_right r USING (role)
+                WHERE m.user_id = %s AND r.verb = 'approve' AND fencewatch.in_force(m.ends_at))
+"""
+_GROUPS = """
+SELECT g.group_name FROM fencewatch.oidc_identity i JOIN fencewatch.group_mapping g ON g.group_name = ANY (i.groups)
+ WHERE i.user_id = %s AND g.team = %s ORDER BY 1
 """
 _IS_STRICT = "SELECT EXISTS (SELECT FROM fencewatch.teams_decide)"
 
@@ -74,17 +84,32 @@ class Command(MainShardCommand):
         return f"strict mode is {options['mode']} {'now' if changed else 'already'}"
 
     def _change(self, options: dict[str, Any]) -> str:
-        """Add or remove the member, and return the line to print."""
+        """Add or remove the member, and return the lines to print."""
         user_id = user_id_of(options["username"], also_deleted=options["verb"] == "remove")
         if user_id is None:
-            raise CommandError("there is no such user. `fencewatch member list` shows all users with a role.")
+            raise USERS.no_such(options["username"])
         name, team, reason = options["username"], options["team"], options["reason"]
         if options["verb"] == "add":
-            if not fetch_all("SELECT FROM fencewatch.job_type WHERE producer_team = %s LIMIT 1", [team], using="owner"):
-                raise CommandError("there is no such producer team. `fencewatch team list` shows all.")
+            TEAMS.require(team)
             until = end_of(options)
             changed = add_to_team(user_id=user_id, team=team, until=until, reason=reason)
-            return f"{name} is in {team} {'now' if changed else 'already'}{until_words(until)}"
-        if not remove_from_team(user_id=user_id, team=team, reason=reason):
-            raise CommandError("this user is not in this team.")
-        return f"{name} is no longer in {team}"
+            said = f"{name} is in {team} {'now' if changed else 'already'}{until_words(until)}"
+        elif remove_from_team(user_id=user_id, team=team, reason=reason):
+            said = f"{name} is no longer in {team}"
+        else:
+            raise CommandError(f"this user is not in this team.{TEAMS.hint(team)}")
+        self.write_result(warnings=_warnings(user_id, options))
+        members = dict(fetch_all(_TEAMS, using="owner")).get(team)
+        return f"{said}\nMembers of {team}: {members or 'nobody'}."
+
+
+def _warnings(user_id: int, options: dict[str, Any]) -> Iterator[str]:
+    """Yield the reasons why a new member cannot decide, or why a removed one will be back."""
+    name, team = options["username"], options["team"]
+    if options["verb"] == "remove":
+        for (group,) in fetch_all(_GROUPS, [user_id, team], using="owner"):
+            yield f"The group {group} puts {name} into {team} again at the next sign-in."
+        return
+    yield from warnings_of_user(user_id)
+    if not fetch_value(_MAY_DECIDE, [user_id], using="owner"):
+        yield f"{name} has no role that may approve, and a team gives none. `fencewatch member add` does."

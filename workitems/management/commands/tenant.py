@@ -6,6 +6,7 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import IntegrityError
 
+from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.db.tenancy import label_tenant
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.cluster import shards
@@ -16,6 +17,7 @@ from fencewatch.workitems.features.cluster.sharding.tenant_list import tenant_li
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.management.arguments import new_name, required_reason
 from fencewatch.workitems.management.cross_shard import decided
+from fencewatch.workitems.management.names import TENANTS, tenant_words
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.operations.rotation import (
     RESOLVE_DAYS,
@@ -67,9 +69,7 @@ class Command(PlainCommand):
                     self.stdout.write(f"added {show(digest, prefix='tn')}")
                 case "label":
                     with decided(self.stderr.write):
-                        if not label_tenant(tenant_id=options["tenant_id"], label=options["label"]):
-                            raise CommandError("there is no such tenant. `fencewatch tenant list` shows all.")
-                    self.stdout.write("done")
+                        self._label(options["tenant_id"], options["label"])
                 case "rotate-key":
                     with shards.on_shard(joining.home_of(options["tenant_id"])):
                         version = rotate_tenant_key(tenant_id=options["tenant_id"], reason=required_reason(options))
@@ -134,6 +134,12 @@ class Command(PlainCommand):
                 " run a second time."
             )
         self.stdout.write(f"key version {version} is deleted")
+
+    def _label(self, tenant_id: str, label: str) -> None:
+        if not label_tenant(tenant_id=tenant_id, label=label):
+            raise TENANTS.no_such(tenant_id)
+        query = "SELECT tenant_digest, label FROM fencewatch.tenant WHERE tenant_id = %s"
+        self.write_result("done", f"The tenant is {tenant_words(*fetch_row(query, [tenant_id], using='owner'))}.")
 
     def _move(self, options: dict[str, Any]) -> None:
         reason = required_reason(options)

@@ -12,6 +12,7 @@ from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.features.accounts import links
 from fencewatch.workitems.features.accounts.host_users import user_id_of
 from fencewatch.workitems.management.cross_shard import MainShardCommand
+from fencewatch.workitems.management.names import USERS, warnings_of_user
 
 
 class Command(MainShardCommand):
@@ -33,10 +34,10 @@ class Command(MainShardCommand):
             raise CommandError("--reason needs 1 to 2,000 characters.")
         user_id = user_id_of(options["username"])
         if user_id is None:
-            raise CommandError("there is no such user. `fencewatch member list` shows all that have a role.")
+            raise USERS.no_such(options["username"])
         with audit_context(reason=options["reason"]):
             said = _VERBS[options["verb"]](user_id, options["username"])
-        self.stdout.write(said)
+        self.write_result(said, warnings=warnings_of_user(user_id))
 
 
 @sensitive_variables()

@@ -11,6 +11,7 @@ from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.jobs.http import webhook_tokens
 from fencewatch.workitems.jobs.http.webhook_tokens import StoredToken
 from fencewatch.workitems.management.cross_shard import MainShardCommand
+from fencewatch.workitems.management.names import JOB_TYPES, TENANTS, refuse_if_attached
 from fencewatch.workitems.text.times import duration_in
 
 
@@ -46,6 +47,9 @@ class Command(MainShardCommand):
 
 
 def _add(options: dict[str, Any]) -> tuple[object, str]:
+    refuse_if_attached("webhooks cannot settle the rows of an attached table.")
+    TENANTS.require(*options["tenant"])
+    JOB_TYPES.require(*options["job_type"])
     try:
         made = webhook_tokens.add(
             tenant_ids=options["tenant"],
@@ -64,7 +68,9 @@ def _revoke(options: dict[str, Any]) -> tuple[object, str]:
     ended = webhook_tokens.revoke(options["token_id"], reason=options["reason"])
     if ended is None:
         raise CommandError("there is no such token. `fencewatch webhook_token list` shows all.")
-    return {"id": options["token_id"], "changed": ended}, "revoked" if ended else "it was already revoked"
+    said = "revoked" if ended else "it was already revoked"
+    state = [_line(token) for token in webhook_tokens.stored() if token.token_id == options["token_id"]]
+    return {"id": options["token_id"], "changed": ended}, "\n".join([said, *state])
 
 
 def _list(options: dict[str, Any]) -> tuple[object, str]:

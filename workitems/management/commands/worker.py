@@ -14,6 +14,7 @@ from django.db import DatabaseError, connections
 from fencewatch.compat import commands
 from fencewatch.workitems.conf import databases, options
 from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import BadJobType, NotSetUp
 from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.features.cluster.sharding import metadata_sync
@@ -115,7 +116,7 @@ class Command(PlainCommand):
         run_worker(jobs, concurrency=concurrency, say=self.stdout.write)
 
     def _warn(self, jobs: Collection[JobType]) -> None:
-        """Print Django's system check warnings about these job types when a worker starts.
+        """Print Django's system check warnings about these job types, and warn if this worker sees no tenant.
 
         `manage.py check` may not show them, because Fencewatch need not be in the project's INSTALLED_APPS.
         """
@@ -123,6 +124,8 @@ class Command(PlainCommand):
         with suppress(DatabaseError, NotSetUp):  # a worker also starts while its database is unreachable
             found += unproven_look_ups(jobs, using="worker")
             found += [orphan.warning for orphan in orphans([job.name for job in jobs], using="worker")]
+            if fetch_value("SELECT fencewatch.worker_tenants() = '{}'", using="worker"):
+                self.stderr.write("This worker's role sees no tenant. `fencewatch worker_scope allow` gives it some.")
         for gap in found:
             if not gap.is_silenced():
                 self.stderr.write(f"{gap.obj}: ({gap.id}) {gap.msg} {gap.hint or ''}".strip())
