@@ -29,6 +29,7 @@ SCHEMAS = {
     19: FORMATS[4],
     20: "019a171c",
     21: "3fe39c37",
+    22: "ff97de3a",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

@@ -1,17 +1,32 @@
-"""Online rotation of a tenant's digest key: create a new key, recompute the digests, then retire the old key."""
+"""Online rotation of a tenant's digest key: create a new key, then recompute the digests.
+
+An old key can be retired only if no item was deleted under it. A tombstone has no id from which to compute a new digest.
+"""
 
 import secrets
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from fencewatch.workitems.db import open_transactions
 from fencewatch.workitems.db.audit_context import audit_context
-from fencewatch.workitems.db.statements import execute, fetch_row, fetch_value
-from fencewatch.workitems.errors import UnknownTenant
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row, fetch_value
+from fencewatch.workitems.errors import FencewatchError, UnknownTenant
 from fencewatch.workitems.identifiers import pads
 
 RESOLVE_DAYS = 90
+PATIENCE_SECONDS = 10  # for open transactions, before a key is retired
 _KEY_BYTES = 32
 _ROUNDS = 3  # a round skips locked rows, and the next round finds them
+_OLD_KEYS = """
+SELECT k.version, count(b.op_digest)
+  FROM fencewatch.tenant t
+  JOIN fencewatch.tenant_key k USING (tenant_id)
+  LEFT JOIN fencewatch.tombstone b ON b.tenant_digest = t.tenant_digest AND b.digest_key_version = k.version
+ WHERE t.tenant_id = %s
+   AND k.version < (SELECT max(n.version) FROM fencewatch.tenant_key n WHERE n.tenant_id = t.tenant_id)
+ GROUP BY k.version
+ ORDER BY k.version
+"""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -81,8 +96,20 @@ def rows_left(*, tenant_id: str, using: str = "owner") -> bool:
     return bool(fetch_value(sql, [tenant_id], using=using))
 
 
+def old_keys(*, tenant_id: str, using: str = "owner") -> dict[int, int]:
+    """Return the number of tombstones under each version of a tenant's key, except the newest."""
+    return dict(fetch_all(_OLD_KEYS, [tenant_id], using=using))
+
+
 def retire_tenant_key(*, tenant_id: str, version: int, reason: str = "", using: str = "owner") -> Retired | None:
-    """Destroy a version of a tenant's digest key unless an item or tombstone needs it. None for an unknown version."""
+    """Destroy a version of a tenant's digest key unless an item or tombstone needs it. None for an unknown version.
+
+    Raises FencewatchError if a transaction that is open now does not end within PATIENCE_SECONDS.
+    """
+    if older := open_transactions.await_end(lambda sql: fetch_all(sql, using=using), seconds=PATIENCE_SECONDS):
+        raise FencewatchError(
+            f"an open transaction ({older}) may still enqueue with this key. Try again when it has ended."
+        )
     # The database audits refusals too.
     sql = "SELECT retired, is_newest, rows_left, tombstones_left FROM fencewatch.retire_tenant_key(%s, %s)"
     with audit_context(reason=reason, using=using):

@@ -1,5 +1,6 @@
 -- Online rotation of a tenant's digest key, run by the owner's commands. New items use the new key at once. Older items
--- then get new digests in small batches, while their old digests keep resolving. Finally the old key is destroyed.
+-- then get new digests in small batches, while their old digests keep resolving. The old key can then be destroyed,
+-- unless an item was deleted under it: only that key finds its tombstone.
 
 -- Add a key for new items. Existing items keep theirs and are still found by it. The tenant's own digest is unchanged.
 CREATE OR REPLACE FUNCTION fencewatch.rotate_tenant_key(of_tenant text, new_inner bytea, new_outer bytea) RETURNS int
@@ -150,8 +151,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.redigest_twins(t.tenant_digest) FROM fencewatch.tenant t WHERE t.tenant_id = of_tenant
 $$;
 
--- Destroy an unused key. False if rows or tombstones still use it, or it is the newest; null if it does not exist. If a
--- producer concurrently writes a row under this key, the next redigest repairs it without needing the old key.
+-- Destroy an unused key. False if rows or tombstones still use it, or it is the newest; null if it does not exist. The
+-- caller first waits for open transactions: a row that one commits under this key would get an unfindable tombstone.
 CREATE OR REPLACE FUNCTION fencewatch.retire_tenant_key(
     of_tenant text, of_version int,
     OUT retired boolean, OUT rows_left boolean, OUT tombstones_left bigint, OUT is_newest boolean)

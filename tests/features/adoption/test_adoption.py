@@ -203,7 +203,6 @@ def test_nothing_of_an_adopted_table_moves_to_the_archive_until_somebody_sets_th
 
     with adopted.superuser() as superuser, superuser.transaction(force_rollback=True):
         superuser.execute("SET LOCAL search_path = fencewatch")
-        superuser.execute("ALTER TABLE work_item ADD COLUMN of_their_own int")
         succeeded = superuser.execute("UPDATE work_item SET updated_at = '2000-01-01' WHERE state = 'succeeded'")
         assert moved() == 0
         superuser.execute("SELECT fencewatch.set_retention('work_table', '', '', 7, '')")

@@ -5,6 +5,7 @@ import io
 import os
 import zipfile
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -25,7 +26,7 @@ from fencewatch.workitems.features.readiness.doctor.installation import run_chec
 from tests.factories.items import HASH
 from tests.factories.old_database import INSERT, MakeOld, Old, OldWorker, old_database
 from tests.factories.people import add_person, signed_in
-from tests.features.adoption.undoing import adopt, archive, dump, rows, undo
+from tests.features.adoption.undoing import adopt, archive, archive_despite_obstacles, dump, rows, undo
 from tests.fixtures.cluster import Cluster, point_aliases_at
 from tests.fixtures.processes import StartProcess, wait_until
 
@@ -87,7 +88,7 @@ def test_the_table_comes_back_as_it_was_with_all_rows_while_its_workers_go_on(ma
     before = dump(old, "--schema", "public")
     adopt(old)
     with old.superuser() as superuser:
-        assert archive(superuser) == 80
+        assert archive_despite_obstacles(superuser) == 80
         all_rows = sorted([*rows(old), *rows(old, "fencewatch.archived_item")], key=lambda row: row[:2])
     worker = OldWorker(old.address)
     with worker.working(), psycopg.connect(old.address, autocommit=True, prepare_threshold=0) as prepared:
@@ -104,6 +105,27 @@ def test_the_table_comes_back_as_it_was_with_all_rows_while_its_workers_go_on(ma
     assert "from the archive: 80" in said
     assert "assumed" not in said
     assert "undone already" in undo(old)
+
+
+def test_own_columns_and_referring_rows_outlast_the_archive_rule_and_the_undo(make_old: MakeOld) -> None:
+    old = make_old(20)
+    change(
+        old,
+        "ALTER TABLE work_item ADD id int GENERATED ALWAYS AS IDENTITY UNIQUE, ADD note json, ADD spans int4range[],"
+        " ADD twice int GENERATED ALWAYS AS (id * 2) STORED;"
+        "UPDATE work_item SET note = 'null', spans = ARRAY[int4range(0, id)];"
+        "CREATE TABLE receipt (id int REFERENCES work_item (id) ON DELETE CASCADE);"
+        "INSERT INTO receipt SELECT id FROM work_item",
+    )
+    theirs = "SELECT id, note::text, spans, twice FROM public.work_item JOIN public.receipt USING (id) ORDER BY id"
+    before = ask(old, theirs)
+    assert len(before) == 20
+    adopt(old)
+    with old.superuser() as superuser:
+        archive(superuser)
+    assert ask(old, theirs) == before
+    undo(old)
+    assert ask(old, theirs) == before
 
 
 def test_a_second_adoption_continues_an_audit_log_that_is_still_in_the_database(make_old: MakeOld) -> None:
@@ -297,6 +319,28 @@ def test_the_rows_are_checked_again_under_the_lock(
     assert drift.differences() == ()
 
 
+def test_a_legal_hold_that_is_placed_during_the_undo_stops_its_next_step(make_old: MakeOld) -> None:
+    old = make_old(20)
+    adopt(old)
+
+    def hold_first(step: Any, *args: Any, **options: Any) -> None:
+        change(old, f"SET search_path = fencewatch; {REFUSED['a legal hold'][0]}")
+        step(*args, **options)
+
+    for module, name, stays in (
+        (undoing, "with_table_lock", "stays adopted"),
+        (undo_schema, "save_and_drop", "is back"),
+    ):
+        with pytest.MonkeyPatch.context() as patched:
+            patched.setattr(module, name, partial(hold_first, getattr(module, name)))
+            with pytest.raises(adoption.CannotAdopt, match=f"{stays}.*\nLegal holds are in force"):
+                undo(old)
+        with pytest.raises(adoption.CannotAdopt, match="Legal holds are in force"):
+            undo(old, dry_run=True)
+        change(old, "UPDATE fencewatch.legal_hold SET lifted_at = now(), lifted_by = 1")
+    assert "The adoption is undone" in undo(old)
+
+
 @SHARING
 def test_a_dry_run_says_what_would_change_and_changes_nothing(adopted: Old, capsys: pytest.CaptureFixture[str]) -> None:
     before = dump(adopted, "--create")
@@ -445,7 +489,7 @@ def test_archived_rows_that_the_table_would_refuse_keep_it_adopted(make_old: Mak
     )
     adopt(old)
     with old.superuser() as superuser:
-        archive(superuser)
+        archive_despite_obstacles(superuser)
     with pytest.raises(adoption.CannotAdopt, match="no value for the column own_team"):
         undo(old)
     change(

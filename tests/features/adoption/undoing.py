@@ -57,3 +57,12 @@ def archive(superuser: Any) -> int:
         superuser.execute("UPDATE fencewatch.archive_round SET began_at = '-infinity'")
         superuser.execute("SELECT FROM fencewatch.archive(1000000)")
     return int(superuser.execute("SELECT FROM fencewatch.archived_item").rowcount)
+
+
+def archive_despite_obstacles(superuser: Any) -> int:
+    """Archive as earlier releases did, without the table's own columns."""
+    (real,) = superuser.execute("SELECT pg_get_functiondef('fencewatch.archive_obstacles'::regproc)").fetchone()
+    superuser.execute("CREATE OR REPLACE FUNCTION fencewatch.archive_obstacles() RETURNS text[] RETURN '{}'::text[]")
+    archived = archive(superuser)
+    superuser.execute(real)
+    return archived

@@ -6,7 +6,13 @@ from typing import Any
 
 import psycopg
 import pytest
+from django.core.management import call_command
+from django.db.migrations.exceptions import IrreversibleError
 
+from fencewatch.workitems.db.guards import install
+from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.project import urls
+from fencewatch.workitems.features.project.removal import Removal
 from tests.features.project.deployments import PEOPLE, deployed, project, reach, run_apart, secrets_of, share_roles
 from tests.features.project.hosting import Service, enqueue
 from tests.features.project.shop import Shop
@@ -48,9 +54,36 @@ def undo(shop: Shop, *flags: str, answer: str = "yes\n", status: int = 0, admini
     return "".join(run_apart(shop, *command, answer=answer, status=status))
 
 
+def refuse_under_a_hold(server: Service, administrator: str, file: Path) -> None:
+    """Check that a legal hold stops the removal, even if it is placed while the command asks. Then end the hold."""
+
+    def hold_and_agree() -> bool:
+        server.ask(
+            "INSERT INTO fencewatch.legal_hold (tenant_digest, placed_by, why)"
+            " SELECT tenant_digest, 1, '' FROM fencewatch.tenant"
+        )
+        return True
+
+    removal = Removal(
+        at=urls.parts(server.address(administrator)), file=file, has_shards=False, project_role=None, say=print
+    )
+    for answer in (hold_and_agree, lambda: False):
+        with pytest.raises(FencewatchError, match=r"in force \(1\), on everything of .* after three days"):
+            removal.run(is_confirmed=answer)
+    assert not file.exists()
+    server.ask("UPDATE fencewatch.legal_hold SET lifted_at = now(), lifted_by = 1")
+
+
+@pytest.mark.usefixtures("database")
+def test_migrating_to_zero_removes_nothing() -> None:
+    with pytest.raises(IrreversibleError):
+        call_command("migrate", "workitems", "zero", verbosity=0)
+    assert not install.pending_migrations(using="owner")
+
+
 @pytest.mark.parametrize("administrator", ["dba", pytest.param("postgres", marks=pytest.mark.long)])
 def test_the_undo_leaves_the_server_as_it_was_and_its_backup_restores(
-    hosted: Service, tmp_path: Path, administrator: str
+    hosted: Service, tmp_path: Path, administrator: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shop, admin = project(hosted, tmp_path, "shop"), ("--admin-url", hosted.address(administrator))
     before, own_rows = privileges(hosted), hosted.contents()
@@ -58,6 +91,8 @@ def test_the_undo_leaves_the_server_as_it_was_and_its_backup_restores(
     enqueue(shop, "one")
     assert "Work is still open: 1 queued" in undo(shop, status=1, administrator=administrator)
     shop.run("python", "manage.py", "shell", "-c", CANCEL)
+    monkeypatch.setenv("PATH", str(hosted.programs), prepend=":")
+    refuse_under_a_hold(hosted, administrator, tmp_path / "held.dump")
     rows = hosted.contents()
     assert rows["fencewatch.work_item"]
     assert rows["fencewatch.audit_entry"]

@@ -16,7 +16,8 @@ BEGIN
                    FROM pg_attribute a
                   WHERE a.attrelid = 'fencewatch.work_item'::regclass AND a.attnum > 0 AND NOT a.attisdropped
                     AND NOT EXISTS (SELECT FROM pg_attribute o
-                                     WHERE o.attrelid = 'fencewatch.archived_item'::regclass AND o.attname = a.attname)
+                                     WHERE o.attrelid = 'fencewatch.archived_item'::regclass AND o.attname = a.attname
+                                       AND o.attname <> 'archived_at')   -- ours only in the archive
                   ORDER BY a.attnum);
 END $$;
 

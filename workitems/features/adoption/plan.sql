@@ -31,6 +31,12 @@ SELECT 'table', format('The column %%I is NOT NULL without a default, so only yo
   FROM work JOIN pg_attribute a ON a.attrelid = work.oid
  WHERE attnum > 0 AND attnotnull AND NOT (attisdropped OR atthasdef OR attidentity <> '' OR attname = ANY (%(known)s))
 UNION ALL
+SELECT 'table', 'Its rows are never archived, because of your own columns or a foreign key that references it.'
+  FROM work
+ WHERE EXISTS (SELECT FROM pg_constraint WHERE confrelid = work.oid)
+    OR EXISTS (SELECT FROM pg_attribute
+                WHERE attrelid = work.oid AND attnum > 0 AND NOT attisdropped AND attname <> ALL (%(known)s))
+UNION ALL
 SELECT 'table', format('The sequence %%I moves with it. Defaults still use it, and its old name finds nothing.',
                        c.relname)
   FROM work

@@ -35,7 +35,7 @@ def switch_over(*, using: str, say: Say, workers: tuple[str, ...], others: tuple
             whom = "PUBLIC" if role == "PUBLIC" else quoted(role)
             cursor.execute(f"REVOKE ALL ON fencewatch.work_item FROM {whom} CASCADE")
         _raise_ceiling(cursor, using=using)
-        # Disable archiving: existing programs may read finished rows, and the archive lacks their custom columns.
+        # Disable archiving: existing programs may read finished rows.
         with audit_context(reason="adoption: finished rows stay where the table's programs read them", using=using):
             cursor.execute("SELECT fencewatch.set_retention('work_table', '', '', NULL, '')")
         with audit_context(reason="adoption: the table's workers see the tenants that they saw", using=using):

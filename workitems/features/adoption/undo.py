@@ -157,10 +157,13 @@ def _require_undoable(cursor: Any, found: AdoptionState, *, is_locked: bool = Fa
     reasons = undo_checks.dependents(cursor, found.original) if found.is_moved else []
     if found.is_guarded:
         reasons += undo_checks.under_the_guard(cursor, since=found.at)
+    if found.keeps_log:  # placing a hold reads the work table, so the table's lock keeps new ones out
+        reasons += undo_checks.legal_holds(cursor)
     if found.keeps_log and not is_locked:  # this reads much of the catalog, and is repeated before the schema goes
         reasons += undo_schema.obstacles(cursor, found.folder, is_moved=found.is_moved)
     if reasons:
-        raise CannotAdopt("\n".join(["The adoption cannot be undone now, and the table stays adopted.", *reasons]))
+        stays = "the table stays adopted" if found.is_moved else "the schema fencewatch stays"
+        raise CannotAdopt("\n".join([f"The adoption cannot be undone now, and {stays}.", *reasons]))
 
 
 def _roles(found: AdoptionState) -> list[str]:

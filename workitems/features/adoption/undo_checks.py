@@ -7,6 +7,7 @@ from psycopg.sql import Literal
 
 from fencewatch.workitems.db.guards import execute_script
 from fencewatch.workitems.features.adoption.original import Original, ours
+from fencewatch.workitems.identifiers import show
 
 # Rows that only the guard and the policies protect from being claimed, as (condition, explanation, fix). The first
 # matching condition applies.
@@ -72,11 +73,6 @@ SELECT 'The tenant ' || label || ' lives in the database ' || coalesce(lives_in,
   FROM fencewatch.tenant
  WHERE coalesce(lives_in, leaves_for) IS NOT NULL
 UNION ALL
-SELECT 'Legal holds are in force (' || count(*) || '), and nothing would keep their rows and history: lift them first.'
-  FROM fencewatch.legal_hold
- WHERE lifted_at IS NULL
-HAVING count(*) > 0
-UNION ALL
 SELECT 'Erasures are under way (' || count(*) || '), and could not finish: wait for their end.'
   FROM fencewatch.erasure
  WHERE stage = 'running'
@@ -87,6 +83,15 @@ SELECT format('Rows in the archive have no value for the column %1$I, which need
   FROM pg_attribute
  WHERE attrelid = 'fencewatch.work_item'::regclass AND attname = ANY (fencewatch.own_columns())
    AND attnotnull AND NOT atthasdef AND attidentity = '' AND EXISTS (SELECT FROM fencewatch.archived_item)
+"""
+
+_HOLDS = """
+SELECT t.label, h.tenant_digest, h.op_digest, count(*) OVER ()
+  FROM fencewatch.legal_hold h
+  LEFT JOIN fencewatch.tenant t USING (tenant_digest)
+ WHERE h.lifted_at IS NULL
+ ORDER BY h.hold_id
+ LIMIT 10
 """
 
 # Objects outside the schema fencewatch that depend on the view, or on a column that the undo drops.
@@ -110,6 +115,24 @@ SELECT DISTINCT CASE WHEN r.rulename = '_RETURN' THEN pg_describe_object('pg_cla
        IS DISTINCT FROM 'fencewatch'
  ORDER BY 1
 """
+
+
+def legal_holds(cursor: Any) -> list[str]:
+    """Return a message that names the legal holds in force, if there are any. `setup --undo` checks this too."""
+    if not (holds := cursor.execute(_HOLDS).fetchall()):
+        return []
+    total = holds[0][-1]
+    names = [
+        f"{show(item) if item else 'everything'} of {label or show(tenant, prefix='tn')}"
+        for label, tenant, item, _ in holds
+    ]
+    more = f" and {total - len(names):,} more" if total > len(names) else ""
+    return [
+        (
+            f"Legal holds are in force ({total:,}), on {', '.join(names)}{more}. Have them lifted on the dashboard's page"
+            ' "What is kept". A lifted hold ends after three days, if the keeper runs. Then run this command again.'
+        )
+    ]
 
 
 def dependents(cursor: Any, original: Original) -> list[str]:

@@ -20,6 +20,7 @@ from django.db import connections, transaction
 
 from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import PACKAGE, execute_script, locks
+from fencewatch.workitems.features.adoption import undo_checks
 from fencewatch.workitems.features.adoption.inspection import CannotAdopt, quoted
 from fencewatch.workitems.features.adoption.locks import Say
 from fencewatch.workitems.features.audit import exports, proofs, seals
@@ -103,7 +104,7 @@ def save_and_drop(*, folder: Path, at: datetime.datetime, using: str, say: Say) 
             for name, _ in tables:  # this takes the locks too
                 execute_script(cursor, f"ALTER TABLE fencewatch.{quoted(name)} DISABLE ROW LEVEL SECURITY")
             execute_script(cursor, "GRANT SELECT ON ALL TABLES IN SCHEMA fencewatch TO fencewatch_owner")
-            if reasons := obstacles(cursor, folder, is_moved=False):
+            if reasons := undo_checks.legal_holds(cursor) + obstacles(cursor, folder, is_moved=False):
                 raise CannotAdopt("\n".join(["The table is back, and its programs go on.", *reasons]))
             _save(file, cursor, [name for name, is_partition in tables if not is_partition], using=using)
             cursor.execute("DROP SCHEMA fencewatch CASCADE")

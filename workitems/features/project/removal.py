@@ -12,7 +12,7 @@ from psycopg.conninfo import make_conninfo
 from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards import backup, execute_script, placeholder, versions
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.features.adoption import undo_grants, undo_schema
+from fencewatch.workitems.features.adoption import undo_checks, undo_grants, undo_schema
 from fencewatch.workitems.features.project import database_setup, installations, restoring, role_traces
 from fencewatch.workitems.features.project.role_traces import Connection
 from fencewatch.workitems.features.project.table_grants import quoted
@@ -55,6 +55,8 @@ class Removal:
         Raises FencewatchError, in which case nothing was removed.
         """
         with database_setup.administrator(self.at) as connection:
+            # Whatever the server's default, the last check must see what was committed while it waited for its locks.
+            connection.isolation_level = psycopg.IsolationLevel.READ_COMMITTED
             server = installations.survey(connection)
             if not server.here:
                 raise FencewatchError(f"the database {server.database} has no tables of Fencewatch.")
@@ -82,10 +84,11 @@ class Removal:
             raise FencewatchError("the tables are of an earlier version. Run `fencewatch migrate` first.")
         connection.execute(f"SET LOCAL ROLE {role_names.of('owner')}".encode())
         open_work, is_adopted, is_sharded = execute_script(connection.cursor(), _FACTS).fetchone()
+        reasons = undo_checks.legal_holds(connection.cursor())
         connection.execute("SET LOCAL ROLE NONE")
         if is_adopted:
             raise FencewatchError("the work table was adopted. `fencewatch adopt --undo` gives it back, with its rows.")
-        reasons = undo_schema.obstacles(connection.cursor(), self.file.absolute().parent, is_moved=False)
+        reasons += undo_schema.obstacles(connection.cursor(), self.file.absolute().parent, is_moved=False)
         if open_work:
             reasons.append(f"Work is still open: {open_work}. Let workers finish it, or end it in the dashboard.")
         if is_sharded or self.has_shards:

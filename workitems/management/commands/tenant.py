@@ -1,5 +1,6 @@
 """`fencewatch tenant`: add, name, list and move tenants, and rotate their digest keys."""
 
+import shlex
 from argparse import ArgumentParser
 from typing import Any
 
@@ -21,6 +22,7 @@ from fencewatch.workitems.management.names import TENANTS, tenant_words
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.operations.rotation import (
     RESOLVE_DAYS,
+    old_keys,
     redigest,
     retire_tenant_key,
     rotate_tenant_key,
@@ -45,7 +47,7 @@ class Command(PlainCommand):
         verbs.add_parser("list", help="list all tenants")
         rotate = verbs.add_parser("rotate-key", help="create a new digest key for new items")
         redigest_ = verbs.add_parser("redigest", help="recompute the digests of older items with the newest key")
-        retire = verbs.add_parser("retire-key", help="delete an old key that nothing uses any more")
+        retire = verbs.add_parser("retire-key", help="delete an old key, unless an item or a tombstone needs it")
         for subparser in (rotate, redigest_, retire):
             subparser.add_argument("tenant_id")
             subparser.add_argument("--reason", required=True, help="why, for the audit log")
@@ -118,6 +120,14 @@ class Command(PlainCommand):
         self.stdout.write(f"{total:,} rows updated; their old links work for {options['resolve_days']} days")
         if rows_left(tenant_id=tenant_id):
             raise CommandError("some rows were locked. Run the command again.")
+        keys = old_keys(tenant_id=tenant_id)
+        self.stdout.write("the rotation is complete" if keys else "the tenant has no older key")
+        for version, tombstones in keys.items():
+            if tombstones:
+                self.stdout.write(_why_key_stays(version, tombstones))
+            else:
+                retire = f"fencewatch tenant retire-key {shlex.quote(tenant_id)} {version} --reason REASON"
+                self.stdout.write(f"key version {version} is unused. This deletes it: {retire}")
 
     def _retire(self, options: dict[str, Any]) -> None:
         version = options["version"]
@@ -129,10 +139,7 @@ class Command(PlainCommand):
         if answer.rows_left:
             raise CommandError("some items still use this key. Run `fencewatch tenant redigest` first.")
         if answer.tombstones_left:
-            raise CommandError(
-                f"{answer.tombstones_left:,} removed items still need this key. Without it, they could be enqueued and"
-                " run a second time."
-            )
+            raise CommandError(f"{_why_key_stays(version, answer.tombstones_left)} Nothing is left to do.")
         self.stdout.write(f"key version {version} is deleted")
 
     def _label(self, tenant_id: str, label: str) -> None:
@@ -149,6 +156,13 @@ class Command(PlainCommand):
         tables = [] if options["without_tables"] else options["with_table"]
         flags = {flag: options[flag] for flag in ("tenant_id", "to", "patience")}
         Move(reason=reason, tables=tables, say=self.stdout.write, **flags).run()
+
+
+def _why_key_stays(version: int, tombstones: int) -> str:
+    return (
+        f"key version {version} stays as long as the tenant: {tombstones:,} removed items still need this key. Without"
+        " it, they could be enqueued and run a second time."
+    )
 
 
 def _add_move_verbs(verbs: Any) -> None:

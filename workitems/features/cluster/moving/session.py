@@ -17,6 +17,7 @@ from psycopg.types.json import Jsonb
 
 from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.conf.sessions import SESSION_KEY
+from fencewatch.workitems.db import open_transactions
 from fencewatch.workitems.db.audit_context import system_user
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.cluster import shards
@@ -41,15 +42,7 @@ _SETTINGS = {
     "tcp_keepalives_interval": "5",
     "tcp_keepalives_count": "3",
 }
-# Open transactions, except those with neither a snapshot nor a write (they have read nothing) and autovacuum (no user).
-_OPEN = """
-SELECT l.virtualxid, 'process ' || a.pid
-  FROM pg_stat_activity a JOIN pg_locks l ON l.pid = a.pid AND l.locktype = 'virtualxid' AND l.granted
- WHERE a.datname = current_database() AND a.pid <> pg_backend_pid() AND a.usesysid IS NOT NULL
-   AND coalesce(a.backend_xid, a.backend_xmin) IS NOT NULL
-"""
 _OWN_DIGEST = f"coalesce((SELECT encode(tenant_digest, 'hex') FROM tenant WHERE {BY_ID}), '')"
-_PREPARED = "SELECT transaction::text, 'prepared' FROM pg_prepared_xacts WHERE database = current_database()"
 _BEHIND = """
 SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'physical' AND active AND restart_lsn < %s::pg_lsn)
 """
@@ -123,19 +116,9 @@ class Session:
 
     def await_older_transactions(self, *, seconds: float) -> None:
         """Wait, without blocking anybody, until the transactions open now have ended. Raise NotMoved on timeout."""
-        self._await_end(_OPEN, seconds)
-        self._await_end(_PREPARED, seconds)
-
-    def _await_end(self, listing: str, seconds: float) -> None:
-        older = set(self.run(listing))
-
-        def have_ended() -> bool:
-            older.intersection_update(self.run(listing))
-            return not older
-
-        if not wait_until(have_ended, seconds=seconds):
+        if older := open_transactions.await_end(self.run, seconds=seconds):
             raise NotMoved(
-                f"a transaction in {self.name} is older than this move ({min(older)[1]}). Try again when it has ended,"
+                f"a transaction in {self.name} is older than this move ({older}). Try again when it has ended,"
                 " or with a longer --patience."
             )
 
