@@ -4,11 +4,12 @@ Check entries of a Fencewatch audit log without Fencewatch: from a proof, an exp
 
     python3 check_audit.py proof.json --key 'ops.example/audit+1a2b3c4d+AQ...'
     python3 check_audit.py audit-export.zip --keys keys.txt
-    python3 check_audit.py review-2026-11/ --keys keys.txt
+    python3 check_audit.py review-2026-11/ --bundle --keys keys.txt
 
 Computes each entry's leaf from its fields, the root of its batch from its path, and the chain of seals up to the
 checkpoint; then checks the checkpoint's signature. Reports each restore of the database that the document records.
 For a bundle, also checks the sign-offs, the summary, and the receipt: the signed entry with the hash of its manifest.
+Anybody can cut a bundle down to a valid export, so pass --bundle whenever you expect one.
 The first line of the output is the verdict. Exit code: 0 everything fits, and a bundle is proved to be signed off and
 complete; 1 something does not fit; 2 it could not be checked; 3 a bundle fits as far as it goes, but is not proved.
 Needs only the standard library, and for signatures the package cryptography.
@@ -48,6 +49,7 @@ LOST_PERIOD = "RESTORE: entries from {lost_since} to {lost_until} are lost; redo
 LOST_SEALS = "published and lost: seals {first_seal} to {last_seal}, sealed from {first_sealed_at} to {last_sealed_at}"
 LOSSLESS = "a move or a restore that is recorded as lossless"
 ONLY_AN_EXPORT = "limit: this is an export and no bundle, so it proves no sign-off, and entries may have been left out"
+NO_BUNDLE = "this is no bundle, so it proves no sign-off, and entries may have been left out"
 
 MIB = 1 << 20
 MAX_DOCUMENT_BYTES = 32 * MIB  # for a proof or a manifest; the longest proof is about 25 MiB in UTF-16
@@ -939,7 +941,7 @@ def is_bundle(archive, manifest):
     )
 
 
-def check_export(archive, keys):
+def check_export(archive, keys, needs_bundle=False):
     """Verify the Files of an export or a bundle against the public `keys`, and return the result as text."""
     if archive.member("seals.jsonl")[1] > MAX_SEALS_BYTES:
         raise Unchecked("seals.jsonl is larger than 2 GiB")
@@ -955,6 +957,8 @@ def check_export(archive, keys):
         if not is_proved:
             raise Unproved(report)
         return report
+    if needs_bundle:
+        raise Wrong(NO_BUNDLE)
     if covered is None and keys is not None:
         raise Unchecked(
             "the export holds no signed checkpoint, because none was published yet; --without-signature checks the rest"
@@ -972,13 +976,13 @@ def check_export(archive, keys):
     return f"{rows} entries are as they were sealed{waiting}{told}\n{ONLY_AN_EXPORT}"
 
 
-def check_file(path, keys):
+def check_file(path, keys, needs_bundle=False):
     """Verify a proof, or the ZIP or folder of an export or a bundle. Return the result as text.
 
     Raises Wrong, Unchecked or, for a bundle, Unproved.
     """
     if os.path.isdir(path):
-        return check_export(files_in(path), keys)
+        return check_export(files_in(path), keys, needs_bundle)
     if os.path.basename(path) in (*BUNDLE_FILES, "manifest.json", RECEIPT):
         raise Unchecked("this is one file of an export or a bundle: name its folder, or the ZIP")
     if not (os.path.isfile(path) and zipfile.is_zipfile(path)):
@@ -986,7 +990,10 @@ def check_file(path, keys):
             with open(path, "rb") as file:
                 if file.read(4) == b"PK\x03\x04":
                     raise Wrong("the ZIP is cut short or damaged: download it again")
-        return check_proof(json_of(read_file(path, MAX_DOCUMENT_BYTES), "the proof"), keys)
+        proof = json_of(read_file(path, MAX_DOCUMENT_BYTES), "the proof")
+        if needs_bundle:
+            raise Wrong(NO_BUNDLE)
+        return check_proof(proof, keys)
     with ZipInPieces(io.FileIO(path)) as file, zipfile.ZipFile(file) as archive:
         members = archive.infolist()
         methods = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)  # zipfile enforces the declared sizes only for these
@@ -994,7 +1001,7 @@ def check_file(path, keys):
             raise Unchecked("the ZIP is encrypted, or packed by another method than an export is: check it unpacked")
         if sum(one.file_size for one in members) > max(MAX_UNPACKED_BYTES, MAX_RATIO * os.path.getsize(path)):
             raise Unchecked(f"the ZIP unpacks to more than 64 MiB, and to more than {MAX_RATIO} times its size")
-        return check_export(Files([(one.filename, one.file_size) for one in members], archive.open), keys)
+        return check_export(Files([(one.filename, one.file_size) for one in members], archive.open), keys, needs_bundle)
 
 
 def files_in(folder):
@@ -1020,6 +1027,7 @@ def printable(text):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.split("\n\n", 1)[0].strip())
     parser.add_argument("file", help="a proof, or the ZIP or the unpacked folder of an export or a bundle")
+    parser.add_argument("--bundle", action="store_true", help="require a bundle: exit with 1 for an export or a proof")
     parser.add_argument("--key", action="append", default=[], metavar="LINE", help="a public line: name+mark+key")
     parser.add_argument("--keys", action="append", default=[], metavar="FILE", help="a file of public lines")
     parser.add_argument("--rotation", action="append", default=[], metavar="FILE", help="a published key rotation")
@@ -1027,7 +1035,7 @@ def main():
     options = parser.parse_args()
     try:
         keys = None if options.without_signature else keys_of(options)
-        result = check_file(options.file, keys)
+        result = check_file(options.file, keys, options.bundle)
     except Wrong as error:
         print(f"DOES NOT FIT: {printable(error)}")
         return 1

@@ -193,6 +193,33 @@ def test_verify_compares_the_log_with_published_notes_and_trusted_keys(
     assert "signatures not checked" in run_command("verify", "--published", str(published_folder))
 
 
+@pytest.mark.parametrize(("deleted", "says"), [("123", "has no seal"), ("2", "lacks seal 2"), ("23", "the newest")])
+def test_verify_fails_if_published_notes_are_missing(
+    deleted: str, says: str, published_log: None, published_folder: Path
+) -> None:
+    for note in list(published_folder.rglob(f"seal-*[{deleted}].note")):
+        note.unlink()
+    with pytest.raises(CommandError, match=says):
+        run_command("verify", "--published", f"{published_folder}/")
+
+
+def test_verify_says_what_a_partial_copy_leaves_out(published_log: None, published_folder: Path) -> None:
+    for note in list(published_folder.rglob("seal-*[13].note")):
+        note.unlink()
+    with override_settings(AUDIT_PUBLISH=""):
+        call_command("audit", "verify", "--published", str(published_folder), stderr=(err := StringIO()))
+    assert "earlier, and not here: seal 1" in err.getvalue()
+    assert "compared only up to seal 2" in err.getvalue()
+
+
+def test_verify_refuses_an_empty_address_and_another_logs_seals(published_log: None, tmp_path: Path) -> None:
+    with pytest.raises(CommandError, match="--published is empty"):
+        run_command("verify", "--published", "")
+    (tmp_path / "other").write_text(f"fencewatch-checkpoint 1 1 1 {'0' * 64}")
+    with pytest.raises(CommandError, match="this installation's seals"):
+        run_command("verify", "--published", str(tmp_path / "other"))
+
+
 def test_published_notes_show_that_the_end_of_the_log_was_cut_or_rewritten(
     published_log: None, published_folder: Path, keys: str, superuser: Any, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -17,7 +17,7 @@ from typing import Any, Protocol
 from urllib.parse import urlsplit
 
 from fencewatch.workitems.db.restore import marks, status
-from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.audit import lost_seals
 from fencewatch.workitems.features.audit.checkpoints import Published, Seal, numbered, read_published, rotation
@@ -233,6 +233,12 @@ def hand_over(target: Target, old: SigningKey, new: SigningKey, *, using: str = 
 def published(target: Target) -> Published:
     """Parse all checkpoints in a store. Raises Unpublished if it is unreadable, or ValueError for an invalid one."""
     return read_published(target.texts())
+
+
+def recorded(*, using: str = "owner") -> list[int]:
+    """Return the numbers of the seals that this database has published, to whichever store, oldest first."""
+    rows = fetch_all("SELECT seal_id FROM fencewatch.audit_publication ORDER BY seal_id", using=using)
+    return [seal_id for (seal_id,) in rows]
 
 
 def name_of(seal: Seal) -> str:

@@ -21,6 +21,8 @@ from fencewatch.workitems.maintenance.per_shard import in_each, served
 from fencewatch.workitems.management.terminal import PlainCommand
 
 NOTHING_SEALED = "there is no seal yet. Run `fencewatch audit seal`, or wait some seconds."
+LACKING = "Check that it is the right place. If so, find out who deleted seals there, and restore them from a backup."
+OF_ANOTHER_LOG = " Not even the oldest published seal matches, so check that these are this installation's seals."
 
 
 class Command(PlainCommand):
@@ -34,7 +36,9 @@ class Command(PlainCommand):
         key = verbs.add_parser("key", help="create the signing key if there is none, and print its public key")
         key.add_argument("--name", default="fencewatch/audit", help="the name of the log, such as ops.example/audit")
         verbs.add_parser("rotate-key", help="switch to a new signing key, and publish it signed by both keys")
-        verify = verbs.add_parser("verify", help="check all hashes; exits with 1 if something was changed")
+        verify = verbs.add_parser(
+            "verify", help="check all hashes; exits with 1 if something was changed or is missing"
+        )
         verify.add_argument(
             "--published", metavar="PLACE", help="compare the log with this folder, s3://bucket/prefix or file"
         )
@@ -102,7 +106,14 @@ class Command(PlainCommand):
     ) -> None:
         if max_lost is not None and (max_lost < 0 or not (published or checkpoints)):
             raise CommandError("--max-lost takes a number from 0, and needs --published.")
-        address = published or checkpoints
+        address = published or checkpoints or None
+        if address is None and "" in (published, checkpoints):
+            raise CommandError("--published is empty. Name a folder, s3://bucket/prefix or a file.")
+        if published and checkpoints:
+            self.stderr.write("--checkpoints has no effect beside --published")
+        if keys and address is None:
+            self.stderr.write("--keys has no effect without --published")
+        recorded = publication.recorded() if address else []  # read first, since the keeper goes on publishing
         found = Published() if address is None else publication.published(publication.target_at(address))
         trusted = () if keys is None else read_trusted(keys)
         wrong = check_signatures(found, trusted) if keys is not None else []
@@ -116,17 +127,40 @@ class Command(PlainCommand):
         if not seen.is_whole:
             raise CommandError(
                 f"the log was changed after it was sealed ({counted}). First, save a copy of the database."
+                f"{OF_ANOTHER_LOG if _begins_differently(found) else ''}"
             )
         if wrong:
             raise CommandError("the published seals have wrong signatures. First, save a copy of them.")
         if max_lost is not None and seen.lost > max_lost:
             raise CommandError(f"published seals lost in restores: {seen.lost:,}, more than {max_lost:,}.")
+        if address and recorded:
+            self._require_complete(address, found, recorded)
         self.stdout.write(f"{counted}: unchanged")
         if not found.checkpoints:
             self.stdout.write("not compared with published seals, so deleted new entries would not be noticed")
             return
         self.stdout.write(f"{seen.checkpoints:,} published seals match{f', {seen.lost:,} LOST' if seen.lost else ''}")
         self.stdout.write(_signed(found, checked=keys is not None))
+
+    def _require_complete(self, address: str, found: Published, recorded: list[int]) -> None:
+        """Raise CommandError if published seals are missing at `address`. Only warn where that can be harmless."""
+        there = {one.seal_id for one in found.checkpoints}
+        if not there:
+            raise CommandError(f"this place has no seal, but the database has published {_span(recorded)}. {LACKING}")
+        first, last = min(there), max(there)
+        newer = [number for number in recorded if number > last]
+        if newer and _is_published_to(address):
+            raise CommandError(f"this place lacks the newest of the published seals: {_span(newer)}. {LACKING}")
+        if not Path(address).is_file():  # a file holds only the checkpoints that somebody chose to save
+            if gaps := [number for number in recorded if first < number < last and number not in there]:
+                raise CommandError(f"this place has gaps: it lacks {_span(gaps)}. {LACKING}")
+            if older := [number for number in recorded if number < first]:
+                self.stderr.write(f"published earlier, and not here: {_span(older)}. Later seals cover their entries.")
+        if newer:
+            self.stderr.write(
+                f"published later, and not here: {_span(newer)}. So the log is compared only up to seal {last:,}."
+                " Unless this is an older copy, seals were deleted."
+            )
 
     @property
     def _key_file(self) -> Path:
@@ -139,6 +173,24 @@ class Command(PlainCommand):
         if not settings.AUDIT_PUBLISH:
             raise CommandError("FENCEWATCH_AUDIT_PUBLISH is missing. Set it to a folder or s3://bucket/prefix.")
         return publication.target_at(settings.AUDIT_PUBLISH)
+
+
+def _span(numbers: list[int]) -> str:
+    first, last = numbers[0], numbers[-1]
+    return f"seal {first:,}" if first == last else f"{len(numbers):,} seals from {first:,} to {last:,}"
+
+
+def _is_published_to(address: str) -> bool:
+    """Return whether `address` is FENCEWATCH_AUDIT_PUBLISH itself, and so no copy that may lag behind."""
+    return bool(settings.AUDIT_PUBLISH) and Path(address).resolve() == Path(settings.AUDIT_PUBLISH).resolve()
+
+
+def _begins_differently(found: Published) -> bool:
+    if not found.checkpoints:
+        return False
+    oldest = found.checkpoints[0]
+    ours = numbered(oldest.seal_id, using="owner")
+    return ours is None or ours.checkpoint != oldest
 
 
 def _signed(found: Published, *, checked: bool) -> str:
