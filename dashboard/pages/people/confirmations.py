@@ -89,7 +89,7 @@ def correct_email(request: PersonRequest, user_id: int) -> HttpResponse:
         asked = form.cleaned_data | {"user_id": user_id}
         (because,) = signed_call("correct_email", asked, user_id=request.person.user_id)
         if not because:
-            messages.success(request, "The address is saved.")
+            messages.success(request, "The address is saved." if asked["email"] else "The account has no address now.")
             return SeeOther(reverse("person", args=[user_id]))
         status, fault = _STATUS.get(because, 422), REFUSALS[because]
     return person_page(request, user_id, {"correcting": form, "faults": {"email": fault}}, status=status)

@@ -1,5 +1,6 @@
 """The list of people, one person's page, and the forms that change roles, teams and accounts."""
 
+from collections.abc import Collection, Iterator
 from typing import Any, cast
 
 from django.contrib import messages
@@ -181,12 +182,32 @@ def change(request: PersonRequest, user_id: int) -> HttpResponse:
             return result
         if account and result.outcome == "applied":
             said = _DONE[what].format(name=account.username)
+            if what == "end" and not form.cleaned_data["until"]:
+                said = "These roles and teams have no end date now."
             messages.success(request, "Nothing had to change." if result.because else said)
+            if what == "take" or (what == "end" and form.cleaned_data["until"]):
+                after = directory.account_of(request.person, user_id)
+                for sentence in _still_held(account, after, form.cleaned_data["right"]):
+                    messages.warning(request, sentence)
             return SeeOther(_page_after(request, user_id))
         status, fault = REFUSALS[result.because or ""]
     if account is None:  # not raised, which would roll back the refusal's audit entry
         return page(request, "common/missing", {"own_address": ""}, status=404)
     return person_page(request, user_id, {section: form, "faults": {section: fault}}, status=status)
+
+
+def _still_held(before: directory.Account, after: directory.Account | None, ticked: Collection[str]) -> Iterator[str]:
+    """Yield why rights that were just taken, or given an end date, still apply or will come back."""
+    changed = [right for right in (*before.roles, *before.teams) if right.key in ticked]
+    narrowed = {right.role for right in changed if right.tenant}
+    for right in after.roles if after else ():
+        if right.role in narrowed and right.tenant is None and right.key not in ticked:
+            yield f"{before.username} is still {right.role} there, through the role for all tenants."
+    if groups := sorted({right.from_group for right in changed if right.from_group}):
+        yield (
+            f"Rights from a group come back at the next sign-in. Remove {before.username} from {', '.join(groups)} at"
+            " the identity provider too."
+        )
 
 
 def _page_after(request: PersonRequest, user_id: int) -> str:

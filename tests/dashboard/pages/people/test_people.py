@@ -178,3 +178,19 @@ def test_the_audit_page_tells_each_change_in_words() -> None:
     assert "nobody gives themselves a right" in text(response)
     oldest = re.findall(r'href="(/audit/\d+/)" data-row', response.text)[-1]
     assert "Role given, until 2999-01-01 00:00 UTC." in text(auditor.get(oldest))
+
+
+def test_a_change_says_if_the_role_still_applies_or_comes_back(superuser: Any) -> None:
+    client, ben = just_signed_in(add_administrator("ada", None)), add_person("ben", NORTH, None)
+
+    def said(change: str, where: str, until: str = "") -> str:
+        form = {"change": change, "right": f"operator:{where}", "until": until, "reason": "why"}
+        return str(client.post(f"/people/{ben.pk}/change/", form, follow=True).text)
+
+    assert "ben is still operator there" in said("end", full(NORTH), "2999-01-01")
+    assert "no end date now" in said("end", full(NORTH))
+    assert "ben is still operator there" in said("take", full(NORTH))
+    superuser.execute("UPDATE membership SET from_group = 'ops', ends_at = '2999-01-01' WHERE user_id = %s", [ben.pk])
+    last = said("take", "all")
+    assert "Remove ben from ops" in last
+    assert "is still operator" not in last
