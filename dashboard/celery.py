@@ -91,11 +91,12 @@ def require_worker_settings(**_: Any) -> None:
         environment.required("FENCEWATCH_BROKER_URL", because="workers need it for wake-ups")
         databases.require_worker_urls()
     from fencewatch.workitems.db.guards.safe_roles import require_safe_roles
-    from fencewatch.workitems.maintenance.config_files import bad_files
+    from fencewatch.workitems.maintenance.config_files import bad_files, warn_of_names
 
     for why in bad_files():
         sys.exit(f"Fencewatch cannot start: {why}")
     require_safe_roles("worker", "reconciler", "keeper")
+    warn_of_names()
 
 
 @signals.beat_init.connect

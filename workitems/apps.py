@@ -17,5 +17,7 @@ class WorkitemsConfig(AppConfig):
                 " and `fencewatch setup` makes them."
             )
         from fencewatch.workitems.db.guards.install import after_migrate
+        from fencewatch.workitems.features.project import unknown_settings
 
+        unknown_settings.warn()
         post_migrate.connect(after_migrate, sender=self)

@@ -35,7 +35,7 @@ from fencewatch.workitems.features.project import database_setup, environment_fi
 from fencewatch.workitems.features.project.urls import OWNER
 from fencewatch.workitems.features.setup.setup_mirror import DATA, MirrorSetup, require_empty, user_names
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED, ON_THIS_MACHINE, place_of
-from fencewatch.workitems.maintenance.config_files import bad_files
+from fencewatch.workitems.maintenance.config_files import bad_files, warn_of_names
 from fencewatch.workitems.maintenance.supervisor import Program
 
 BIND, URL, JOB_TYPES = "FENCEWATCH_BIND", "FENCEWATCH_URL", "FENCEWATCH_JOB_TYPES"
@@ -103,6 +103,8 @@ class Attach:
             self._attach(checked, changes, known)
             environment_file.write(_changed(environment_file.read(), changes))
             setup.add_users(users)
+            if ATTACHED in known:  # before its first scan, a mirror knows no names
+                warn_of_names(attaches=True)
             connections.close_all()
             variables = _changed({**DEFAULTS, **environment_file.read(), **inherited}, changes)
             url = variables.get(URL) or f"http://{bind}"

@@ -11,7 +11,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from fencewatch.workitems.conf import databases, environment, mount
 from fencewatch.workitems.conf.mount import Mount
-from fencewatch.workitems.features.project import environment_file
+from fencewatch.workitems.features.project import environment_file, unknown_settings
 
 REQUIRED = (
     "FENCEWATCH_WEB_DATABASE_URL",
@@ -24,6 +24,7 @@ _OF_OWN_SIGN_IN = ("FENCEWATCH_SECOND_FACTOR_ROLES", "FENCEWATCH_OIDC_ISSUER", "
 
 def read() -> Mount:
     """Return the options, without connections. Raise ImproperlyConfigured for an invalid value, but not a missing one."""
+    unknown_settings.warn(with_file=True)
     found = Mount(variables=environment_file.needed_by("pages", environment_file.read()))
     with _applied(found):
         for module in ("work_settings", "page_settings"):  # run anew: the host's producers do not read fencewatch.env

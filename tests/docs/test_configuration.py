@@ -4,6 +4,7 @@ import os
 import re
 
 from fencewatch.workitems.conf import environment
+from fencewatch.workitems.features.project import unknown_settings
 from tests.docs.pages import ROOT, put_between
 
 PAGE = ROOT / "docs/reference/configuration.md"
@@ -31,3 +32,7 @@ def test_the_page_names_every_variable_that_the_product_reads() -> None:
     read = {name for source in sources for name in VARIABLE.findall(source.read_text())}
     assert len(read) > 30
     assert {name for name in read if f"| `{name}` |" not in PAGE.read_text()} == set()
+
+
+def test_start_up_knows_exactly_the_variables_of_the_page() -> None:
+    assert set(unknown_settings.KNOWN) == set(re.findall(r"^\| `FENCEWATCH_(\w+)` \|", PAGE.read_text(), re.MULTILINE))

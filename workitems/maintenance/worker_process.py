@@ -15,7 +15,7 @@ from fencewatch.workitems.features.periodic.periodic_jobs import Timer
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.registration import registry
 from fencewatch.workitems.jobs.runtime import own_statements
-from fencewatch.workitems.maintenance.config_files import obstacle
+from fencewatch.workitems.maintenance.config_files import obstacle, warn_of_names
 from fencewatch.workitems.maintenance.periodic_tasks import PeriodicTask, tasks_of
 from fencewatch.workitems.maintenance.scheduler import Scheduler
 from fencewatch.workitems.worker.engine import Engine
@@ -31,6 +31,7 @@ ALWAYS = 4  # connections: one for claims, two of the batch writer, one for the 
 
 def run_worker(jobs: Collection[JobType], *, concurrency: int, say: Callable[[str], None]) -> None:
     """Run items until SIGTERM or SIGINT, and then wait for running handlers. A second signal exits at once."""
+    warn_of_names()
     for connection in connections.all(initialized_only=True):
         if connection.alias != "worker":  # the engine claims on this one
             connection.close()  # one that a query at import has opened would stay open outside the budget

@@ -17,7 +17,7 @@ from fencewatch.workitems.conf import start_up
 from fencewatch.workitems.db import poolers
 from fencewatch.workitems.db.guards.versions import SCHEMA
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.features.project import environment_file, host
+from fencewatch.workitems.features.project import environment_file, host, unknown_settings
 from fencewatch.workitems.management import extras
 from fencewatch.workitems.management.arguments import hidden_characters
 from fencewatch.workitems.management.cross_shard import decided
@@ -118,6 +118,7 @@ def _run(words: list[str]) -> None:
     extra = "attach" if is_embedded else extras.EXTRAS.get(command)
     if extra and not extras.has(extra):
         extras.run_with(extra, words)
+    unknown_settings.warn(with_file=True)  # before the settings load, since a misspelt name may be why they fail
     if command == "attach":  # its URLs and keys are not valid before it has started its database
         for name, value in environment_file.read().items():
             if not name.endswith(("_DATABASE_URL", "_KEY")):
@@ -152,6 +153,7 @@ def _run(words: list[str]) -> None:
     variables.adopt(started_with)
     if project:
         host.join(project)
+        unknown_settings.warn()
         load_command_class("fencewatch.workitems", command).run_from_argv(words)
         return
     if command in ("createsuperuser", "changepassword") and (table := os.environ.get("FENCEWATCH_PEOPLE_TABLE")):
@@ -163,10 +165,21 @@ def _run(words: list[str]) -> None:
         # The dashboard's settings exit if a variable is missing, and these commands must work in that case.
         uses_dashboard = command not in ("setup", "adopt", "doctor", "runbook", "backup") and extras.has("web")
         os.environ["DJANGO_SETTINGS_MODULE"] = f"fencewatch.{'dashboard' if uses_dashboard else 'workitems'}.settings"
+    if words[1:] == ["web"]:
+        _warn_of_files()
     if command in ("createsuperuser", "changepassword"):
         _change_account(words)
     else:
         execute_from_command_line(words)
+
+
+def _warn_of_files() -> None:
+    """Check the names in the configuration files for the keeper that `web` starts, whose role cannot do that."""
+    if os.environ.get("FENCEWATCH_NOTICES") or os.environ.get("FENCEWATCH_MESSAGES"):
+        django.setup()
+        from fencewatch.workitems.maintenance.config_files import warn_of_names
+
+        warn_of_names()
 
 
 def _settings_option(words: list[str]) -> str | None:

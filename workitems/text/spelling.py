@@ -15,3 +15,10 @@ def did_you_mean(name: str, known: Iterable[str]) -> str:
     """Return ` Did you mean …?` with the nearest known name, to follow a sentence. Return "" if none is close."""
     close = nearest(name, known)
     return f" Did you mean {close}?" if close else ""
+
+
+def suggest(normalised: str, known: Iterable[str], *, prefix: str = "") -> str:
+    """Return `Did you mean …?`, or "". Normalising may have corrected the name, so an equal one is suggested too."""
+    names = list(known)
+    close = normalised if normalised in names else nearest(normalised, names)
+    return f"Did you mean {prefix}{close}?" if close else ""

@@ -13,8 +13,9 @@ class FencewatchConfig(AppConfig):
 
     def ready(self) -> None:
         from fencewatch.workitems.db import stand_in
-        from fencewatch.workitems.features.project import between_tests, checks, upgrade
+        from fencewatch.workitems.features.project import between_tests, checks, unknown_settings, upgrade
 
+        unknown_settings.warn()
         checks.register_all()
         stand_in.allow(install=between_tests.install_once)
         pre_migrate.connect(upgrade.before_migrate, sender=self)

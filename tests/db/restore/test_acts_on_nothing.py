@@ -278,7 +278,6 @@ def test_a_running_program_waits_and_goes_on_without_a_restart(
             FENCEWATCH_MESSAGES=str(file),
             FENCEWATCH_JOB_MODULES="tests.factories.notes",
             FENCEWATCH_RELAY_EVERY_SECONDS="1",
-            FENCEWATCH_COUNT_EVERY_SECONDS="1",
         )
     rounds = set()
     wait_until(lambda: rounds.add(counted_until()) or len(rounds) > 3, what="its duties have run", process=process)

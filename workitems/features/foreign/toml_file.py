@@ -1,6 +1,5 @@
 """Typed access to a TOML file, with errors that give the line number. Errors never quote a value: it may be secret."""
 
-import difflib
 import re
 import tomllib
 from collections.abc import Collection, Iterator, Mapping
@@ -11,6 +10,7 @@ from typing import Any, NoReturn, Self
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.text import toml as toml_text
 from fencewatch.workitems.text.files import BadText, read_path
+from fencewatch.workitems.text.spelling import suggest
 
 LIMIT_BYTES = 256 * 1024
 _SEARCHED_CHARS = 4 * LIMIT_BYTES  # the search for a key's line gives up after parsing this many characters
@@ -140,8 +140,7 @@ def _seconds(text: str) -> int | None:
 
 
 def _advice(key: str, known: Collection[str]) -> str:
-    similar = difflib.get_close_matches(key.lower()[:100], known, n=1, cutoff=0.7)
-    return f"Did you mean {similar[0]}?" if similar else f"The keys are {', '.join(known)}."
+    return suggest(key.lower(), known) or f"The keys are {', '.join(known)}."
 
 
 def _statements(text: str) -> Iterator[tuple[int, Keys, Mapping[str, Any]]]:

@@ -1,6 +1,5 @@
 """Reads a profile from a TOML file, or from the package."""
 
-import difflib
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -10,6 +9,7 @@ from fencewatch.workitems.features.mirror.profile import LATE_WRITES, READ, WRIT
 from fencewatch.workitems.features.mirror.source import CannotWatch
 from fencewatch.workitems.text import toml
 from fencewatch.workitems.text.files import BadText, read_path
+from fencewatch.workitems.text.spelling import suggest
 
 LIMIT_BYTES = 64 * 1024
 _BUILT_IN = Path(__file__).with_name("profiles")
@@ -106,7 +106,6 @@ def _unknown_keys(values: Mapping[str, Any], known: Collection[str], *, prefix: 
     places = {**dict.fromkeys(_TOP, "before the first section")}
     places |= {key: f"under [{name}]" for name, keys in _SECTIONS.items() for key in keys}
     for key in [key for key in values if key not in known][:20]:
-        similar = difflib.get_close_matches(key.lower()[:100], known, n=1, cutoff=0.7)
-        advice = f"Did you mean {similar[0]}?" if similar else f"The keys are {', '.join(known)}"
+        advice = suggest(key.lower(), known) or f"The keys are {', '.join(known)}"
         cause = f"belongs {places[key]}" if key in places else f"is not a known key. {advice}"
         yield Mistake(prefix + (key if key.isprintable() else ascii(key))[:100], cause)

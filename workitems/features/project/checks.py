@@ -12,6 +12,7 @@ from django.core import checks
 from django.core.checks import CheckMessage, Error, Tags, register
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
+from django.utils.module_loading import import_string
 
 from fencewatch.workitems.conf import environment, options
 from fencewatch.workitems.db import stand_in
@@ -31,6 +32,7 @@ def register_all() -> None:
     """Register the checks. The app does so, because test helpers also import this module in a project without it."""
     register(check_jobs)
     register(check_options)
+    register(check_option_values)
     register(check_cron_seconds)
     for check in (check_database, check_names, check_look_ups, check_schedules, check_orphans):
         register(check, Tags.database)
@@ -71,6 +73,19 @@ def check_options(**ignored: Any) -> list[CheckMessage]:
         for name in getattr(settings, "FENCEWATCH", {})
         if name not in known
     ]
+
+
+def check_option_values(**ignored: Any) -> list[CheckMessage]:
+    """Django system check: warn if the options DATABASE or TENANT name nothing, which would fail only at `enqueue`."""
+    faults = []
+    if options.DATABASE not in settings.DATABASES:
+        faults.append(f"DATABASE must be an alias in DATABASES: {', '.join(settings.DATABASES)}.")
+    if options.TENANT:
+        try:
+            import_string(options.TENANT)
+        except Exception as error:  # noqa: BLE001 - the project's module may raise anything
+            faults.append(f"TENANT cannot be imported ({type(error).__name__}). Name a function or a ContextVar.")
+    return [checks.Warning(f"Fencewatch's option {fault}", id="fencewatch.W012") for fault in faults]
 
 
 def _is_asked(databases: Sequence[str] | None) -> bool:

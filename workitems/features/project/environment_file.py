@@ -51,6 +51,14 @@ def read() -> dict[str, str]:
         raise ImproperlyConfigured(f"{path()} {error}") from None
 
 
+def names() -> list[str]:
+    """Return all names that fencewatch.env assigns, also those of other programs, or none if the file is faulty."""
+    try:
+        return [line.name for line in lines_of(_text()) if line.name]
+    except (BadFile, BadText):
+        return []
+
+
 def _text() -> str:
     return read_private(path(), most_bytes=MAX_BYTES) if path().exists() else ""
 

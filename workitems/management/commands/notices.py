@@ -9,12 +9,17 @@ from typing import Any
 
 from django.conf import settings
 from django.core.management.base import CommandError
+from django.db import DatabaseError
 
+from fencewatch.workitems.db import known_names
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.statements import execute, fetch_all
 from fencewatch.workitems.features.alerting.notifications.channels import BadNotices, Channel, Message, read, send
+from fencewatch.workitems.features.alerting.notifications.coverage import Coverage, coverage
 from fencewatch.workitems.features.alerting.notifications.notifier import notify
+from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.text.spelling import suggest
 
 # Clears a channel's failure after a successful test; otherwise it would count as failing until its next notification.
 # Skipped while a notification is being sent, whose result then decides.
@@ -33,7 +38,9 @@ class Command(PlainCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="what", required=True)
         listed = verbs.add_parser("list", help="list all channels, with their last message and failures")
-        tried = verbs.add_parser("test", help="send a test message; exits with 1 if it fails")
+        tried = verbs.add_parser(
+            "test", help="send a test message; exits with 1 if it fails, or the channel covers nothing"
+        )
         tried.add_argument("channel")
         verbs.add_parser("send", help="send due notifications now; the keeper does this regularly")
         for subparser in (listed, tried):
@@ -49,6 +56,7 @@ class Command(PlainCommand):
             self._test(channels, name=options["channel"], as_json=options["json"])
             return
         facts = _facts(channels)
+        self._check_names(channels)
         if options["json"]:
             self.stdout.write(json.dumps(facts, indent=1))
             return
@@ -60,7 +68,9 @@ class Command(PlainCommand):
     def _test(self, channels: Sequence[Channel], *, name: str, as_json: bool) -> None:
         channel = next((each for each in channels if each.name == name), None)
         if channel is None:
-            raise CommandError("the file has no such channel. `fencewatch notices list` shows all.")
+            advice = suggest(name, (each.name for each in channels)) or "`fencewatch notices list` shows all."
+            raise CommandError(f"the file has no such channel. {advice}")
+        covered = self._check_names([channel]).get(name)
         body = f"This is a test of the channel {name}. There is nothing to do."
         (sent,) = send([Message(channel=channel, title="Fencewatch: test", body=body)])
         result = f"{sent.took} of {len(channel.urls)} URLs accepted the message"
@@ -69,8 +79,34 @@ class Command(PlainCommand):
         if sent.failures:
             raise CommandError(f"{result}: {sent.failure}.")
         execute(_WORKS_AGAIN, [name], using="keeper")
-        if not as_json:
-            self.stdout.write(result)
+        if covered and covered.is_silent:
+            raise CommandError(f"{result}, but the channel reports no item. Correct its job_types or tenants.")
+        if as_json:
+            return
+        self.stdout.write(result)
+        if covered and covered.job_types:
+            which = "all job types" if "*" in channel.job_types else ", ".join(covered.job_types)
+            self.stdout.write(f"it reports {', '.join(channel.states)} of {which}")
+
+    def _check_names(self, channels: Sequence[Channel]) -> dict[str, Coverage]:
+        """Warn of the names that match nothing or cannot be checked, and return what each channel covers."""
+        using = known_names.reader()
+        if using != "owner" and any(one.tenants for one in channels):
+            self.stderr.write("tenants are not checked, because FENCEWATCH_OWNER_DATABASE_URL is missing")
+        if using is None:
+            if any(one.job_types != ("*",) for one in channels):
+                self.stderr.write("job types are not checked, because FENCEWATCH_OWNER_DATABASE_URL is missing")
+            return {}
+        try:
+            with shards.on_shard(shards.MAIN):
+                known = known_names.read(using=using)
+        except DatabaseError:
+            self.stderr.write(f"job types and tenants are not checked, because the {using} role cannot read them now")
+            return {}
+        found = {one.name: coverage(one, known) for one in channels}
+        for warning in (warning for one in found.values() for warning in one.warnings):
+            self.stderr.write(warning)
+        return found
 
 
 def _channels() -> tuple[Channel, ...]:

@@ -35,6 +35,7 @@ from fencewatch.workitems.features.readiness.doctor.connections import connectio
 from fencewatch.workitems.features.readiness.doctor.findings import Finding, Findings, ask, some
 from fencewatch.workitems.features.readiness.doctor.maintenance import optional_tasks
 from fencewatch.workitems.features.readiness.doctor.mirror import attached_table
+from fencewatch.workitems.features.readiness.doctor.names import names_in_files, setting_names
 from fencewatch.workitems.features.readiness.doctor.restores import restore
 from fencewatch.workitems.features.readiness.doctor.workers import (
     attestations,
@@ -303,6 +304,7 @@ def _data() -> Findings:
 
 CHECKS = (
     Check("fencewatch.env", _variables, "has all URLs and keys"),
+    Check("settings", setting_names, "all names are known"),
     Check("broker", _broker, "reachable"),
     Check("database", _database, "reachable, and has the roles that Fencewatch needs", is_needed=True),
     Check("roles", _roles, "all sign in, and none can bypass the rules"),
@@ -317,6 +319,7 @@ CHECKS = (
     Check("backup", backups, "pg_dump needs a superuser, or a role from `fencewatch backup allow`"),
     Check("workers", workers, "run, and have the code of each job type", on_mirror=False),
     Check("optional tasks", optional_tasks, "each one that is configured runs"),
+    Check("names in files", names_in_files, "no unknown job type or tenant"),
     Check("attached table", attached_table, "is read in time, and takes actions", on_mirror=True),
     Check("job types", job_types, "each one that has items is in the code, or retired", on_mirror=False),
     Check("connections", connection_budget, "workers leave some for other programs", on_mirror=False),

@@ -13,7 +13,16 @@ from fencewatch.workitems.features.readiness.doctor.installation import CHECKS, 
 from fencewatch.workitems.maintenance.per_shard import selected
 
 # Checks of this host, or of metadata that main owns.
-ONLY_IN_MAIN = ("fencewatch.env", "broker", "project", "key records", "attestations", "users")
+ONLY_IN_MAIN = (
+    "fencewatch.env",
+    "settings",
+    "broker",
+    "project",
+    "names in files",
+    "key records",
+    "attestations",
+    "users",
+)
 
 
 def check_all_shards() -> Iterator[tuple[str, Finding]]:
