@@ -33,6 +33,7 @@ from fencewatch.workitems.features.mirror.profile import Description
 from fencewatch.workitems.features.mirror.source import parse_url
 from fencewatch.workitems.features.project import database_setup, environment_file, setup_checks, urls
 from fencewatch.workitems.features.project.urls import OWNER
+from fencewatch.workitems.features.retention.announcements import of_defaults
 from fencewatch.workitems.features.setup.setup_mirror import DATA, MirrorSetup, require_empty, user_names
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED, ON_THIS_MACHINE, place_of
 from fencewatch.workitems.maintenance.config_files import bad_files, warn_of_names
@@ -210,6 +211,8 @@ class Attach:
             identities.follow(connection, source, table)
             attachment.attach(connection, table, longest_claim_seconds=seconds)
         self.say("\n".join((f"Attached to {table.name}.", *notes)))
+        if stored is None:
+            self.say(of_defaults())
 
 
 def _programs(variables: Mapping[str, str]) -> dict[str, Program]:

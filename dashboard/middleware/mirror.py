@@ -1,4 +1,4 @@
-"""The pages that a mirror does not offer, because they are about work that Fencewatch itself enqueues, runs or keeps."""
+"""The pages that a mirror does not offer, because they are about work that Fencewatch itself enqueues or runs."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -17,10 +17,6 @@ _ROUTES = {
         *("readiness", "confirm", "prove", "inventory-export", "shadow", "cut-overs", "cut_over", "switch_back"),
     ),
     "Fencewatch does not see all that is enqueued, so it cannot look for suspected duplicates.": ("twins",),
-    "Fencewatch deletes and erases no row of your table. Your own programs decide what is kept.": (
-        *("data", "place-hold", "lift-hold", "erase", "erasure", "erasure-record"),
-        *("erasure-start", "erasure-agree", "erasure-cancel"),
-    ),
 }
 NOT_OFFERED = {route: why for why, routes in _ROUTES.items() for route in routes}
 """Why a page is not offered, by the name of its route."""

@@ -1,6 +1,8 @@
 """Tags and filters for the retention and erasure pages."""
 
 from collections.abc import Sequence
+from itertools import pairwise
+from math import inf
 
 from django import template
 from django.utils.html import format_html, format_html_join
@@ -8,6 +10,7 @@ from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.people import access
 from fencewatch.dashboard.people.access import Tenant
+from fencewatch.workitems.features.retention.periods import STATES
 from fencewatch.workitems.features.retention.record import MAX_COUNTED, STAGES
 from fencewatch.workitems.models import Erasure, LegalHold
 
@@ -15,11 +18,19 @@ register = template.Library()
 
 
 @register.filter
-def days(number: int | None) -> str:
-    """Format a retention period: `90 days`, `until its end` for 0, or `for ever` for None."""
-    if number is None:
+def days(number: float) -> str:
+    """Format a retention period: `90 days`, `until its end` for 0, or `for ever`."""
+    if number == inf:
         return "for ever"
-    return f"{number:,} day{'' if number == 1 else 's'}" if number else "until its end"
+    return f"{number:,.0f} day{'' if number == 1 else 's'}" if number else "until its end"
+
+
+@register.filter
+def days_by_state(periods: Sequence[float]) -> str:
+    """Format the periods of succeeded, failed and unresolved items, or of the last two. Repeats are left out."""
+    states = list(STATES.values())[1 - len(periods) :]
+    later = [f"{state} {days(now)}" for state, (was, now) in zip(states, pairwise(periods), strict=True) if now != was]
+    return ", ".join([days(periods[0]), *later])
 
 
 @register.filter

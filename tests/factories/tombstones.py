@@ -41,12 +41,25 @@ def hour_goes_by(superuser: Any) -> None:
     superuser.execute("UPDATE tombstone SET written_at = written_at - interval '61 minutes'")
 
 
+def grace_goes_by() -> None:
+    """Let three days pass for shortened periods, lifted legal holds, waiting erasures and restores."""
+    with connections["owner"].cursor() as cursor:
+        cursor.execute(
+            "UPDATE former_period SET ends_at = ends_at - grace_period() WHERE ends_at > clock_timestamp();"
+            "UPDATE legal_hold SET ends_at = ends_at - grace_period();"
+            "UPDATE erasure SET started_at = started_at - grace_period() WHERE stage = 'asked';"
+            "UPDATE epoch SET started_at = started_at - grace_period() WHERE kind = 'lossy';"
+            "SELECT end_lifted_holds(), start_waiting_erasures()"
+        )
+
+
 def retire(keep_days: int = 30) -> tuple[int, int]:
     """Apply one whole round of retention. Returns how many items became tombstones, and how many were removed."""
     with connections["owner"].cursor() as cursor:
         for state in ("succeeded", "failed_terminal"):
             cursor.execute("SELECT fencewatch.set_retention('work', '', %s, %s, '')", [state, keep_days])
         cursor.execute("SELECT fencewatch.begin_round(true)")
+    grace_goes_by()
     with connections["keeper"].cursor() as cursor:
         cursor.execute("SELECT tombstones, removed, is_over FROM fencewatch.retire(1000000, false)")
         buried, removed, is_over = cursor.fetchone()

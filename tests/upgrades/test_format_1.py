@@ -113,6 +113,11 @@ def test_new_tables_follow_from_the_old_ones(upgrade: Upgrade) -> None:
     }
 
 
+def test_nothing_that_it_stored_has_a_retention_period(shop: Installation) -> None:
+    limited = shop.ask("SELECT kind FROM fencewatch.periods('{}') WHERE 'Infinity' > ANY (days) ORDER BY 1")
+    assert limited == [("batch",), ("form",), ("report",), ("session",)]
+
+
 def test_rights_stay_as_people_decided_them_and_each_new_one_has_its_entry(upgrade: Upgrade) -> None:
     had, has = ({(row["role"], row["verb"]) for row in rows["verb_right"]} for rows in (upgrade.before, upgrade.after))
     assert has.isdisjoint({("operator", "abandon"), ("auditor", "search")})

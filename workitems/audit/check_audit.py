@@ -86,8 +86,11 @@ KINDS = {
     "verdicts": "Verdicts against the system",
     "rights": "Changes of rights",
     "doubles": "Double effects",
-    "undecidable": "Undecidable changes",  # has a column only if it occurs, so earlier summaries stay the same
+    "destruction": "Destruction",
+    "undecidable": "Undecidable changes",
 }
+LATER_KINDS = ("destruction", "undecidable")  # each has a column only if it occurs, so earlier summaries stay the same
+DESTRUCTIVE = ("erase", "agree_erasure", "retention_shorten", "lift_legal_hold")
 VERBS_OF_KIND = {
     "reveals": "reveal export_ids search export_audit",
     "overrides": "confirm_lossless end_resend_period lift_legal_hold resume",
@@ -495,6 +498,8 @@ def kind_of(entry):
     verb = entry["verb"]
     if entry["outcome"] != "applied":
         return {"refused": "refusals", "undecidable": "undecidable"}.get(entry["outcome"])
+    if verb in DESTRUCTIVE and "effective_at" in subject_of(entry):
+        return "destruction"
     if verb in ("cut_over", "approve"):
         return "overrides" if ("missing" if verb == "cut_over" else "payload") in subject_of(entry) else None
     if verb == "verdict":
@@ -629,7 +634,7 @@ class Review:
             for line, facts in self.marks
         ]
         tenants = tenants_of(manifest)
-        columns = [kind for kind in KINDS if kind != "undecidable" or self.kinds[kind]]
+        columns = [kind for kind in KINDS if kind not in LATER_KINDS or self.kinds[kind]]
         doubles = self.kinds["doubles"]
         cases = {**self.kinds, "doubles": doubles if is_first_format else len(self.doubled)}
         title = html.escape(f"Audit review {self.period}")

@@ -40,7 +40,7 @@ class PeriodicTask:
     role: Literal["keeper", "reconciler", "worker"] = "keeper"  # the connection that checks the high-water mark
     processes: tuple[Process, ...] = ("keeper", "worker")
     setting: Literal["AUDIT_PUBLISH", "NOTICES", "MESSAGES", "ATTACHED_URL"] | None = None  # if empty, it is skipped
-    on_mirror: bool = True  # False if it changes or removes items, or needs to see every one
+    on_mirror: bool = True  # False if it changes or moves items, or needs to see every one
     while_suspended: bool = False  # a task that sends data out of a suspended database must restrict that itself
     cross_shard: bool = False  # skipped without sharding; runs even if this process's shard is unreachable
 
@@ -149,7 +149,6 @@ TASKS = (
         "features.retention.tasks.retain",
         lambda: options.RETAIN_EVERY_SECONDS,
         label="deleting old items",
-        on_mirror=False,
     ),
     PeriodicTask(
         "archive",
@@ -163,7 +162,6 @@ TASKS = (
         "features.retention.tasks.erase",
         lambda: options.ERASE_EVERY_SECONDS,
         label="erasing on request",
-        on_mirror=False,
     ),
     PeriodicTask(
         "batches", "maintenance.batch_task.batches", lambda: options.BATCHES_EVERY_SECONDS, label="running batches"

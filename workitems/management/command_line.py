@@ -32,7 +32,6 @@ EMBEDDED = ("attach", "watch", "shadow")
 NOT_ON_MIRROR = {
     "worker": "Your own workers run its jobs.",
     "intake": "Your own programs add its rows.",
-    "erase": "Your own programs delete its rows.",
     "adopt": "To adopt that table instead, run this in another folder.",
 }
 HELP = f"""Fencewatch {__version__} runs background work that must not happen twice.

@@ -15,7 +15,8 @@ class RetentionRule(ReadOnlyModel):
     state = models.TextField()
     keep_days = models.IntegerField(null=True)
     owner = models.TextField()
-    is_default = models.BooleanField()  # a state's rule that no user has set
+    is_default = models.BooleanField()  # dashboards from before schema 23 read this in place of `source`
+    source = models.TextField()  # `default`, `user`, or `earlier` if a user set it before schema 23
 
     objects = ReadOnlyQuerySet["RetentionRule"].as_manager()
 
@@ -63,6 +64,8 @@ class LegalHold(ReadOnlyModel):
     placed_at = models.DateTimeField()
     placed_by = models.BigIntegerField()
     why = models.TextField()
+    ends_at = models.DateTimeField(null=True)  # a user has lifted it; it is in force until it has a `lifted_at`
+    ended_by = models.BigIntegerField(null=True)
     lifted_at = models.DateTimeField(null=True)
     lifted_by = models.BigIntegerField(null=True)
 
@@ -91,6 +94,7 @@ class Erasure(ReadOnlyModel):
     started_at = models.DateTimeField(null=True)
     agreed_by = models.BigIntegerField(null=True)
     agreed_at = models.DateTimeField(null=True)
+    began_at = models.DateTimeField(null=True)
     ended_at = models.DateTimeField(null=True)
 
     objects = ReadOnlyQuerySet["Erasure"].as_manager()
@@ -105,3 +109,8 @@ class Erasure(ReadOnlyModel):
     def standing(self) -> str:
         """The erasure's stage, such as `running`. It is `owed` if only the tenant's former shards have yet to erase."""
         return "owed" if self.stage == "ended" and not all(self.elsewhere.values()) else self.stage
+
+    @property
+    def can_be_cancelled(self) -> bool:
+        """True if it was requested, and has deleted nothing yet. The SQL function `cancel_erasure` decides."""
+        return self.stage in ("asked", "running") and not (self.began_at or any(self.erased.values()) or self.elsewhere)

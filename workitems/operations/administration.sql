@@ -102,7 +102,10 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
                                                 WHEN 'DELETE' THEN 'worker_withdraw' ELSE 'worker_change' END
         WHEN 'verb_right' THEN CASE operation WHEN 'INSERT' THEN 'right_give'
                                               WHEN 'DELETE' THEN 'right_take' ELSE 'right_change' END
-        WHEN 'retention_rule' THEN CASE operation WHEN 'DELETE' THEN 'retention_drop' ELSE 'retention_set' END
+        WHEN 'retention_rule' THEN CASE WHEN operation = 'DELETE' THEN 'retention_drop'
+                                        WHEN was ->> 'source' <> 'default' AND now_is ->> 'source' = 'default'
+                                        THEN 'retention_drop'
+                                        ELSE 'retention_set' END
         WHEN 'producer_token' THEN CASE WHEN operation = 'INSERT' THEN 'producer_add'
                                         WHEN now_is ->> 'revoked_at' IS NOT NULL THEN 'producer_revoke'
                                         ELSE 'producer_change' END
@@ -136,7 +139,8 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.enter_administration() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    left_out CONSTANT text[] := '{tenant_id,tenant_digest,moved_at,created_at,token_hash,signing_key,held_by,schemas}';
+    left_out CONSTANT text[] := '{tenant_id,tenant_digest,moved_at,created_at,token_hash,signing_key,held_by,schemas,'
+                                'is_default,default_days,is_upgraded}';
     was jsonb := CASE WHEN TG_OP <> 'INSERT' THEN to_jsonb(OLD) - left_out END;
     now_is jsonb := CASE WHEN TG_OP <> 'DELETE' THEN to_jsonb(NEW) - left_out END;
     of_tenant bytea;

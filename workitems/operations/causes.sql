@@ -155,6 +155,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
            t.notified, t.notify_at, t.notify_failure
       FROM (SELECT fencewatch.context_sees_all(), fencewatch.context_tenants() OFFSET 0) c (sees_all, tenants)
       JOIN fencewatch.taken_cause t ON c.sees_all OR coalesce(t.tenants && c.tenants, c.tenants <> '{}')
+     WHERE t.taken_at >= (SELECT clock_timestamp()) - interval '7 days'   -- a legal hold keeps older notes
 $$;
 
 -- Remove this user's assignment to a cause, and any hand-over of it from or to this user.

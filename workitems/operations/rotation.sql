@@ -80,6 +80,8 @@ BEGIN
     requests AS (
         UPDATE fencewatch.second_person_request r SET op_digest = m.op_digest FROM moved m
          WHERE r.op_digest = m.former),
+    holds AS (
+        UPDATE fencewatch.legal_hold h SET op_digest = m.op_digest FROM moved m WHERE h.item_id = m.item_id),
     erasures AS (
         UPDATE fencewatch.erasure_item e SET op_digest = m.op_digest FROM moved m WHERE e.item_id = m.item_id),
     batches AS (

@@ -53,6 +53,9 @@ BEGIN
         RETURN NULL;
     ELSIF fencewatch.suspension() IS NOT NULL THEN
         RETURN 'suspended';
+    ELSIF w.state = 'unknown' AND w.closed   -- its history is gone, on which a decision would rest
+          AND EXISTS (SELECT FROM fencewatch.erasure_item i WHERE i.item_id = w.item_id AND i.result = 'cleared') THEN
+        RETURN 'ended';
     END IF;
     of_mirror := CASE WHEN w.state = 'gone' THEN 'gone' ELSE fencewatch.mirror_refusal(w.item_id) END;
     IF of_mirror IS NULL AND (w.state = ANY (v.states) OR of_verb = 'approve' AND fencewatch.is_rejected(w)) THEN

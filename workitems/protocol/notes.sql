@@ -67,7 +67,9 @@ BEGIN
                            WHERE o.item_id = of_item
                            ORDER BY o.error_id DESC
                           OFFSET 20
-                           LIMIT 1);
+                           LIMIT 1)
+       AND NOT EXISTS (SELECT FROM fencewatch.tenant t
+                        WHERE t.tenant_id = of_tenant AND fencewatch.is_on_legal_hold(t.tenant_digest, of_item));
     RETURN true;
 END $$;
 

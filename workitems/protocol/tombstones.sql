@@ -1,6 +1,26 @@
 -- Removal of finished items. A tombstone keeps each one's identity, so that a late enqueue of the same operation is
 -- still a replay or a conflict.
 
+-- True if an item needs nobody any more: it has finished, was closed as unresolved, or its attached row has vanished.
+CREATE OR REPLACE FUNCTION fencewatch.has_ended(state text, closed boolean) RETURNS boolean
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN CASE state WHEN 'unknown' THEN closed ELSE state IN ('succeeded', 'failed_terminal', 'gone') END;
+
+-- Return the items that have ended, in the work table or the archive. The planner inlines this, like fencewatch.items.
+CREATE OR REPLACE FUNCTION fencewatch.ended_items()
+RETURNS TABLE (tenant_id text, operation_id text, payload_hash bytea, payload_ref text, state text, fence bigint,
+               outcome_code text, updated_at timestamptz, job_type text, op_digest bytea, tenant_digest bytea,
+               digest_key_version int, item_id bigint, is_archived boolean, place tid)
+LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT w.tenant_id, w.operation_id, w.payload_hash, w.payload_ref, w.state, w.fence, w.outcome_code, w.updated_at,
+           w.job_type, w.op_digest, w.tenant_digest, w.digest_key_version, w.item_id, w.is_archived, w.place
+      FROM fencewatch.items() w
+     WHERE CASE w.state WHEN 'unknown' THEN (SELECT i.closed FROM fencewatch.work_item i WHERE i.ctid = w.place)
+                        ELSE fencewatch.has_ended(w.state, false) END;
+END;
+GRANT EXECUTE ON FUNCTION fencewatch.has_ended, fencewatch.ended_items TO fencewatch_keeping;
+
 -- Remove these items if they have finished. This takes two calls an hour apart: the first writes the tombstone, and the
 -- second deletes the item. Every enqueue thus sees one or the other, unless its snapshot is more than an hour old. The
 -- history stays. The result also names the removed items' payloads. An item that is being archived right now is removed
@@ -13,10 +33,10 @@ BEGIN
     WITH gone AS MATERIALIZED (
         SELECT w.tenant_id, w.operation_id, w.fence
           FROM unnest(of_tenants, of_operations) AS u (tenant_id, operation_id)
-          JOIN fencewatch.items() w USING (tenant_id, operation_id)
+          JOIN fencewatch.ended_items() w USING (tenant_id, operation_id)
           JOIN fencewatch.tombstone t ON t.op_digest = w.op_digest
-         WHERE w.state IN ('succeeded', 'failed_terminal')
-           AND NOT t.item_stays
+         WHERE NOT t.item_stays
+           AND t.item_id = w.item_id
            AND t.payload_hash = w.payload_hash
            AND t.state = w.state
            AND t.fence = w.fence
@@ -30,7 +50,7 @@ BEGIN
          WHERE w.tenant_id = g.tenant_id
            AND w.operation_id = g.operation_id
            AND w.fence = g.fence
-           AND w.state IN ('succeeded', 'failed_terminal')
+           AND fencewatch.has_ended(w.state, w.closed)
         RETURNING w.item_id, w.op_digest, w.tenant_id, w.payload_ref),
     from_archive AS (
         DELETE FROM fencewatch.archived_item a
@@ -75,22 +95,28 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     INSERT INTO fencewatch.tombstone AS t (op_digest, tenant_digest, digest_key_version, item_id, job_type,
                                            payload_hash, state, outcome_code, fence, ended_at, item_stays)
-    SELECT w.op_digest, w.tenant_digest, w.digest_key_version, w.item_id, w.job_type, w.payload_hash, w.state,
+    SELECT DISTINCT ON (w.op_digest)
+           w.op_digest, w.tenant_digest, w.digest_key_version, w.item_id, w.job_type, w.payload_hash, w.state,
            w.outcome_code, w.fence, w.updated_at, for_archive
       FROM unnest(of_tenants, of_operations) AS u (tenant_id, operation_id)
-      JOIN fencewatch.items() w USING (tenant_id, operation_id)
-     WHERE w.state IN ('succeeded', 'failed_terminal')
-       AND NOT EXISTS (SELECT FROM fencewatch.tombstone b
+      JOIN fencewatch.ended_items() w USING (tenant_id, operation_id)
+     WHERE NOT EXISTS (SELECT FROM fencewatch.tombstone b
                         WHERE b.op_digest = w.op_digest
                           AND NOT b.item_stays
                           -- A higher number comes from a dump of another server. It would never be old enough.
                           AND b.xid < (SELECT pg_snapshot_xmax(pg_current_snapshot()))
+                          -- These two change only on an attached table.
+                          AND (b.item_id, b.payload_hash) = (w.item_id, w.payload_hash)
                           AND b.state = w.state
                           AND b.fence = w.fence
                           AND b.outcome_code IS NOT DISTINCT FROM w.outcome_code)
      ORDER BY w.op_digest
     ON CONFLICT (op_digest) DO UPDATE
        SET state = excluded.state,
+           item_id = excluded.item_id,
+           job_type = excluded.job_type,
+           payload_hash = excluded.payload_hash,
+           has_history = true,
            outcome_code = excluded.outcome_code,
            fence = excluded.fence,
            ended_at = excluded.ended_at,

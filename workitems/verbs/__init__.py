@@ -59,7 +59,6 @@ NOT_ON_MIRROR = (
     "cut_over",
     "switch_back",
     "reveal_payload",
-    "erase",
 )
 """The permissions that allow nothing on an attached table."""
 

@@ -154,6 +154,7 @@ ENTRIES: Mapping[str, str] = {
     "end_erasure": "Erasure finished",
     "lift_legal_hold": "Lift legal hold",
     "retention_set": "Retention period set",
+    "retention_shorten": "Retention period shortened",
     "retention_drop": "Retention period reset",
     # tables and databases
     "attach": "Table attached",

@@ -40,13 +40,13 @@ class Command(UserCommand):
         chosen.add_argument("--everything", action="store_true", help="the whole tenant; needs two-person approval")
         for name, text in (
             ("start", "start the erasure, or request a second approver"),
-            ("agree", "approve another user's erasure of a tenant"),
+            ("agree", "approve another user's erasure"),
         ):
             decision = actions.add_parser(name, help=text)
             decision.add_argument("erasure", type=pasted_uuid)
             decision.add_argument("--reason", required=True, help="for the audit log; no names")
         for name, text in (
-            ("cancel", "cancel an erasure that has not begun"),
+            ("cancel", "cancel an erasure that has deleted nothing yet"),
             ("record", "print the record that proves the erasure"),
         ):
             actions.add_parser(name, help=text).add_argument("erasure", type=pasted_uuid)

@@ -14,8 +14,8 @@ class FinishedWorkTable(Table):
 
     title = tables.Column(verbose_name="Job type", orderable=True)
     kept = Cell("Kept now", partial="number", accessor="items", order_by="items")
-    succeeded = Cell("Succeeded", partial="days")
-    failed = Cell("Failed", partial="days")
+    succeeded = Cell("Succeeded", accessor="work")
+    failed = Cell("Failed or unresolved", accessor="work")
     payload = Cell("Payload, if stored here")
     history = Cell("History")
     owner = tables.Column(verbose_name="Owner", default="nobody", orderable=True)

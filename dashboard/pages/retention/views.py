@@ -5,6 +5,7 @@ from collections.abc import Buffer, Callable
 from typing import Any
 
 from django.contrib import messages
+from django.core.paginator import Paginator
 from django.http import HttpResponse, HttpResponseRedirect
 from django.urls import reverse
 from django.views.decorators.http import require_http_methods, require_safe
@@ -33,9 +34,9 @@ STATUSES = {"applied": 200, "changed": 409, "refused": 422}
 
 @require_safe
 @operator_view
-@accepts_filters("sort")
+@accepts_filters("sort", "holds", "erasures")
 def data(request: PersonRequest) -> HttpResponse:
-    """Show retention periods with their owners, legal holds and recent erasures."""
+    """Show retention periods with their owners, legal holds and erasures. Two filters give the lists' pages."""
     return _data(request, {})
 
 
@@ -79,9 +80,9 @@ def place_hold(request: PersonRequest) -> HttpResponse:
 @post_only
 @operator_view
 def lift_hold(request: PersonRequest, hold: int) -> HttpResponse:
-    """End a legal hold."""
+    """Lift a legal hold, which then ends after three days."""
     answer = erasures.lift_hold(hold, reason=posted_fields(request.POST)["reason"])
-    return _answered(request, answer, f"lift-{hold}", "The legal hold has ended.")
+    return _answered(request, answer, f"lift-{hold}", "The legal hold ends in three days. Until then you can keep it.")
 
 
 @require_http_methods(["GET", "HEAD", "POST"])
@@ -121,7 +122,7 @@ def start(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
 @post_only
 @operator_view
 def agree(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
-    """Approve another user's erasure of a tenant."""
+    """Approve another user's erasure."""
     return _decided(
         request, erasure_id, lambda: erasures.agree(erasure_id, reason=posted_fields(request.POST)["reason"])
     )
@@ -130,7 +131,7 @@ def agree(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
 @post_only
 @operator_view
 def cancel(request: PersonRequest, erasure_id: uuid.UUID) -> HttpResponse:
-    """Cancel an erasure that has not started."""
+    """Cancel an erasure that has deleted nothing yet."""
     return _decided(request, erasure_id, lambda: erasures.cancel(erasure_id))
 
 
@@ -146,16 +147,20 @@ def _decided(request: PersonRequest, erasure_id: uuid.UUID, decide: Callable[[],
 def _answered(request: PersonRequest, answer: ErasureResult, of: str, done: str) -> HttpResponse:
     if answer.because is None:
         messages.success(request, done)
-        return SeeOther(reverse("data"))
+        item = request.POST.get("item", "")  # whose page had the form
+        return SeeOther(reverse("item", args=[item]) if _is_digest(item) else reverse("data"))
     return _data(request, {"fault": answer.sentence, "of": of}, status=STATUSES[answer.outcome])
 
 
 def _data(request: PersonRequest, context: dict[str, Any], status: int = 200) -> HttpResponse:
     found = kept()
-    holds = list(LegalHold.objects.filter(lifted_at=None).order_by("-hold_id")[:LISTED])
-    made = list(Erasure.objects.exclude(stage="preview").order_by("-made_at")[:LISTED])
+    in_force = LegalHold.objects.filter(lifted_at=None).order_by("ends_at", "-hold_id")
+    holds = Paginator(in_force, LISTED).get_page(request.GET.get("holds"))
+    requested = Erasure.objects.exclude(stage="preview").order_by("-made_at")
+    made = Paginator(requested, LISTED).get_page(request.GET.get("erasures"))
     labels = request.person.labels([*(hold.tenant_digest for hold in holds), *(one.tenant_digest for one in made)])
-    finished = FinishedWorkTable(found.job_types, exclude=() if found.counted_at else ("kept", "due"))
+    absent = ("kept", "due") * (not found.counted_at) + ("payload",) * any(not one.payload for one in found.job_types)
+    finished = FinishedWorkTable(found.job_types, exclude=absent)
     shown = {
         "kept": found,
         "finished": finished.sorted_for(request),
@@ -163,7 +168,11 @@ def _data(request: PersonRequest, context: dict[str, Any], status: int = 200) ->
         "at": found.at,
         "holds": [(hold, labels.get(bytes(hold.tenant_digest), ERASED)) for hold in holds],
         "erasures": [(one, labels.get(bytes(one.tenant_digest), ERASED)) for one in made],
-        "names": names_of([*(hold.placed_by for hold in holds), *(one.made_by for one in made)]),
+        "holds_page": holds,
+        "erasures_page": made,
+        "names": names_of(
+            [*(by for hold in holds for by in (hold.placed_by, hold.ended_by)), *(one.made_by for one in made)]
+        ),
         "may_erase": may("erase"),
         "may_hold": may("legal_hold"),
         "tenants": request.person.tenants,
@@ -184,6 +193,7 @@ def _erasure(request: PersonRequest, erasure_id: uuid.UUID, context: dict[str, A
         "found": [*record.found_by(found), *record.unknown_ids(found)],
         "remarks": _remarks(request, found),
         "erased": record.lines_of(found.erased, record.ERASED),
+        "wait": record.wait_of(found),
         "remains": record.remains(found),
         "names": names_of([found.made_by, found.agreed_by]),
         "is_mine": found.made_by == request.person.user_id,
@@ -194,7 +204,12 @@ def _erasure(request: PersonRequest, erasure_id: uuid.UUID, context: dict[str, A
     }
     if found.standing not in ("running", "owed") or status != 200:
         return page(request, "retention/erasure", shown, status=status)
-    return live(request, "retention/erasure", shown, stamp=stamp_of(at, found.erased, found.stage, found.elsewhere))
+    return live(
+        request,
+        "retention/erasure",
+        shown,
+        stamp=stamp_of(at, found.erased, found.stage, found.elsewhere, found.still_there),
+    )
 
 
 def _remarks(request: PersonRequest, of: Erasure) -> list[id_list.Remark]:

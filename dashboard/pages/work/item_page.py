@@ -21,6 +21,7 @@ from fencewatch.dashboard.pages.work.next_action import primary_action, refusals
 from fencewatch.dashboard.pages.work.table import hidden_columns
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.features.retention.kept import holds_on
 from fencewatch.workitems.operations import actions, approvals
 from fencewatch.workitems.queries.common.reading import in_parts
 from fencewatch.workitems.queries.inbox import inbox
@@ -82,9 +83,20 @@ def item_context(
         if item.facts.registered and "replace" in applicable_actions(item) and not status
         else (),
         "may_reveal": lambda: inbox.may_reveal_payloads(item.tenant_digest),
+        "legal_holds": lambda: _legal_holds(item),
         "trace_id": trace_id,
         "trace_url": options.TRACE_URL.replace("{trace_id}", trace_id),
         "live_url": f"{own}?before={before}" if before.isdecimal() else own,
+    }
+
+
+def _legal_holds(item: Item) -> dict[str, Any]:
+    holds, may_hold = holds_on(item.digest, item.tenant_digest)
+    return {
+        "holds": holds,
+        "may_hold": may_hold,
+        "has_own": any(hold.op_digest for hold in holds),
+        "names": names_of([by for hold in holds for by in (hold.placed_by, hold.ended_by)]),
     }
 
 

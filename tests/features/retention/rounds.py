@@ -12,12 +12,15 @@ from fencewatch.workitems.features.retention.rules import Rule, set_rule
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.models import LegalHold
 from tests.factories.items import claim_one, enqueue, guard_off
-from tests.factories.tombstones import hour_goes_by, store_long_ago
+from tests.factories.tombstones import grace_goes_by, hour_goes_by, store_long_ago
 from tests.features.retention.erasing import digest
 
 
 def keep(kind: str, days: int | None, *, job_type: str = "", state: str = "") -> bool:
-    return set_rule(Rule(kind=kind, job_type=job_type, state=state, keep_days=days), reason="the new policy")
+    """Set a rule, and wait until it has taken effect."""
+    changed = set_rule(Rule(kind=kind, job_type=job_type, state=state, keep_days=days), reason="the new policy")
+    grace_goes_by()
+    return changed
 
 
 def pay(tenant: str, operation: str, *, payload_ref: str | None = None, job_type: str = "test.job") -> protocol.Claim:
@@ -70,6 +73,7 @@ def lift_holds(person: Any) -> None:
     with operator_context(person.pk, writes=True):
         for held in LegalHold.objects.filter(lifted_at=None):
             assert erasures.lift_hold(held.hold_id, reason="the case is closed").sentence == "Done."
+    grace_goes_by()
 
 
 def found(superuser: Any, table: str, column: str) -> set[tuple[str, str]]:

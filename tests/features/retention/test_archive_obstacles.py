@@ -5,9 +5,11 @@ from typing import Any
 import pytest
 
 from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.features.retention.rules import BadRule
 from fencewatch.workitems.states import State
 from tests.factories.archive import archive_round, make_ready
 from tests.factories.items import add_job_type, make_item
+from tests.features.retention.rounds import keep
 from tests.fixtures.threads import start_until_it_waits
 
 RECEIPT = (
@@ -48,5 +50,7 @@ def test_a_column_that_is_added_during_a_step_stops_archiving_until_it_is_droppe
             lambda: fetch_value("SELECT moved FROM fencewatch.archive(10)", using="keeper"), superuser
         )
     assert moved.result() == 0
+    with pytest.raises(BadRule, match="would lose the data of the column note"):
+        keep("work_table", 3)
     superuser.execute("ALTER TABLE work_item DROP note")
     assert archive_round(superuser) == (0, 1)

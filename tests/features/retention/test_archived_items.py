@@ -135,13 +135,14 @@ def test_its_payload_itself_and_its_history_go_each_at_their_time(
 
     tables = {"archived_item", "item_key", "payload", "work_event", "handler_error", "provider_reference"}
     keep("payload", 30)
-    keep("history", 1)
+    keep("history", 60)
     paid_with_traces(ada, tenants[0], "op-1")
     archive_items(superuser)
     superuser.execute("UPDATE payload SET stored_at = stored_at - interval '100 days'")
     assert left_after(0) == tables
     assert left_after(30) == tables - {"payload"}
-    assert left_after(60) == tables - {"payload"}, "it takes two rounds, as in the work table"
+    assert left_after(30) == tables - {"payload", "work_event"}
+    assert left_after(30) == tables - {"payload", "work_event"}, "it takes two rounds, as in the work table"
     assert left_after(0) == set()
     assert enqueue(tenants[0]).outcome == Answer.REPLAY
 

@@ -2,6 +2,7 @@
 
 import secrets
 from typing import Any
+from unittest.mock import ANY
 from uuid import UUID, uuid4
 
 import pytest
@@ -81,7 +82,7 @@ def test_two_persons_close_one_tenant_and_the_other_one_takes_work(
         ("applied", south, None, of_south, None),
     ]
     assert entries(superuser, otto, "agree_erasure", "cancel_erasure") == [
-        ("applied", north, None, of_north, olga.pk),
+        ("applied", north, None, of_north | {"effective_at": ANY}, olga.pk),
         ("refused", north, None, of_north, olga.pk),
         ("applied", south, None, of_south, None),
         ("changed", south, None, of_south, olga.pk),

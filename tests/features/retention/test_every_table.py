@@ -38,7 +38,7 @@ NOT_OF_TENANTS = {
         "oidc_identity",
     ),
     *("replaced_task", "report_columns", "retention_count", "retention_round", "retention_rule", "sign_in_failure"),
-    *("archive_round", "sign_in_limit", "history_part", "history_round", "held_snapshot"),
+    *("archive_round", "sign_in_limit", "former_period", "history_part", "history_round", "held_snapshot"),
     *("team_member", "teams_decide", "this_database", "turn", "task_run", "verb_right", "worker_presence"),
     *("rolled_up", "worker_release", "limit_state", "limit_cursor"),
     *("account_tie", "one_time_link"),  # an invitation lists digests, and is void after an erasure
@@ -46,7 +46,7 @@ NOT_OF_TENANTS = {
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "epoch", "server_run", "job_name"),
     *("twin_search", "shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
     *("check_round", "control_check", "drill", "probe", "statement"),
-    *("attachment", "intent", "mirror_count", "mirrored_row"),  # only a mirror fills them, and it refuses erasures
+    *("attachment", "intent", "mirror_count", "mirrored_row"),  # see tests/features/mirror/test_retention.py
 }
 # The product itself writes the rows of these.
 OF_THE_PRODUCT = {

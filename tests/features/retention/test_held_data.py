@@ -115,6 +115,7 @@ def test_an_object_in_the_bucket_stays_if_its_work_is_held_before_it_is_deleted(
     olga: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:
     keep("work", None, state="succeeded")
+    keep("payload", 90)
     claims = {(tenant, name): pay(tenant, name) for tenant in tenants for name in ("a", "b")}
     age(superuser, claims.values(), days=100)
     run_round(superuser, in_bucket=True)
@@ -141,3 +142,14 @@ def test_an_erasure_leaves_out_the_operations_of_a_tenant_on_hold_and_no_others(
     assert [read(olga, erasure).still_there for erasure in erasures] == [{"held": 1}, {}]
     assert found(superuser, "work_item", "operation_id") == {(tenants[0], "grace-1")}
     assert found(superuser, "payload", "payload_ref") == {(tenants[0], "grace-1")}
+
+
+def test_a_held_item_keeps_more_than_its_latest_errors(olga, tenants, superuser):
+    claims = [make_item(State.CLAIMED, tenant) for tenant in tenants]
+    hold(olga, superuser, tenants[0], claims[0])
+    for claim in claims * 22:
+        protocol.note_error(claim, kind="ValueError", text="no account")
+    assert superuser.execute("SELECT count(*) FROM handler_error GROUP BY item_id ORDER BY item_id").fetchall() == [
+        (22,),
+        (20,),
+    ]

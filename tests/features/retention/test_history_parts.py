@@ -11,7 +11,7 @@ from fencewatch.workitems.db.guards import drift
 from fencewatch.workitems.features.retention import tasks
 from tests.factories.history import lay_out_parts, old_snapshot
 from tests.factories.items import add_job_type, claim_one, enqueue
-from tests.factories.tombstones import days_go_by
+from tests.factories.tombstones import days_go_by, grace_goes_by
 from tests.features.retention.erasing import agree, keeper_works, preview, start
 from tests.features.retention.rounds import hold, keep, pay, run_round
 from tests.fixtures.cluster import Cluster, Database, signed_in_as
@@ -130,6 +130,7 @@ def test_an_erasure_reaches_events_that_are_being_moved(
     close_part(superuser, days_ago=366)
     step_until(superuser, "waits_for IS NULL")
     start(olga, preview(olga, north, ["stays"]))
+    grace_goes_by()
     with signed_in_as("keeper", database) as keeper, keeper.transaction():
         keeper.execute(STEP)
         erasing = start_until_it_waits(tasks.erase, superuser)

@@ -118,6 +118,7 @@ def test_payloads_go_though_the_digests_of_their_work_change_during_the_round(
     tenants: tuple[str, str], superuser: Any
 ) -> None:
     """New digests move the rows of the work table, here to its first pages, where the round has been already."""
+    keep("payload", 90)
     keep("work", None, state="succeeded")
     with guard_off(superuser):
         superuser.execute(

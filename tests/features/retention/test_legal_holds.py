@@ -1,12 +1,14 @@
 """Legal holds: each one protects one operation or one tenant, until a person who may do so ends exactly this one."""
 
 from typing import Any
+from unittest.mock import ANY
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems.features.retention import erasures, tasks
 from fencewatch.workitems.states import State
 from tests.factories.items import enqueue, make_item
 from tests.factories.people import add_person
+from tests.factories.tombstones import grace_goes_by
 from tests.features.retention.deciding import DONE, TOO_LATE, decide, entries, free_tenants, refused
 from tests.features.retention.erasing import keeper_works, preview, read
 
@@ -34,6 +36,7 @@ def test_a_hold_covers_what_it_names_and_is_ended_alone(
     assert decide(olga, erasures.place_hold, north, b"nobody") == refused("no_such_item")
     assert decide(olga, erasures.lift_hold, numbers[north, a]) == DONE
     assert decide(olga, erasures.lift_hold, numbers[north, a]) == TOO_LATE
+    grace_goes_by()
     assert set(holds(superuser)) == set(subjects) - {(north, a)}
     assert decide(olga, erasures.place_hold, north, a) == DONE
     placed = entries(superuser, olga, "legal_hold")
@@ -43,7 +46,7 @@ def test_a_hold_covers_what_it_names_and_is_ended_alone(
     ]
     assert [entry[2] for entry in placed[-3:]] == [None, None, a]
     assert [entry[:4] for entry in entries(superuser, olga, "lift_legal_hold")] == [
-        ("applied", north, None, {"hold": numbers[north, a]}),
+        ("applied", north, None, {"hold": numbers[north, a], "effective_at": ANY}),
         ("changed", north, None, {"hold": numbers[north, a]}),
     ]
 
@@ -85,9 +88,10 @@ def test_a_tenant_is_erased_only_after_all_of_its_own_holds_have_ended(
     assert [read(olga, preview(olga, tenant, None)).found.get("held") for tenant in (north, south)] == [1, 1]
     assert decide(otto, erasures.agree, asked) == refused("on_legal_hold")
     assert decide(olga, erasures.lift_hold, holds(superuser)[north, held]) == DONE
+    assert decide(otto, erasures.agree, asked) == refused("on_legal_hold")
+    grace_goes_by()
     assert read(olga, preview(olga, north, None)).found == {"operations": 2}
     assert decide(otto, erasures.agree, asked) == DONE
-    assert decide(olga, erasures.place_hold, north) == refused("erased_already")
     assert decide(olga, erasures.place_hold, south, elsewhere) == DONE
     keeper_works(superuser)
     assert superuser.execute("SELECT tenant_id FROM work_item").fetchall() == [(tenants[1],)]

@@ -14,7 +14,7 @@ from fencewatch.workitems.states import QuarantineReason, State
 from tests.factories.actions import act, seen
 from tests.factories.items import add_job_type, claim_one, enqueue, make_item, quarantine
 from tests.factories.people import add_person
-from tests.factories.tombstones import age_items, hour_goes_by, retire
+from tests.factories.tombstones import age_items, grace_goes_by, hour_goes_by, retire
 from tests.features.retention.deciding import DONE, decide, operations, stages
 from tests.features.retention.erasing import digest, keeper_works, preview, read
 
@@ -82,6 +82,7 @@ def test_a_second_erasure_finds_what_was_on_legal_hold_during_the_first_one(
         assert operations(superuser) == left
         (hold,) = superuser.execute("SELECT hold_id FROM legal_hold").fetchone()
         decide(olga, erasures.lift_hold, hold)
+        grace_goes_by()
 
 
 def test_an_id_leads_to_what_replaced_it_after_retention_removed_both(

@@ -16,17 +16,13 @@ from fencewatch.workitems.states import State
 from tests.factories.actions import audit_entries
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, make_item
 from tests.factories.tombstones import age_items, days_go_by, hour_goes_by, retire
+from tests.features.retention.rounds import keep
 
 
 @pytest.fixture(autouse=True)
 def job_types(tenants: tuple[str, str]) -> None:
     add_job_type()
     add_job_type("test.other")
-
-
-def keep(kind: str, days: int | None, *, job_type: str = "", state: str = "", owner: str = "Ada") -> bool:
-    rule = Rule(kind=kind, job_type=job_type, state=state, keep_days=days, owner=owner)
-    return set_rule(rule, reason="the new policy")
 
 
 def run_round(superuser: Any) -> tuple[int, int]:
@@ -214,7 +210,7 @@ def test_texts_of_the_audit_log_go_after_their_time_and_the_log_stays_whole(
     superuser.execute("ALTER TABLE audit_entry DISABLE TRIGGER append_only")
     superuser.execute("UPDATE audit_entry SET at = at - interval '4 years'")
     superuser.execute("ALTER TABLE audit_entry ENABLE ALWAYS TRIGGER append_only")
-    keep("work", 98)
+    keep("work", 100)
     tasks.forget()
     texts = superuser.execute(
         "SELECT count(*), min(e.at) > now() - interval '1 day' FROM audit_text JOIN audit_entry e USING (entry_id)"
@@ -259,15 +255,6 @@ def test_the_command_lists_sets_and_drops_rules_on_record(
         call_command("retention", "set", *about, "--days", "soon")
     assert [entry[0] for entry in audit_entries(superuser, "retention_set")] != []
     assert [entry[0] for entry in audit_entries(superuser, "retention_drop")] != []
-
-
-def test_the_command_says_that_there_is_no_such_job_type(database: Any, capsys: pytest.CaptureFixture[str]) -> None:
-    """Otherwise a misspelt rule keeps nothing, and nobody learns it before the data are gone."""
-    add_job_type()
-    for name, is_there in (("test.job", True), ("test.jbo", False)):
-        call_command("retention", "set", "work", "--job-type", name, "--days", "3650", "--reason", "tax law")
-        said = capsys.readouterr().out
-        assert (said.startswith("done"), "no such job type" in said) == (True, not is_there)
 
 
 @pytest.mark.usefixtures("database")

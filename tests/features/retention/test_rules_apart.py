@@ -92,7 +92,8 @@ def test_dropping_a_rule_drops_no_other_one_and_never_the_last_one(database: Any
     assert not any(drop(rule.kind, rule.job_type, rule.state) for rule in usual), "without it, all would stay for ever"
     assert set(usual) < set(rules())
     keep("work", 30)
-    assert drop("work", state="succeeded"), "now there is a more general one"
+    assert drop("work")
+    assert set(usual) < set(rules()), "the defaults are back"
 
 
 def test_of_two_operations_with_one_name_only_the_old_one_goes(tenants: tuple[str, str], superuser: Any) -> None:

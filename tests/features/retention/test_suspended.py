@@ -8,6 +8,7 @@ from fencewatch.workitems.features.retention import tasks
 from fencewatch.workitems.jobs.s3_payloads import S3Payloads
 from tests.factories.people import add_person, signed_in
 from tests.factories.restores import restore, suspend
+from tests.factories.tombstones import grace_goes_by
 from tests.features.retention.erasing import agree, digest, keeper_works, preview, start
 from tests.features.retention.rounds import age, found, keep, pay, run_round
 
@@ -34,6 +35,8 @@ def test_no_payload_is_deleted_in_the_bucket(
     suspend(superuser)
     assert objects_after_the_keeper() == 2
     restore()
+    assert objects_after_the_keeper() == 2
+    grace_goes_by()
     assert objects_after_the_keeper() == 0
 
 
@@ -50,5 +53,8 @@ def test_a_legal_hold_and_a_longer_rule_can_be_repeated_before_retention_resumes
     assert signed_in(olga).post("/data/hold/", given).status_code == 303
     keep("work", 800, state="succeeded")
     restore()
+    run_round(superuser, times=2)
+    assert len(found(superuser, "items()", "operation_id")) == len(found(superuser, "payload", "payload_ref")) == 3
+    grace_goes_by()
     run_round(superuser, times=2)
     assert found(superuser, "items()", "operation_id") == {(north, "held"), (south, "kept longer")}

@@ -74,7 +74,7 @@ ALTER TABLE tombstone ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_read ON tombstone FOR SELECT TO fencewatch_owner USING (true);
 CREATE POLICY keeping_bury ON tombstone TO fencewatch_keeping USING (true) WITH CHECK (true);
 CREATE POLICY keeping_retire ON work_item FOR DELETE TO fencewatch_keeping
-    USING (state IN ('succeeded', 'failed_terminal'));
+    USING (fencewatch.has_ended(state, closed));
 
 -- Workers never read the archive: a repeated enqueue is checked against the tombstone.
 ALTER TABLE archived_item ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;

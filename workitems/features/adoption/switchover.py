@@ -37,7 +37,7 @@ def switch_over(*, using: str, say: Say, workers: tuple[str, ...], others: tuple
         _raise_ceiling(cursor, using=using)
         # Disable archiving: existing programs may read finished rows.
         with audit_context(reason="adoption: finished rows stay where the table's programs read them", using=using):
-            cursor.execute("SELECT fencewatch.set_retention('work_table', '', '', NULL, '')")
+            cursor.execute("SELECT fencewatch.keep_by_default('{work_table}')")
         with audit_context(reason="adoption: the table's workers see the tenants that they saw", using=using):
             for worker in workers:
                 cursor.execute("SELECT fencewatch.allow_worker(%s, NULL)", [worker])

@@ -44,6 +44,7 @@ _KINDS = (
     ),
     _kind("rights", "Changes of rights", "Roles, teams, permissions, accounts, workers’ tenants and programs’ tokens"),
     _kind("doubles", "Double effects", "Operations found to have happened twice, and their closing"),
+    _kind("destruction", "Destruction", "Erasures, shortened retention periods and lifted legal holds"),
     _kind(
         "undecidable",
         "Undecidable changes",

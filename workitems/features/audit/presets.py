@@ -27,7 +27,7 @@ _PRESETS = (
         meaning="Erasures, legal holds and retention periods",
         condition=_any_of(
             *("preview_erasure", "erase", "agree_erasure", "cancel_erasure", "end_erasure"),
-            *("legal_hold", "lift_legal_hold", "retention_set", "retention_drop"),
+            *("legal_hold", "lift_legal_hold", "retention_set", "retention_drop", "retention_shorten"),
         ),
     ),
     Kind(

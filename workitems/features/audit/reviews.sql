@@ -25,7 +25,11 @@ RETURN CASE kind
         WHEN 'overrides' THEN
             verb IN ('cut_over', 'approve', 'confirm_lossless', 'end_resend_period', 'lift_legal_hold', 'resume')
             AND CASE verb WHEN 'cut_over' THEN subject ? 'missing' WHEN 'approve' THEN subject ? 'payload'
-                          ELSE true END IS TRUE
+                          ELSE (subject ? 'effective_at') IS NOT TRUE END IS TRUE
+        -- Entries from before schema 23 lack `effective_at`, and keep the kind under which they were signed off.
+        WHEN 'destruction' THEN
+            verb IN ('erase', 'agree_erasure', 'retention_shorten', 'lift_legal_hold')
+            AND (subject ? 'effective_at') IS TRUE
         -- Entries of earlier releases lack `against_system`. There, only the second approver hints at it.
         WHEN 'verdicts' THEN
             verb = 'verdict'
@@ -50,6 +54,7 @@ RETURN fencewatch.is_of_kind('refusals', verb, outcome, subject, second_person)
     OR fencewatch.is_of_kind('undecidable', verb, outcome, subject, second_person)
     OR fencewatch.is_of_kind('reveals', verb, outcome, subject, second_person)
     OR fencewatch.is_of_kind('overrides', verb, outcome, subject, second_person)
+    OR fencewatch.is_of_kind('destruction', verb, outcome, subject, second_person)
     OR fencewatch.is_of_kind('verdicts', verb, outcome, subject, second_person)
     OR fencewatch.is_of_kind('rights', verb, outcome, subject, second_person)
     OR fencewatch.is_of_kind('doubles', verb, outcome, subject, second_person);

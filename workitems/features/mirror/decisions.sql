@@ -71,8 +71,9 @@ CREATE OR REPLACE FUNCTION fencewatch.decided_dead() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT count(*) FROM fencewatch.mirrored_row m
      WHERE m.row_state = 'dead' AND m.is_open
-       AND (SELECT w.closed OR w.state = 'succeeded' FROM fencewatch.work_item w
-             WHERE (w.tenant_id, w.operation_id) = (m.tenant_id, coalesce(m.item_operation, m.operation_id)))
+       AND (m.tombstone IS NOT NULL
+            OR (SELECT w.closed OR w.state = 'succeeded' FROM fencewatch.work_item w
+                 WHERE (w.tenant_id, w.operation_id) = (m.tenant_id, coalesce(m.item_operation, m.operation_id))))
 $$;
 
 -- Leave a row with its item if its tenant has become null, as by a clean-up.

@@ -1,5 +1,6 @@
 -- The rules of a mirror. Only two writers may change it: the sync, which copies what it has read (sync.sql), and an
 -- action, whose transaction commits only if the same change was committed in the team's table (intents.sql).
+-- Retention and erasure remove items from it, and never touch the team's rows (tombstones.sql).
 
 -- Validate every write that is not the sync's. It runs after guard_verb, which has checked the action itself.
 CREATE OR REPLACE FUNCTION fencewatch.guard_write() RETURNS trigger
@@ -67,8 +68,12 @@ BEGIN
     EXECUTE format('
         CREATE TRIGGER guard_verb BEFORE UPDATE OF fence ON fencewatch.work_item FOR EACH ROW
             WHEN (NEW.fence <> OLD.fence AND %1$s) EXECUTE FUNCTION fencewatch.guard_verb();
-        CREATE TRIGGER guard_write BEFORE INSERT OR UPDATE OR DELETE ON fencewatch.work_item FOR EACH ROW
+        CREATE TRIGGER guard_write BEFORE INSERT OR UPDATE ON fencewatch.work_item FOR EACH ROW
             WHEN %1$s EXECUTE FUNCTION fencewatch.guard_write();
+        CREATE TRIGGER guard_delete BEFORE DELETE ON fencewatch.work_item FOR EACH ROW
+            WHEN (%1$s AND current_user <> ''fencewatch_keeping'') EXECUTE FUNCTION fencewatch.guard_write();
+        CREATE TRIGGER bury_row BEFORE DELETE ON fencewatch.work_item FOR EACH ROW
+            WHEN (current_user = ''fencewatch_keeping'') EXECUTE FUNCTION fencewatch.bury_row();
         CREATE TRIGGER record_changed AFTER UPDATE ON fencewatch.work_item
             REFERENCING OLD TABLE AS former NEW TABLE AS changed FOR EACH STATEMENT
             WHEN %1$s EXECUTE FUNCTION fencewatch.record_changed();
@@ -76,5 +81,5 @@ BEGIN
             FOR EACH ROW WHEN (NEW.fence <> OLD.fence AND %1$s) EXECUTE FUNCTION fencewatch.require_sent()', not_sync);
     ALTER TABLE fencewatch.work_item
         ENABLE ALWAYS TRIGGER guard_verb, ENABLE ALWAYS TRIGGER guard_write, ENABLE ALWAYS TRIGGER record_changed,
-        ENABLE ALWAYS TRIGGER require_sent;
+        ENABLE ALWAYS TRIGGER require_sent, ENABLE ALWAYS TRIGGER guard_delete, ENABLE ALWAYS TRIGGER bury_row;
 END $$;

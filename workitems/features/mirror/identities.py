@@ -25,7 +25,7 @@ ITEMS_AT_ONCE = 1_000
 _IDS = ("tenant_id", "operation_id")
 _ITEMS = """
 SELECT item_id, tenant_id, operation_id, coalesce(item_operation, operation_id), row_key, version IS NULL
-  FROM fencewatch.mirrored_row WHERE item_id > %s ORDER BY item_id LIMIT %s
+  FROM fencewatch.mirrored_row WHERE item_id > %s AND tombstone IS NULL ORDER BY item_id LIMIT %s
 """
 # An item that moves to a tenant may lose the longer name that shows it to have a twin.
 _MARK_TWINS = "UPDATE fencewatch.mirrored_row SET had_twin = true WHERE item_operation IS NOT NULL"

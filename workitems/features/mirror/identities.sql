@@ -59,6 +59,9 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
        SET (op_digest, tenant_digest, tenant_id, operation_id)
          = (r.op_digest, r.tenant_digest, r.tenant_id, r.operation_id)
       FROM unnest(renamed) r WHERE k.op_digest = r.former;
+    UPDATE fencewatch.tombstone t SET op_digest = r.op_digest, tenant_digest = r.tenant_digest
+      FROM unnest(renamed) r
+     WHERE t.op_digest = r.former AND NOT EXISTS (SELECT FROM fencewatch.tombstone o WHERE o.op_digest = r.op_digest);
     DELETE FROM fencewatch.former_digest f USING unnest(renamed) r WHERE f.former = r.op_digest;   -- a name is back
     UPDATE fencewatch.former_digest f SET op_digest = r.op_digest, tenant_digest = r.tenant_digest
       FROM unnest(renamed) r WHERE f.op_digest = r.former;

@@ -40,7 +40,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
                     (SELECT w.state FROM fencewatch.work_item w
                       WHERE (w.tenant_id, w.operation_id) = (m.tenant_id, coalesce(m.item_operation, m.operation_id)))),
            m.is_kept
-      FROM (SELECT o.* FROM fencewatch.mirrored_row o JOIN unnest(versions) v ON v = o.version WHERE o.is_open
+      FROM (SELECT o.* FROM fencewatch.mirrored_row o JOIN unnest(versions) v ON v = o.version
+             WHERE o.is_open AND o.tombstone IS NULL
              UNION
             SELECT * FROM fencewatch.mirrored_row o WHERE o.is_open AND o.is_shared
              UNION
@@ -99,6 +100,9 @@ BEGIN
                    WHERE i IS NOT NULL AND NOT EXISTS (SELECT FROM fencewatch.tenant t WHERE t.tenant_id = i)
                    ORDER BY i LOOP
         PERFORM fencewatch.add_tenant(new_id, '', p[1], p[2]) FROM fencewatch.random_pads() p;
+        UPDATE fencewatch.mirrored_row m SET tenant_id = new_id   -- it was erased, and its rows are counted again
+         WHERE m.tombstone IS NOT NULL AND m.tenant_id = ''
+           AND m.tombstone ->> 'tenant' = (SELECT fencewatch.salted(new_id, a) FROM fencewatch.attachment a);
     END LOOP;
 END $$;
 
@@ -121,6 +125,7 @@ SET enable_seqscan = off AS $$
 DECLARE
     a fencewatch.attachment := (SELECT t FROM fencewatch.attachment t);
     given fencewatch.read_row[] := ARRAY(SELECT r FROM jsonb_populate_recordset(NULL::fencewatch.read_row, rows) r);
+    new_rows fencewatch.read_row[];
     found record;
 BEGIN
     IF a.only_row IS NULL THEN
@@ -134,9 +139,11 @@ BEGIN
     END IF;
     PERFORM FROM fencewatch.work_item w
       WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(awaited)) FOR UPDATE;
-    PERFORM fencewatch.admit_mirrored_tenants(array_agg(DISTINCT r.tenant_id)),
-            fencewatch.admit_mirrored_types(array_agg(DISTINCT r.job_type))
-       FROM unnest(given) r;
+    new_rows := fencewatch.without_item(given, a);
+    PERFORM FROM fencewatch.tenant t   -- so that its erasure does not end without seeing the new items
+      WHERE t.tenant_id IN (SELECT r.tenant_id FROM unnest(new_rows) r) AND t.erased_since IS NOT NULL FOR KEY SHARE;
+    PERFORM fencewatch.admit_mirrored_tenants(array_agg(DISTINCT r.tenant_id)) FROM unnest(new_rows) r;
+    PERFORM fencewatch.admit_mirrored_types(array_agg(DISTINCT r.job_type)) FROM unnest(given) r;
     PERFORM set_config('fencewatch.syncs', 'on', true);
     FOR found IN SELECT r, w.item AS was
                    FROM unnest(given) r
@@ -145,7 +152,8 @@ BEGIN
                                          FOR UPDATE SKIP LOCKED) w LOOP
         PERFORM fencewatch.take_known_row(found.r, found.was, read_at, a);
     END LOOP;
-    PERFORM fencewatch.take_new_rows(given, read_at, a);
+    PERFORM fencewatch.take_new_rows(new_rows, read_at, a);
+    PERFORM fencewatch.inherit_from_tombstones(new_rows, a);
     PERFORM fencewatch.note_repeated_ids(given);
     PERFORM set_config('fencewatch.syncs', '', true);
 END $$;
@@ -190,7 +198,7 @@ LANGUAGE sql IMMUTABLE
 RETURN CASE WHEN (r.facts -> 'is_due')::boolean AND r.updated_at IS NULL
             THEN CASE WHEN a.is_complete THEN read_at ELSE '-infinity' END END;
 
--- Insert the rows that have no item yet. A claim without a lease counts as stalled.
+-- Give these rows their items. A claim without a lease counts as stalled.
 CREATE OR REPLACE FUNCTION fencewatch.take_new_rows(
     given fencewatch.read_row[], read_at timestamptz, a fencewatch.attachment)
 RETURNS void
@@ -198,10 +206,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH new_row AS MATERIALIZED (
         SELECT r.*, r AS whole, least(r.updated_at, read_at) AS seen_at,
                fencewatch.needs_operator(r.state, r.lease_expires_at, read_at) AS is_kept
-          FROM unnest(given) r
-         WHERE r.state <> 'gone'
-           AND (SELECT true FROM fencewatch.work_item w
-                 WHERE (w.tenant_id, w.operation_id) = (r.tenant_id, r.item_operation)) IS NULL),
+          FROM unnest(given) r),
     item AS (
         INSERT INTO fencewatch.work_item (
             tenant_id, operation_id, payload_hash, payload_ref, job_type, state, fence, attempts, max_attempts,
@@ -458,7 +463,12 @@ BEGIN
              UNION ALL
             SELECT t.tenant_digest, m.row_state, -1, NULL
               FROM fencewatch.mirrored_row m JOIN fencewatch.tenant t USING (tenant_id)
-             WHERE m.row_state = 'dead' AND m.is_open AND 'dead' = ANY (cut)) u
+             WHERE m.row_state = 'dead' AND m.is_open AND 'dead' = ANY (cut)
+             UNION ALL
+            SELECT t.tenant_digest, m.row_state, -1, NULL
+              FROM fencewatch.mirrored_row m JOIN fencewatch.tenant t USING (tenant_id)
+             WHERE m.tombstone IS NOT NULL AND m.row_state = 'failed_terminal' AND m.is_open
+               AND 'failed_terminal' = ANY (cut)) u
      GROUP BY u.tenant_digest, u.state
     HAVING sum(u.items) > 0;
 END $$;

@@ -21,7 +21,7 @@ BEGIN
                             ORDER BY o.sent_at DESC OFFSET 4);
     INSERT INTO fencewatch.report (person, job_type, tenant_digest, sha256, lines, headings, expires_at)
     VALUES (fencewatch.context_user(), of_type, of_tenant, file_sha256, file_lines, file_headings,
-            clock_timestamp() + (clock_timestamp() - greatest(fencewatch.kept_since('report'), '1900-01-01')))
+            clock_timestamp() + fencewatch.report_lasts())
     RETURNING report_id INTO made;
     RETURN made;
 END $$;
@@ -353,17 +353,33 @@ BEGIN
      GROUP BY i.op_digest, i.tenant_digest, i.updated_at, i.had_one_try;
 END $$;
 
+CREATE OR REPLACE FUNCTION fencewatch.report_lasts() RETURNS interval
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
+AS $$ SELECT least(fencewatch.kept_days('report', '', '', clock_timestamp()), 50000) * interval '24 hours' $$;
+
 -- Delete expired reports, at most ten files and `most` item rows per call. A result below `most` means none are left.
 CREATE OR REPLACE FUNCTION fencewatch.forget_reports(most int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    over uuid[] := ARRAY(SELECT r.report_id FROM fencewatch.report r
-                          WHERE r.expires_at < (SELECT clock_timestamp())
-                          ORDER BY r.expires_at
-                          LIMIT 10
-                            FOR UPDATE SKIP LOCKED);
+    lasts interval := fencewatch.report_lasts();
+    over uuid[];
     removed bigint;
 BEGIN
+    -- A report that is still shown follows a change of the period.
+    UPDATE fencewatch.report r SET expires_at = r.sent_at + lasts
+     WHERE r.expires_at > clock_timestamp()
+       AND (r.expires_at < r.sent_at + lasts - interval '1 hour'
+            OR r.expires_at > r.sent_at + lasts + interval '1 hour'
+               AND r.sent_at < fencewatch.grace_ended_at('{report}'));
+    over := ARRAY(SELECT r.report_id FROM fencewatch.report r
+                   WHERE r.expires_at < (SELECT clock_timestamp())
+                     -- Without a user's rule, one that five newer ones have displaced goes at once.
+                     AND (r.sent_at < (SELECT fencewatch.kept_since('report'))
+                          OR (SELECT fencewatch.chosen_days('report', '', '') IS NULL AND fencewatch.may_delete()))
+                     AND NOT fencewatch.has_legal_hold(nullif(ARRAY[r.tenant_digest], '{NULL}'))
+                   ORDER BY r.expires_at
+                   LIMIT 10
+                     FOR UPDATE SKIP LOCKED);
     DELETE FROM fencewatch.report_item i
      WHERE (i.report_id, i.op_digest) IN (SELECT o.report_id, o.op_digest FROM fencewatch.report_item o
                                            WHERE o.report_id = ANY (over) LIMIT most);

@@ -57,6 +57,11 @@ def resume(
                 raise
             raise FencewatchError("an open transaction holds the work table. Nothing has changed. Try again.") from None
         say(_of_mirror(epoch) if is_mirror and kind == "lossy" else _announcement(epoch))
+        if kind == "lossy":
+            at = fetch_value("SELECT fencewatch.deletion_resumes_at()", using="owner")
+            say(
+                f"Nothing is deleted or erased before {_shown(at)}. Repeat lost legal holds and retention rules by then."
+            )
         for line in lines:
             say(line)
 

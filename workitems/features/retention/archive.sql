@@ -35,13 +35,8 @@ BEGIN
         SELECT 0, 0, true INTO tombstones, moved, is_over;
         RETURN;
     END IF;
-    -- As the DELETE would, but before the check, so that nobody adds a column or a foreign key in between.
+    -- As the DELETE would, but before kept_since looks for obstacles, so that nobody adds one in between.
     LOCK TABLE fencewatch.work_item IN ROW EXCLUSIVE MODE;
-    IF fencewatch.archive_obstacles() <> '{}' THEN
-        UPDATE fencewatch.archive_round SET began_at = clock_timestamp(), after_end = NULL, after_digest = NULL;
-        SELECT 0, 0, true INTO tombstones, moved, is_over;
-        RETURN;
-    END IF;
     SELECT * INTO due
       FROM fencewatch.due_for_archive(coalesce(turn.after_end, '-infinity'), coalesce(turn.after_digest, ''),
                                       fencewatch.kept_since('work_table'), most);
@@ -130,7 +125,7 @@ END $$;
 
 GRANT SELECT, UPDATE ON archive_round TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.due_for_archive, fencewatch.write_tombstones, fencewatch.lock_finished,
-    fencewatch.move_to_archive, fencewatch.archive_obstacles TO fencewatch_keeping;
+    fencewatch.move_to_archive TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.archive TO fencewatch_keeper;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_keeping;
 ALTER FUNCTION fencewatch.archive OWNER TO fencewatch_keeping;

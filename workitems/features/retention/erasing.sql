@@ -8,6 +8,7 @@ CREATE OR REPLACE FUNCTION fencewatch.erase(
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
     e fencewatch.erasure;
+    waits_for text;
     done jsonb;
 BEGIN
     SELECT * INTO e
@@ -21,7 +22,21 @@ BEGIN
     IF NOT more THEN
         RETURN;
     END IF;
+    -- A legal hold that somebody places at this moment comes before this step or after it.
+    PERFORM FROM fencewatch.tenant t WHERE t.tenant_digest = e.tenant_digest FOR NO KEY UPDATE;
+    waits_for := fencewatch.erasure_waits_for(e);
+    IF waits_for IS NOT NULL THEN
+        UPDATE fencewatch.erasure x
+           SET still_there = jsonb_build_object(waits_for, 1),
+               due_at = clock_timestamp() + CASE WHEN NOT e.whole_tenant OR fencewatch.is_attached() THEN '1 minute'
+                                                 WHEN fencewatch.put_off(e.tenant_digest, most) = most THEN '0'
+                                                 ELSE interval '1 minute' END
+         WHERE x.erasure_id = e.erasure_id;
+        RETURN;
+    END IF;
     IF e.whole_tenant THEN
+        UPDATE fencewatch.erasure x SET began_at = clock_timestamp()
+         WHERE x.erasure_id = e.erasure_id AND x.began_at IS NULL;
         done := fencewatch.erase_tenant(e, most);
         IF done = '{}' AND payloads_in_bucket AND NOT e.erased ? 'bucket' THEN
             -- If the bucket refuses, other erasures have their turn before the next try.
@@ -37,6 +52,25 @@ BEGIN
     END IF;
     PERFORM fencewatch.note_erased(e, done);
 END $$;
+
+-- Return why an erasure may delete nothing now, or null.
+--
+-- During a tenant's first hour nothing is deleted, because an enqueue with an older snapshot does not see that the
+-- tenant is closed (require_recent), and would run a deleted operation again. An open row of an attached table would
+-- come back with the next scan, without what was known about it.
+CREATE OR REPLACE FUNCTION fencewatch.erasure_waits_for(e fencewatch.erasure) RETURNS text
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT CASE WHEN NOT fencewatch.may_delete() THEN 'restore'
+                WHEN NOT e.whole_tenant THEN NULL
+                WHEN fencewatch.has_legal_hold(ARRAY[e.tenant_digest]) THEN 'legal_hold'
+                WHEN fencewatch.is_attached()
+                     AND EXISTS (SELECT FROM fencewatch.work_item w
+                                  WHERE w.tenant_id = t.tenant_id
+                                    AND (NOT fencewatch.has_ended(w.state, w.closed)
+                                         OR w.item_id IN (SELECT fencewatch.unsettled_items()))) THEN 'open_rows'
+                WHEN t.erased_since > clock_timestamp() - interval '1 hour' THEN 'first_hour' END
+      FROM (SELECT) one LEFT JOIN fencewatch.tenant t ON t.tenant_digest = e.tenant_digest
+$$;
 
 -- Record that the erased tenant's payloads were deleted from the bucket.
 CREATE OR REPLACE FUNCTION fencewatch.bucket_is_empty(of_erasure uuid, objects bigint) RETURNS void
@@ -191,8 +225,6 @@ DECLARE
     payloads bigint;
     buried record;
 BEGIN
-    -- A legal hold that somebody places at this moment comes before this step or after it.
-    PERFORM FROM fencewatch.tenant t WHERE t.tenant_digest = e.tenant_digest FOR NO KEY UPDATE;
     WITH next AS (
         SELECT n.item_id, coalesce(f.op_digest, n.op_digest) AS digest   -- the key may have changed during the preview
           FROM fencewatch.erasure_item n
@@ -220,8 +252,12 @@ BEGIN
     IF ids IS NULL THEN
         RETURN '{}';
     END IF;
-    INSERT INTO fencewatch.erasure_item (erasure_id, item_id, op_digest)   -- what replaced them since the preview
-    SELECT e.erasure_id, i.item_id, i.op_digest FROM fencewatch.items_with(fencewatch.replacements_of(digests)) i
+    UPDATE fencewatch.erasure x SET began_at = clock_timestamp()
+     WHERE x.erasure_id = e.erasure_id AND x.began_at IS NULL;
+    -- What has replaced them since the preview, and the new item of an attached row that was listed anew.
+    INSERT INTO fencewatch.erasure_item (erasure_id, item_id, op_digest)
+    SELECT e.erasure_id, i.item_id, i.op_digest
+      FROM fencewatch.items_with(digests || fencewatch.replacements_of(digests)) i
     ON CONFLICT DO NOTHING;
     -- Their former digests are about to go, and other erasures may still have them.
     UPDATE fencewatch.erasure_item i SET op_digest = u.digest
@@ -255,8 +291,12 @@ END $$;
 -- Return how far an operation can be erased now, given its state, legal holds and unsent outcomes.
 CREATE OR REPLACE FUNCTION fencewatch.erasable_as(of_tenant bytea, of_item bigint, of_digest bytea) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN fencewatch.is_on_legal_hold(of_tenant, of_item) THEN 'held'
-                WHEN w.state NOT IN ('succeeded', 'failed_terminal')
+    SELECT CASE WHEN fencewatch.is_on_legal_hold(coalesce(w.tenant_digest, of_tenant), coalesce(w.item_id, of_item))
+                THEN 'held'
+                WHEN w.item_id IS NOT NULL
+                     AND NOT EXISTS (SELECT FROM fencewatch.ended_items() i
+                                      WHERE i.tenant_id = w.tenant_id AND i.operation_id = w.operation_id)
+                     OR w.item_id IN (SELECT fencewatch.unsettled_items())
                      OR EXISTS (SELECT FROM fencewatch.outbox o   -- it has the digest from when the item ended
                                  WHERE o.op_digest = ANY (of_digest || ARRAY(SELECT f.former
                                                                                FROM fencewatch.former_digest f
@@ -265,6 +305,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                 WHEN w.item_id IS NULL
                 THEN CASE WHEN EXISTS (SELECT FROM fencewatch.tombstone t WHERE t.op_digest = of_digest)
                                OR NOT EXISTS (SELECT FROM fencewatch.tenant t WHERE t.tenant_digest = of_tenant)
+                               OR fencewatch.is_attached()   -- a scan has dropped it since the preview
                           THEN 'erased' ELSE 'waiting' END   -- its digest has just changed
                 ELSE 'cleared' END
       FROM (SELECT) one
@@ -274,23 +315,13 @@ $$;
 -- Run one step of a tenant's erasure: first its items, then archived and removed ones, then everything else. A claimed
 -- item may still finish, and is erased once its lease expires. An empty result: nothing can be erased now, or only the
 -- tenant's row is left.
---
--- During the first hour nothing is deleted and no queued item starts. An enqueue with an older snapshot does not see
--- that the tenant is closed (require_recent), and would run a deleted operation again.
 CREATE OR REPLACE FUNCTION fencewatch.erase_tenant(e fencewatch.erasure, most int) RETURNS jsonb
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    named text;
-    closed_since timestamptz;
+    named text := (SELECT t.tenant_id FROM fencewatch.tenant t WHERE t.tenant_digest = e.tenant_digest);
     ids bigint[];
     digests bytea[];
 BEGIN
-    SELECT t.tenant_id, t.erased_since INTO named, closed_since
-      FROM fencewatch.tenant t
-     WHERE t.tenant_digest = e.tenant_digest;
-    IF closed_since > clock_timestamp() - interval '1 hour' THEN
-        RETURN CASE WHEN fencewatch.put_off(e.tenant_digest, most) = most THEN '{"operations": 0}' ELSE '{}' END;
-    END IF;
     WITH gone AS (
         DELETE FROM fencewatch.work_item w
          USING (SELECT i.operation_id FROM fencewatch.work_item i
@@ -485,7 +516,7 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON erasure_item TO fencewatch_keeping;
 GRANT DELETE ON tombstone TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION
     fencewatch.note_erased(fencewatch.erasure, jsonb), fencewatch.clear_items(bigint[], bytea[]),
-    fencewatch.batches_only_of(bigint[]),
+    fencewatch.batches_only_of(bigint[]), fencewatch.erasure_waits_for,
     fencewatch.erase_operations(fencewatch.erasure, int, boolean),
     fencewatch.erasable_as(bytea, bigint, bytea), fencewatch.erase_tenant(fencewatch.erasure, int),
     fencewatch.erase_beside(fencewatch.erasure, text, int), fencewatch.remove_tenant(fencewatch.erasure),

@@ -27,8 +27,8 @@ _SENTENCES = {
     "held_already": "It is on legal hold already.",
     "no_such_hold": "There is no such legal hold, or you may not see it.",
     "no_such_item": "There is no such operation in this tenant, or retention has removed it.",
-    "changed_meanwhile": "Another user decided first, so nothing was done. Reload the page.",
-    "on_legal_hold": "A legal hold protects this tenant or a part of it. It must be lifted first.",
+    "changed_meanwhile": "Another user or the keeper came first, so nothing was done. Reload the page.",
+    "on_legal_hold": "A legal hold protects this tenant or a part of it. It must have ended first.",
     **ONE_PERSON,
     "same_person": "You requested this yourself. Another user must agree.",
     "requester_may_no_longer": "The requester has lost the permission for this, or their account was reset or"
@@ -74,27 +74,27 @@ def preview(tenant: bytes, operations: Sequence[Listed] | None, *, key: bytes, u
 
 
 def start(erasure_id: uuid.UUID, *, reason: str) -> ErasureResult:
-    """Start a previewed erasure. The erasure of a whole tenant then waits for a second approver."""
+    """Start a previewed erasure. One of a whole tenant, or against a user's rule, then waits (erasures.sql)."""
     return _decide("start_erasure", [erasure_id, reason])
 
 
 def agree(erasure_id: uuid.UUID, *, reason: str) -> ErasureResult:
-    """Approve another user's erasure of a tenant, which then begins at once and cannot be undone."""
+    """Approve another user's erasure. It then begins at once, or for a whole tenant in an hour."""
     return _decide("agree_to_erasure", [erasure_id, reason])
 
 
 def cancel(erasure_id: uuid.UUID) -> ErasureResult:
-    """Cancel an erasure that has not begun."""
+    """Cancel an erasure that has deleted nothing yet."""
     return _decide("cancel_erasure", [erasure_id])
 
 
 def place_hold(tenant: bytes, op_digest: bytes | None = None, *, reason: str) -> ErasureResult:
-    """Protect a tenant, or one of its operations, from erasure and retention."""
+    """Protect a tenant, or one of its operations, from erasure and retention. This also undoes a recent lift."""
     return _decide("place_legal_hold", [tenant, op_digest, reason])
 
 
 def lift_hold(hold_id: int, *, reason: str) -> ErasureResult:
-    """Lift a legal hold, so that the retention rules apply again."""
+    """Lift a legal hold. It ends after three days."""
     return _decide("lift_legal_hold", [hold_id, reason])
 
 

@@ -1,4 +1,4 @@
--- Users' requests for erasures and legal holds; the keeper executes the erasures (erasing.sql). These functions return
+-- Users' requests for erasures, which the keeper executes (erasing.sql). These functions return
 -- applied, changed or refused with a reason code, and raise no error, which would roll back the refusal's audit entry.
 
 -- Create the preview of an erasure, which deletes nothing yet. add_to_erasure adds its operations.
@@ -48,8 +48,11 @@ BEGIN
       FROM (SELECT d.digest, lines[d.place] AS line, rank() OVER (PARTITION BY lines[d.place] ORDER BY d.place)
               FROM fencewatch.digests_of(masked, nonce, ARRAY[mine.tenant_digest], with_keys => false) d
              WHERE EXISTS (SELECT FROM fencewatch.item_key k WHERE k.op_digest = d.digest)
-                OR EXISTS (SELECT FROM fencewatch.tombstone t WHERE t.op_digest = d.digest)) f
+                OR EXISTS (SELECT FROM fencewatch.tombstone t WHERE t.op_digest = d.digest)
+                OR d.digest IN (SELECT r.of_id FROM fencewatch.further_rows(mine.tenant_digest) r)) f
      WHERE f.rank = 1;
+    digests := digests || ARRAY(SELECT r.op_digest FROM fencewatch.further_rows(mine.tenant_digest) r
+                                 WHERE r.of_id = ANY (digests));
     unknown := ARRAY(SELECT l FROM unnest(lines) l WHERE l > 0 EXCEPT SELECT unnest(known) ORDER BY 1);
     -- An operation that replaced another one has the same data, or better ones.
     INSERT INTO fencewatch.erasure_item (erasure_id, item_id, op_digest)
@@ -76,22 +79,34 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE t.op_digest = ANY (digests)
 $$;
 
--- Count by kind what an erasure would delete now. Counting stops above 100,000.
+-- Count by kind what an erasure would delete now. Counting stops above 100,000. `ruled`: the operations of which a
+-- user's retention rule still keeps something.
 CREATE OR REPLACE FUNCTION fencewatch.count_for_erasure(e fencewatch.erasure) RETURNS jsonb
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     WITH items AS MATERIALIZED (
-        SELECT w.state, w.item_id
+        SELECT w.state, w.item_id, w.op_digest, w.job_type, w.state AS last_state, w.updated_at
           FROM fencewatch.tenant t
-         CROSS JOIN LATERAL (SELECT i.state, i.item_id FROM fencewatch.items() i
+         CROSS JOIN LATERAL (SELECT i.state, i.item_id, i.op_digest, i.job_type, i.updated_at FROM fencewatch.items() i
                               WHERE i.tenant_id = t.tenant_id
                               LIMIT 100001) w
          WHERE e.whole_tenant AND t.tenant_digest = e.tenant_digest
         UNION ALL
-        SELECT w.state, x.item_id
+        SELECT w.state, x.item_id, x.op_digest, coalesce(w.job_type, b.job_type), coalesce(w.state, b.state),
+               coalesce(w.updated_at, b.ended_at)
           FROM fencewatch.erasure_item x
+          LEFT JOIN fencewatch.tombstone b ON b.op_digest = x.op_digest AND b.has_history
           LEFT JOIN fencewatch.item_key k ON k.op_digest = x.op_digest
           LEFT JOIN fencewatch.items() w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id
-         WHERE x.erasure_id = e.erasure_id)
+         WHERE x.erasure_id = e.erasure_id),
+    ruled AS MATERIALIZED (   -- an open item may end in either state, and its period has not begun
+        SELECT c.job_type, c.last_state, c.last_state NOT IN ('succeeded', 'failed_terminal', 'gone') AS is_open,
+               fencewatch.days_before(clock_timestamp(), max(fencewatch.chosen_days(k, c.job_type, s))) AS since
+          FROM (SELECT DISTINCT i.job_type, i.last_state FROM items i) c,
+               unnest('{work,payload,history}'::text[]) k, unnest('{succeeded,failed_terminal}'::text[]) s
+         WHERE c.last_state = s OR c.last_state NOT IN ('succeeded', 'failed_terminal')
+         GROUP BY c.job_type, c.last_state),
+    reasons (since) AS MATERIALIZED (
+        SELECT fencewatch.days_before(clock_timestamp(), fencewatch.chosen_days('reason', '', '')))
     SELECT jsonb_strip_nulls(jsonb_build_object(
                'operations', count(*),
                'queued', nullif(count(*) FILTER (WHERE i.state = 'queued'), 0),
@@ -99,14 +114,20 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                'unknown', nullif(count(*) FILTER (WHERE i.state = 'unknown'), 0),
                'quarantined', nullif(count(*) FILTER (WHERE i.state = 'quarantined'), 0),
                'removed', nullif(count(*) FILTER (WHERE i.state IS NULL), 0),
+               'ruled', nullif(count(*) FILTER (
+                   WHERE CASE WHEN r.is_open THEN 'infinity' ELSE i.updated_at END >= r.since
+                      OR n.since IS NOT NULL
+                         AND EXISTS (SELECT FROM fencewatch.audit_entry a JOIN fencewatch.audit_text USING (entry_id)
+                                      WHERE a.op_digest = i.op_digest AND a.at >= n.since)), 0),
                'held', (SELECT nullif(count(DISTINCT l.item_id), 0)
                           FROM fencewatch.legal_hold h
                           JOIN items l ON h.item_id IS NULL OR h.item_id = l.item_id
                          WHERE h.tenant_digest = e.tenant_digest AND h.lifted_at IS NULL)))
-      FROM items i
+      FROM items i LEFT JOIN ruled r USING (job_type, last_state), reasons n
 $$;
 
--- Start an erasure that the current user has previewed. The erasure of a whole tenant waits for a second approver.
+-- Start an erasure that the current user has previewed. The erasure of a whole tenant waits for a second approver. One
+-- that overrides a user's retention rule waits for a second approver or the grace period, whichever comes first.
 CREATE OR REPLACE FUNCTION fencewatch.start_erasure(of_erasure uuid, why text, OUT outcome text, OUT because text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -121,24 +142,35 @@ BEGIN
     ELSIF because IS NULL AND e.stage <> 'preview' THEN
         because := 'changed_meanwhile';
     ELSIF because IS NULL THEN
+        e.found := CASE WHEN e.whole_tenant THEN e.found ELSE fencewatch.count_for_erasure(e) END;   -- rules may be new
         UPDATE fencewatch.erasure x
-           SET stage = CASE WHEN e.whole_tenant THEN 'asked' ELSE 'running' END,
+           SET stage = CASE WHEN e.whole_tenant OR e.found ? 'ruled' THEN 'asked' ELSE 'running' END,
+               found = e.found,
                started_at = clock_timestamp(),
                why = start_erasure.why,
-               due_at = CASE WHEN NOT e.whole_tenant THEN clock_timestamp() END
+               due_at = CASE WHEN NOT (e.whole_tenant OR e.found ? 'ruled') THEN clock_timestamp() END
          WHERE x.erasure_id = of_erasure;
+        PERFORM fencewatch.keep_mirrored(array_agg(i.item_id)) FROM fencewatch.erasure_item i
+          WHERE i.erasure_id = of_erasure;
     END IF;
     outcome := fencewatch.enter_erasure('erase', e, because, why);
 END $$;
 
--- Approve another user's erasure of a tenant. From then on the tenant accepts no new work.
+-- Start the erasures of operations that have waited for the grace period.
+CREATE OR REPLACE FUNCTION fencewatch.start_waiting_erasures() RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    UPDATE fencewatch.erasure e SET stage = 'running', due_at = clock_timestamp()
+     WHERE e.stage = 'asked' AND NOT e.whole_tenant AND e.started_at < clock_timestamp() - fencewatch.grace_period()
+$$;
+
+-- Approve another user's erasure. If it is of a whole tenant, that accepts no new work from then on.
 CREATE OR REPLACE FUNCTION fencewatch.agree_to_erasure(of_erasure uuid, why text, OUT outcome text, OUT because text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     e fencewatch.erasure;
 BEGIN
     SELECT * INTO e FROM fencewatch.erasure x WHERE x.erasure_id = of_erasure FOR UPDATE;
-    -- A legal hold that somebody places at this moment comes before this, or is refused.
+    -- A legal hold that somebody places at this moment comes before this, or stops the erasure afterwards.
     PERFORM FROM fencewatch.tenant t WHERE t.tenant_digest = e.tenant_digest FOR UPDATE;
     because := CASE WHEN e.erasure_id IS NULL OR NOT fencewatch.context_sees(e.tenant_digest) THEN 'no_such_erasure'
                     WHEN fencewatch.same_person(e.made_by, fencewatch.context_user())
@@ -146,13 +178,14 @@ BEGIN
                     WHEN NOT fencewatch.is_entitled(e.made_by, 'erase', e.tenant_digest)
                          OR fencewatch.may_have_changed_hands(e.made_by, e.made_at) THEN 'requester_may_no_longer'
                     ELSE fencewatch.erasure_refusal(e, why) END;
-    IF because IS NULL AND e.agreed_by = fencewatch.context_user() THEN   -- a second press of the same button
+    IF because IS NULL AND e.agreed_by = fencewatch.context_user() AND e.stage <> 'cancelled' THEN   -- a second press
         outcome := 'applied';
         RETURN;
     ELSIF because IS NULL AND e.stage <> 'asked' THEN
         because := 'changed_meanwhile';
     ELSIF because IS NULL THEN
-        UPDATE fencewatch.tenant t SET erased_since = clock_timestamp() WHERE t.tenant_digest = e.tenant_digest;
+        UPDATE fencewatch.tenant t SET erased_since = clock_timestamp()
+         WHERE t.tenant_digest = e.tenant_digest AND e.whole_tenant;
         UPDATE fencewatch.erasure x
            SET stage = 'running', agreed_by = fencewatch.context_user(), agreed_at = clock_timestamp(),
                agreed_xid = pg_current_xact_id(),
@@ -173,7 +206,12 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND fencewatch.person_may('erase', e.tenant_digest)
 $$;
 
--- Cancel an erasure that has not begun.
+-- True if an erasure has deleted something, here or on another shard. Before schema 23, none had began_at.
+CREATE OR REPLACE FUNCTION fencewatch.has_begun_to_erase(e fencewatch.erasure) RETURNS boolean
+LANGUAGE sql IMMUTABLE
+RETURN e.began_at IS NOT NULL OR e.erased @? '$.* ? (@ > 0)' OR e.elsewhere <> '{}';
+
+-- Cancel an erasure that has deleted nothing yet. A tenant that it has closed accepts work again.
 CREATE OR REPLACE FUNCTION fencewatch.cancel_erasure(of_erasure uuid, OUT outcome text, OUT because text)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -182,10 +220,17 @@ BEGIN
     SELECT * INTO e FROM fencewatch.erasure x WHERE x.erasure_id = of_erasure FOR UPDATE;
     because := CASE WHEN e.erasure_id IS NULL OR NOT fencewatch.context_sees(e.tenant_digest) THEN 'no_such_erasure'
                     WHEN NOT fencewatch.person_may('erase', e.tenant_digest) THEN 'not_permitted'
-                    WHEN e.stage NOT IN ('preview', 'asked') THEN 'changed_meanwhile' END;
+                    WHEN e.stage IN ('ended', 'cancelled') OR fencewatch.has_begun_to_erase(e)
+                    THEN 'changed_meanwhile' END;
     IF because IS NULL THEN
-        UPDATE fencewatch.erasure x SET stage = 'cancelled', ended_at = clock_timestamp(), why = ''
+        UPDATE fencewatch.erasure x SET stage = 'cancelled', ended_at = clock_timestamp(), why = '', due_at = NULL,
+                                        still_there = '{}'
          WHERE x.erasure_id = of_erasure;
+        PERFORM FROM fencewatch.tenant t WHERE t.tenant_digest = e.tenant_digest AND e.whole_tenant FOR NO KEY UPDATE;
+        UPDATE fencewatch.tenant t SET erased_since = NULL
+         WHERE t.tenant_digest = e.tenant_digest AND e.whole_tenant AND e.stage = 'running'
+           AND NOT EXISTS (SELECT FROM fencewatch.erasure o
+                            WHERE o.tenant_digest = t.tenant_digest AND o.whole_tenant AND o.stage = 'running');
         DELETE FROM fencewatch.erasure_item i WHERE i.erasure_id = of_erasure;
     END IF;
     outcome := fencewatch.enter_erasure('cancel_erasure', e, because, NULL);
@@ -210,111 +255,43 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     outcome text := CASE because WHEN 'changed_meanwhile' THEN 'changed' ELSE 'refused' END;
     is_seen boolean := because IS DISTINCT FROM 'no_such_erasure';
+    subject jsonb := jsonb_build_object('erasure', e.erasure_id, 'whole_tenant', e.whole_tenant, 'found', e.found);
 BEGIN
+    -- The decision after which data will be deleted says when. A review shows it as an exception (is_of_kind).
+    IF because IS NULL AND (of_verb = 'agree_erasure' OR of_verb = 'erase' AND NOT e.whole_tenant) THEN
+        subject := subject || jsonb_build_object(
+            'effective_at', clock_timestamp() + CASE WHEN e.whole_tenant THEN interval '1 hour'
+                                                     WHEN of_verb = 'erase' AND e.found ? 'ruled'
+                                                     THEN fencewatch.grace_period() ELSE '0' END);
+    END IF;
     outcome := CASE WHEN because IS NULL THEN 'applied' ELSE outcome END;
     PERFORM fencewatch.enter(of_verb, outcome, because, of_tenant => CASE WHEN is_seen THEN e.tenant_digest END,
-                             of_subject => CASE WHEN is_seen THEN jsonb_build_object(
-                                 'erasure', e.erasure_id, 'whole_tenant', e.whole_tenant, 'found', e.found) END,
+                             of_subject => CASE WHEN is_seen THEN subject END,
                              why => left(why, 2000),
                              other_person => CASE WHEN of_verb = 'agree_erasure' AND is_seen THEN e.made_by END);
     RETURN outcome;
 END $$;
 
--- Place a legal hold on a tenant or on one of its operations, which protects it from erasure and retention.
-CREATE OR REPLACE FUNCTION fencewatch.place_legal_hold(
-    of_tenant bytea, of_item bytea, why text, OUT outcome text, OUT because text, OUT hold bigint)
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    fault text := fencewatch.reason_fault(why, ARRAY[of_item]);
-    held bigint;
-BEGIN
-    -- Both the keeper's erasures and its retention hold one of these locks during a step.
-    PERFORM FROM fencewatch.tenant t WHERE t.tenant_digest = of_tenant FOR SHARE;
-    PERFORM FROM fencewatch.retention_round FOR SHARE;
-    SELECT w.item_id INTO held
-      FROM fencewatch.items() w
-     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item)) AND w.tenant_digest = of_tenant;
-    because := CASE WHEN NOT fencewatch.context_sees(of_tenant) OR NOT fencewatch.person_may('legal_hold', of_tenant)
-                    THEN 'not_permitted'
-                    WHEN fencewatch.lives_elsewhere(of_tenant) THEN 'lives_elsewhere'
-                    WHEN of_item IS NOT NULL AND held IS NULL THEN 'no_such_item'
-                    WHEN EXISTS (SELECT FROM fencewatch.erasure_item i
-                                  WHERE i.item_id = held AND i.result = 'cleared')
-                    THEN 'erased_already'
-                    WHEN fault IS NOT NULL THEN fault
-                    WHEN EXISTS (SELECT FROM fencewatch.tenant t
-                                  WHERE t.tenant_digest = of_tenant AND t.erased_since IS NOT NULL)
-                    THEN 'erased_already'
-                    WHEN EXISTS (SELECT FROM fencewatch.legal_hold h
-                                  WHERE h.tenant_digest = of_tenant
-                                    AND h.lifted_at IS NULL
-                                    AND h.item_id IS NOT DISTINCT FROM held)
-                    THEN 'held_already' END;
-    outcome := CASE WHEN because IS NULL THEN 'applied' ELSE 'refused' END;
-    IF because IS NULL THEN
-        INSERT INTO fencewatch.legal_hold (tenant_digest, item_id, op_digest, placed_by, why)
-        VALUES (of_tenant, held, of_item, fencewatch.context_user(), place_legal_hold.why)
-        RETURNING hold_id INTO hold;
-    END IF;
-    PERFORM fencewatch.enter('legal_hold', outcome, because,
-                             of_tenant => CASE WHEN fencewatch.context_sees(of_tenant) THEN of_tenant END,
-                             of_item => CASE WHEN held IS NOT NULL THEN of_item END,
-                             of_subject => jsonb_build_object('hold', hold), why => left(why, 2000));
-END $$;
-
--- Lift a legal hold, so that the retention rules apply again.
-CREATE OR REPLACE FUNCTION fencewatch.lift_legal_hold(of_hold bigint, why text, OUT outcome text, OUT because text)
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-    h fencewatch.legal_hold;
-    fault text;
-BEGIN
-    SELECT * INTO h FROM fencewatch.legal_hold x WHERE x.hold_id = of_hold FOR UPDATE;
-    fault := fencewatch.reason_fault(why, ARRAY[h.op_digest]);
-    because := CASE WHEN h.hold_id IS NULL OR NOT fencewatch.context_sees(h.tenant_digest) THEN 'no_such_hold'
-                    WHEN NOT fencewatch.person_may('legal_hold', h.tenant_digest) THEN 'not_permitted'
-                    WHEN fault IS NOT NULL THEN fault
-                    WHEN fencewatch.lives_elsewhere(h.tenant_digest) THEN 'lives_elsewhere'
-                    WHEN h.lifted_at IS NOT NULL THEN 'changed_meanwhile' END;
-    outcome := CASE WHEN because IS NULL THEN 'applied' WHEN because = 'changed_meanwhile' THEN 'changed'
-                    ELSE 'refused' END;
-    IF because IS NULL THEN
-        UPDATE fencewatch.legal_hold x SET lifted_at = clock_timestamp(), lifted_by = fencewatch.context_user()
-         WHERE x.hold_id = of_hold;
-        PERFORM fencewatch.begin_round(true);
-    END IF;
-    PERFORM fencewatch.enter('lift_legal_hold', outcome, because,
-                             of_tenant => CASE WHEN because IS DISTINCT FROM 'no_such_hold' THEN h.tenant_digest END,
-                             of_subject => jsonb_build_object('hold', of_hold), why => left(why, 2000));
-END $$;
-
 ALTER TABLE erasure ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 ALTER TABLE erasure_item ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
-ALTER TABLE legal_hold ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 ALTER TABLE retention_count ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON erasure TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY owner_all ON erasure_item TO fencewatch_owner USING (true) WITH CHECK (true);
-CREATE POLICY owner_all ON legal_hold TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY owner_all ON retention_count TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY keeping_all ON retention_count TO fencewatch_keeping USING (true) WITH CHECK (true);
-CREATE POLICY keeping_read ON legal_hold FOR SELECT TO fencewatch_keeping USING (true);
 CREATE POLICY keeping_all ON erasure TO fencewatch_keeping USING (true) WITH CHECK (true);
 CREATE POLICY keeping_all ON erasure_item TO fencewatch_keeping USING (true) WITH CHECK (true);
--- Users who see a tenant see its erasures and holds. The requester and the approver still see an erasure's record after
+-- Users who see a tenant see its erasures. The requester and the approver still see an erasure's record after
 -- the tenant is deleted.
 CREATE POLICY web_by_context ON erasure FOR SELECT TO fencewatch_web
     USING ((SELECT fencewatch.context_sees_all())
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[])
            OR (SELECT fencewatch.context_user()) IN (made_by, agreed_by));
-CREATE POLICY web_by_context ON legal_hold FOR SELECT TO fencewatch_web
-    USING ((SELECT fencewatch.context_sees_all())
-           OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
 CREATE POLICY web_by_context ON retention_count FOR SELECT TO fencewatch_web
     USING ((SELECT fencewatch.context_sees_all()));
 GRANT EXECUTE ON FUNCTION
     fencewatch.preview_erasure(bytea, boolean), fencewatch.add_to_erasure(uuid, int[], bytea[], bytea),
     fencewatch.start_erasure(uuid, text), fencewatch.agree_to_erasure(uuid, text), fencewatch.cancel_erasure(uuid),
-    fencewatch.erasures_to_decide(),
-    fencewatch.place_legal_hold(bytea, bytea, text), fencewatch.lift_legal_hold(bigint, text)
+    fencewatch.erasures_to_decide()
     TO fencewatch_web;
-GRANT EXECUTE ON FUNCTION fencewatch.items_with(bytea[]) TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.items_with(bytea[]), fencewatch.start_waiting_erasures TO fencewatch_keeping;

@@ -1,4 +1,4 @@
--- Retention for everything other than items (table retention_rule). Each function deletes at most `most` rows of each
+-- Retention for everything other than items (periods.sql). Each function deletes at most `most` rows of each
 -- kind, oldest first, and returns the largest count of any kind: a result below `most` means that nothing is left.
 
 -- Return true if a batch can be deleted: a day after its preview if it never started, else after its retention period.
@@ -10,6 +10,7 @@ RETURN CASE WHEN b.started_at IS NULL THEN b.made_at < clock_timestamp() - inter
 
 -- Delete old sessions, form tokens, batches, unstarted erasures, cause assignments (after a week) and shadow findings
 -- (after 90 days). Form tokens are kept for some days, so that a resubmitted form gets its original result.
+-- First, whatever has waited out its grace period takes effect.
 CREATE OR REPLACE FUNCTION fencewatch.forget(most int) RETURNS bigint
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -17,6 +18,7 @@ DECLARE
     tokens bigint;
     items bigint;
 BEGIN
+    PERFORM fencewatch.end_lifted_holds(), fencewatch.start_waiting_erasures() WHERE fencewatch.may_delete();
     DELETE FROM fencewatch.django_session s
      WHERE s.session_key = ANY (ARRAY(SELECT e.session_key FROM fencewatch.django_session e
                                        WHERE e.expire_date < (SELECT fencewatch.kept_since('session'))
@@ -43,11 +45,21 @@ BEGIN
        AND NOT EXISTS (SELECT FROM fencewatch.batch_item i WHERE i.batch_id = b.batch_id);
     DELETE FROM fencewatch.erasure e
      WHERE e.stage = 'preview' AND e.made_at < (SELECT clock_timestamp()) - interval '1 day';
-    DELETE FROM fencewatch.taken_cause t WHERE t.taken_at < (SELECT clock_timestamp()) - interval '7 days';
+    DELETE FROM fencewatch.taken_cause t
+     WHERE t.taken_at < (SELECT clock_timestamp()) - interval '7 days'
+       AND (t.note = ''
+            OR fencewatch.may_delete() AND NOT fencewatch.has_legal_hold(coalesce(t.note_tenants, t.tenants)));
     DELETE FROM fencewatch.tenant_hold h WHERE h.held_until < (SELECT clock_timestamp());
     DELETE FROM fencewatch.shadow_finding f WHERE f.found_at < (SELECT clock_timestamp()) - interval '90 days';
     RETURN greatest(sessions, tokens, items);
 END $$;
+
+-- Return the time after which no datum of this kind can be due, whatever its job type. Null: none ever is.
+CREATE OR REPLACE FUNCTION fencewatch.latest_cutoff(of_kind text) RETURNS timestamptz
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.days_before(clock_timestamp(), min(r.keep_days)) FROM fencewatch.retention_rule r
+     WHERE r.kind = of_kind
+$$;
 
 -- Delete old rejected messages and conflicts that an operator has marked as seen, and old unsent outcomes. Unseen
 -- messages and conflicts stay in the inbox, however old.
@@ -57,30 +69,34 @@ DECLARE
     messages bigint;
     conflicts bigint;
     outcomes bigint;
-    latest record;   -- nothing that is younger can be due, whatever its job type
 BEGIN
-    SELECT clock_timestamp() - make_interval(days => min(r.keep_days) FILTER (WHERE r.kind = 'message')) AS message,
-           clock_timestamp() - make_interval(days => min(r.keep_days) FILTER (WHERE r.kind = 'conflict')) AS conflict
-      INTO latest
-      FROM fencewatch.retention_rule r;
+    WITH kept AS MATERIALIZED (
+        SELECT k.job_type, fencewatch.kept_since('message', k.job_type) AS since
+          FROM (SELECT DISTINCT o.job_type FROM fencewatch.intake_rejected o
+                 WHERE o.seen_to_at < (SELECT fencewatch.latest_cutoff('message'))) k)
     DELETE FROM fencewatch.intake_rejected r
-     WHERE r.rejected_id = ANY (ARRAY(SELECT o.rejected_id FROM fencewatch.intake_rejected o
-                                       WHERE o.seen_to_at < latest.message
-                                         AND o.seen_to_at < fencewatch.kept_since('message', o.job_type)
+     WHERE r.rejected_id = ANY (ARRAY(SELECT o.rejected_id
+                                        FROM kept k
+                                        JOIN fencewatch.intake_rejected o USING (job_type)
+                                       WHERE o.seen_to_at < k.since
                                          AND NOT fencewatch.has_legal_hold(ARRAY[o.tenant_digest])
                                        LIMIT most));
     GET DIAGNOSTICS messages = ROW_COUNT;
+    WITH kept AS MATERIALIZED (
+        SELECT k.job_type, fencewatch.kept_since('conflict', k.job_type) AS since
+          FROM (SELECT DISTINCT o.job_type FROM fencewatch.enqueue_conflict o
+                 WHERE o.seen_to_at < (SELECT fencewatch.latest_cutoff('conflict'))) k)
     DELETE FROM fencewatch.enqueue_conflict c
-     USING (SELECT o.op_digest, o.offered_hash FROM fencewatch.enqueue_conflict o
-             WHERE o.seen_to_at < latest.conflict
-               AND o.seen_to_at < fencewatch.kept_since('conflict', o.job_type)
+     USING (SELECT o.op_digest, o.offered_hash FROM kept k JOIN fencewatch.enqueue_conflict o USING (job_type)
+             WHERE o.seen_to_at < k.since
                AND NOT fencewatch.has_legal_hold(ARRAY[o.tenant_digest])
              LIMIT most) old
      WHERE c.op_digest = old.op_digest AND c.offered_hash = old.offered_hash;
     GET DIAGNOSTICS conflicts = ROW_COUNT;
     WITH kept AS MATERIALIZED (   -- usually none, and then nobody reads the outbox
         SELECT k.name, k.since
-          FROM (SELECT t.name, fencewatch.kept_since('outcome', t.name) AS since FROM fencewatch.job_type t) k
+          FROM (SELECT t.name, fencewatch.kept_since('outcome', t.name) AS since FROM fencewatch.job_type t
+                 WHERE (SELECT fencewatch.latest_cutoff('outcome')) IS NOT NULL) k
          WHERE k.since > '-infinity')
     DELETE FROM fencewatch.outbox x
      WHERE x.outbox_id = ANY (ARRAY(SELECT o.outbox_id
@@ -141,7 +157,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_s
                               LIMIT 1) n),
     old AS MATERIALIZED (
         SELECT o.op_digest, o.item_id
-          FROM (SELECT k.*, fencewatch.kept_since('history', k.job_type, k.state) AS since FROM kinds k) r
+          FROM (SELECT k.*, fencewatch.kept_since(fencewatch.history_kind(), k.job_type, k.state) AS since
+                  FROM kinds k OFFSET 0) r
          CROSS JOIN LATERAL (SELECT t.op_digest, t.item_id FROM fencewatch.tombstone t
                               WHERE t.has_history AND NOT t.item_stays
                                 AND t.job_type = r.job_type
@@ -227,7 +244,7 @@ GRANT SELECT, DELETE ON batch, batch_item, audit_text, outbox, former_digest, in
 GRANT SELECT (item_id, event_id), DELETE ON work_event TO fencewatch_keeping;
 GRANT SELECT (found_at), DELETE ON shadow_finding TO fencewatch_keeping;
 GRANT SELECT (session_key, expire_date), UPDATE (expire_date), DELETE ON django_session TO fencewatch_keeping;
-GRANT EXECUTE ON FUNCTION fencewatch.is_old(fencewatch.batch) TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.is_old(fencewatch.batch), fencewatch.latest_cutoff TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION
     fencewatch.forget(int), fencewatch.forget_messages(int), fencewatch.forget_history(int),
     fencewatch.forget_reasons(int), fencewatch.forget_payloads(int)

@@ -7,12 +7,11 @@
 --
 -- This file does not decide what expires. It removes only events whose item's tombstone allows that (forget_history).
 
--- Return the history's retention period under the general rules. History is kept at least as long as its item.
+-- Return for how long the general rules keep history or items, whichever is longer. For ever counts as a century.
 CREATE OR REPLACE FUNCTION fencewatch.history_lasts() RETURNS interval
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT clock_timestamp() - greatest(least(fencewatch.kept_since('history', '', 'succeeded'),
-                                              fencewatch.kept_since('work', '', 'succeeded')),
-                                        clock_timestamp() - interval '100 years')   -- for ever
+    SELECT least(max(fencewatch.kept_days(k, '', 'succeeded', clock_timestamp())), 36500) * interval '24 hours'
+      FROM unnest('{history,work}'::text[]) k
 $$;
 
 -- Open the next partition if it is due, and mark those that will be truncated soon. A longer retention rule does not

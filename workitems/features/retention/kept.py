@@ -1,16 +1,25 @@
 """The data for the dashboard's page on retention: how long data is kept, who decided that, and what is overdue."""
 
 import datetime
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
+from math import inf
 
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db.statements import fetch_value
-from fencewatch.workitems.features.retention.rules import BY_STATE, COUNTED_FROM, KINDS, LATE, OTHER_KINDS, in_force
-from fencewatch.workitems.models import Erasure, RetentionCount, RetentionRound, RetentionRule
+from fencewatch.workitems.db.statements import fetch_row, fetch_value
+from fencewatch.workitems.features.retention.periods import (
+    STATES,
+    DataClass,
+    Periods,
+    deletion_resumes_at,
+    merged,
+    period_of,
+    periods,
+)
+from fencewatch.workitems.features.retention.rules import BY_STATE, COUNTED_FROM, LATE
+from fencewatch.workitems.models import Erasure, LegalHold, RetentionCount, RetentionRound
 from fencewatch.workitems.queries.common.job_facts import all_job_facts
 from fencewatch.workitems.queries.common.reading import database_clock
-from fencewatch.workitems.states import State
 
 UNREGISTERED = "?"
 
@@ -19,17 +28,14 @@ UNREGISTERED = "?"
 class OfJobType:
     """How long one job type's finished items are kept, and how many there are.
 
-    The periods are in days, and None means for ever. A payload is never kept longer than its item.
+    Each kind has its periods for succeeded, failed and unresolved items, in days. A mirror has none for payloads.
     """
 
     name: str
     owner: str
-    succeeded: int | None
-    failed: int | None
-    payload: int | None
-    payload_of_failed: int | None
-    history: int | None
-    history_of_failed: int | None
+    work: tuple[float, ...]
+    payload: tuple[float, ...]
+    history: tuple[float, ...]
     items: int | None  # None for users who do not see all tenants
     due: int
     held: int
@@ -47,7 +53,7 @@ class OtherData:
 
     title: str
     counted_from: str
-    keep_days: int | None
+    keep_days: float
     owner: str
     is_sent: bool  # kept until it has been sent to another system
 
@@ -58,7 +64,9 @@ class Kept:
 
     at: datetime.datetime
     counted_at: datetime.datetime | None
-    archived_after: int | None  # days; None: never
+    archived_after: float | None  # days; None: never
+    resumes_at: datetime.datetime | None  # after a restore, nothing is deleted until then
+    shortened: tuple[tuple[str, float, tuple[tuple[datetime.datetime, float], ...]], ...]  # title, days, later periods
     job_types: tuple[OfJobType, ...]
     beside: tuple[OtherData, ...]
 
@@ -66,32 +74,55 @@ class Kept:
 def kept() -> Kept:
     """Return the retention periods and item counts for the dashboard's data page. Call inside `operator_context`."""
     at = database_clock()
-    rules = {(rule.kind, rule.job_type, rule.state): rule for rule in in_force(list(RetentionRule.objects.all()))}
+    known = periods(using=DASHBOARD)
     counts: dict[str, list[RetentionCount]] = {}
     for count in RetentionCount.objects.filter(under_way=False):
         counts.setdefault(count.job_type, []).append(count)
     owners = {facts.name: facts.owner for facts in all_job_facts()}
-    names = [*owners, *([UNREGISTERED] if UNREGISTERED in counts else [])]
-    in_work_table = rule_for(rules, "work_table", "", "")
+    names = [
+        *owners,
+        *sorted({of.job_type for of in known} - {"", *owners}),
+        *([UNREGISTERED] if UNREGISTERED in counts else []),
+    ]
+    in_work_table = known.get(DataClass("work_table"))
+    coming = {of: (period.days, period.shortened) for of, period in known.items() if period.shortened}
     return Kept(
         at=at,
         counted_at=RetentionRound.objects.values_list("counted_at", flat=True).first() if counts else None,
-        archived_after=in_work_table.keep_days if in_work_table else None,
+        archived_after=in_work_table.days if in_work_table and in_work_table.days < inf else None,
+        resumes_at=deletion_resumes_at(using=DASHBOARD),
+        shortened=tuple((title, *course) for title, course, _ in merged(coming, known)),
         job_types=tuple(
-            _of(name, rules, owners.get(name, ""), counts.get(name, ()), at, is_counted=bool(counts)) for name in names
+            _of(name, known, owners.get(name, ""), counts.get(name, ()), at, is_counted=bool(counts)) for name in names
         ),
-        beside=tuple(
-            OtherData(
-                title=title.capitalize(),
-                counted_from=COUNTED_FROM[kind],
-                keep_days=rules[kind, "", ""].keep_days,
-                owner=rules[kind, "", ""].owner,
-                is_sent=kind == "outcome" and rules[kind, "", ""].keep_days is None,
-            )
-            for kind, title in KINDS.items()
-            if kind in OTHER_KINDS and (kind, "", "") in rules
-        ),
+        beside=_beside(known),
     )
+
+
+def _beside(known: Periods) -> tuple[OtherData, ...]:
+    shown = {
+        of: period
+        for of, period in known.items()
+        if of.kind != "work_table" and not (of.kind in BY_STATE and of.state)
+        if not of.job_type or period != known[of._replace(job_type="")]
+    }
+    return tuple(
+        OtherData(
+            title=title[0].upper() + title[1:],
+            counted_from=COUNTED_FROM[of.kind],
+            keep_days=days,
+            owner=owner,
+            is_sent=of.kind == "outcome" and days == inf,
+        )
+        for title, (days, owner), (of, *_) in merged({of: (one.days, one.owner) for of, one in shown.items()}, shown)
+    )
+
+
+def holds_on(op_digest: bytes, tenant: bytes) -> tuple[list[LegalHold], bool]:
+    """Return the legal holds on an item and on its tenant, and whether the current user may place and lift them."""
+    sql = "SELECT fencewatch.holds_on(%s), fencewatch.person_may('legal_hold', %s)"
+    numbers, may_hold = fetch_row(sql, [op_digest, tenant], using=DASHBOARD)
+    return list(LegalHold.objects.filter(hold_id__in=numbers).order_by("hold_id")), may_hold
 
 
 def may(verb: str) -> bool:
@@ -100,22 +131,13 @@ def may(verb: str) -> bool:
 
 
 def erasures_asked() -> tuple[Erasure, ...]:
-    """Return the tenant erasures that wait for a second approver, oldest first."""
+    """Return the erasures that wait for a second approver, oldest first."""
     return tuple(Erasure.objects.filter(stage="asked").order_by("started_at"))
-
-
-def rule_for(
-    rules: Mapping[tuple[str, str, str], RetentionRule], kind: str, name: str, state: str
-) -> RetentionRule | None:
-    """Return the most specific of `rules` for a kind of data, a job type `name` and a state, or None."""
-    # The same order of precedence as in the SQL function kept_since.
-    looked_up = ((kind, name, state), (kind, name, ""), (kind, "", state), (kind, "", ""))
-    return next((rules[key] for key in looked_up if key in rules), None)
 
 
 def _of(
     name: str,
-    rules: Mapping[tuple[str, str, str], RetentionRule],
+    known: Periods,
     owner: str,
     counts: Sequence[RetentionCount],
     at: datetime.datetime,
@@ -123,26 +145,18 @@ def _of(
     is_counted: bool,
 ) -> OfJobType:
     found = {
-        (kind, state): rule_for(rules, kind, name, state)
+        kind: [period_of(known, DataClass(kind, name, state)) for state in STATES if (kind, "", state) in known]
         for kind in BY_STATE
-        for state in (State.SUCCEEDED, State.FAILED_TERMINAL)
     }
-    days = {key: rule.keep_days if rule else None for key, rule in found.items()}
-    payload, payload_of_failed = (
-        min((kept for kept in (days["payload", state], days["work", state]) if kept is not None), default=None)
-        for state in (State.SUCCEEDED, State.FAILED_TERMINAL)
-    )
+    work, payload, history = (tuple(period.days for period in found[kind]) for kind in BY_STATE)
     due_since = min((count.due_since for count in counts if count.due_since), default=None)
-    named = [rule.owner for rule in found.values() if rule and rule.owner]
+    named = [period.owner for of_kind in found.values() for period in of_kind if period.owner]
     return OfJobType(
         name=name,
         owner=", ".join(dict.fromkeys(named)) or owner,
-        succeeded=days["work", State.SUCCEEDED],
-        failed=days["work", State.FAILED_TERMINAL],
+        work=work,
         payload=payload,
-        payload_of_failed=payload_of_failed,
-        history=days["history", State.SUCCEEDED],
-        history_of_failed=days["history", State.FAILED_TERMINAL],
+        history=history,
         items=sum(count.items for count in counts) if is_counted else None,
         due=sum(count.due for count in counts),
         held=sum(count.held for count in counts),

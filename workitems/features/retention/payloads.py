@@ -15,8 +15,8 @@ ROWS = 1_000
 
 
 def are_in_bucket() -> bool:
-    """Return True if FENCEWATCH_PAYLOADS names an S3 bucket."""
-    return bool(options.PAYLOADS != "postgresql")
+    """Return True if FENCEWATCH_PAYLOADS names an S3 bucket. An attached table's payloads are never ours to delete."""
+    return options.PAYLOADS != "postgresql" and not options.ATTACHED_URL
 
 
 def _bucket() -> "S3Payloads":

@@ -1,9 +1,11 @@
 """The human-readable record of an erasure, for its dashboard page and as a text file for compliance."""
 
-import datetime
 from collections.abc import Mapping
 
 from fencewatch.version import __version__
+from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.features.retention.periods import utc_text
+from fencewatch.workitems.features.retention.rules import GRACE
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.models import Erasure
 
@@ -15,6 +17,7 @@ FOUND = {
     "unknown": "of them with an unknown outcome",
     "quarantined": "of them in quarantine",
     "removed": "of them removed already, with only the history left",
+    "ruled": "of them still kept by a retention rule that a user set: this erasure overrides it",
     "held": "of them on legal hold: not erased",
 }
 ERASED = {
@@ -35,6 +38,16 @@ NOT_ERASED = {
     "open": "operation{s} still open, or with an outcome message that is not sent yet: erased later",
     "held": "operation{s} on legal hold: erase again after it has ended",
 }
+WAITS = {  # by the results of the SQL function erasure_waits_for
+    "restore": "The database was restored. Nothing is erased for three days, so that lost legal holds can be placed again.",
+    "legal_hold": "A legal hold has stopped this erasure. It goes on when the hold has ended.",
+    "open_rows": "It waits until none of the tenant's items is open or has an alarm.",
+}
+REMAINS_ON_MIRROR = (
+    "The rows of your own table stay as they are. Erase them there too, or a row that runs again is copied again.",
+    "Of each row, hashes and the decision remain, so that no scan brings its item back.",
+)
+TENANT_ON_MIRROR = "While your table has rows of this tenant that have not succeeded, a scan may store its id again."
 REMAINS_OF_OPERATIONS = (
     "Of an erased operation, a digest remains, so that it cannot run again. It goes with its tenant.",
     "Payloads stay for a day after they were stored; in a bucket, for a day after this erasure.",
@@ -91,7 +104,17 @@ def unknown_ids(erasure: Erasure) -> list[tuple[int, str]]:
 def remains(erasure: Erasure) -> tuple[str, ...]:
     """Return sentences that describe the data which an erasure does not delete."""
     moved = tuple((CONFIRMED if is_done else OWED).format(name=name) for name, is_done in erasure.elsewhere.items())
+    if is_mirror():
+        return REMAINS_ON_MIRROR + (TENANT_ON_MIRROR,) * erasure.whole_tenant + REMAINS
     return moved + (REMAINS if erasure.whole_tenant else REMAINS_OF_OPERATIONS + REMAINS)
+
+
+def wait_of(erasure: Erasure) -> str:
+    """Return what an erasure waits for, or will wait for once it is started. Empty if its stage says all."""
+    if erasure.stage in ("preview", "asked") and erasure.found.get("ruled") and not erasure.whole_tenant:
+        until = f"until {utc_text(erasure.started_at + GRACE)}" if erasure.started_at else "three days"
+        return f"It overrides a retention rule, so it waits {until}, unless a second approver agrees sooner."
+    return next((text for key, text in WAITS.items() if key in erasure.still_there), "")
 
 
 def text_of(erasure: Erasure, names: Mapping[int, str], tenant: str = "") -> str:
@@ -109,8 +132,9 @@ def text_of(erasure: Erasure, names: Mapping[int, str], tenant: str = "") -> str
         f"Tenant        {' '.join([show(bytes(erasure.tenant_digest), prefix='tn'), tenant]).rstrip()}",
         f"Reached       {about}",
         f"State         {STAGES[erasure.standing]}",
-        *(f"{did:<13} {names.get(who, f'user {who}')}, {_utc(at)}" for did, who, at in persons if who and at),
-        *([f"Ended         {_utc(erasure.ended_at)}"] if erasure.ended_at and erasure.standing != "owed" else []),
+        *([f"Waits         {wait}"] if (wait := wait_of(erasure)) else []),
+        *(f"{did:<13} {names.get(who, f'user {who}')}, {utc_text(at)}" for did, who, at in persons if who and at),
+        *([f"Ended         {utc_text(erasure.ended_at)}"] if erasure.ended_at and erasure.standing != "owed" else []),
         *([f"Reason        {erasure.why}"] if erasure.why else []),
     ]
     stays = [*unknown_ids(erasure), *lines_of(erasure.still_there, NOT_ERASED)]
@@ -127,7 +151,3 @@ def text_of(erasure: Erasure, names: Mapping[int, str], tenant: str = "") -> str
 
 def _s(number: int) -> str:
     return "" if number == 1 else "s"
-
-
-def _utc(at: datetime.datetime) -> str:
-    return f"{at.astimezone(datetime.UTC):%Y-%m-%d %H:%M} UTC"

@@ -1,54 +1,23 @@
--- Retention of finished items and their payloads, which the keeper removes in hourly rounds. The table retention_rule
+-- Retention of finished items and their payloads, which the keeper removes in hourly rounds. periods.sql
 -- gives the period for each kind of data. forgetting.sql removes all other data.
 
--- Return the retention cutoff for a kind of data: older data may be deleted. -infinity: it is kept for ever.
--- The most specific rule applies, but a state's default gives way to a general rule that keeps at least as long.
-CREATE OR REPLACE FUNCTION fencewatch.kept_since(of_kind text, of_type text DEFAULT '', of_state text DEFAULT '')
-RETURNS timestamptz
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT coalesce(clock_timestamp() - make_interval(days => (
-               SELECT r.keep_days
-                 FROM fencewatch.retention_rule r
-                WHERE r.kind = of_kind AND r.job_type IN (of_type, '') AND r.state IN (of_state, '')
-                  AND NOT (r.is_default
-                           AND EXISTS (SELECT FROM fencewatch.retention_rule g
-                                        WHERE (g.kind, g.job_type, g.state) = (r.kind, '', '')
-                                          AND (g.keep_days IS NULL OR g.keep_days >= r.keep_days)))
-                ORDER BY r.job_type = '', r.state = ''
-                LIMIT 1)), '-infinity')
-$$;
-
--- Return true if a legal hold covers this item or its whole tenant.
-CREATE OR REPLACE FUNCTION fencewatch.is_on_legal_hold(of_tenant bytea, of_item bigint) RETURNS boolean
+-- Return the items whose periods run. `is_held`: a legal hold keeps it, or somebody has yet to close its double effect
+-- or its alarm. The planner inlines this function.
+CREATE OR REPLACE FUNCTION fencewatch.expiring_items()
+RETURNS TABLE (tenant_id text, operation_id text, payload_ref text, job_type text, state text, updated_at timestamptz,
+               tenant_digest bytea, item_id bigint, is_archived boolean, place tid, is_held boolean)
 LANGUAGE sql STABLE
 BEGIN ATOMIC
-    SELECT EXISTS (SELECT FROM fencewatch.legal_hold h
-                    WHERE h.tenant_digest = of_tenant
-                      AND h.lifted_at IS NULL
-                      AND (h.item_id IS NULL OR h.item_id = of_item));
+    SELECT w.tenant_id, w.operation_id, w.payload_ref, w.job_type, w.state, w.updated_at, w.tenant_digest, w.item_id,
+           w.is_archived, w.place,
+           w.tenant_digest IN (SELECT h.tenant_digest FROM fencewatch.legal_hold h
+                                WHERE h.lifted_at IS NULL AND h.item_id IS NULL)
+           OR w.item_id IN (SELECT h.item_id FROM fencewatch.legal_hold h
+                             WHERE h.lifted_at IS NULL AND h.item_id IS NOT NULL)
+           OR w.op_digest IN (SELECT d.op_digest FROM fencewatch.double_effect d WHERE d.closed_at IS NULL)
+           OR w.item_id IN (SELECT fencewatch.unsettled_items())
+      FROM fencewatch.ended_items() w;
 END;
-
--- Return true if a report that another shard sent at this time is still current (within 5 minutes).
-CREATE OR REPLACE FUNCTION fencewatch.is_fresh(told_at timestamptz) RETURNS boolean
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT told_at BETWEEN clock_timestamp() - interval '5 minutes' AND clock_timestamp() + interval '5 minutes'
-$$;
-
--- Return true if a tenant that moved to another shard may be on legal hold there. A stale report counts as a hold, so
--- that neither a network partition nor a keeper can hide one.
-CREATE OR REPLACE FUNCTION fencewatch.may_be_held_elsewhere(t fencewatch.tenant) RETURNS boolean
-LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT t.lives_in IS NOT NULL AND (t.held_elsewhere OR fencewatch.is_fresh(t.hold_told_at) IS FALSE)
-$$;
-GRANT EXECUTE ON FUNCTION fencewatch.is_fresh, fencewatch.may_be_held_elsewhere TO fencewatch_keeping;
-
--- Return true if any data of these tenants is on legal hold.
-CREATE OR REPLACE FUNCTION fencewatch.has_legal_hold(of_tenants bytea[]) RETURNS boolean
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT EXISTS (SELECT FROM fencewatch.legal_hold h WHERE h.tenant_digest = ANY (of_tenants) AND h.lifted_at IS NULL)
-        OR EXISTS (SELECT FROM fencewatch.tenant t
-                    WHERE t.tenant_digest = ANY (of_tenants) AND fencewatch.may_be_held_elsewhere(t))
-$$;
 
 -- Delete the payloads of these operations (null: an already removed one), unless other items share them. A payload
 -- stored a moment ago may be about to be enqueued, so the keeper deletes it a day later, as it does payloads in a
@@ -134,10 +103,16 @@ BEGIN
     IF turn.next_page + pages >= pg_relation_size('fencewatch.work_item') / page_bytes THEN
         archive_pages := pages;
     END IF;
+    IF turn.payloads_gone_to <= fencewatch.grace_ended_at('{payload,history}') THEN
+        turn.payloads_gone_to := NULL;
+    END IF;
     SELECT * INTO due
       FROM fencewatch.due_on_pages(fencewatch.start_of(turn.next_page), fencewatch.start_of(turn.next_page + pages),
                                    fencewatch.start_of(turn.next_archive_page),
                                    fencewatch.start_of(turn.next_archive_page + archive_pages), turn.payloads_gone_to);
+    IF due.histories IS NOT NULL THEN
+        DELETE FROM fencewatch.work_event e WHERE e.item_id = ANY (due.histories);
+    END IF;
     IF due.tenants IS NOT NULL THEN
         SELECT * INTO tombstones, removed, gone_tenants, gone_refs
           FROM fencewatch.bury(due.tenants, due.operations);
@@ -169,29 +144,21 @@ LANGUAGE sql STABLE
 RETURN format('(%s,0)', least(page, 4294967295))::tid;
 
 -- Return the expired items and payloads in these ctid ranges of the work table and the archive. Also count all finished
--- items there, for the dashboard. Payloads that were due before `payloads_gone_to` are already deleted.
+-- items there, for the dashboard. `histories` has the items that outlast their history. Payloads and histories that
+-- were due before `payloads_gone_to` are already deleted.
 CREATE OR REPLACE FUNCTION fencewatch.due_on_pages(
     first_row tid, end_row tid, first_archived tid, end_archived tid, payloads_gone_to timestamptz,
     OUT tenants text[], OUT operations text[], OUT payload_tenants text[], OUT payload_refs text[],
-    OUT payload_operations text[])
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    OUT payload_operations text[], OUT histories bigint[])
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     WITH ended AS MATERIALIZED (
-        SELECT w.tenant_id, w.operation_id, w.payload_ref, w.job_type, w.state, w.updated_at, w.tenant_digest,
-               w.item_id,
-               EXISTS (SELECT FROM fencewatch.legal_hold h
-                        WHERE h.tenant_digest = w.tenant_digest
-                          AND h.lifted_at IS NULL
-                          AND (h.item_id IS NULL OR h.item_id = w.item_id))
-               -- It stays until somebody has closed its double effect.
-               OR w.op_digest IN (SELECT d.op_digest FROM fencewatch.double_effect d WHERE d.closed_at IS NULL)
-                   AS is_held
-          FROM fencewatch.items() w
+        SELECT w.* FROM fencewatch.expiring_items() w
          WHERE w.place >= CASE WHEN w.is_archived THEN first_archived ELSE first_row END
-           AND w.place < CASE WHEN w.is_archived THEN end_archived ELSE end_row END
-           AND w.state IN ('succeeded', 'failed_terminal')),
+           AND w.place < CASE WHEN w.is_archived THEN end_archived ELSE end_row END),
     kept AS MATERIALIZED (   -- the rules are read once for each kind of item, and not for each item
         SELECT k.job_type, k.state, fencewatch.kept_since('work', k.job_type, k.state) AS items_since,
-               fencewatch.kept_since('payload', k.job_type, k.state) AS payloads_since
+               fencewatch.kept_since('payload', k.job_type, k.state) AS payloads_since,
+               fencewatch.kept_since('history', k.job_type, k.state) AS history_since
           FROM (SELECT DISTINCT e.job_type, e.state FROM ended e) k),
     counted AS (
         INSERT INTO fencewatch.retention_count AS c (under_way, job_type, state, items, oldest, due, held, due_since)
@@ -201,6 +168,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
                -- if somebody made a rule shorter or ended a legal hold, the items are due since then
                min(greatest(e.updated_at + (clock_timestamp() - k.items_since),
                             (SELECT max(set_at) FROM fencewatch.retention_rule WHERE kind = 'work'),
+                            (SELECT fencewatch.grace_ended_at('{work}')),
                             (SELECT max(h.lifted_at) FROM fencewatch.legal_hold h
                               WHERE h.tenant_digest = e.tenant_digest
                                 AND (h.item_id IS NULL OR h.item_id = e.item_id))))
@@ -219,7 +187,11 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
            array_agg(e.operation_id) FILTER (WHERE e.updated_at < k.items_since),
            array_agg(e.tenant_id) FILTER (WHERE p.is_due),
            array_agg(e.payload_ref) FILTER (WHERE p.is_due),
-           array_agg(e.operation_id) FILTER (WHERE p.is_due)
+           array_agg(e.operation_id) FILTER (WHERE p.is_due),
+           array_agg(e.item_id) FILTER (
+               WHERE e.updated_at >= k.items_since AND e.updated_at < k.history_since
+                 AND k.history_since > k.items_since + interval '1 hour'   -- equal periods differ by the clock
+                 AND e.updated_at >= coalesce(k.history_since - (clock_timestamp() - payloads_gone_to), '-infinity'))
       FROM ended e
       JOIN kept k USING (job_type, state)
      CROSS JOIN LATERAL (
@@ -229,37 +201,6 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
      WHERE NOT e.is_held
 $$;
 
--- Set the retention period (null: for ever) and the owner of a kind of data. The next round begins at once.
-CREATE OR REPLACE FUNCTION fencewatch.set_retention(
-    of_kind text, of_type text, of_state text, days int, named_owner text) RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    INSERT INTO fencewatch.retention_rule AS r (kind, job_type, state, keep_days, owner)
-    VALUES (of_kind, of_type, of_state, days, named_owner)
-    ON CONFLICT (kind, job_type, state) DO UPDATE
-       SET keep_days = excluded.keep_days,
-           owner = excluded.owner,
-           is_default = false,
-           set_at = CASE WHEN (r.keep_days, r.is_default) IS DISTINCT FROM (excluded.keep_days, false)
-                         THEN clock_timestamp() ELSE r.set_at END
-     WHERE (r.keep_days, r.owner, r.is_default) IS DISTINCT FROM (excluded.keep_days, excluded.owner, false);
-    RETURN fencewatch.begin_round(FOUND);
-END $$;
-
--- Delete the rule for one job type or state, so that the general rule applies. False: that rule does not exist, or
--- there is no general rule, without which the data would be kept for ever.
-CREATE OR REPLACE FUNCTION fencewatch.drop_retention(of_kind text, of_type text, of_state text) RETURNS boolean
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    DELETE FROM fencewatch.retention_rule r
-     WHERE (r.kind, r.job_type, r.state) = (of_kind, of_type, of_state)
-       AND (r.job_type <> ''
-            OR r.state <> ''
-               AND EXISTS (SELECT FROM fencewatch.retention_rule g
-                            WHERE (g.kind, g.job_type, g.state) = (r.kind, '', '')));
-    RETURN fencewatch.begin_round(FOUND);
-END $$;
-
 -- If the rules have changed, start the next round at once and make it recheck all payloads.
 CREATE OR REPLACE FUNCTION fencewatch.begin_round(has_changed boolean) RETURNS boolean
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -268,10 +209,6 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
      WHERE has_changed;
     SELECT has_changed
 $$;
-
-CREATE TRIGGER enter_administration AFTER INSERT OR UPDATE OR DELETE ON retention_rule
-    FOR EACH ROW EXECUTE FUNCTION fencewatch.enter_administration();
-ALTER TABLE retention_rule ENABLE ALWAYS TRIGGER enter_administration;
 
 -- Return for how many seconds the oldest expired item has been due, as of the last complete round (0: none is). Up to
 -- three hours is normal, since removing an item takes two rounds.
@@ -283,19 +220,24 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Return the orphaned payloads that can be deleted now, and lock their rows until the caller has deleted them from the
--- bucket. Payloads that a new item uses are taken off the list; those on legal hold stay on it until the hold is
--- lifted.
+-- bucket. Payloads that a new item uses, or that a longer rule keeps now, are taken off the list. Those on legal hold
+-- stay on it until the hold is lifted.
 CREATE OR REPLACE FUNCTION fencewatch.payload_leftovers(most int) RETURNS TABLE (tenant_id text, payload_ref text)
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_hashjoin = off SET enable_mergejoin = off AS $$
     WITH oldest AS MATERIALIZED (
         SELECT l.tenant_id, l.payload_ref,
-               fencewatch.payload_is_shared(l.tenant_id, l.payload_ref, l.operation_id) AS is_needed
+               fencewatch.payload_is_shared(l.tenant_id, l.payload_ref, l.operation_id)
+               OR w.item_id IS NOT NULL
+                  AND (w.state IN ('queued', 'claimed', 'quarantined')
+                       OR w.updated_at >= fencewatch.kept_since('payload', w.job_type, w.state))
+                  AND NOT EXISTS (SELECT FROM fencewatch.erasure_item i
+                                   WHERE i.item_id = w.item_id AND i.result = 'cleared') AS is_needed
           FROM fencewatch.payload_leftover l
           LEFT JOIN fencewatch.tenant t USING (tenant_id)
           LEFT JOIN fencewatch.items() w USING (tenant_id, operation_id)
          WHERE l.due_at < (SELECT clock_timestamp())
-           AND (SELECT fencewatch.suspension()) IS NULL
+           AND (SELECT fencewatch.may_delete())
            AND NOT fencewatch.is_on_legal_hold(t.tenant_digest, w.item_id)
          ORDER BY l.due_at
          LIMIT most
@@ -325,7 +267,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_s
                         WHERE p.tenant_id = u.tenant_id AND p.payload_ref = u.payload_ref)
 $$;
 
-GRANT SELECT ON legal_hold, retention_rule TO fencewatch_keeping;
+GRANT SELECT ON retention_rule TO fencewatch_keeping;
 GRANT SELECT, UPDATE ON retention_round TO fencewatch_keeping;
 GRANT SELECT, INSERT, UPDATE, DELETE ON retention_count TO fencewatch_keeping;
 GRANT SELECT, INSERT, DELETE, UPDATE (due_at) ON payload_leftover TO fencewatch_keeping;   -- to lock rows
@@ -335,8 +277,7 @@ CREATE POLICY keeping_remove ON payload TO fencewatch_keeping USING (true) WITH 
 ALTER TABLE payload_leftover ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY keeping_all ON payload_leftover TO fencewatch_keeping USING (true) WITH CHECK (true);
 CREATE POLICY owner_all ON payload_leftover TO fencewatch_owner USING (true) WITH CHECK (true);
-GRANT EXECUTE ON FUNCTION fencewatch.kept_since(text, text, text), fencewatch.is_on_legal_hold(bytea, bigint),
-    fencewatch.has_legal_hold(bytea[]), fencewatch.remove_payloads(text[], text[], text[], boolean),
+GRANT EXECUTE ON FUNCTION fencewatch.expiring_items, fencewatch.remove_payloads(text[], text[], text[], boolean),
     fencewatch.retention_turn(), fencewatch.start_of(bigint), fencewatch.due_on_pages(tid, tid, tid, tid, timestamptz)
     TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION

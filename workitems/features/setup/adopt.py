@@ -18,6 +18,7 @@ from fencewatch.workitems.features.adoption import hand_over, inspection
 from fencewatch.workitems.features.adoption.plan import plan
 from fencewatch.workitems.features.adoption.switchover import catch_up
 from fencewatch.workitems.features.project import database_setup, environment_file, first_user, installations, sign_in
+from fencewatch.workitems.features.retention.announcements import of_defaults
 from fencewatch.workitems.features.setup.setup_steps import TWO_PEOPLE, SetupSteps, place_of, with_defaults
 from fencewatch.workitems.features.upgrades import survey
 
@@ -76,6 +77,7 @@ class Adopt(SetupSteps):
             found = adoption.report() or found
         install_context_key(key=bytes.fromhex(variables["FENCEWATCH_CONTEXT_KEY"]))
         print_report(found, say=self.say)
+        self.say(of_defaults())
         self._add_people(people)
         url = variables.get("FENCEWATCH_URL")
         self.say(

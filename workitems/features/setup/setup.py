@@ -43,6 +43,7 @@ from fencewatch.workitems.features.project import (
 )
 from fencewatch.workitems.features.project.description import Project
 from fencewatch.workitems.features.project.urls import OWNER
+from fencewatch.workitems.features.retention.announcements import of_defaults
 from fencewatch.workitems.features.retention.rules import name_owner
 from fencewatch.workitems.features.setup.setup_plan import Plan
 from fencewatch.workitems.features.setup.setup_steps import (
@@ -491,6 +492,7 @@ class Setup(SetupSteps):
         call_command("migrate", verbosity=0)
         self._install_key(bytes.fromhex(variables[CONTEXT_KEY]), is_new=CONTEXT_KEY not in plan.known)
         self._first_tenant()
+        self._say_what_is_deleted()
         if project and plan.project_script:
             with description.session(project) as connection:
                 connection.execute(plan.project_script.encode())
@@ -522,6 +524,9 @@ class Setup(SetupSteps):
                 f"  note: the database keeps its key, which is not the {CONTEXT_KEY} of {environment_file.path()}."
                 " Correct the file, or install its key with `fencewatch context_key`."
             )
+
+    def _say_what_is_deleted(self) -> None:
+        self.say(of_defaults())
 
     def _first_user(self, plan: Plan) -> None:
         if first_user.TABLE not in plan.variables:

@@ -119,6 +119,9 @@ class MirrorSetup(Setup):
         is_local = is_new and not plan.variables.get("FENCEWATCH_URL", "").startswith("https")
         plan.variables = {**(ON_THIS_MACHINE if is_local else {}), **plan.variables, **self.added}
 
+    def _say_what_is_deleted(self) -> None:
+        """Leave it to `attach`, because the periods of a mirror differ."""
+
     def _first_user(self, plan: Plan) -> None:
         """Add nobody: `add_users` does, once the table is attached."""
 

@@ -70,7 +70,9 @@ BEGIN
                         WHERE o.item_id = of_item
                         ORDER BY o.fence DESC
                        OFFSET 100
-                        LIMIT 1);
+                        LIMIT 1)
+       AND NOT EXISTS (SELECT FROM fencewatch.tenant t
+                        WHERE t.tenant_id = of_tenant AND fencewatch.is_on_legal_hold(t.tenant_digest, of_item));
     RETURN fencewatch.task_record(of_tenant, of_operation);
 END $$;
 

@@ -47,11 +47,7 @@ def convert(cursor: Any) -> None:
     cursor.execute("SELECT fencewatch.recount_waiting()")
     _settle_permissions(cursor, had=had, first=first)
     with audit_context(reason="upgrade from format 1, which removed nothing by itself"):
-        cursor.execute(
-            "SELECT fencewatch.set_retention(kind, job_type, state, NULL, owner) FROM fencewatch.retention_rule"
-            " WHERE kind = ANY (%s)",
-            [list(KEPT_FOR_EVER)],
-        )
+        cursor.execute("SELECT fencewatch.keep_by_default(%s)", [list(KEPT_FOR_EVER)])
 
 
 def _permissions(cursor: Any, schema: str) -> set[tuple[str, str]]:

@@ -173,8 +173,8 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT ARRAY(SELECT c.name FROM changed c WHERE c.renamed_to IS NOT NULL)
 $$;
 
--- Link a job type to its former names. From a new one it takes over what operators have decided: the hold, the form of
--- idempotency keys, and retention rules that it lacks.
+-- Link a job type to its former names. From a new one it takes over what operators have decided: the hold, and the
+-- form of idempotency keys.
 CREATE OR REPLACE FUNCTION fencewatch.link_former_names(of_type text, former_names text[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -193,12 +193,6 @@ BEGIN
               ORDER BY t.held_until DESC
               LIMIT 1) h;
     PERFORM fencewatch.use_uuid_keys(of_type) FROM fencewatch.key_namespace n WHERE n.for_types && linked;
-    PERFORM fencewatch.set_retention(r.kind, of_type, r.state, r.keep_days, r.owner)
-       FROM (SELECT DISTINCT ON (o.kind, o.state) o.* FROM fencewatch.retention_rule o
-              WHERE o.job_type = ANY (linked)
-                AND NOT EXISTS (SELECT FROM fencewatch.retention_rule n
-                                 WHERE (n.kind, n.job_type, n.state) = (o.kind, of_type, o.state))
-              ORDER BY o.kind, o.state, o.keep_days DESC NULLS FIRST) r;
 END $$;
 
 -- Give a job type's hold, or the end of it, to the job's other names. A hold by a failed check is not ended.

@@ -1,47 +1,50 @@
 """`fencewatch retention`: list and change how long each kind of data is kept, and who is responsible for it."""
 
+import shlex
 from argparse import ArgumentParser, ArgumentTypeError
 from contextlib import suppress
+from math import inf
 from typing import Any
 
 from django.core.management.base import CommandError
 
-from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.features.retention.rules import (
+from fencewatch.workitems.features.retention import announcements
+from fencewatch.workitems.features.retention.periods import (
     FOREVER,
     KINDS,
-    Rule,
-    drop_rule,
-    is_registered,
-    rules,
-    set_rule,
+    DataClass,
+    Periods,
+    days_text,
+    period_of,
+    periods,
 )
+from fencewatch.workitems.features.retention.rules import Rule, drop_rule, rules, set_owner, set_rule, stored_rule
 from fencewatch.workitems.management.arguments import required_reason
 from fencewatch.workitems.management.cross_shard import MainShardCommand
+from fencewatch.workitems.management.retention_change import of_change
+from fencewatch.workitems.models import RetentionRule
 from fencewatch.workitems.text.times import duration_in
-
-OF_ROWS = ("work", "payload", "work_table")  # the kinds of rules that a mirror does not apply
 
 
 class Command(MainShardCommand):
-    help = "List and change retention periods (as the owner role). The keeper removes what is due."
+    help = "List and change retention periods (as the owner role). A shorter one takes effect after three days."
     expected_errors = (FencewatchError,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="verb", required=True)
-        verbs.add_parser("list", help="list all rules")
-        change = verbs.add_parser("set", help="set a retention period and its owner")
+        verbs.add_parser("list", help="list the rules, and the periods that they give")
+        change = verbs.add_parser("set", help="set a retention period, its owner, or both")
         change.add_argument("kind", choices=KINDS, metavar="kind", help=", ".join(KINDS))
-        change.add_argument("--days", required=True, help=f"a number of days, or `{FOREVER}`")
-        change.add_argument("--owner", default="", help="a user or a team (default: the owner of the job type)")
-        drop = verbs.add_parser(
-            "drop", help="remove the rule of a job type or a state, so that the general rule applies"
-        )
+        change.add_argument("--days", help=f"a number of days, or `{FOREVER}`")
+        change.add_argument("--owner", help="a user or a team; if empty, the owner of the job type")
+        drop = verbs.add_parser("drop", help="remove a rule, so that a more general one or the default applies")
         drop.add_argument("kind", choices=KINDS, metavar="kind", help=", ".join(KINDS))
         for subparser in (change, drop):
             subparser.add_argument("--job-type", default="", help="only for this job type")
-            subparser.add_argument("--state", default="", choices=("succeeded", "failed_terminal"))
+            subparser.add_argument(
+                "--state", default="", choices=("succeeded", "failed_terminal"), help="failed covers unresolved too"
+            )
             subparser.add_argument("--reason", required=True, help="why, for the audit log")
 
     def handle(self, *args: Any, **options: Any) -> None:
@@ -49,37 +52,51 @@ class Command(MainShardCommand):
             self._list()
             return
         reason = required_reason(options)
-        about = {"kind": options["kind"], "job_type": options["job_type"], "state": options["state"]}
-        if options["verb"] == "drop":
-            if not drop_rule(**about, reason=reason):
-                raise CommandError(
-                    "there is no such rule, or no general one that would hold instead."
-                    " `fencewatch retention list` shows all."
-                )
-            self.stdout.write("done")
-            return
-        if is_mirror() and options["kind"] in OF_ROWS:
-            raise CommandError("your own programs decide how long the rows of an attached table are kept.")
-        rule = Rule(**about, keep_days=_days(options["days"]), owner=options["owner"].strip())
-        done = "done" if set_rule(rule, reason=reason) else "nothing to change"
-        if rule.job_type and not is_registered(rule.job_type):
-            done += ", but there is no such job type now. If the name is wrong, drop this rule and set it again."
-        self.stdout.write(done)
-        if not rule.job_type and not rule.state:
-            for other in rules():
-                if other.kind == rule.kind and other.state and not other.job_type:
-                    self.stdout.write(f"The rule for --state {other.state} still comes first: {_kept(other)}.")
+        of = DataClass(options["kind"], options["job_type"], options["state"])
+        stored, before = stored_rule(**of._asdict()), periods([of.job_type])
+        if options["verb"] == "set":
+            changed = _set(of, stored, days=options["days"], owner=options["owner"], reason=reason)
+        elif not (changed := drop_rule(**of._asdict(), reason=reason)) and stored is None:
+            raise CommandError("there is no such rule. `fencewatch retention list` shows all.")
+        after = periods({one.job_type for one in before})
+        self.stdout.write("done" if changed else "nothing to change")
+        self.stdout.write("\n".join(of_change(before, after, of)))
+        if (now := stored_rule(**of._asdict())) and (now.owner or (stored and stored.owner)):
+            self.stdout.write(f"Owner: {now.owner or 'nobody'}")
+        if any(one.shortened and one.final_days < period_of(before, its).final_days for its, one in after.items()):
+            self.stdout.write(f"Until then, this undoes it: {_undo(of, stored, before)}")
 
     def _list(self) -> None:
-        for rule in [rule for rule in rules() if not (is_mirror() and rule.kind in OF_ROWS)]:
-            about = " ".join(part for part in (rule.kind, rule.job_type, rule.state) if part)
-            self.stdout.write(f"{about:<44} {_kept(rule):<15} {rule.owner or '-'}")
+        for rule in rules():
+            self.stdout.write(f"{rule.name:<44} {days_text(rule.keep_days, rule.kind):<15} {rule.owner or '-'}")
+        self.stdout.write("\n".join(["", "Together, they keep:", *announcements.in_force(periods())]))
+        for sentence in announcements.without_effect():
+            self.stdout.write(f"note: {sentence}")
 
 
-def _kept(rule: Rule) -> str:
-    if rule.keep_days is None:
-        return "until sent" if rule.kind == "outcome" else FOREVER
-    return f"{rule.keep_days:,} day{'' if rule.keep_days == 1 else 's'}" if rule.keep_days else "until their end"
+def _set(of: DataClass, stored: RetentionRule | None, *, days: str | None, owner: str | None, reason: str) -> bool:
+    """Change what was named, and return whether that differs from what is stored."""
+    if days is not None:
+        owner = stored.owner if stored and owner is None else owner or ""
+        return set_rule(Rule(**of._asdict(), keep_days=_days(days), owner=owner.strip()), reason=reason)
+    if owner is None or stored is None:
+        raise CommandError("name the period by --days. Only a rule that exists takes --owner alone.")
+    return set_owner(**of._asdict(), owner=owner.strip(), reason=reason)
+
+
+def _undo(of: DataClass, stored: RetentionRule | None, before: Periods) -> str:
+    """Return the command that brings back the periods from `before`, when the rule was `stored`."""
+    flags = [f"--{flag}={value}" for flag, value in (("job-type", of.job_type), ("state", of.state)) if value]
+    words = ["drop", of.kind, *flags]
+    if stored and stored.source != "default":
+        days = inf if stored.keep_days is None else stored.keep_days
+        if stored.source == "earlier":  # it may have kept more than it said
+            name = " ".join(filter(None, of))
+            days = max(
+                [days, *(one.final_days for its, one in before.items() if one.rule == name and its.state != "unknown")]
+            )
+        words = ["set", of.kind, *flags, f"--days={FOREVER if days == inf else int(days)}"]
+    return f"fencewatch retention {shlex.join(words)} --reason=…"
 
 
 def _days(text: str) -> int | None:

@@ -1,5 +1,6 @@
 """The retention page: retention periods, legal holds, and previewing, starting and approving erasures."""
 
+import re
 from typing import Any
 
 import pytest
@@ -13,7 +14,8 @@ from fencewatch.workitems.states import State
 from tests.factories.items import add_job_type, enqueue, make_item
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, digest_of, signed_in
-from tests.factories.tombstones import age_items
+from tests.factories.tombstones import age_items, grace_goes_by
+from tests.fixtures.attach_folder import _form
 
 
 @pytest.fixture
@@ -38,13 +40,14 @@ def test_the_page_says_how_long_everything_is_kept_and_by_whom(
     add_job_type("test.other", owner="treasury")
     set_rule(Rule(kind="work", job_type="test.job", state="succeeded", keep_days=None, owner="Grace"), reason="law")
     body = text(udo.get("/data/"))
-    assert "test.job for ever 365 days 90 days 365 days Grace" in body
-    assert "test.other 90 days 365 days 90 days 365 days treasury" in body
+    assert "test.job for ever 365 days for ever, failed 365 days for ever, failed 365 days Grace" in body
+    assert "test.other 90 days 365 days 90 days, failed 365 days 365 days treasury" in body
     assert "Kept now" not in body, "numbers are about all tenants"
     make_item(State.SUCCEEDED, tenants[0])
     age_items(superuser, days=400)
     set_rule(Rule(kind="work", job_type="test.job", state="succeeded", keep_days=30, owner="Grace"), reason="law")
     superuser.execute("UPDATE retention_rule SET set_at = set_at - interval '40 days'")
+    superuser.execute("UPDATE former_period SET ends_at = ends_at - interval '43 days'")
     tasks.retain()
     omar = signed_in(add_person("omar", None, role="viewer"))
     body = text(omar.get("/data/"))
@@ -130,7 +133,7 @@ def test_an_erasure_that_waits_can_be_cancelled(udo: Any, ute: Any, tenants: tup
     udo.post(f"{address}start/", {"reason": "the contract ended"})
     assert "Cancelled; nothing was erased" in text(ute.post(f"{address}cancel/", follow=True))
     refused = ute.post(f"{address}agree/", {"reason": "checked"})
-    assert (refused.status_code, "decided first" in text(refused)) == (409, True)
+    assert (refused.status_code, "came first" in text(refused)) == (409, True)
 
 
 def test_a_legal_hold_is_placed_and_ended_with_a_reason(udo: Any, tenants: tuple[str, str], superuser: Any) -> None:
@@ -140,7 +143,9 @@ def test_a_legal_hold_is_placed_and_ended_with_a_reason(udo: Any, tenants: tuple
     again = udo.post("/data/hold/", given)
     assert (again.status_code, "It is on legal hold already" in text(again)) == (422, True)
     (hold,) = superuser.execute("SELECT hold_id FROM legal_hold").fetchone()
-    assert "The legal hold has ended" in text(udo.post(f"/data/hold/{hold}/lift/", {"reason": "over"}, follow=True))
+    assert "The legal hold ends in three days" in text(
+        udo.post(f"/data/hold/{hold}/lift/", {"reason": "over"}, follow=True)
+    )
 
 
 @pytest.mark.parametrize(
@@ -209,3 +214,39 @@ def test_a_large_tenant_is_not_said_to_have_as_many_operations_as_were_counted()
         (7, "of them waiting to run"),
     ]
     assert operations_found(large) == "100,000+"
+
+
+def test_a_hold_is_placed_shown_lifted_and_kept_on_the_items_page(udo, tenants, superuser):
+    def send(action):
+        address, fields = _form(udo.get(page).text, action)
+        answer = udo.post(address, fields | {"reason": "court order"})
+        assert answer["Location"] == page
+        return text(udo.get(page))
+
+    page = f"/work/{make_item(State.SUCCEEDED, tenants[0]).op_digest.hex()}/"
+    viewer = signed_in(add_person("vera", tenants[0], role="viewer"))
+    assert "legal hold" not in text(viewer.get(page))
+    assert "court order" in send("/data/hold/")
+    assert ["legal hold" in text(viewer.get(page)), "court order" in text(viewer.get(page))] == [True, False]
+    assert "Lifted by udo: it ends at" in send("/lift/")
+    assert "Lifted by" not in send("/data/hold/")
+    grace_goes_by()
+    assert superuser.execute("SELECT lifted_at FROM legal_hold").fetchall() == [(None,)]
+
+
+def test_every_hold_can_be_reached_from_the_audit_page(udo, tenants, superuser):
+    superuser.execute(
+        "INSERT INTO legal_hold (tenant_digest, item_id, op_digest, placed_by, why)"
+        " SELECT tenant_digest, n, sha256(int4send(n)), 1, 'case ' || n FROM tenant, generate_series(1, 120) n"
+        " WHERE tenant_id = %s",
+        [tenants[0]],
+    )
+    link, cases = (
+        re.search(r'(?s)aria-label="Audit">.*?href="([^"]*)">What is kept</a>\s*</nav>', udo.get("/audit/").text),
+        [],
+    )
+    while link:
+        body = udo.get(link[1]).text
+        cases += map(int, re.findall(r"case (\d+)", body))
+        link = re.search(r'href="([^"#]*)[^"]*">Older legal holds', body)
+    assert cases == list(range(120, 0, -1))

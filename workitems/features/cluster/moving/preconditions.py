@@ -21,8 +21,9 @@ _MUST_MATCH = {
     "pauses of job types": "SELECT unnest(held_types()) EXCEPT ALL SELECT job_type FROM rate_limit WHERE until > now()",
     "idempotency keys": "SELECT namespace, unnest(for_types), for_all_types FROM key_namespace"
     " UNION ALL SELECT namespace, '', true FROM key_namespace WHERE for_all_types",
-    "rules of retention": "SELECT array_agg((kind, job_type, state, keep_days)::text"
-    " ORDER BY kind, job_type, state)::text FROM retention_rule",
+    "rules of retention": "SELECT array_agg((kind, job_type, state, keep_days, source, is_upgraded)::text"
+    " ORDER BY kind, job_type, state)::text FROM retention_rule"
+    " UNION ALL SELECT (kind, job_type, state, days)::text FROM former_period WHERE ends_at > clock_timestamp()",
 }
 _OBSTACLES = {
     (

@@ -95,7 +95,7 @@ OF_NO_TENANT = (
         "notice",
         "notice_channel",
     ),
-    *("parcel_key", "probe", "replaced_task", "report_columns", "retention_count", "retention_round"),
+    *("parcel_key", "probe", "replaced_task", "report_columns", "retention_count", "retention_round", "former_period"),
     *("retention_rule", "shadow_application", "shadow_finding", "shadow_period", "shadow_task", "shared_hold"),
     *("sign_in_failure", "sign_in_limit", "statement", "team_member", "teams_decide", "this_database", "turn"),
     *("epoch", "job_name", "limit_cursor", "limit_state", "rolled_up", "server_run", "task_run", "periodic_job"),

@@ -34,8 +34,8 @@ BEGIN
 END $$;
 
 -- Both triggers fire at the point after which an erasure cannot be cancelled.
-CREATE TRIGGER note_owed_erasure AFTER UPDATE OF stage ON erasure FOR EACH ROW
-    WHEN (NEW.whole_tenant AND NEW.stage = 'running' AND OLD.stage <> 'running')
+CREATE TRIGGER note_owed_erasure AFTER UPDATE OF began_at ON erasure FOR EACH ROW
+    WHEN (NEW.whole_tenant AND NEW.began_at IS NOT NULL AND OLD.began_at IS NULL AND OLD.elsewhere = '{}')
     EXECUTE FUNCTION fencewatch.note_owed_erasure();
 CREATE TRIGGER note_owed_erasure AFTER UPDATE OF result ON erasure_item FOR EACH ROW
     WHEN (NEW.result IN ('cleared', 'erased') AND OLD.result NOT IN ('cleared', 'erased'))
@@ -64,7 +64,8 @@ BEGIN
         RETURN NULL;
     END IF;
     SELECT jsonb_agg(h) INTO holds
-      FROM (SELECT t.tenant_digest, t.moves, fencewatch.has_legal_hold(ARRAY[t.tenant_digest]) AS is_held
+      FROM (SELECT t.tenant_digest, t.moves,
+                   fencewatch.has_legal_hold(ARRAY[t.tenant_digest]) OR NOT fencewatch.may_delete() AS is_held
               FROM fencewatch.tenant t, fencewatch.this_database d
              WHERE t.lives_in IS NULL AND for_database = ANY (t.has_left) AND for_database <> d.name) h;
     SELECT jsonb_agg(x) INTO owed
@@ -73,8 +74,10 @@ BEGIN
               JOIN fencewatch.erasure e USING (erasure_id)
              WHERE o.to_database = for_database
                AND NOT EXISTS (SELECT FROM fencewatch.legal_hold h
-                                WHERE h.tenant_digest = e.tenant_digest AND h.lifted_at IS NULL AND h.item_id IS NULL)
+                                WHERE h.tenant_digest = e.tenant_digest AND h.lifted_at IS NULL
+                                  AND (h.item_id IS NULL OR e.whole_tenant))
                AND e.tenant_digest <> ALL (held)
+               AND (SELECT fencewatch.may_delete())
              LIMIT 1000) x;
     IF holds IS NULL AND owed IS NULL AND confirmation IS NULL THEN
         RETURN NULL;

@@ -59,7 +59,7 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     VALUES ('auth_user', false), ('membership', true), ('verb_right', true), ('team_member', true),
            ('teams_decide', false), ('personal_token', false), ('worker_scope', true), ('context_key', false),
            ('job_type', true), ('replaced_task', true), ('statement', true), ('drill', true),
-           ('retention_rule', false), ('key_namespace', false), ('job_name', false),
+           ('retention_rule', false), ('former_period', false), ('key_namespace', false), ('job_name', false),
            ('oidc_identity', false), ('group_mapping', false),
            ('account_tie', true), ('webhook_token', true), ('second_factor', false)
 $$;

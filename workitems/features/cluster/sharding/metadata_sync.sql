@@ -227,7 +227,7 @@ BEGIN
         ELSIF one.by_actions THEN
             PERFORM fencewatch.take_guarded_rows(one.name, wanted);
         ELSIF fencewatch.take_rows(one.name, wanted) THEN
-            PERFORM fencewatch.begin_round(one.name = 'retention_rule');
+            PERFORM fencewatch.begin_round(one.name IN ('retention_rule', 'former_period', 'job_name'));
         END IF;
     END LOOP;
 END $$;

@@ -44,12 +44,13 @@ from fencewatch.workitems.features.readiness.doctor.workers import (
     key_records,
     workers,
 )
+from fencewatch.workitems.features.retention.announcements import without_effect
 from fencewatch.workitems.features.retention.rules import LATE, OTHER_KINDS, rules
 from fencewatch.workitems.identifiers import pads
 from fencewatch.workitems.models import JobType
 
 CLOCKS_DIFFER_SECONDS = 5.0
-SET_OWNER = "fencewatch retention set KIND --days DAYS --owner NAME --reason WHY"
+SET_OWNER = "fencewatch retention set KIND --owner NAME --reason WHY"
 
 
 def _variables() -> Findings:
@@ -298,6 +299,8 @@ def _data() -> Findings:
     (overdue,) = ask("SELECT fencewatch.retention_overdue()")
     if overdue > LATE.total_seconds():
         yield Finding("WRONG", "finished work is not removed in time. A worker or keeper does this; read its log.")
+    for sentence in without_effect():
+        yield Finding("note", sentence)
     if any(not rule.owner and rule.kind in OTHER_KINDS for rule in rules()):
         yield Finding("note", "some retention rules have no owner; see `fencewatch retention list`. Then:", SET_OWNER)
 
@@ -326,7 +329,7 @@ CHECKS = (
     Check("double effects", double_effects, "none is open", on_mirror=False),
     Check("key records", key_records, "none expires within 30 days", on_mirror=False),
     Check("attestations", attestations, "none expires within 30 days", on_mirror=False),
-    Check("old data", _data, "is removed in time, and has an owner", on_mirror=False),
+    Check("old data", _data, "is removed in time, and has an owner"),
     Check("users", _users, "there is a tenant, and a user with a role"),
 )
 
