@@ -16,6 +16,7 @@ WITHOUT_ROW_SECURITY = {
     *("job_type", "verb_right", "adoption", "context_key", "installed", "tenant_key", "this_database"),
     *("check_round", "control_check", "drill", "probe", "replaced_task", "statement", "twin_search"),
     *("shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
+    "former_period",
     *("archive_round", "retention_rule", "retention_round", "history_part", "history_round", "held_snapshot"),
     *("decided", "erased_tenant", "owed_erasure", "parcel_key", "shared_hold"),
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "epoch", "server_run"),

@@ -35,7 +35,7 @@ UPWARD = {
     ("record_enqueued", "hold_twins"): "A suspected duplicate is held before any worker can claim it.",
     ("cancel_items", "forget_original"): "A cancelled item must not make its successor a suspected duplicate.",
     ("redigest_replacements", "redigest_twins"): "A key rotation replaces every digest of an item at once.",
-    ("link_former_names", "set_retention"): "A renamed job type keeps its retention rule from its first item on.",
+    ("remember_job", "join_with_retention"): "A renamed job type keeps its retention rule from its first item on.",
 }
 
 DEFINITION = re.compile(

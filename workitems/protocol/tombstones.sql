@@ -1,11 +1,6 @@
 -- Removal of finished items. A tombstone keeps each one's identity, so that a late enqueue of the same operation is
 -- still a replay or a conflict.
 
--- True if an item needs nobody any more: it has finished, was closed as unresolved, or its attached row has vanished.
-CREATE OR REPLACE FUNCTION fencewatch.has_ended(state text, closed boolean) RETURNS boolean
-LANGUAGE sql IMMUTABLE PARALLEL SAFE
-RETURN CASE state WHEN 'unknown' THEN closed ELSE state IN ('succeeded', 'failed_terminal', 'gone') END;
-
 -- Return the items that have ended, in the work table or the archive. The planner inlines this, like fencewatch.items.
 CREATE OR REPLACE FUNCTION fencewatch.ended_items()
 RETURNS TABLE (tenant_id text, operation_id text, payload_hash bytea, payload_ref text, state text, fence bigint,
@@ -19,7 +14,7 @@ BEGIN ATOMIC
      WHERE CASE w.state WHEN 'unknown' THEN (SELECT i.closed FROM fencewatch.work_item i WHERE i.ctid = w.place)
                         ELSE fencewatch.has_ended(w.state, false) END;
 END;
-GRANT EXECUTE ON FUNCTION fencewatch.has_ended, fencewatch.ended_items TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.ended_items TO fencewatch_keeping;
 
 -- Remove these items if they have finished. This takes two calls an hour apart: the first writes the tombstone, and the
 -- second deletes the item. Every enqueue thus sees one or the other, unless its snapshot is more than an hour old. The

@@ -14,6 +14,7 @@ from tests.fixtures.several import Three
 
 TABLES = (
     *("auth_user", "membership", "verb_right", "team_member", "teams_decide", "personal_token", "worker_scope"),
+    "former_period",
     *("context_key", "job_type", "replaced_task", "statement", "drill", "retention_rule", "tenant", "job_name"),
     *("webhook_token", "account_tie", "oidc_identity", "group_mapping", "second_factor"),
 )

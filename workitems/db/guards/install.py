@@ -20,6 +20,7 @@ FILES = (
     _CLEAR,
     "db/guards/identity.sql",
     "db/guards/archive.sql",
+    "db/guards/deletable.sql",
     "features/accounts/tokens.sql",
     "db/guards/rights.sql",
     "db/guards/worker_scope.sql",

@@ -1,16 +1,6 @@
 -- Legal holds, which stop every deletion of a tenant's or an operation's data. A hold is in force until it has a
 -- lifted_at. Users' functions return applied, changed or refused, as those of erasures.sql do.
 
--- Return true if a legal hold covers this item or its whole tenant.
-CREATE OR REPLACE FUNCTION fencewatch.is_on_legal_hold(of_tenant bytea, of_item bigint) RETURNS boolean
-LANGUAGE sql STABLE
-BEGIN ATOMIC
-    SELECT EXISTS (SELECT FROM fencewatch.legal_hold h
-                    WHERE h.tenant_digest = of_tenant
-                      AND h.lifted_at IS NULL
-                      AND (h.item_id IS NULL OR h.item_id = of_item));
-END;
-
 -- Return true if a report that another shard sent at this time is still current (within 5 minutes).
 CREATE OR REPLACE FUNCTION fencewatch.is_fresh(told_at timestamptz) RETURNS boolean
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
@@ -149,7 +139,7 @@ CREATE POLICY web_by_context ON legal_hold FOR SELECT TO fencewatch_web
     USING ((SELECT fencewatch.context_sees_all())
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
 GRANT SELECT ON legal_hold TO fencewatch_keeping;
-GRANT EXECUTE ON FUNCTION fencewatch.is_on_legal_hold, fencewatch.has_legal_hold, fencewatch.end_lifted_holds
+GRANT EXECUTE ON FUNCTION fencewatch.has_legal_hold, fencewatch.end_lifted_holds
     TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.place_legal_hold, fencewatch.lift_legal_hold, fencewatch.holds_on
     TO fencewatch_web;

@@ -88,21 +88,25 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
      WHERE r.kind = ANY (of_kinds) AND r.default_days IS NOT NULL AND r.keep_days IS NOT NULL
 $$;
 
--- Give a job that has got further names the rules that only those have. `before` has the periods without these names.
-CREATE OR REPLACE FUNCTION fencewatch.share_retention(of_type text, before fencewatch.former_period[]) RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+-- Give a job these names, and the rules that only they have. Each rule then covers them all.
+CREATE OR REPLACE FUNCTION fencewatch.join_with_retention(of_type text, names text[]) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    before fencewatch.former_period[] := fencewatch.periods_before(names);
+BEGIN
+    PERFORM fencewatch.join_names(names);
     INSERT INTO fencewatch.retention_rule (kind, job_type, state, keep_days, owner, source, is_upgraded)
     SELECT DISTINCT ON (o.kind, o.state) o.kind, of_type, o.state, o.keep_days, o.owner, o.source, o.is_upgraded
       FROM fencewatch.retention_rule o
-     WHERE o.job_type = ANY (fencewatch.names_of(of_type))
+     WHERE o.job_type = ANY (names)
      ORDER BY o.kind, o.state, o.keep_days DESC
     ON CONFLICT DO NOTHING;
     -- A name that is about to be registered has no data yet.
-    SELECT fencewatch.delay_shortening(
+    PERFORM fencewatch.delay_shortening(
         ARRAY(SELECT b FROM unnest(before) b
                WHERE b.job_type <> of_type OR EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = of_type)),
-        of_type)
-$$;
+        of_type);
+END $$;
 
 -- Count a kind's data that are older than the cutoff of their job type and state: those that may be deleted, and those
 -- on legal hold. The job type '' stands for all that are not listed.

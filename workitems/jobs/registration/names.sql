@@ -8,7 +8,6 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     names text[];
     known text[];
-    periods fencewatch.former_period[];
 BEGIN
     IF former <@ fencewatch.names_of(of_type)
        AND coalesce((SELECT n.defaults FROM fencewatch.job_name n WHERE n.name = of_type), '{}') @> new_defaults THEN
@@ -22,13 +21,17 @@ BEGIN
     IF names <@ known THEN
         RETURN;
     END IF;
-    periods := fencewatch.periods_before(names);
-    INSERT INTO fencewatch.job_name (name, prefix) SELECT unnest(names), names[1]
-    ON CONFLICT (name) DO UPDATE SET prefix = excluded.prefix;
-    PERFORM fencewatch.share_retention(of_type, periods);
+    PERFORM fencewatch.join_with_retention(of_type, names);
     PERFORM fencewatch.enter(
         'job_type_put', 'applied', why => fencewatch.reason_given(),
         of_subject => jsonb_build_object('of', of_type,
                                          'was', jsonb_build_object('former_names', array_remove(known, of_type)),
                                          'is', jsonb_build_object('former_names', array_remove(names, of_type))));
 END $$;
+
+-- Make these the names of one job. The first is the prefix of its operation ids.
+CREATE OR REPLACE FUNCTION fencewatch.join_names(names text[]) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    INSERT INTO fencewatch.job_name (name, prefix) SELECT unnest(names), names[1]
+    ON CONFLICT (name) DO UPDATE SET prefix = excluded.prefix
+$$;

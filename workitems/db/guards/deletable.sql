@@ -1,0 +1,18 @@
+-- What every layer must know before it deletes an item's data. The rest is in features/retention/.
+
+-- True if an item needs nobody any more: it has finished, was closed as unresolved, or its attached row has vanished.
+CREATE OR REPLACE FUNCTION fencewatch.has_ended(state text, closed boolean) RETURNS boolean
+LANGUAGE sql IMMUTABLE PARALLEL SAFE
+RETURN CASE state WHEN 'unknown' THEN closed ELSE state IN ('succeeded', 'failed_terminal', 'gone') END;
+
+-- Return true if a legal hold covers this item or its whole tenant.
+CREATE OR REPLACE FUNCTION fencewatch.is_on_legal_hold(of_tenant bytea, of_item bigint) RETURNS boolean
+LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT EXISTS (SELECT FROM fencewatch.legal_hold h
+                    WHERE h.tenant_digest = of_tenant
+                      AND h.lifted_at IS NULL
+                      AND (h.item_id IS NULL OR h.item_id = of_item));
+END;
+
+GRANT EXECUTE ON FUNCTION fencewatch.has_ended, fencewatch.is_on_legal_hold TO fencewatch_keeping;
