@@ -17,6 +17,13 @@ def age_items(superuser: Any, *, days: int = 40) -> None:
     store_long_ago(superuser)
 
 
+def age_history(superuser: Any, *, days: int) -> None:
+    """Make all events older."""
+    superuser.execute("ALTER TABLE work_event DISABLE TRIGGER append_only")
+    superuser.execute("UPDATE work_event SET at = at - make_interval(days => %s)", [days])
+    superuser.execute("ALTER TABLE work_event ENABLE ALWAYS TRIGGER append_only")
+
+
 def store_long_ago(superuser: Any) -> None:
     """No producer is about to enqueue an item with a payload that is there."""
     superuser.execute(

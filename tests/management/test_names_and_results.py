@@ -166,3 +166,16 @@ def test_intake_suggests_the_nearest_queue(tmp_path: Path) -> None:
     file.write_text('[[source]]\nname = "orders"\nurl = "redis://127.0.0.1"\nqueue = "q"\n')
     with override_settings(MESSAGES=str(file)), pytest.raises(CommandError, match="Did you mean orders"):
         call_command("intake", "run", "order")
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        "sync_job_types --database=ownr",
+        "tenant rotate-key tenant-nort --reason=yearly",
+        "tenant redigest tenant-nort --reason=yearly",
+    ],
+)
+def test_a_misspelt_alias_or_tenant_of_a_key_gets_the_nearest_name(tenants, words):
+    with pytest.raises(CommandError, match="Did you mean"):
+        call_command(*words.split())

@@ -73,6 +73,9 @@ def test_short_rules_without_effect_delete_nothing_until_they_are_set_again(data
     call_command("migrate", verbosity=0)
     assert hosts.ask("SELECT count(*) FROM audit_entry WHERE verb ~ 'retention'") == [(len(rules),)]
     assert left_by_the_keeper(superuser) == [3, 3, 3]
+    set_again(rules[0])
+    call_command("retention", "undo", "work", "--reason=not meant", stdout=io.StringIO())
+    assert left_by_the_keeper(superuser) == [3, 3, 3]
     for note in ("`work` says 30 days", "`history` says 10 days", "closed as unresolved"):
         assert note in doctor_says()
     for rule in rules:
@@ -97,6 +100,7 @@ def test_rules_that_had_effect_keep_it(database, tmp_path):
         for state in ("succeeded", "failed_terminal")
     ]
     assert days == [90, 3650, 90, 90]
+    assert "`payload` from before the upgrade deletes payloads after 90 days" in doctor_says()
 
 
 def test_an_existing_mirror_deletes_nothing_until_a_rule_is_set(database, superuser, tmp_path):

@@ -9,7 +9,7 @@ from django.db import DatabaseError
 
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.features.cluster import shards
-from fencewatch.workitems.features.retention.announcements import after_restore, course_of
+from fencewatch.workitems.features.retention.announcements import course_of, goes_before_item, limits
 from fencewatch.workitems.features.retention.payloads import are_in_bucket
 from fencewatch.workitems.features.retention.periods import (
     DataClass,
@@ -35,8 +35,10 @@ def of_change(before: Periods, after: Periods, rule: DataClass) -> Iterator[str]
     for of, period in after.items():
         was, now = (course_of(one, of.kind) for one in (period_of(before, of), period))
         if was != now:
-            texts[of] = f"was {was}; now {now}"
-        elif of.kind == rule.kind and rule.job_type in ("", of.job_type) and rule.state in ("", of.state):
+            texts[of] = f"still {now}" if now.startswith(was) else f"was {was}; now {now}"
+        elif rule.kind == "work" and _is_named(of, rule) and goes_before_item(of, after):
+            texts[of] = f"stays only {now}, by the rule `{period.rule}`"
+        elif of.kind == rule.kind and _is_named(of, rule):
             texts[of] = f"stays {now}"
     counted = {of: after[of] for of in texts if after[of].final_days < inf and of.kind != "work_table"}
     due, held, unreached = _count(counted, after)
@@ -48,11 +50,16 @@ def of_change(before: Periods, after: Periods, rule: DataClass) -> Iterator[str]
         if first.shortened or going or staying:
             when = "then" if first.shortened else "now"
             more = f", and {staying:,} more once they are no longer held" if staying else ""
-            at_most = "Up to " if same[0].kind == "payload" and are_in_bucket() else ""
+            # A shared payload stays for its last item, and nobody counts the objects in a bucket.
+            at_most = "Up to " if same[0].kind == "payload" and going else ""
             yield f"    {at_most}{going:,} will be deleted {when}{more}."
     if unreached:
         yield f"These numbers lack the shards that did not answer: {', '.join(unreached)}."
-    yield from after_restore()
+    yield from limits(after)
+
+
+def _is_named(of: DataClass, rule: DataClass) -> bool:
+    return rule.job_type in ("", of.job_type) and rule.state in ("", of.state)
 
 
 def _count(wanted: Periods, known: Periods) -> tuple[Counter[DataClass], Counter[DataClass], list[str]]:

@@ -14,6 +14,7 @@ CREATE TABLE IF NOT EXISTS fencewatch.former_period (
     days       float8      NOT NULL,   -- Infinity: for ever
     is_chosen  boolean     NOT NULL,   -- by a user's rule
     ends_at    timestamptz NOT NULL,
+    undo       jsonb,                  -- the rule whose change shortened it, and that rule's rows before
     PRIMARY KEY (kind, job_type, state, ends_at)
 )
 """
@@ -87,10 +88,14 @@ class Migration(migrations.Migration):
         AlterTable(RULES),
         AlterTable(MARK),
         AlterTable(HOLDS),
-        AddColumn("erasure", "began_at", "timestamptz"),  # when the keeper began to delete
+        AddColumn("erasure", "deleting_since", "timestamptz"),
         AlterTable("ALTER TABLE fencewatch.tombstone DROP CONSTRAINT IF EXISTS tombstone_ended"),
         # For the tombstones of an attached table's rows (features/mirror/tombstones.sql).
         AddColumn("attachment", "salt", "uuid NOT NULL DEFAULT gen_random_uuid()"),
         AddColumn("mirrored_row", "tombstone", "jsonb"),
         AddIndex("mirrored_row_tombstones", "mirrored_row (operation_id) WHERE tombstone IS NOT NULL"),
+        AddIndex(
+            "mirrored_row_missed",
+            "mirrored_row (row_state) WHERE tombstone ->> 'row' = 'missed'",
+        ),
     ]

@@ -94,7 +94,7 @@ class Erasure(ReadOnlyModel):
     started_at = models.DateTimeField(null=True)
     agreed_by = models.BigIntegerField(null=True)
     agreed_at = models.DateTimeField(null=True)
-    began_at = models.DateTimeField(null=True)
+    deleting_since = models.DateTimeField(null=True)
     ended_at = models.DateTimeField(null=True)
 
     objects = ReadOnlyQuerySet["Erasure"].as_manager()
@@ -113,4 +113,6 @@ class Erasure(ReadOnlyModel):
     @property
     def can_be_cancelled(self) -> bool:
         """True if it was requested, and has deleted nothing yet. The SQL function `cancel_erasure` decides."""
-        return self.stage in ("asked", "running") and not (self.began_at or any(self.erased.values()) or self.elsewhere)
+        return self.stage in ("asked", "running") and not (
+            self.deleting_since or any(self.erased.values()) or self.elsewhere
+        )

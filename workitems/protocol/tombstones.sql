@@ -1,6 +1,14 @@
 -- Removal of finished items. A tombstone keeps each one's identity, so that a late enqueue of the same operation is
 -- still a replay or a conflict.
 
+-- Return when a user last decided about an unknown item.
+CREATE OR REPLACE FUNCTION fencewatch.closed_at(of_item bigint) RETURNS timestamptz
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
+    RETURN (SELECT max(e.at) FROM fencewatch.work_event e
+             WHERE e.item_id = of_item AND e.verb IN ('verdict', 'reject', 'abandon'));
+END $$;
+
 -- Return the items that have ended, in the work table or the archive. The planner inlines this, like fencewatch.items.
 CREATE OR REPLACE FUNCTION fencewatch.ended_items()
 RETURNS TABLE (tenant_id text, operation_id text, payload_hash bytea, payload_ref text, state text, fence bigint,
@@ -8,13 +16,15 @@ RETURNS TABLE (tenant_id text, operation_id text, payload_hash bytea, payload_re
                digest_key_version int, item_id bigint, is_archived boolean, place tid)
 LANGUAGE sql STABLE
 BEGIN ATOMIC
-    SELECT w.tenant_id, w.operation_id, w.payload_hash, w.payload_ref, w.state, w.fence, w.outcome_code, w.updated_at,
+    SELECT w.tenant_id, w.operation_id, w.payload_hash, w.payload_ref, w.state, w.fence, w.outcome_code,
+           CASE w.state WHEN 'unknown'   -- closing it leaves updated_at alone
+                        THEN greatest(w.updated_at, fencewatch.closed_at(w.item_id)) ELSE w.updated_at END,
            w.job_type, w.op_digest, w.tenant_digest, w.digest_key_version, w.item_id, w.is_archived, w.place
       FROM fencewatch.items() w
      WHERE CASE w.state WHEN 'unknown' THEN (SELECT i.closed FROM fencewatch.work_item i WHERE i.ctid = w.place)
                         ELSE fencewatch.has_ended(w.state, false) END;
 END;
-GRANT EXECUTE ON FUNCTION fencewatch.ended_items TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.closed_at, fencewatch.ended_items TO fencewatch_keeping;
 
 -- Remove these items if they have finished. This takes two calls an hour apart: the first writes the tombstone, and the
 -- second deletes the item. Every enqueue thus sees one or the other, unless its snapshot is more than an hour old. The

@@ -7,7 +7,9 @@ import pytest
 from fencewatch.dashboard.embedded.postgres import _postgres_binaries
 from fencewatch.workitems.features.audit import seals
 from fencewatch.workitems.features.mirror.reader import LIMITS
+from fencewatch.workitems.features.mirror.source import CannotWatch
 from fencewatch.workitems.maintenance.periodic_tasks import TASKS
+from tests.factories.tombstones import age_history
 from tests.features.mirror.queues import MAILS
 from tests.fixtures.attach_folder import _form
 
@@ -19,6 +21,7 @@ UPDATE mails SET code = 'pay-{MARKER}', payload = '["{MARKER}"]', last_error = '
 
 
 def keeper_works(attached, *, days=0):
+    age_history(attached.ours, days=days)
     with attached.ours.transaction():
         attached.ours.execute("SET LOCAL ROLE fencewatch_owner; SET LOCAL fencewatch.syncs = 'on'")
         attached.ours.execute(f"UPDATE work_item SET updated_at = updated_at - interval '{days} days'")
@@ -36,7 +39,7 @@ def keeper_works(attached, *, days=0):
 
 
 def erase(attached, **chosen):
-    (tenant,) = attached.ours.execute("SELECT encode(tenant_digest, 'hex') FROM work_item").fetchone()
+    (tenant,) = attached.ours.execute("SELECT encode(tenant_digest, 'hex') FROM tenant").fetchone()
     address = attached.ada.post("/data/erase/", {"tenant": tenant, **chosen})["Location"]
     assert attached.ada.post(f"{address}start/", {"reason": "request 17"}).status_code == 303
     return address
@@ -107,14 +110,17 @@ def test_under_a_mapping_only_what_has_ended_goes(team, attach):
     assert team.run("SELECT FROM work_item").rowcount == 5
 
 
-def test_all_rows_with_an_erased_id_go_and_a_later_one_is_known_to_repeat_it(team, attach):
+@pytest.mark.parametrize("days", [0, 400], ids=["kept", "after retention"])
+def test_all_rows_with_an_erased_id_go_and_a_later_one_is_known_to_repeat_it(team, attach, days):
     twin = "INSERT INTO mails (id, status, code) SELECT {}, status, code FROM mails WHERE id = 4"
     attached = MAILS.attached(team, attach, f"{MARKED}; {twin.format(6)}", profile=BY_CODE)
     attached.let_settle()
     for operation in attached.items():
-        attached.act(operation, "verdict", verdict="cannot_tell")
+        attached.act(operation, "verdict", verdict="cannot_tell", reason=f"asked about {MARKER}")
+    keeper_works(attached, days=days)
     erase(attached, ids=f"pay-{MARKER}")
     keeper_works(attached)
+    assert attached.ours.execute("SELECT FROM audit_text WHERE reason ~ %s", [MARKER]).rowcount == 0
     assert attached.items() == {}
     team.run(twin.format(7))
     attached.scan()
@@ -143,3 +149,48 @@ def test_a_tenants_erasure_waits_for_its_open_rows(team, attach):
     keeper_works(attached)
     assert attached.items() == {"4": "unknown"}
     assert "waits until none of the tenant's items is open" in attached.text(address)
+
+
+def test_a_profile_that_would_revive_a_removed_item_is_refused(team, attach):
+    attached = MAILS.attached(team, attach, f"{MARKED}; ALTER TABLE mails ADD UNIQUE (code)")
+    cancel(attached, "4")
+    keeper_works(attached, days=400)
+    for profile in (
+        BY_CODE,
+        MAILS.profile.replace('"shop"', '"upper(shop)"'),
+        MAILS.profile.replace('["id"]', '["code"]'),
+    ):
+        with pytest.raises(CannotWatch, match="gives other ids to rows whose items"):
+            attached.map(profile=profile)
+    attached.map(profile=MAILS.profile.replace('["id"]\n[read]', '["code"]\n[read]\noperation_id = "id"'))
+    attached.scan()
+    assert attached.items() == {}
+
+
+def test_a_tombstone_does_not_hide_a_new_job_with_the_key_of_a_deleted_row(team, attach):
+    attached = MAILS.attached(team, attach, ONLY_DEAD)
+    cancel(attached, "4")
+    keeper_works(attached, days=400)
+    team.run("DELETE FROM mails")
+    keeper_works(attached)
+    team.run("INSERT INTO mails (id, status, attempts) VALUES (4, 'failed', 4)")
+    attached.scan()
+    assert attached.items() == {"4": "unknown"}
+
+
+@pytest.mark.parametrize(
+    ("change", "suspension"), [("fence = 1", "table_restored"), ("payload_hash = sha256('q')", None)]
+)
+def test_a_removed_row_that_goes_back_or_gets_another_payload_is_seen(team, attach, change, suspension):
+    team.add("unknown")
+    attached = attach()
+    attached.let_settle()
+    attached.act("unknown-1", "verdict", verdict="cannot_tell")
+    keeper_works(attached, days=400)
+    assert attached.items() == {}
+    team.run(f"UPDATE work_item SET {change}")
+    attached.scan()
+    assert (attached.items(), *attached.ours.execute("SELECT suspension()")) == (
+        {"unknown-1": "unknown"},
+        (suspension,),
+    )

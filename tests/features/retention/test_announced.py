@@ -184,7 +184,9 @@ def test_what_remains_is_what_was_announced(seed, olga, tenants, superuser):
         said = world.change_rule()
         announced = Counter()
         for kind, title in KINDS.items():
-            announced[kind] = sum(map(int, re.findall(rf"(?m)^  {title}.*\n    (\d+) will be deleted then", said)))
+            announced[kind] = sum(
+                map(int, re.findall(rf"(?m)^  {title}.*\n    (?:Up to )?(\d+) will be deleted then", said))
+            )
         shortened = {of for of, days in world.by_manual().items() if days < before[of]}
         gone = world.keeper_runs(after_days=3)
         assert Counter(kind for kind, name in gone if world.class_of(kind, name) in shortened) == announced, said

@@ -74,7 +74,7 @@ def test_a_slip_in_the_days_of_reasons_is_counted_waits_and_can_be_undone(superu
         "ALTER TABLE audit_entry ENABLE ALWAYS TRIGGER append_only"
     )
     said = retention("set reason --days 7")
-    assert re.search(r"was 1,095 days; now 1,095 days, 7 days from .* UTC\n    60 will be deleted then", said)
+    assert re.search(r"still 1,095 days, 7 days from .* UTC\n    60 will be deleted then", said)
     superuser.execute("UPDATE former_period SET ends_at = ends_at - interval '71 hours'")
     assert old_reasons() == 60
     retention(re.search("undoes it: fencewatch retention (.*) --reason", said)[1])
@@ -142,3 +142,27 @@ def test_set_up_names_the_periods_in_force():
     assert "deletes succeeded items after 90 days, failed ones after 365 days" in announcements.of_defaults()
     keep("work", None)
     assert "deletes the reasons in the audit log after 1,095 days." in announcements.of_defaults()
+
+
+def test_a_long_rule_for_work_names_the_rules_that_still_delete_its_payloads():
+    keep("payload", 60)
+    assert "(test.job): stays only 60 days, by the rule `payload`" in retention(
+        "set work --job-type=test.job --days=3650"
+    )
+
+
+def test_each_undo_takes_back_one_shortening_with_its_owner():
+    for words in ("set work --days=3650 --owner=Treasury", "set work --days=500 --owner=Ada", "drop work"):
+        retention(words)
+    assert [retention("undo work").splitlines()[-1] for _ in range(2)] == ["Owner: Ada", "Owner: Treasury"]
+    grace_goes_by()
+    assert days("succeeded") == (3650,) * 3
+    with pytest.raises(CommandError, match="has shortened nothing"):
+        retention("undo work")
+
+
+def test_a_rename_waits_with_the_items_of_a_name_that_is_not_registered(superuser):
+    keep("work", 5, job_type="test.job")
+    superuser.execute("SELECT remember_job('new.job', '{test.job}', '{}')")
+    period = periods()[DataClass("work", "new.job", "succeeded")]
+    assert (period.days, period.final_days) == (90, 5)

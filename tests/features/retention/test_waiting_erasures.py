@@ -13,7 +13,7 @@ from fencewatch.workitems.protocol import Answer
 from fencewatch.workitems.states import State
 from tests.factories.actions import act_on, reconcile_with
 from tests.factories.items import enqueue, make_item, row
-from tests.factories.tombstones import age_items
+from tests.factories.tombstones import age_history, age_items
 from tests.features.retention.deciding import DONE, TOO_LATE, decide, operations, refused, stages
 from tests.features.retention.erasing import keeper_works, preview, read
 from tests.features.retention.rounds import found, hold, keep, lift_holds, pay, run_round
@@ -53,7 +53,7 @@ def test_a_tenant_that_has_lost_an_item_never_opens_again(agreed, olga, superuse
     assert decide(olga, erasures.cancel, agreed) == TOO_LATE
 
 
-@pytest.mark.parametrize("then", ["three days", "second approver", "cancel"])
+@pytest.mark.parametrize("then", ["three days", "second approver", "cancel", "the requester leaves"])
 def test_an_erasure_against_a_users_rule_says_so_and_waits(olga, otto, north, tenants, superuser, then):
     pay(tenants[0], "op-1")
     unruled = preview(olga, north, ["op-1"])
@@ -66,13 +66,15 @@ def test_an_erasure_against_a_users_rule_says_so_and_waits(olga, otto, north, te
     tasks.forget()
     keeper_works(superuser)
     assert found(superuser, "payload", "payload_ref") == {(tenants[0], "op-1")}
-    if then != "three days":
+    if then == "the requester leaves":
+        superuser.execute("UPDATE auth_user SET is_active = false WHERE id = %s", [olga.pk])
+    elif then != "three days":
         assert decide(otto, erasures.cancel if then == "cancel" else erasures.agree, unruled) == DONE
     if then != "second approver":
         superuser.execute("UPDATE erasure SET started_at = started_at - interval '1 hour'")
     tasks.forget()
     keeper_works(superuser)
-    assert bool(operations(superuser)) == (then == "cancel")
+    assert bool(operations(superuser)) == (then in ("cancel", "the requester leaves"))
     assert enqueue(tenants[0], "op-2").outcome == Answer.ENQUEUED
 
 
@@ -86,10 +88,16 @@ def test_an_item_that_was_closed_as_unresolved_goes_and_never_runs_again(olga, a
     if by == "erasure":
         decide(olga, erasures.start, preview(olga, north, ["op-1"]))
         keeper_works(superuser, hours=0)
+        hold(olga, superuser, tenants[0])
+        keeper_works(superuser)
         assert act_on(ada, "verdict", claim, verdict="did_not_happen").because == "ended"
+        lift_holds(olga)
         keeper_works(superuser)
     else:
         age_items(superuser, days=4000)
+        run_round(superuser, times=2)
+        assert len(operations(superuser)) == 2, "it was closed today"
+        age_history(superuser, days=366)
         run_round(superuser, times=2)
     again = enqueue(tenants[0])
     assert (again.outcome, again.state) == (Answer.REPLAY, State.UNKNOWN)

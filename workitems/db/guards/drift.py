@@ -26,6 +26,7 @@ _NOT_IN_MIRROR = re.compile(
 )
 _IN_MIRROR = (
     *(f"trigger {name} on work_item" for name in ("guard_verb", "guard_write", "record_changed", "require_sent")),
+    *(f"trigger {name} on work_item" for name in ("guard_delete", "bury_row")),
     "constraint require_sent on work_item",
 )
 _OF_LOG = re.compile(r"setting (log_\w+) of fencewatch\w+")

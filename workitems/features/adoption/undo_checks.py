@@ -75,7 +75,7 @@ SELECT 'The tenant ' || label || ' lives in the database ' || coalesce(lives_in,
 UNION ALL
 SELECT 'Erasures are under way (' || count(*) || '), and could not finish: wait for their end.'
   FROM fencewatch.erasure
- WHERE stage = 'running'
+ WHERE stage = 'running' OR stage = 'asked' AND NOT whole_tenant
 HAVING count(*) > 0
 UNION ALL
 SELECT format('Rows in the archive have no value for the column %1$I, which needs one: ALTER TABLE fencewatch.work_item'

@@ -22,6 +22,8 @@ from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
 from fencewatch.workitems.features.mirror.table import NO_TENANT, Table
 
 ITEMS_AT_ONCE = 1_000
+MOST_PARKED = 50_000  # rows that are compared with tombstones
+_HAS_TOMBSTONES = "SELECT FROM fencewatch.mirrored_row WHERE tombstone IS NOT NULL AND is_open LIMIT 1"
 _IDS = ("tenant_id", "operation_id")
 _ITEMS = """
 SELECT item_id, tenant_id, operation_id, coalesce(item_operation, operation_id), row_key, version IS NULL
@@ -105,6 +107,8 @@ def follow(connection: psycopg.Connection[Any], source: Reads, table: Table) -> 
             connection.execute("SELECT fencewatch.follow_items(%s::jsonb)", [json.dumps(followed)])
         if expected and not found and change.renamed:
             raise _refusal(change.renamed, "it finds none of the rows that Fencewatch has read before")
+        if change.reworded and connection.execute(_HAS_TOMBSTONES).rowcount:
+            change.require_tombstones(connection, is_proved=found > 0)
         if change.adds_tenant:
             connection.execute(_PART_TWINS, [NO_TENANT])
         elif has_tenant == {False} and "tenant_id" in change.reworded:
@@ -210,6 +214,26 @@ class _Change:
         if name in self._former_ids:
             return _refusal(f"read.{name}", f"it is missing, and was {self._former_ids[name]}")
         return _refusal("key", "it gives a row another operation id. Keep the former one by read.operation_id")
+
+    def require_tombstones(self, connection: psycopg.Connection[Any], *, is_proved: bool) -> None:
+        """Raise CannotWatch if the rows of removed items would get other ids, and so come back without their decisions.
+
+        `is_proved`: the rows of some items have kept their ids.
+        """
+        table, value = self.table, self.table.values
+        statement = (
+            f"SELECT {value['tenant_id']}, {value['operation_id']}, {value['key']} FROM {table.name} t"
+            f" WHERE ({table.unfinished}) AND {value['state']} NOT IN ('queued', 'claimed') LIMIT {MOST_PARKED}"
+        )
+        key = " or ".join(f"read.{name}" for name in self.reworded)
+        try:
+            parked = self.source.read(statement, [], OF_VIEW | table.settings)
+        except psycopg.DataError:  # its message would quote a row
+            raise _refusal(key, "it cannot read some rows") from None
+        rows = json.dumps([dict(zip((*_IDS, "row_key"), row, strict=True)) for row in parked])
+        ((found, lost),) = connection.execute("SELECT * FROM fencewatch.match_tombstones(%s::jsonb)", [rows])
+        if lost if self.keeps_key else parked and not (found or is_proved):
+            raise _refusal(key, "it gives other ids to rows whose items retention or an erasure has removed")
 
     def rows_of(self, items: Sequence[_Item]) -> dict[int, _Identity]:
         """Read the rows of these items by their former keys. Return those that still exist, by item id."""

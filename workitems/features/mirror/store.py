@@ -69,9 +69,10 @@ class Mirror:
         found = self.call(statement, array_text(list(versions)), since, until)
         return [Item(*row) for row in found]
 
-    def close_tombstones(self, versions: Collection[int]) -> None:
+    def close_tombstones(self, scan: Scan, versions: Collection[int]) -> None:
         """Stop expecting the rows with these versions whose items were removed."""
-        self.call("SELECT fencewatch.close_tombstones(%s::bigint[])", array_text(list(versions)))
+        statement = "SELECT fencewatch.close_tombstones(%s::bigint[], %s::text[])"
+        self.call(statement, array_text(list(versions)), array_text(sorted(scan.cut)))
 
     def take_server(self, server: Server) -> None:
         """Store the team's server. If it is another one, or has gone back, this suspends all actions."""

@@ -115,8 +115,7 @@ class Sync:
         doubts = ["hidden_rows"] * self._search.step(table, pages=scan.pages)
         self._source.rest()
         end = identify(self._source, table, our_clock=mirror.clock)
-        if unmet:
-            mirror.close_tombstones(unmet)
+        mirror.close_tombstones(scan, unmet)
         self._follow(mirror, scan, end, mirror.missed(unmet, since=server.replayed_at, until=end.replayed_at))
         doubts += ["off_clock"] * self._is_off_clock(scan, began_at=server.replayed_at, end=end)
         mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True, doubts=doubts)

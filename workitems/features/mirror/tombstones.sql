@@ -25,7 +25,15 @@ BEGIN
                'tenant', CASE WHEN a.names -> 'columns' ->> 'tenant_id' <> '' AND m.tenant_id <> '(no tenant)'
                               THEN fencewatch.salted(m.tenant_id, a) END,
                'key', fencewatch.salted(coalesce(m.row_key::text, OLD.operation_id), a),
-               'key_columns', a.names -> 'key'),
+               'key_columns', a.names -> 'key',
+               'payload', left(fencewatch.salted(encode(OLD.payload_hash, 'hex'), a), 12),
+               'op_digest', encode(OLD.op_digest, 'hex'),
+               'of_id', (SELECT encode(fencewatch.item_digest(k.inner_pad, k.outer_pad, m.tenant_id, m.operation_id),
+                                       'hex')   -- for further_rows
+                           FROM fencewatch.tenant_key k
+                          WHERE (k.tenant_id, k.version) = (m.tenant_id, OLD.digest_key_version)
+                            AND m.item_operation IS NOT NULL),
+               'row', CASE WHEN m.version IS NULL THEN 'vanished' END),
            operation_id = fencewatch.salted(m.operation_id, a), item_operation = NULL, row_key = NULL,
            row_state = coalesce(m.row_state, OLD.state), is_kept = true, is_shared = false, due_at = NULL
       FROM fencewatch.attachment a
@@ -47,18 +55,23 @@ BEGIN ATOMIC
 END;
 
 -- True if a row has not run since its item was removed. The team may have written that it has ended.
-CREATE OR REPLACE FUNCTION fencewatch.still_rests(r fencewatch.read_row, m fencewatch.mirrored_row) RETURNS boolean
+CREATE OR REPLACE FUNCTION fencewatch.still_rests(
+    r fencewatch.read_row, m fencewatch.mirrored_row, a fencewatch.attachment)
+RETURNS boolean
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     was fencewatch.work_item := jsonb_populate_record(NULL::fencewatch.work_item, m.tombstone -> 'item');
 BEGIN
     m.row_key := r.row_key;
-    RETURN m.version IS NOT NULL   -- otherwise it had vanished, and this is another job
-           AND (m.version = r.version
-                OR CASE WHEN r.facts IS NULL THEN (r.state, r.fence) = (was.state, was.fence)
-                        ELSE fencewatch.is_same_run(r, m, was)
-                             OR r.row_state = was.state AND was.state <> 'unknown'
-                                AND NOT fencewatch.was_claimed_again(r, m) END);
+    RETURN CASE WHEN r.facts IS NULL
+                     AND NOT starts_with(fencewatch.salted(encode(r.payload_hash, 'hex'), a), m.tombstone ->> 'payload')
+                THEN false
+                WHEN m.version = r.version THEN true
+                WHEN m.tombstone ->> 'row' = 'vanished' THEN false   -- so this is another job
+                WHEN r.facts IS NULL THEN (r.state, r.fence) = (was.state, was.fence)
+                ELSE fencewatch.is_same_run(r, m, was)
+                     OR r.row_state = was.state AND was.state <> 'unknown' AND NOT fencewatch.was_claimed_again(r, m)
+           END;
 END $$;
 
 -- Return the rows that need a new item. The tombstones of the others get their rows' versions, so that no scan reads
@@ -69,7 +82,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH lacking AS MATERIALIZED (
         SELECT r, (SELECT (t.m).item_id FROM fencewatch.tombstones_of_row(r, a) t
                     WHERE EXISTS (SELECT FROM fencewatch.mirrored_row o WHERE o.tombstone IS NOT NULL)
-                      AND t.is_own AND fencewatch.still_rests(r, t.m)
+                      AND t.is_own AND fencewatch.still_rests(r, t.m, a)
                     LIMIT 1) AS buried
           FROM unnest(given) r
          WHERE r.state <> 'gone'
@@ -78,7 +91,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     met AS (
         UPDATE fencewatch.mirrored_row m
            SET version = (l.r).version, facts = (l.r).facts, row_state = coalesce((l.r).row_state, (l.r).state),
-               is_open = (l.r).state <> 'succeeded',
+               is_open = (l.r).state <> 'succeeded', tombstone = m.tombstone - 'row',
                tenant_id = coalesce((SELECT t.tenant_id FROM fencewatch.tenant t
                                       WHERE t.tenant_id = (l.r).tenant_id), '')
           FROM lacking l
@@ -86,11 +99,20 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_agg(l.r) FROM lacking l WHERE l.buried IS NULL
 $$;
 
--- Hand on to these rows' new items what their tombstones know: that the row ran after a decision, or that another row
--- had its operation id. A row's own tombstone has then served.
+-- Hand on to these rows' new items what their tombstones know: that the row went back or ran after a decision, or that
+-- another row had its operation id. A row's own tombstone has then served.
 CREATE OR REPLACE FUNCTION fencewatch.inherit_from_tombstones(given fencewatch.read_row[], a fencewatch.attachment)
 RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.suspend_mirror('the fence of a row went back')
+      FROM unnest(given) r, fencewatch.tombstones_of_row(r, a) t
+     WHERE EXISTS (SELECT FROM fencewatch.mirrored_row o WHERE o.tombstone IS NOT NULL)
+       AND t.is_own AND NOT r.is_shared AND (t.m).tombstone ->> 'row' IS DISTINCT FROM 'vanished'
+       AND r.state <> 'queued'   -- nobody sees a succeeded row vanish, so this may be a new job with its id
+       AND starts_with(fencewatch.salted(encode(r.payload_hash, 'hex'), a), (t.m).tombstone ->> 'payload')
+       AND CASE WHEN r.facts IS NULL THEN r.fence < (t.m).fence
+                ELSE r.facts #> '{fence,0}' = (t.m).facts #> '{fence,0}'
+                     AND (r.facts #>> '{fence,1}')::bigint < ((t.m).facts #>> '{fence,1}')::bigint END;
     WITH found AS MATERIALIZED (
         SELECT (SELECT w.item_id FROM fencewatch.work_item w
                  WHERE (w.tenant_id, w.operation_id) = (r.tenant_id, r.item_operation)), t.m, t.is_own
@@ -111,11 +133,16 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Stop expecting the rows with these versions, which a scan has not met. Without their keys, nobody can look them up.
-CREATE OR REPLACE FUNCTION fencewatch.close_tombstones(versions bigint[]) RETURNS void
+-- One scan may miss a row that changes. If the next one misses it too, and its state is not `cut`, it has vanished.
+CREATE OR REPLACE FUNCTION fencewatch.close_tombstones(versions bigint[], cut text[]) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
-    UPDATE fencewatch.mirrored_row m SET is_open = false
+    UPDATE fencewatch.mirrored_row m SET tombstone = m.tombstone || '{"row": "vanished"}'
+     WHERE m.tombstone ->> 'row' = 'missed'
+       AND m.row_state = ANY (ARRAY(SELECT unnest('{dead,failed_terminal,unknown,quarantined}'::text[])
+                                    EXCEPT SELECT unnest(cut)));
+    UPDATE fencewatch.mirrored_row m SET is_open = false, tombstone = m.tombstone || '{"row": "missed"}'
       FROM unnest(versions) v
-     WHERE m.tombstone IS NOT NULL AND m.is_open AND m.version = v
+     WHERE m.tombstone IS NOT NULL AND m.is_open AND m.version = v AND versions <> '{}'
 $$;
 
 -- Return the items of a tenant's further rows with one operation id, each with the digest that this id alone has.
@@ -126,6 +153,21 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp ROWS 10 AS $$
       JOIN fencewatch.work_item w ON (w.tenant_id, w.operation_id) = (m.tenant_id, m.item_operation)
       JOIN fencewatch.tenant_key k ON k.tenant_id = m.tenant_id
      WHERE m.item_operation IS NOT NULL AND w.tenant_digest = of_tenant
+     UNION ALL
+    SELECT decode(m.tombstone ->> 'of_id', 'hex'), decode(m.tombstone ->> 'op_digest', 'hex')
+      FROM fencewatch.mirrored_row m JOIN fencewatch.tenant t USING (tenant_id)
+     WHERE m.tombstone ->> 'of_id' IS NOT NULL AND t.tenant_digest = of_tenant
+$$;
+
+-- Compare rows, as a new profile names them, with the tombstones whose rows are still listed. Return how many rows find
+-- one, and how many have the key of one but would not find it. The new profile is not stored yet.
+CREATE OR REPLACE FUNCTION fencewatch.match_tombstones(rows jsonb, OUT found bigint, OUT lost bigint)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT count(*) FILTER (WHERE n.finds), count(*) FILTER (WHERE n.has_key AND NOT n.finds)
+      FROM (SELECT EXISTS (SELECT FROM fencewatch.tombstones_of_row(r, a)) AS finds,
+                   fencewatch.salted(r.row_key::text, a) IN (SELECT m.tombstone ->> 'key' FROM fencewatch.mirrored_row m
+                                                              WHERE m.tombstone IS NOT NULL AND m.is_open) AS has_key
+              FROM jsonb_populate_recordset(NULL::fencewatch.read_row, rows) r, fencewatch.attachment a) n
 $$;
 
 -- Keep these items when a scan no longer lists their rows, because a legal hold or an erasure is about them.

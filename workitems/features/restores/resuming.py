@@ -60,7 +60,7 @@ def resume(
         if kind == "lossy":
             at = fetch_value("SELECT fencewatch.deletion_resumes_at()", using="owner")
             say(
-                f"Nothing is deleted or erased before {_shown(at)}. Repeat lost legal holds and retention rules by then."
+                f"This database deletes nothing before {_shown(at)}. Repeat lost legal holds and retention rules by then."
             )
         for line in lines:
             say(line)

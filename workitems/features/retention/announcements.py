@@ -5,11 +5,13 @@ from math import inf
 
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.features.retention.periods import (
+    OWN_DELETE,
     DataClass,
     Period,
     Periods,
     days_text,
     deletion_resumes_at,
+    is_adopted,
     merged,
     periods,
     utc_text,
@@ -25,7 +27,7 @@ def in_force(known: Periods) -> Iterator[str]:
     own = {of: text for of, text in texts.items() if not of.job_type or text != texts[of._replace(job_type="")]}
     for title, text, _ in merged(own, {of: known[of] for of in own}):
         yield f"  {title}: {text}"
-    yield from after_restore()
+    yield from limits(known)
 
 
 def of_defaults() -> str:
@@ -34,13 +36,16 @@ def of_defaults() -> str:
     labels = {
         DataClass("work", state="succeeded"): "succeeded items",
         DataClass("work", state="failed_terminal"): "failed ones",
-        DataClass("payload", state="succeeded"): "the payloads of succeeded ones",
-        DataClass("history", state="succeeded"): "their history",
+        DataClass("history", state="succeeded"): "history",
         DataClass("reason"): "the reasons in the audit log",
     }
     days = {label: known[of].final_days for of, label in labels.items() if of in known}
     going = ", ".join(f"{label} after {days_text(number)}" for label, number in days.items() if number < inf)
-    where = "" if DataClass("payload") in known else " That is only its own copy, never a row of your table."
+    where = (
+        " A payload goes with its item at the latest."
+        if DataClass("payload") in known
+        else " That is only its own copy, never a row of your table."
+    )
     return (
         f"Fencewatch deletes {going or 'no items'}.{where}"
         " `fencewatch retention list` shows all periods, and `fencewatch retention set` changes them."
@@ -65,6 +70,13 @@ def without_effect() -> Iterator[str]:
                 f"the retention rule `{period.rule}` says {days_text(period.rule_days)}, but some of its data are kept"
                 f" {days_text(period.final_days)}. {why}"
             )
+    for of, period in known.items():
+        if period.source == "earlier" and goes_before_item(of, known) and period.rule not in said:
+            said.add(period.rule)
+            yield (
+                f"the retention rule `{period.rule}` from before the upgrade deletes payloads after"
+                f" {days_text(period.final_days)}, before their items. Drop it to keep them, or set it again to confirm it."
+            )
     unreached = {
         of.state for of, one in known.items() if of.kind == "work" and one.final_days == inf > (one.rule_days or inf)
     }
@@ -81,7 +93,15 @@ def course_of(period: Period, kind: str) -> str:
     return days_text(period.days, kind) + "".join(later)
 
 
-def after_restore() -> Iterator[str]:
-    """Yield a sentence if deletion waits because of a restore."""
+def goes_before_item(of: DataClass, known: Periods) -> bool:
+    """Return whether these are payloads or a history with a shorter period than their item's."""
+    is_of_item = of.kind in ("payload", "history") and bool(of.state)
+    return is_of_item and known[of].final_days < known[of._replace(kind="work")].final_days
+
+
+def limits(known: Periods) -> Iterator[str]:
+    """Yield a sentence for each circumstance in which data goes sooner or later than its period says."""
+    if is_adopted(known):
+        yield OWN_DELETE
     if at := deletion_resumes_at():
-        yield f"The database was restored, so nothing is deleted before {utc_text(at)}."
+        yield f"This database was restored, so nothing in it is deleted before {utc_text(at)}."

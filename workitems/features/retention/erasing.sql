@@ -35,8 +35,8 @@ BEGIN
         RETURN;
     END IF;
     IF e.whole_tenant THEN
-        UPDATE fencewatch.erasure x SET began_at = clock_timestamp()
-         WHERE x.erasure_id = e.erasure_id AND x.began_at IS NULL;
+        UPDATE fencewatch.erasure x SET deleting_since = clock_timestamp()
+         WHERE x.erasure_id = e.erasure_id AND x.deleting_since IS NULL;
         done := fencewatch.erase_tenant(e, most);
         IF done = '{}' AND payloads_in_bucket AND NOT e.erased ? 'bucket' THEN
             -- If the bucket refuses, other erasures have their turn before the next try.
@@ -104,7 +104,10 @@ BEGIN
            still_there = (SELECT coalesce(jsonb_object_agg(i.result, i.n), '{}')
                             FROM (SELECT l.result, count(*) AS n FROM fencewatch.erasure_item l
                                    WHERE l.erasure_id = e.erasure_id AND l.result IN ('open', 'held')
-                                   GROUP BY l.result) i),
+                                   GROUP BY l.result
+                                   UNION ALL
+                                  SELECT 'legal_hold', 1
+                                   WHERE NOT is_over AND fencewatch.is_on_legal_hold(e.tenant_digest, NULL)) i),
            stage = CASE WHEN is_over THEN 'ended' ELSE x.stage END,
            ended_at = CASE WHEN is_over THEN clock_timestamp() END,
            due_at = CASE WHEN is_over THEN NULL
@@ -238,22 +241,23 @@ BEGIN
         UPDATE fencewatch.erasure_item i
            SET looked_at = clock_timestamp(),
                op_digest = n.digest,
-               result = fencewatch.erasable_as(e.tenant_digest, i.item_id, n.digest)
-          FROM next n
+               -- A hold only interrupts what has begun, so that nobody reopens an item whose history is gone.
+               result = CASE WHEN (i.result, can_be) = ('cleared', 'held') THEN i.result ELSE can_be END
+          FROM next n, fencewatch.erasable_as(e.tenant_digest, n.item_id, n.digest) can_be
          WHERE i.erasure_id = e.erasure_id AND i.item_id = n.item_id
-        RETURNING i.*)
+        RETURNING i.*, can_be)
     SELECT array_agg(l.item_id), array_agg(l.op_digest), array_agg(w.tenant_id), array_agg(w.operation_id),
            array_agg(w.payload_ref), array_agg(l.op_digest) FILTER (WHERE l.result = 'erased')
       INTO ids, digests, tenants, operations, refs, gone
       FROM looked l
       LEFT JOIN fencewatch.item_key k ON k.op_digest = l.op_digest
       LEFT JOIN fencewatch.items() w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id
-     WHERE l.result IN ('cleared', 'erased');
+     WHERE l.can_be IN ('cleared', 'erased');
     IF ids IS NULL THEN
         RETURN '{}';
     END IF;
-    UPDATE fencewatch.erasure x SET began_at = clock_timestamp()
-     WHERE x.erasure_id = e.erasure_id AND x.began_at IS NULL;
+    UPDATE fencewatch.erasure x SET deleting_since = clock_timestamp()
+     WHERE x.erasure_id = e.erasure_id AND x.deleting_since IS NULL;
     -- What has replaced them since the preview, and the new item of an attached row that was listed anew.
     INSERT INTO fencewatch.erasure_item (erasure_id, item_id, op_digest)
     SELECT e.erasure_id, i.item_id, i.op_digest

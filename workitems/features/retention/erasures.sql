@@ -156,11 +156,14 @@ BEGIN
     outcome := fencewatch.enter_erasure('erase', e, because, why);
 END $$;
 
--- Start the erasures of operations that have waited for the grace period.
+-- Start the erasures of operations that have waited for the grace period. One whose requester may no longer erase stays
+-- among the requests, for somebody to cancel and repeat.
 CREATE OR REPLACE FUNCTION fencewatch.start_waiting_erasures() RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.erasure e SET stage = 'running', due_at = clock_timestamp()
      WHERE e.stage = 'asked' AND NOT e.whole_tenant AND e.started_at < clock_timestamp() - fencewatch.grace_period()
+       AND fencewatch.is_entitled(e.made_by, 'erase', e.tenant_digest)
+       AND NOT fencewatch.may_have_changed_hands(e.made_by, e.made_at)
 $$;
 
 -- Approve another user's erasure. If it is of a whole tenant, that accepts no new work from then on.
@@ -206,10 +209,10 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND fencewatch.person_may('erase', e.tenant_digest)
 $$;
 
--- True if an erasure has deleted something, here or on another shard. Before schema 23, none had began_at.
+-- True if an erasure has deleted something, here or on another shard. Before schema 23, none had deleting_since.
 CREATE OR REPLACE FUNCTION fencewatch.has_begun_to_erase(e fencewatch.erasure) RETURNS boolean
 LANGUAGE sql IMMUTABLE
-RETURN e.began_at IS NOT NULL OR e.erased @? '$.* ? (@ > 0)' OR e.elsewhere <> '{}';
+RETURN e.deleting_since IS NOT NULL OR e.erased @? '$.* ? (@ > 0)' OR e.elsewhere <> '{}';
 
 -- Cancel an erasure that has deleted nothing yet. A tenant that it has closed accepts work again.
 CREATE OR REPLACE FUNCTION fencewatch.cancel_erasure(of_erasure uuid, OUT outcome text, OUT because text)

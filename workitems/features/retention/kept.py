@@ -8,10 +8,12 @@ from math import inf
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_row, fetch_value
 from fencewatch.workitems.features.retention.periods import (
+    OWN_DELETE,
     STATES,
     DataClass,
     Periods,
     deletion_resumes_at,
+    is_adopted,
     merged,
     period_of,
     periods,
@@ -65,6 +67,7 @@ class Kept:
     at: datetime.datetime
     counted_at: datetime.datetime | None
     archived_after: float | None  # days; None: never
+    caveat: str
     resumes_at: datetime.datetime | None  # after a restore, nothing is deleted until then
     shortened: tuple[tuple[str, float, tuple[tuple[datetime.datetime, float], ...]], ...]  # title, days, later periods
     job_types: tuple[OfJobType, ...]
@@ -90,6 +93,7 @@ def kept() -> Kept:
         at=at,
         counted_at=RetentionRound.objects.values_list("counted_at", flat=True).first() if counts else None,
         archived_after=in_work_table.days if in_work_table and in_work_table.days < inf else None,
+        caveat=OWN_DELETE if is_adopted(known) else "",
         resumes_at=deletion_resumes_at(using=DASHBOARD),
         shortened=tuple((title, *course) for title, course, _ in merged(coming, known)),
         job_types=tuple(

@@ -26,6 +26,10 @@ KINDS = {
 _LABELS = KINDS | {"deleted_history": "history of deleted rows"}
 STATES = {"succeeded": "succeeded", "failed_terminal": "failed", "unknown": "unresolved"}
 FOREVER = "forever"
+OWN_DELETE = (
+    "No period binds your own programs: their DELETE removes a finished row and its payload,"
+    " unless a legal hold stops it."
+)
 _PERIODS = """
 SELECT kind, job_type, state, days, changes_at, rule, rule_days, source, owner FROM fencewatch.periods(%s::text[])
 """
@@ -78,6 +82,11 @@ def periods(also: Iterable[str] = (), *, using: str = "owner") -> Periods:
 def period_of(known: Periods, of: DataClass) -> Period:
     """Return the period of a class of data, whether or not its job type has one of its own."""
     return known.get(of) or known[of._replace(job_type="")]
+
+
+def is_adopted(known: Periods) -> bool:
+    """Return whether these are the periods of an adopted table, whose own programs may delete rows."""
+    return any(of.kind == "deleted_history" for of in known)
 
 
 def deletion_resumes_at(*, using: str = "owner") -> datetime | None:

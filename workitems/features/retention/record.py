@@ -44,7 +44,9 @@ WAITS = {  # by the results of the SQL function erasure_waits_for
     "open_rows": "It waits until none of the tenant's items is open or has an alarm.",
 }
 REMAINS_ON_MIRROR = (
-    "The rows of your own table stay as they are. Erase them there too, or a row that runs again is copied again.",
+    "The rows of your own table stay as they are. Delete them there too: a row is copied again if it runs again,"
+    " or gets another payload or id.",
+    "A row that was only counted, beyond the limit of a list, may still be copied later.",
     "Of each row, hashes and the decision remain, so that no scan brings its item back.",
 )
 TENANT_ON_MIRROR = "While your table has rows of this tenant that have not succeeded, a scan may store its id again."
@@ -113,7 +115,10 @@ def wait_of(erasure: Erasure) -> str:
     """Return what an erasure waits for, or will wait for once it is started. Empty if its stage says all."""
     if erasure.stage in ("preview", "asked") and erasure.found.get("ruled") and not erasure.whole_tenant:
         until = f"until {utc_text(erasure.started_at + GRACE)}" if erasure.started_at else "three days"
-        return f"It overrides a retention rule, so it waits {until}, unless a second approver agrees sooner."
+        return (
+            f"It overrides a retention rule, so it waits {until}, unless a second approver agrees sooner."
+            " Then it starts by itself, if its requester still has the permission."
+        )
     return next((text for key, text in WAITS.items() if key in erasure.still_there), "")
 
 

@@ -229,8 +229,9 @@ SET enable_hashjoin = off SET enable_mergejoin = off AS $$
         SELECT l.tenant_id, l.payload_ref,
                fencewatch.payload_is_shared(l.tenant_id, l.payload_ref, l.operation_id)
                OR w.item_id IS NOT NULL
-                  AND (w.state IN ('queued', 'claimed', 'quarantined')
-                       OR w.updated_at >= fencewatch.kept_since('payload', w.job_type, w.state))
+                  AND NOT EXISTS (SELECT FROM fencewatch.ended_items() d
+                                   WHERE d.tenant_id = w.tenant_id AND d.operation_id = w.operation_id
+                                     AND d.updated_at < fencewatch.kept_since('payload', w.job_type, w.state))
                   AND NOT EXISTS (SELECT FROM fencewatch.erasure_item i
                                    WHERE i.item_id = w.item_id AND i.result = 'cleared') AS is_needed
           FROM fencewatch.payload_leftover l

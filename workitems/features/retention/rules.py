@@ -105,6 +105,13 @@ def drop_rule(*, kind: str, job_type: str, state: str, reason: str, using: str =
     return bool(dropped)
 
 
+def undo_rule(*, kind: str, job_type: str, state: str, reason: str, using: str = "owner") -> bool:
+    """Undo the last change by which a rule shortened a period. Return False if none is younger than GRACE."""
+    _check(kind, job_type, state)
+    with audit_context(reason=reason, using=using):
+        return bool(fetch_value("SELECT fencewatch.undo_retention(%s, %s, %s)", [kind, job_type, state], using=using))
+
+
 def stored_rule(*, kind: str, job_type: str, state: str, using: str = "owner") -> RetentionRule | None:
     """Return the user's or the default rule with this name, under any name of the job type."""
     names = fetch_value("SELECT fencewatch.names_of(%s)", [job_type], using=using)
@@ -142,7 +149,7 @@ def _require_effect(rule: Rule, *, using: str) -> None:
         return
     named = [one for of, one in known.items() if (of.kind, of.job_type) == (rule.kind, rule.job_type)]
     if not named:
-        why = f"Fencewatch keeps no {KINDS[rule.kind]} for an attached table."
+        why = "for an attached table, Fencewatch stores no payloads, messages or outcomes, and archives nothing."
     elif not own:
         why = f"{' and '.join(sorted({f'`{one.rule}`' for one in named}))} come first. Change or drop those rules."
     elif rule.kind == "work_table":

@@ -9,18 +9,31 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT array_agg((c.kind, c.job_type,
                       ARRAY(SELECT DISTINCT o.job_type FROM classes o WHERE c.job_type = '' AND o.job_type <> ''),
                       c.state, fencewatch.kept_days(c.kind, c.job_type, c.state, 'infinity'),
-                      (r.source <> 'default') IS TRUE, clock + fencewatch.grace_period())::fencewatch.former_period)
+                      (r.source <> 'default') IS TRUE, clock + fencewatch.grace_period(),
+                      NULL)::fencewatch.former_period)
       FROM clock_timestamp() clock, classes c, fencewatch.rule_for(c.kind, c.job_type, c.state) r
      WHERE c.kind <> 'work_table'   -- archiving deletes nothing
 $$;
 
+-- Return what undo_retention needs to bring a rule back to how it is now.
+CREATE OR REPLACE FUNCTION fencewatch.undo_of(of_kind text, of_type text, of_state text) RETURNS jsonb
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT jsonb_build_object('kind', of_kind, 'job_type', of_type, 'state', of_state,
+                              'rows', coalesce(jsonb_agg(r), '[]'))
+      FROM fencewatch.retention_rule r
+     WHERE r.kind = of_kind AND r.job_type = ANY (fencewatch.names_of(of_type)) AND r.state = of_state
+$$;
+
 -- Keep in force those of the periods that are shorter now, and write an audit entry if there are any.
-CREATE OR REPLACE FUNCTION fencewatch.delay_shortening(before fencewatch.former_period[], of_rule text) RETURNS void
+CREATE OR REPLACE FUNCTION fencewatch.delay_shortening(before fencewatch.former_period[], of_rule text, to_undo jsonb)
+RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     DELETE FROM fencewatch.former_period f WHERE f.ends_at < clock_timestamp() - interval '1 year';
     WITH shortened AS (
         INSERT INTO fencewatch.former_period
-        SELECT * FROM unnest(before) b WHERE fencewatch.kept_days(b.kind, b.job_type, b.state, 'infinity') < b.days
+        SELECT b.kind, b.job_type, b.other_than, b.state, b.days, b.is_chosen, b.ends_at, to_undo
+          FROM unnest(before) b
+         WHERE fencewatch.kept_days(b.kind, b.job_type, b.state, 'infinity') < b.days
         RETURNING *)
     SELECT fencewatch.enter(
                'retention_shorten', 'applied', why => fencewatch.reason_given(),
@@ -40,6 +53,7 @@ CREATE OR REPLACE FUNCTION fencewatch.set_retention(
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     before fencewatch.former_period[] := fencewatch.periods_before(ARRAY[of_type]);
+    undo jsonb := fencewatch.undo_of(of_kind, of_type, of_state);
 BEGIN
     INSERT INTO fencewatch.retention_rule AS r (kind, job_type, state, keep_days, owner, source, is_upgraded)
     SELECT of_kind, n, of_state, days, named_owner, 'user', false FROM unnest(fencewatch.names_of(of_type)) n
@@ -54,7 +68,7 @@ BEGIN
     IF NOT FOUND THEN
         RETURN false;
     END IF;
-    PERFORM fencewatch.delay_shortening(before, concat_ws(' ', of_kind, nullif(of_type, ''), nullif(of_state, '')));
+    PERFORM fencewatch.delay_shortening(before, fencewatch.name_of_row(undo), undo);
     RETURN true;
 END $$;
 
@@ -63,6 +77,7 @@ CREATE OR REPLACE FUNCTION fencewatch.drop_retention(of_kind text, of_type text,
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     before fencewatch.former_period[] := fencewatch.periods_before(ARRAY[of_type]);
+    undo jsonb := fencewatch.undo_of(of_kind, of_type, of_state);
 BEGIN
     DELETE FROM fencewatch.retention_rule r
      WHERE r.kind = of_kind AND r.job_type = ANY (fencewatch.names_of(of_type)) AND r.state = of_state
@@ -76,7 +91,32 @@ BEGIN
     IF NOT FOUND THEN
         RETURN false;
     END IF;
-    PERFORM fencewatch.delay_shortening(before, concat_ws(' ', of_kind, nullif(of_type, ''), nullif(of_state, '')));
+    PERFORM fencewatch.delay_shortening(before, fencewatch.name_of_row(undo), undo);
+    RETURN true;
+END $$;
+
+-- Bring a rule back to how it was before it last shortened a period. Setting it again would not do for one from before
+-- schema 23, which would then reach further. False: no such change is still in its grace period.
+CREATE OR REPLACE FUNCTION fencewatch.undo_retention(of_kind text, of_type text, of_state text) RETURNS boolean
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    before fencewatch.former_period[] := fencewatch.periods_before(ARRAY[of_type]);
+    names text[] := fencewatch.names_of(of_type);
+    last fencewatch.former_period;
+BEGIN
+    SELECT * INTO last FROM fencewatch.former_period f
+     WHERE f.undo ->> 'kind' = of_kind AND f.undo ->> 'job_type' = ANY (names) AND f.undo ->> 'state' = of_state
+       AND f.ends_at > clock_timestamp()
+     ORDER BY f.ends_at DESC
+     LIMIT 1;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    UPDATE fencewatch.former_period f SET undo = NULL WHERE f.ends_at = last.ends_at;
+    DELETE FROM fencewatch.retention_rule r WHERE r.kind = of_kind AND r.job_type = ANY (names) AND r.state = of_state;
+    INSERT INTO fencewatch.retention_rule
+    SELECT * FROM jsonb_populate_recordset(NULL::fencewatch.retention_rule, last.undo -> 'rows');
+    PERFORM fencewatch.delay_shortening(before, fencewatch.name_of_row(last.undo), NULL);
     RETURN true;
 END $$;
 
@@ -101,11 +141,7 @@ BEGIN
      WHERE o.job_type = ANY (names)
      ORDER BY o.kind, o.state, o.keep_days DESC
     ON CONFLICT DO NOTHING;
-    -- A name that is about to be registered has no data yet.
-    PERFORM fencewatch.delay_shortening(
-        ARRAY(SELECT b FROM unnest(before) b
-               WHERE b.job_type <> of_type OR EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = of_type)),
-        of_type);
+    PERFORM fencewatch.delay_shortening(before, of_type, NULL);
 END $$;
 
 -- Count a kind's data that are older than the cutoff of their job type and state: those that may be deleted, and those

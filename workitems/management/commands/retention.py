@@ -3,7 +3,6 @@
 import shlex
 from argparse import ArgumentParser, ArgumentTypeError
 from contextlib import suppress
-from math import inf
 from typing import Any
 
 from django.core.management.base import CommandError
@@ -14,12 +13,19 @@ from fencewatch.workitems.features.retention.periods import (
     FOREVER,
     KINDS,
     DataClass,
-    Periods,
     days_text,
     period_of,
     periods,
 )
-from fencewatch.workitems.features.retention.rules import Rule, drop_rule, rules, set_owner, set_rule, stored_rule
+from fencewatch.workitems.features.retention.rules import (
+    Rule,
+    drop_rule,
+    rules,
+    set_owner,
+    set_rule,
+    stored_rule,
+    undo_rule,
+)
 from fencewatch.workitems.management.arguments import required_reason
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 from fencewatch.workitems.management.retention_change import of_change
@@ -35,12 +41,12 @@ class Command(MainShardCommand):
         verbs = parser.add_subparsers(dest="verb", required=True)
         verbs.add_parser("list", help="list the rules, and the periods that they give")
         change = verbs.add_parser("set", help="set a retention period, its owner, or both")
-        change.add_argument("kind", choices=KINDS, metavar="kind", help=", ".join(KINDS))
         change.add_argument("--days", help=f"a number of days, or `{FOREVER}`")
         change.add_argument("--owner", help="a user or a team; if empty, the owner of the job type")
         drop = verbs.add_parser("drop", help="remove a rule, so that a more general one or the default applies")
-        drop.add_argument("kind", choices=KINDS, metavar="kind", help=", ".join(KINDS))
-        for subparser in (change, drop):
+        undo = verbs.add_parser("undo", help="take back a rule's change whose shorter period has not taken effect yet")
+        for subparser in (change, drop, undo):
+            subparser.add_argument("kind", choices=KINDS, metavar="kind", help=", ".join(KINDS))
             subparser.add_argument("--job-type", default="", help="only for this job type")
             subparser.add_argument(
                 "--state", default="", choices=("succeeded", "failed_terminal"), help="failed covers unresolved too"
@@ -56,6 +62,11 @@ class Command(MainShardCommand):
         stored, before = stored_rule(**of._asdict()), periods([of.job_type])
         if options["verb"] == "set":
             changed = _set(of, stored, days=options["days"], owner=options["owner"], reason=reason)
+        elif options["verb"] == "undo":
+            if not (changed := undo_rule(**of._asdict(), reason=reason)):
+                raise CommandError(
+                    "this rule has shortened nothing in the last three days. Set the period that you want."
+                )
         elif not (changed := drop_rule(**of._asdict(), reason=reason)) and stored is None:
             raise CommandError("there is no such rule. `fencewatch retention list` shows all.")
         after = periods({one.job_type for one in before})
@@ -63,8 +74,10 @@ class Command(MainShardCommand):
         self.stdout.write("\n".join(of_change(before, after, of)))
         if (now := stored_rule(**of._asdict())) and (now.owner or (stored and stored.owner)):
             self.stdout.write(f"Owner: {now.owner or 'nobody'}")
-        if any(one.shortened and one.final_days < period_of(before, its).final_days for its, one in after.items()):
-            self.stdout.write(f"Until then, this undoes it: {_undo(of, stored, before)}")
+        if options["verb"] != "undo" and any(
+            one.shortened and one.final_days < period_of(before, its).final_days for its, one in after.items()
+        ):
+            self.stdout.write(f"Until then, this undoes it: {_undo_command(of)}")
 
     def _list(self) -> None:
         for rule in rules():
@@ -84,19 +97,9 @@ def _set(of: DataClass, stored: RetentionRule | None, *, days: str | None, owner
     return set_owner(**of._asdict(), owner=owner.strip(), reason=reason)
 
 
-def _undo(of: DataClass, stored: RetentionRule | None, before: Periods) -> str:
-    """Return the command that brings back the periods from `before`, when the rule was `stored`."""
+def _undo_command(of: DataClass) -> str:
     flags = [f"--{flag}={value}" for flag, value in (("job-type", of.job_type), ("state", of.state)) if value]
-    words = ["drop", of.kind, *flags]
-    if stored and stored.source != "default":
-        days = inf if stored.keep_days is None else stored.keep_days
-        if stored.source == "earlier":  # it may have kept more than it said
-            name = " ".join(filter(None, of))
-            days = max(
-                [days, *(one.final_days for its, one in before.items() if one.rule == name and its.state != "unknown")]
-            )
-        words = ["set", of.kind, *flags, f"--days={FOREVER if days == inf else int(days)}"]
-    return f"fencewatch retention {shlex.join(words)} --reason=…"
+    return f"fencewatch retention undo {shlex.join([of.kind, *flags])} --reason=…"
 
 
 def _days(text: str) -> int | None:

@@ -4,6 +4,7 @@ from argparse import ArgumentParser
 from typing import Any
 
 from django.core.management.base import CommandError
+from django.db import connections
 
 from fencewatch.workitems.conf.options import is_own_project
 from fencewatch.workitems.errors import BadJobType
@@ -12,6 +13,7 @@ from fencewatch.workitems.features.project.host import NO_JOBS, job_modules
 from fencewatch.workitems.jobs.registration.job_type_table import STILL_A_TASK, Difference, difference, sync
 from fencewatch.workitems.jobs.registration.registry import load
 from fencewatch.workitems.management.cross_shard import MainShardCommand
+from fencewatch.workitems.text.spelling import did_you_mean
 
 
 class Command(MainShardCommand):
@@ -28,6 +30,8 @@ class Command(MainShardCommand):
         return super().get_check_kwargs(options) if is_own_project() else {}
 
     def handle(self, *args: Any, check: bool, database: str, reason: str, **options: Any) -> None:
+        if database != "owner" and database not in connections.settings:
+            raise CommandError(f"there is no such database alias.{did_you_mean(database, connections.settings)}")
         pairing.require(database)
         job_types = load(job_modules())
         found = difference(job_types, using=database) if check else sync(job_types, reason=reason, using=database)

@@ -7,6 +7,7 @@ from typing import Any
 from django.core.management.base import CommandError
 from django.db import IntegrityError
 
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.db.tenancy import label_tenant
 from fencewatch.workitems.errors import FencewatchError
@@ -69,11 +70,14 @@ class Command(PlainCommand):
                     with decided(self.stderr.write):
                         digest = joining.add_tenant(tenant_id=options["tenant_id"], label=options["label"], to=to)
                     self.stdout.write(f"added {show(digest, prefix='tn')}")
+                    if is_mirror():
+                        self.stderr.write("No scan has found this tenant in the attached table yet. Check its id.")
                 case "label":
                     with decided(self.stderr.write):
                         self._label(options["tenant_id"], options["label"])
                 case "rotate-key":
                     with shards.on_shard(joining.home_of(options["tenant_id"])):
+                        TENANTS.require(options["tenant_id"])
                         version = rotate_tenant_key(tenant_id=options["tenant_id"], reason=required_reason(options))
                     self.stdout.write(
                         f"new items use key version {version}. `fencewatch tenant redigest` updates older ones"
@@ -108,6 +112,7 @@ class Command(PlainCommand):
         if not 1 <= options["batch"] <= 10_000 or not 0 <= options["resolve_days"] <= 3_650:
             raise CommandError("--batch must be from 1 to 10,000, and --resolve-days from 0 to 3,650.")
         tenant_id, total = options["tenant_id"], 0
+        TENANTS.require(tenant_id)
         for batch in redigest(
             tenant_id=tenant_id,
             resolve_days=options["resolve_days"],

@@ -34,8 +34,8 @@ BEGIN
 END $$;
 
 -- Both triggers fire at the point after which an erasure cannot be cancelled.
-CREATE TRIGGER note_owed_erasure AFTER UPDATE OF began_at ON erasure FOR EACH ROW
-    WHEN (NEW.whole_tenant AND NEW.began_at IS NOT NULL AND OLD.began_at IS NULL AND OLD.elsewhere = '{}')
+CREATE TRIGGER note_owed_erasure AFTER UPDATE OF deleting_since ON erasure FOR EACH ROW
+    WHEN (NEW.whole_tenant AND NEW.deleting_since IS NOT NULL AND OLD.deleting_since IS NULL AND OLD.elsewhere = '{}')
     EXECUTE FUNCTION fencewatch.note_owed_erasure();
 CREATE TRIGGER note_owed_erasure AFTER UPDATE OF result ON erasure_item FOR EACH ROW
     WHEN (NEW.result IN ('cleared', 'erased') AND OLD.result NOT IN ('cleared', 'erased'))
