@@ -194,3 +194,22 @@ def test_a_removed_row_that_goes_back_or_gets_another_payload_is_seen(team, atta
         {"unknown-1": "unknown"},
         (suspension,),
     )
+
+
+PLAIN = """table = "work_item"
+key = ["tenant_id", "operation_id"]
+[read]
+claimable = "state = 'queued'"
+""" + "".join(f'{name} = "{name}"\n' for name in ("tenant_id", "operation_id", "state", "lease_expires_at", "attempts"))
+
+
+@pytest.mark.parametrize(("lacking", "profile"), [("attempts", PLAIN), ("payload_hash", "")], ids=["attempts", "hash"])
+def test_a_column_that_is_read_for_the_first_time_revives_nothing(team, attach, lacking, profile):
+    team.add("unknown")
+    attached = attach(columns=[f"{lacking}="])
+    attached.let_settle()
+    attached.act("unknown-1", "verdict", verdict="cannot_tell")
+    keeper_works(attached, days=400)
+    attached.map(profile=profile)
+    attached.scan()
+    assert (attached.items(), attached.said) == ({}, [])

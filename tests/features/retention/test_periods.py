@@ -157,7 +157,7 @@ def test_each_undo_takes_back_one_shortening_with_its_owner():
     assert [retention("undo work").splitlines()[-1] for _ in range(2)] == ["Owner: Ada", "Owner: Treasury"]
     grace_goes_by()
     assert days("succeeded") == (3650,) * 3
-    with pytest.raises(CommandError, match="has shortened nothing"):
+    with pytest.raises(CommandError, match="is about to shorten"):
         retention("undo work")
 
 
@@ -166,3 +166,16 @@ def test_a_rename_waits_with_the_items_of_a_name_that_is_not_registered(superuse
     superuser.execute("SELECT remember_job('new.job', '{test.job}', '{}')")
     period = periods()[DataClass("work", "new.job", "succeeded")]
     assert (period.days, period.final_days) == (90, 5)
+
+
+def test_an_undo_discards_neither_a_later_correction_nor_the_rule_of_another_name(superuser):
+    add_job_type("new.job")
+    keep("work", 200, job_type="test.job")
+    for words in ("reason --days=10", "reason --days=3650", "work --job-type=new.job --days=5"):
+        retention(f"set {words}")
+    with pytest.raises(CommandError, match="is about to shorten"):
+        retention("undo reason")
+    superuser.execute("SELECT remember_job('new.job', '{test.job}', '{}')")
+    retention("undo work --job-type=new.job")
+    grace_goes_by()
+    assert days("succeeded") == (200, 200, 365)

@@ -73,6 +73,8 @@ def test_an_erasure_against_a_users_rule_says_so_and_waits(olga, otto, north, te
     if then != "second approver":
         superuser.execute("UPDATE erasure SET started_at = started_at - interval '1 hour'")
     tasks.forget()
+    superuser.execute("UPDATE auth_user SET is_active = true")
+    tasks.forget()
     keeper_works(superuser)
     assert bool(operations(superuser)) == (then in ("cancel", "the requester leaves"))
     assert enqueue(tenants[0], "op-2").outcome == Answer.ENQUEUED

@@ -21,12 +21,15 @@ BEGIN
     UPDATE fencewatch.mirrored_row m
        SET tombstone = jsonb_build_object(
                'item', jsonb_build_object('state', OLD.state, 'fence', OLD.fence, 'closed', OLD.closed,
-                                          'attempts', OLD.attempts),
+                                          -- Attempts that are read for the first time are no sign of another run.
+                                          'attempts', CASE WHEN a.names -> 'columns' ->> 'attempts' <> ''
+                                                           THEN OLD.attempts ELSE 2147483647 END),
                'tenant', CASE WHEN a.names -> 'columns' ->> 'tenant_id' <> '' AND m.tenant_id <> '(no tenant)'
                               THEN fencewatch.salted(m.tenant_id, a) END,
                'key', fencewatch.salted(coalesce(m.row_key::text, OLD.operation_id), a),
                'key_columns', a.names -> 'key',
                'payload', left(fencewatch.salted(encode(OLD.payload_hash, 'hex'), a), 12),
+               'payload_column', a.names -> 'columns' -> 'payload_hash',
                'op_digest', encode(OLD.op_digest, 'hex'),
                'of_id', (SELECT encode(fencewatch.item_digest(k.inner_pad, k.outer_pad, m.tenant_id, m.operation_id),
                                        'hex')   -- for further_rows
@@ -63,7 +66,7 @@ DECLARE
     was fencewatch.work_item := jsonb_populate_record(NULL::fencewatch.work_item, m.tombstone -> 'item');
 BEGIN
     m.row_key := r.row_key;
-    RETURN CASE WHEN r.facts IS NULL
+    RETURN CASE WHEN r.facts IS NULL AND m.tombstone -> 'payload_column' = a.names -> 'columns' -> 'payload_hash'
                      AND NOT starts_with(fencewatch.salted(encode(r.payload_hash, 'hex'), a), m.tombstone ->> 'payload')
                 THEN false
                 WHEN m.version = r.version THEN true
@@ -107,7 +110,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.suspend_mirror('the fence of a row went back')
       FROM unnest(given) r, fencewatch.tombstones_of_row(r, a) t
      WHERE EXISTS (SELECT FROM fencewatch.mirrored_row o WHERE o.tombstone IS NOT NULL)
-       AND t.is_own AND NOT r.is_shared AND (t.m).tombstone ->> 'row' IS DISTINCT FROM 'vanished'
+       AND t.is_own AND NOT r.is_shared AND (t.m).tombstone ->> 'row' IS NULL
        AND r.state <> 'queued'   -- nobody sees a succeeded row vanish, so this may be a new job with its id
        AND starts_with(fencewatch.salted(encode(r.payload_hash, 'hex'), a), (t.m).tombstone ->> 'payload')
        AND CASE WHEN r.facts IS NULL THEN r.fence < (t.m).fence

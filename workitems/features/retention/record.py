@@ -38,7 +38,8 @@ NOT_ERASED = {
     "open": "operation{s} still open, or with an outcome message that is not sent yet: erased later",
     "held": "operation{s} on legal hold: erase again after it has ended",
 }
-WAITS = {  # by the results of the SQL function erasure_waits_for
+WAITS = {  # by what the keeper notes in `still_there`
+    "lapsed": "It did not start, because its requester had lost the permission. Cancel it, and request it again.",
     "restore": "The database was restored. Nothing is erased for three days, so that lost legal holds can be placed again.",
     "legal_hold": "A legal hold has stopped this erasure. It goes on when the hold has ended.",
     "open_rows": "It waits until none of the tenant's items is open or has an alarm.",
@@ -113,13 +114,15 @@ def remains(erasure: Erasure) -> tuple[str, ...]:
 
 def wait_of(erasure: Erasure) -> str:
     """Return what an erasure waits for, or will wait for once it is started. Empty if its stage says all."""
+    if noted := [text for key, text in WAITS.items() if key in erasure.still_there]:
+        return noted[0]
     if erasure.stage in ("preview", "asked") and erasure.found.get("ruled") and not erasure.whole_tenant:
         until = f"until {utc_text(erasure.started_at + GRACE)}" if erasure.started_at else "three days"
         return (
             f"It overrides a retention rule, so it waits {until}, unless a second approver agrees sooner."
             " Then it starts by itself, if its requester still has the permission."
         )
-    return next((text for key, text in WAITS.items() if key in erasure.still_there), "")
+    return ""
 
 
 def text_of(erasure: Erasure, names: Mapping[int, str], tenant: str = "") -> str:

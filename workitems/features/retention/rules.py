@@ -106,8 +106,10 @@ def drop_rule(*, kind: str, job_type: str, state: str, reason: str, using: str =
 
 
 def undo_rule(*, kind: str, job_type: str, state: str, reason: str, using: str = "owner") -> bool:
-    """Undo the last change by which a rule shortened a period. Return False if none is younger than GRACE."""
+    """Undo the last change by which a rule shortened a period. Return False if none is still to take effect."""
     _check(kind, job_type, state)
+    if job_type:
+        _require_job_type(job_type, using=using)
     with audit_context(reason=reason, using=using):
         return bool(fetch_value("SELECT fencewatch.undo_retention(%s, %s, %s)", [kind, job_type, state], using=using))
 

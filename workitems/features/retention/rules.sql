@@ -19,7 +19,7 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.undo_of(of_kind text, of_type text, of_state text) RETURNS jsonb
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT jsonb_build_object('kind', of_kind, 'job_type', of_type, 'state', of_state,
-                              'rows', coalesce(jsonb_agg(r), '[]'))
+                              'names', fencewatch.names_of(of_type), 'rows', coalesce(jsonb_agg(r), '[]'))
       FROM fencewatch.retention_rule r
      WHERE r.kind = of_kind AND r.job_type = ANY (fencewatch.names_of(of_type)) AND r.state = of_state
 $$;
@@ -96,7 +96,7 @@ BEGIN
 END $$;
 
 -- Bring a rule back to how it was before it last shortened a period. Setting it again would not do for one from before
--- schema 23, which would then reach further. False: no such change is still in its grace period.
+-- schema 23, which would then reach further. False: no such shortening is still to come.
 CREATE OR REPLACE FUNCTION fencewatch.undo_retention(of_kind text, of_type text, of_state text) RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -106,14 +106,18 @@ DECLARE
 BEGIN
     SELECT * INTO last FROM fencewatch.former_period f
      WHERE f.undo ->> 'kind' = of_kind AND f.undo ->> 'job_type' = ANY (names) AND f.undo ->> 'state' = of_state
-       AND f.ends_at > clock_timestamp()
+       AND f.ends_at > clock_timestamp() AND fencewatch.kept_days(f.kind, f.job_type, f.state, 'infinity') < f.days
      ORDER BY f.ends_at DESC
      LIMIT 1;
     IF NOT FOUND THEN
         RETURN false;
     END IF;
     UPDATE fencewatch.former_period f SET undo = NULL WHERE f.ends_at = last.ends_at;
-    DELETE FROM fencewatch.retention_rule r WHERE r.kind = of_kind AND r.job_type = ANY (names) AND r.state = of_state;
+    -- A name that the job has got since then keeps its rule, unless that is a copy of this one.
+    DELETE FROM fencewatch.retention_rule r USING fencewatch.retention_rule own
+     WHERE own.kind = of_kind AND last.undo -> 'names' ? own.job_type AND own.state = of_state
+       AND r.kind = of_kind AND r.job_type = ANY (names) AND r.state = of_state
+       AND r.keep_days IS NOT DISTINCT FROM own.keep_days;
     INSERT INTO fencewatch.retention_rule
     SELECT * FROM jsonb_populate_recordset(NULL::fencewatch.retention_rule, last.undo -> 'rows');
     PERFORM fencewatch.delay_shortening(before, fencewatch.name_of_row(last.undo), NULL);

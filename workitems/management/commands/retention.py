@@ -64,9 +64,7 @@ class Command(MainShardCommand):
             changed = _set(of, stored, days=options["days"], owner=options["owner"], reason=reason)
         elif options["verb"] == "undo":
             if not (changed := undo_rule(**of._asdict(), reason=reason)):
-                raise CommandError(
-                    "this rule has shortened nothing in the last three days. Set the period that you want."
-                )
+                raise CommandError("no change of this rule is about to shorten a period. Set the period that you want.")
         elif not (changed := drop_rule(**of._asdict(), reason=reason)) and stored is None:
             raise CommandError("there is no such rule. `fencewatch retention list` shows all.")
         after = periods({one.job_type for one in before})
