@@ -129,6 +129,7 @@ class _Writer:
         twice = {"item": self._random.randbytes(32), "subject": {"of": "payment.payout", "effects": 2}}
         refused = {"outcome": "refused", "because": "not_permitted"}
         verdict = {"verdict": "happened", "against_system": True}
+        lifted = {"effective_at": self._on(month, 27).isoformat()}
         entries = {
             2: self._entry("vera", AMBER, "redrive", "the customer is waiting", was="failed_terminal", **refused),
             5: self._entry("otto", BIRCH, "reveal", "the provider’s support desk asks for the id"),
@@ -150,6 +151,7 @@ class _Writer:
                 now="queued",
                 subject={"payload": "not read by Fencewatch"},
             ),
+            24: self._entry("udo", BIRCH, "lift_legal_hold", "the dispute is settled", subject=lifted),
             26: self._entry("omar", CEDAR, "reveal", "a customer disputes this refund"),
         }
         return ((self._on(month, day), entry) for day, entry in entries.items())

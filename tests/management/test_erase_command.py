@@ -65,7 +65,8 @@ def test_a_tenant_takes_two_persons(people: dict[str, str], superuser: Any) -> N
         run(people["udo"], "agree", erasure, "--reason", "checked")
     assert superuser.execute("SELECT count(*) FROM audit_entry WHERE outcome = 'refused'").fetchone() == (1,)
     assert "Agreed by     ute" in run(people["ute"], "agree", erasure, "--reason", "checked")
-    with pytest.raises(CommandError, match="decided first"):
+    assert "cancelled; nothing was erased" in run(people["udo"], "cancel", erasure)
+    with pytest.raises(CommandError, match="came first"):
         run(people["ute"], "cancel", erasure)
 
 

@@ -1,6 +1,5 @@
 """Rotating a tenant's key while everything runs: items are found by old and new digests, and the old key is retired."""
 
-import re
 import threading
 from io import StringIO
 from typing import Any
@@ -217,7 +216,7 @@ def test_the_tombstone_of_an_item_gets_the_new_digest_too(ada: Any, tenants: tup
 
 @pytest.mark.parametrize("command", ["rotate-key", "redigest"])
 def test_a_rotation_for_an_unknown_tenant_is_refused(command: str, database: Any) -> None:
-    with pytest.raises(CommandError, match=re.escape(str(UnknownTenant()))):
+    with pytest.raises(CommandError, match="there is no such tenant"):
         call_command("tenant", command, "nobody", "--reason", "test")
     with pytest.raises(UnknownTenant):
         rotate_tenant_key(tenant_id="nobody")

@@ -111,7 +111,8 @@ BEGIN
                           -- A higher number comes from a dump of another server. It would never be old enough.
                           AND b.xid < (SELECT pg_snapshot_xmax(pg_current_snapshot()))
                           -- These two change only on an attached table.
-                          AND (b.item_id, b.payload_hash) = (w.item_id, w.payload_hash)
+                          AND b.item_id = w.item_id
+                          AND (b.payload_hash = w.payload_hash OR NOT (SELECT fencewatch.is_attached()))
                           AND b.state = w.state
                           AND b.fence = w.fence
                           AND b.outcome_code IS NOT DISTINCT FROM w.outcome_code)

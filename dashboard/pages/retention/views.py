@@ -22,7 +22,7 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.features.retention import erasures, id_list, record
 from fencewatch.workitems.features.retention.erasures import ErasureResult
-from fencewatch.workitems.features.retention.kept import kept, may
+from fencewatch.workitems.features.retention.kept import kept, may, may_erase_and_hold
 from fencewatch.workitems.models import Erasure, LegalHold
 from fencewatch.workitems.queries.common.reading import database_clock, stamp_of
 from fencewatch.workitems.text.invisible import plain
@@ -154,6 +154,7 @@ def _answered(request: PersonRequest, answer: ErasureResult, of: str, done: str)
 
 def _data(request: PersonRequest, context: dict[str, Any], status: int = 200) -> HttpResponse:
     found = kept()
+    may_erase, may_hold = may_erase_and_hold()
     in_force = LegalHold.objects.filter(lifted_at=None).order_by("ends_at", "-hold_id")
     holds = Paginator(in_force, LISTED).get_page(request.GET.get("holds"))
     requested = Erasure.objects.exclude(stage="preview").order_by("-made_at")
@@ -173,8 +174,8 @@ def _data(request: PersonRequest, context: dict[str, Any], status: int = 200) ->
         "names": names_of(
             [*(by for hold in holds for by in (hold.placed_by, hold.ended_by)), *(one.made_by for one in made)]
         ),
-        "may_erase": may("erase"),
-        "may_hold": may("legal_hold"),
+        "may_erase": may_erase,
+        "may_hold": may_hold,
         "tenants": request.person.tenants,
         "typed": request.POST,
         "most_ids": id_list.MAX_IDS,

@@ -1,6 +1,7 @@
 """The template context of an item's page."""
 
 from collections.abc import Mapping
+from functools import cache
 from typing import Any
 
 from django.urls import reverse
@@ -21,12 +22,12 @@ from fencewatch.dashboard.pages.work.next_action import primary_action, refusals
 from fencewatch.dashboard.pages.work.table import hidden_columns
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.features.retention.kept import holds_on
 from fencewatch.workitems.operations import actions, approvals
 from fencewatch.workitems.queries.common.reading import in_parts
 from fencewatch.workitems.queries.inbox import inbox
 from fencewatch.workitems.queries.inbox.diagnosis import diagnose
 from fencewatch.workitems.queries.work.item import Item
+from fencewatch.workitems.queries.work.protection import protection_of
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.verbs import VERBS
 
@@ -60,6 +61,7 @@ def item_context(
     barred = {offer.verb for offer in offers if offer.because in _BY_PROFILE}
     rest = [form for form in forms if form.verb.code not in barred]
     refusal, others = refusals(rest, inapplicable_actions(item, offers), said=fault)
+    protection = cache(lambda: protection_of(item.digest, tenant=item.tenant_digest, job_type=item.job_type))
     return {
         "item": item,
         "at": item.at,
@@ -83,20 +85,11 @@ def item_context(
         if item.facts.registered and "replace" in applicable_actions(item) and not status
         else (),
         "may_reveal": lambda: inbox.may_reveal_payloads(item.tenant_digest),
-        "legal_holds": lambda: _legal_holds(item),
+        "protection": protection,
+        "holders": lambda: names_of([by for hold in protection().holds for by in (hold.placed_by, hold.ended_by)]),
         "trace_id": trace_id,
         "trace_url": options.TRACE_URL.replace("{trace_id}", trace_id),
         "live_url": f"{own}?before={before}" if before.isdecimal() else own,
-    }
-
-
-def _legal_holds(item: Item) -> dict[str, Any]:
-    holds, may_hold = holds_on(item.digest, item.tenant_digest)
-    return {
-        "holds": holds,
-        "may_hold": may_hold,
-        "has_own": any(hold.op_digest for hold in holds),
-        "names": names_of([by for hold in holds for by in (hold.placed_by, hold.ended_by)]),
     }
 
 

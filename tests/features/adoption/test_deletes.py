@@ -271,6 +271,8 @@ def test_nothing_is_removed_or_overdue_until_somebody_sets_a_rule(app: Any, dba:
         assert dba.execute("SELECT retention_overdue()").fetchone() == (0,)
         assert dba.execute("SELECT kept_since('payload') = '-infinity'").fetchone() == (True,)
         dba.execute("SELECT set_retention('work', '', '', 400, '')")
+        assert after_two_rounds() == 1
+        dba.execute("UPDATE former_period SET ends_at = ends_at - grace_period()")
         assert after_two_rounds() == 0
 
 

@@ -390,6 +390,8 @@ def test_the_checker_and_the_pages_agree_on_the_kinds(database: Any) -> None:
         ("cut_over", {"subject": {"of": "mail"}}, None),
         ("approve", {"subject": {"payload": "not read by Fencewatch"}}, "overrides"),
         ("approve", {}, None),
+        ("erase", {}, None),
+        *((verb, {"subject": {"effective_at": "2027-01-01"}}, "destruction") for verb in check_audit.DESTRUCTIVE),
         ("verdict", {"subject": {"verdict": "happened", "against_system": True}, "second": 2}, "verdicts"),
         ("verdict", {"subject": {"verdict": "happened", "against_system": False}, "second": 2}, None),
         ("verdict", {"subject": {"verdict": "happened"}, "second": 2}, "verdicts"),
@@ -412,4 +414,4 @@ def test_the_checker_and_the_pages_agree_on_the_kinds(database: Any) -> None:
     assert [check_audit.kind_of(dict(zip(names, row[2:], strict=True))) for row in rows] == [row[0] for row in rows]
     assert {code: kind.label for code, kind in KINDS.items()} == check_audit.KINDS
     in_sql = {verb for verbs in re.findall(r"ARRAY\[(.*?)]", rules) for verb in verbs.split("'")[1::2]}
-    assert in_sql - {"cut_over", "approve"} == set(check_audit.KIND_OF_VERB)
+    assert in_sql - {"cut_over", "approve"} == {*check_audit.KIND_OF_VERB, *check_audit.DESTRUCTIVE}

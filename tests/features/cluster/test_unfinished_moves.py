@@ -21,6 +21,8 @@ from tests.factories.tombstones import hour_goes_by
 from tests.features.cluster.moving import NORTH, SOUTH, move, rotate, unknown
 from tests.fixtures.several import Three
 
+HOLDS_END = "UPDATE legal_hold SET ends_at = ends_at - grace_period(); SELECT end_lifted_holds()"
+
 
 def with_reasons(superuser: Any) -> set[bytes]:
     found = superuser.execute(
@@ -109,6 +111,7 @@ def test_a_legal_hold_keeps_the_reasons_that_stayed_behind_until_it_is_lifted(th
     assert with_reasons(main) == {claim.op_digest}
     with shards.on_shard("east"), operator_context(olga.pk, writes=True):
         erasures.lift_hold(east.execute("SELECT hold_id FROM legal_hold").fetchall()[0][0], reason="decided")
+    east.execute(HOLDS_END)
     without_hold = call("keeper@east", "pack_traces", "main")
     keeper_carries()
     move(to="west")
@@ -123,6 +126,7 @@ def test_a_legal_hold_keeps_the_reasons_that_stayed_behind_until_it_is_lifted(th
 
     with shards.on_shard("west"), operator_context(olga.pk, writes=True):
         erasures.lift_hold(west.execute("SELECT max(hold_id) FROM legal_hold").fetchall()[0][0], reason="decided")
+    west.execute(HOLDS_END)
     keeper_carries("west")
     main.execute("UPDATE tenant SET hold_told_at = hold_told_at - interval '6 minutes'")  # silence may hide a hold
     tasks.forget()
@@ -161,6 +165,7 @@ def test_a_large_erasure_goes_in_several_parcels_and_waits_for_a_hold_also_after
     assert with_reasons(east) == {claim.op_digest}
     with operator_context(olga.pk, writes=True):
         erasures.lift_hold(main.execute("SELECT hold_id FROM legal_hold").fetchall()[0][0], reason="decided")
+    main.execute(HOLDS_END)
     for is_done in (False, True):
         carry()
         assert main.execute("SELECT elsewhere FROM erasure").fetchall() == [({"main": is_done, "east": is_done},)]

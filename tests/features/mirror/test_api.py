@@ -113,9 +113,9 @@ def test_the_command_acts_on_a_row_that_moved_only_with_its_revision(team: Team,
     assert attached.entries("claimed-1") == [("revoke", "changed"), ("revoke", "applied")]
 
 
-def test_no_retention_rule_for_their_rows_is_listed_or_taken(attach) -> None:
+def test_no_retention_rule_for_their_payloads_is_listed_or_taken(attach) -> None:
     attach()
     call_command("retention", "list", stdout=(out := io.StringIO()))
-    assert {line.split()[0] for line in out.getvalue().splitlines()} & {"work", "session"} == {"session"}
-    with pytest.raises(CommandError, match="your own programs decide"):
-        call_command("retention", "set", "work", "--days=30", "--owner=payments", "--reason=policy")
+    assert {line.split()[0] for line in out.getvalue().splitlines() if line} & {"work", "payload"} == {"work"}
+    with pytest.raises(CommandError, match="stores no payloads"):
+        call_command("retention", "set", "payload", "--days=30", "--owner=payments", "--reason=policy")

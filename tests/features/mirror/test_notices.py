@@ -38,7 +38,7 @@ def test_a_healthy_mirror_has_no_problem_although_fencewatch_runs_no_worker(team
     assert (notified(), Client().get("/health/").status_code, wrong(), drift.compare()[0]) == ([], 200, [], ())
     metrics = exposition()
     assert 'fencewatch_stalled_items{job_type="legacy",why="lease_over"} 2.0' in metrics
-    assert not [name for name in ("sweep_lag", "events_total", "fencewatch_workers", "retention") if name in metrics]
+    assert not [name for name in ("sweep_lag", "events_total", "fencewatch_workers") if name in metrics]
 
 
 def test_a_table_that_is_not_read_is_reported_everywhere(team: Team, attach) -> None:

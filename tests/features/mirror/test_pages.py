@@ -25,7 +25,7 @@ CALM = {"/": "All clear", "/work/": "No unfinished work", "/inbox/": "Nothing to
 UNTRUE = re.compile(
     r"type D\b|target D\b|[Ii]rreversible effect|(?<!>)[Ss]ervice owner|Workers, automatically|[Ss]tart a worker|\bor a worker"
     r"|No worker reports|fencewatch (?:worker|adopt)|adopted table|\bsweep|will take it over|Alive, no progress|\b0 of 0\b"
-    r"|not due yet|Due in|[Pp]ause them|Replace\b|Unregistered|another program|Go or no-go|What is kept"
+    r"|not due yet|Due in|[Pp]ause them|Replace\b|Unregistered|another program|Go or no-go"
 )
 
 
@@ -78,7 +78,7 @@ def test_no_page_fails_or_shows_a_real_id_or_states_what_is_not_known(team: Team
             assert (path, "Attached to" in text) == (path, True)
     assert untrue == {}
     assert "Another row has the same tenant and operation id" in attached.text(attached.page("canary-shared-1"))
-    assert forms_in(pages[attached.page("canary-shared-1")].text) == {"reveal"}
+    assert forms_in(pages[attached.page("canary-shared-1")].text) == {"reveal", "hold"}
     assert "Row is gone" in " ".join(words(page) for path, page in pages.items() if re.fullmatch(r"/batches/.*/", path))
     assert re.search("mail.*Not declared.*all whose column has this name", attached.text("/job-types/?type=mail"))
 
@@ -130,7 +130,8 @@ def test_a_read_only_table_names_its_grant_and_offers_no_action(team: Team, atta
         page = attached.ada.get(path)
         assert re.search(r"The dashboard is read-only.*GRANT UPDATE \(.*\) ON .*work_item", words(page)), path
         assert not re.search('name="verb"|provider’s file|file of the provider', page.text), path
-        assert forms_in(page.text) <= {"reveal", "assign", "new", "cancel"}, path  # `new` is around the list of a group
+        # `new` is around the list of a group, and a legal hold writes nothing to their table
+        assert forms_in(page.text) <= {"reveal", "assign", "new", "cancel", "hold"}, path
     assert "agree" not in forms_in(attached.ben.get("/requests/").text)
     assert "GRANT" not in attached.text(client=signed_in(add_person("cat", "acme")))
 
@@ -213,7 +214,7 @@ def test_only_what_a_file_declares_is_stated(team: Team, attach) -> None:
 def test_pages_that_cannot_work_say_so(attach) -> None:
     attached = attach()
     assert set(NOT_OFFERED) <= {one.name for one in urls.urlpatterns}
-    for answer in (attached.ada.get("/data/"), attached.ada.get("/workers/"), attached.ada.post("/job-types/hold/")):
+    for answer in (attached.ada.get("/workers/"), attached.ada.post("/job-types/hold/")):
         assert (answer.status_code, "not offered for an attached table" in answer.text) == (404, True)
 
 

@@ -15,7 +15,6 @@ from fencewatch.workitems.db.guards import drift, install
 from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.features.foreign import runner
 from fencewatch.workitems.features.foreign.toml_file import BadFile
-from fencewatch.workitems.features.retention import erasures
 from fencewatch.workitems.maintenance.periodic_tasks import tasks_of
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.operations.actions import ExpectedState
@@ -139,7 +138,7 @@ def test_our_maintenance_leaves_their_rows_alone(team: Team, attach) -> None:
     team.run("UPDATE work_item SET attempts = max_attempts")
     attached = attach()
     running = {task.name for task in tasks_of("keeper") if task.is_configured()}
-    assert not running & {"sweep", "retain", "archive", "find_twins"}
+    assert not running & {"sweep", "archive", "find_twins"}
     with pytest.raises(django.db.DatabaseError, match="mirrors another"):
         execute("SELECT fencewatch.sweep(10)", using="keeper")
     assert (rows(team), attached.items()) == ([("claimed", 1)], {"claimed-1": "claimed"})
@@ -191,15 +190,6 @@ def test_an_item_that_has_its_rows_version_and_another_state_changes_nothing(tea
     attached.ours.execute("ALTER TABLE work_item ENABLE TRIGGER guard_write")
     assert attached.send(attached.form("op-1", "reject")).status_code == 409
     assert rows(team) == [("failed_terminal", 1)]
-
-
-def test_an_erasure_is_refused(team: Team, attach) -> None:
-    team.add("failed_terminal")
-    attached = attach()
-    assert attached.ada
-    ((tenant,),) = attached.ours.execute("SELECT tenant_digest FROM work_item")
-    with operator_context(attached.people["ada"].pk, writes=True):
-        assert erasures.preview(tenant, None, key=settings.CONTEXT_KEY).outcome == "refused"
 
 
 def test_a_key_rotation_reaches_an_empty_operation_id(team: Team, attach) -> None:

@@ -19,9 +19,10 @@ from fencewatch.workitems.features.retention.periods import (
     periods,
 )
 from fencewatch.workitems.features.retention.rules import BY_STATE, COUNTED_FROM, LATE
-from fencewatch.workitems.models import Erasure, LegalHold, RetentionCount, RetentionRound
+from fencewatch.workitems.models import Erasure, RetentionCount, RetentionRound
 from fencewatch.workitems.queries.common.job_facts import all_job_facts
 from fencewatch.workitems.queries.common.reading import database_clock
+from fencewatch.workitems.queries.common.type_labels import type_label
 
 UNREGISTERED = "?"
 
@@ -46,7 +47,7 @@ class OfJobType:
     @property
     def title(self) -> str:
         """The job type's name for display, or "not registered" for the row that sums up unregistered job types."""
-        return "not registered" if self.name == UNREGISTERED else self.name
+        return "not registered" if self.name == UNREGISTERED else type_label(self.name)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -81,7 +82,7 @@ def kept() -> Kept:
     counts: dict[str, list[RetentionCount]] = {}
     for count in RetentionCount.objects.filter(under_way=False):
         counts.setdefault(count.job_type, []).append(count)
-    owners = {facts.name: facts.owner for facts in all_job_facts()}
+    owners = {facts.name: facts.owners.get("owner", "") for facts in all_job_facts()}
     names = [
         *owners,
         *sorted({of.job_type for of in known} - {"", *owners}),
@@ -122,16 +123,17 @@ def _beside(known: Periods) -> tuple[OtherData, ...]:
     )
 
 
-def holds_on(op_digest: bytes, tenant: bytes) -> tuple[list[LegalHold], bool]:
-    """Return the legal holds on an item and on its tenant, and whether the current user may place and lift them."""
-    sql = "SELECT fencewatch.holds_on(%s), fencewatch.person_may('legal_hold', %s)"
-    numbers, may_hold = fetch_row(sql, [op_digest, tenant], using=DASHBOARD)
-    return list(LegalHold.objects.filter(hold_id__in=numbers).order_by("hold_id")), may_hold
-
-
 def may(verb: str) -> bool:
     """Return True if the current user may perform `verb` (`erase` or `legal_hold`) in at least one tenant."""
     return bool(fetch_value("SELECT fencewatch.may_somewhere(%s)", [verb], using=DASHBOARD))
+
+
+def may_erase_and_hold() -> tuple[bool, bool]:
+    """Return whether the current user may erase, and may place legal holds, each in at least one tenant."""
+    erase, hold = fetch_row(
+        "SELECT fencewatch.may_somewhere('erase'), fencewatch.may_somewhere('legal_hold')", using=DASHBOARD
+    )
+    return erase, hold
 
 
 def erasures_asked() -> tuple[Erasure, ...]:

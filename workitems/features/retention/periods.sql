@@ -75,10 +75,10 @@ END $$;
 
 -- Return the shortened periods of a datum that are still in force at a time. A vanished row counts as unresolved.
 CREATE OR REPLACE FUNCTION fencewatch.former_periods(of_kind text, of_type text, of_state text, at timestamptz)
-RETURNS SETOF fencewatch.former_period
+RETURNS TABLE (days float8, is_chosen boolean, ends_at timestamptz)
 LANGUAGE sql STABLE
 BEGIN ATOMIC
-    SELECT * FROM fencewatch.former_period f
+    SELECT f.days, f.is_chosen, f.ends_at FROM fencewatch.former_period f
      WHERE f.kind = of_kind AND f.state = CASE of_state WHEN 'gone' THEN 'unknown' ELSE of_state END AND f.ends_at > at
        AND (f.job_type = of_type OR f.job_type = '' AND coalesce(of_type, '') <> ALL (f.other_than));
 END;

@@ -6,11 +6,12 @@ CREATE OR REPLACE FUNCTION fencewatch.periods_before(of_types text[]) RETURNS fe
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     LOCK TABLE fencewatch.retention_rule IN SHARE ROW EXCLUSIVE MODE;
     WITH classes AS MATERIALIZED (SELECT * FROM fencewatch.data_classes(of_types))
-    SELECT array_agg((c.kind, c.job_type,
-                      ARRAY(SELECT DISTINCT o.job_type FROM classes o WHERE c.job_type = '' AND o.job_type <> ''),
-                      c.state, fencewatch.kept_days(c.kind, c.job_type, c.state, 'infinity'),
-                      (r.source <> 'default') IS TRUE, clock + fencewatch.grace_period(),
-                      NULL)::fencewatch.former_period)
+    SELECT array_agg(jsonb_populate_record(NULL::fencewatch.former_period, to_jsonb(c) || jsonb_build_object(
+               'other_than', ARRAY(SELECT DISTINCT o.job_type FROM classes o
+                                    WHERE c.job_type = '' AND o.job_type <> ''),
+               'days', fencewatch.kept_days(c.kind, c.job_type, c.state, 'infinity'),
+               'is_chosen', (r.source <> 'default') IS TRUE,
+               'ends_at', clock + fencewatch.grace_period())))
       FROM clock_timestamp() clock, classes c, fencewatch.rule_for(c.kind, c.job_type, c.state) r
      WHERE c.kind <> 'work_table'   -- archiving deletes nothing
 $$;
@@ -30,7 +31,7 @@ RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     DELETE FROM fencewatch.former_period f WHERE f.ends_at < clock_timestamp() - interval '1 year';
     WITH shortened AS (
-        INSERT INTO fencewatch.former_period
+        INSERT INTO fencewatch.former_period (kind, job_type, other_than, state, days, is_chosen, ends_at, undo)
         SELECT b.kind, b.job_type, b.other_than, b.state, b.days, b.is_chosen, b.ends_at, to_undo
           FROM unnest(before) b
          WHERE fencewatch.kept_days(b.kind, b.job_type, b.state, 'infinity') < b.days

@@ -96,7 +96,7 @@ def test_each_number_leads_to_its_entries_and_none_counts_another_tenant() -> No
     page = north.get(REVIEW).text
     assert listed(north, REVIEW) == {made["reveal"], made["refusal"]}
     links = re.findall(r'href="([^"]+\?(?:kind|actor)=[^"]+)"[^>]*>(?:<strong>|[\w ]+: )?(\d+)', page)
-    assert len(links) == 1 + 6 + 1 + 2 + 3  # the total, the kinds, the unmarked, and the table's exceptions and entries
+    assert len(links) == 1 + 7 + 1 + 2 + 3  # the total, the kinds, the unmarked, and the table's exceptions and entries
     assert [len(listed(north, unescape(address))) for address, _ in links] == [int(number) for _, number in links]
     assert "3 entries" in page
     assert "&lt;b&gt;ticket 7" in page
