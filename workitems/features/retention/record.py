@@ -45,8 +45,8 @@ WAITS = {  # by what the keeper notes in `still_there`
     "open_rows": "It waits until none of the tenant's items is open or has an alarm.",
 }
 REMAINS_ON_MIRROR = (
-    "The rows of your own table stay as they are. Delete them there too: a row is copied again if it runs again,"
-    " or gets another payload or id.",
+    "The rows of your own table stay as they are. Delete them there too.",
+    "A row is copied again if it runs again, or gets another payload or id.",
     "A row that was only counted, beyond the limit of a list, may still be copied later.",
     "Of each row, hashes and the decision remain, so that no scan brings its item back.",
 )
