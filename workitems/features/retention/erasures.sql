@@ -159,16 +159,17 @@ END $$;
 -- Start the erasures of operations that have waited for the grace period. One whose requester may no longer erase stays
 -- among the requests, for somebody to cancel and repeat.
 CREATE OR REPLACE FUNCTION fencewatch.start_waiting_erasures() RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    cutoff timestamptz := clock_timestamp() - fencewatch.grace_period();
+BEGIN
     UPDATE fencewatch.erasure e SET still_there = '{"lapsed": 1}'
-     WHERE e.stage = 'asked' AND NOT e.whole_tenant
-       AND e.started_at < statement_timestamp() - fencewatch.grace_period() AND e.still_there = '{}'
+     WHERE e.stage = 'asked' AND NOT e.whole_tenant AND e.started_at < cutoff AND e.still_there = '{}'
        AND (NOT fencewatch.is_entitled(e.made_by, 'erase', e.tenant_digest)
             OR fencewatch.may_have_changed_hands(e.made_by, e.made_at));
     UPDATE fencewatch.erasure e SET stage = 'running', due_at = clock_timestamp()
-     WHERE e.stage = 'asked' AND NOT e.whole_tenant
-       AND e.started_at < statement_timestamp() - fencewatch.grace_period() AND e.still_there = '{}'
-$$;
+     WHERE e.stage = 'asked' AND NOT e.whole_tenant AND e.started_at < cutoff AND e.still_there = '{}';
+END $$;
 
 -- Approve another user's erasure. If it is of a whole tenant, that accepts no new work from then on.
 CREATE OR REPLACE FUNCTION fencewatch.agree_to_erasure(of_erasure uuid, why text, OUT outcome text, OUT because text)
