@@ -30,6 +30,7 @@ SCHEMAS = {
     20: "019a171c",
     21: "3fe39c37",
     22: "ff97de3a",
+    23: "73b093a6",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

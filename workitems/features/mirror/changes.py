@@ -44,6 +44,8 @@ def lists_for(table: Table, row: Row, item: Mapping[str, Any]) -> dict[str, str]
         names = [] if row.is_parked or only_asks else ["park"]
     for name in set(names) - write.keys():
         raise TableRefused(f"the profile has no write.{name}", because="not_in_profile")
+    for name in row.why_not.keys() & names:
+        raise TableRefused(f"read.why_not_{name} gives a reason", because="not_in_profile")
     return {name: write[name] for name in names}
 
 

@@ -10,9 +10,15 @@ from fencewatch.workitems.features.mirror.names import COLUMNS, TEXT, Names
 from fencewatch.workitems.states import State
 
 CONDITION = "a condition"
-READ = {**COLUMNS, "claimable": CONDITION, "unfinished": CONDITION, "claim": TEXT, "error": TEXT, "payload": TEXT}
-"""The keys of `[read]`, with the kind of value of each."""
 WRITE = ("park", "requeue", "succeed")
+WHY_NOT = {name: f"why_not_{name}" for name in WRITE}
+"""For each SET list, the key of `[read]` that gives the reason why it is unsafe for a row."""
+READ = {
+    **COLUMNS,
+    **dict.fromkeys(("claimable", "unfinished"), CONDITION),
+    **dict.fromkeys(("claim", "error", "payload", *WHY_NOT.values()), TEXT),
+}
+"""The keys of `[read]`, with the kind of value of each."""
 LATE_WRITES = ("accepted", "rejected while parked", "rejected")
 DEAD = "dead"  # its queue gave up. Its item is unknown
 ROW_STATES = (*map(str, State), DEAD)

@@ -38,6 +38,7 @@ class Row(NamedTuple):
     is_claimable: bool
     claim: int | None  # a hash
     error: int | None  # likewise
+    why_not: Mapping[str, str]  # by the names of the SET lists that are unsafe for this row
     key: list[str]
     version: int
     place: int  # among the rows that were found by the same key, from 1

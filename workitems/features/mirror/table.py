@@ -9,7 +9,7 @@ from fencewatch.workitems.features.mirror import sql_text
 from fencewatch.workitems.features.mirror.catalog import WITH_ZONE, WITHOUT_ZONE, Column, Relation, find
 from fencewatch.workitems.features.mirror.mapping import Mapped
 from fencewatch.workitems.features.mirror.names import COLUMNS, NUMBER, TIME, Names
-from fencewatch.workitems.features.mirror.profile import ROW_STATES, Description, Profile
+from fencewatch.workitems.features.mirror.profile import ROW_STATES, WHY_NOT, Description, Profile
 from fencewatch.workitems.features.mirror.profile_file import Mistake
 from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
 
@@ -136,12 +136,14 @@ class Table:
         """
         read, state = self.profile.read, self._text("state")
         column = _STATE_COLUMN.match(read["state"])
+        reasons = (f"'{name}', nullif(left({self._text(key)}, 300), '')" for name, key in WHY_NOT.items())
         values = {name: self._value(name) for name in COLUMNS} | {
             "state": self.state,
             "own_state": f"{column[1]}::text" if column else state,
             "is_claimable": f"(({read['claimable']}) IS TRUE)",
             "claim": f"hashtextextended({self._text('claim')}, 0)",
             "error": f"hashtextextended({self._text('error')}, 0)",
+            "why_not": f"jsonb_strip_nulls(jsonb_build_object({', '.join(reasons)}))",
             "key": f"ARRAY[{', '.join(f't.{one.quoted}::text' for one in self.key)}]",
         }
         values |= {name: sql_text.with_clock(values["updated_at"], clock) for name, clock in STILL_CLOCKS.items()}
