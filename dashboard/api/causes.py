@@ -39,6 +39,7 @@ class Cause(TypedDict):
     state: Annotated[str, Field(description="The state of its items, or `stalled`.")]
     because: Annotated[str | None, Field(description="Their outcome code: `-` for none, null for any.")]
     fault: str | None
+    error_kind: Annotated[str | None, Field(description="The kind of error that its items share, if they do.")]
     summary: str
     count: int
     count_capped: bool
@@ -120,6 +121,7 @@ def _as_json(cause: Waiting) -> Cause:
         "state": str(cause.state),
         "because": cause.because or None,
         "fault": cause.fault or None,
+        "error_kind": cause.error_kind,
         "summary": cause.words,
         "count": cause.count,
         "count_capped": cause.is_cut,

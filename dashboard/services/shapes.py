@@ -77,6 +77,9 @@ class ItemSummary(TypedDict):
     age_seconds: float
     may_have_acted: Annotated[bool, Field(description="Also true if it did not happen, but a call may still arrive.")]
     outcome_code: str | None
+    error_kind: Annotated[
+        str | None, Field(description="Such as an exception's class or an HTTP status. No free text.")
+    ]
     pending_since: Time | None
     next_ask_at: Time | None
     next_owner: str
@@ -193,7 +196,8 @@ def row_as_json(row: Row) -> ItemSummary:
         "since": row.since.isoformat(),
         "age_seconds": round(row.age_seconds, 3),
         "may_have_acted": row.may_have_acted,
-        "outcome_code": row.outcome_code,
+        "outcome_code": row.stored.exact_code,
+        "error_kind": row.stored.error_kind,
         "pending_since": row.since.isoformat() if row.is_pending else None,
         "next_ask_at": row.next_ask_at.isoformat() if row.next_ask_at else None,
         "next_owner": row.next_owner,

@@ -171,7 +171,7 @@ def will_be(forecast: str, batch: Batch, length: str = "") -> str:
     if length == "short" and forecast in ELIGIBLE:
         return "will be done" if forecast == "acts" else "will be asked about first"
     if forecast == "acts" and batch.verb == "redrive":
-        return "It is known that this did not happen, so it runs again (redrive)."
+        return "It runs again (redrive), because it did not happen or is declared safe to repeat."
     if forecast == "acts":
         return f"{verb.button}: {does(verb)}."
     if forecast == "asks":

@@ -6,6 +6,7 @@ from django.utils.safestring import SafeString
 
 from fencewatch.workitems.queries.common.outcome_labels import outcome_label
 from fencewatch.workitems.queries.common.rows import Row
+from fencewatch.workitems.queries.common.stored import code_for_pages
 from fencewatch.workitems.queries.work.history import Event
 from fencewatch.workitems.states import State
 
@@ -36,7 +37,7 @@ def event_outcome(event: Event, item: Row) -> SafeString:
         return SafeString("")
     keeps_closing_code = event.verb == "void" and item.ended_by_person
     is_own = keeps_closing_code or not (event.is_late or event.shown_state in _ENDED)
-    return outcome(event.outcome_code or "", item, is_own=is_own)
+    return outcome(code_for_pages(event.state_after, event.outcome_code) or "", item, is_own=is_own)
 
 
 def current_outcome_text(item: Row) -> str:

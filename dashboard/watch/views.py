@@ -55,7 +55,8 @@ def overview_page(request: PersonRequest) -> HttpResponse:
 @require_safe
 def group(request: HttpRequest) -> HttpResponse:
     """Redirect to the read-only list of quarantined items. This replaces the inbox's group page, which has actions."""
-    query = urlencode({"state": "quarantined", "because": request.GET.get("because") or NO_CODE, "order": "oldest"})
+    name = "fault" if request.GET.get("fault") else "because"
+    query = urlencode({"state": "quarantined", name: request.GET.get(name) or NO_CODE, "order": "oldest"})
     return redirect(f"{reverse('work')}?{query}")
 
 

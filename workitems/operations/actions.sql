@@ -2,7 +2,8 @@
 -- reconcile.sql, reveal.sql and, for producer teams, approvals.sql.
 
 -- End the claim that the user saw, and raise the fence so that its worker can no longer write. If the claim had not
--- begun, or the target is type A, requeue the item without spending an attempt. Otherwise it becomes unknown.
+-- begun, or the target is type A, requeue the item without spending an attempt. Otherwise it becomes unknown, and so
+-- does a foreign worker's harmless item: its table or its job type may bar a redrive.
 CREATE OR REPLACE FUNCTION fencewatch.revoke(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -16,7 +17,7 @@ BEGIN
       FROM fencewatch.work_item seen
       LEFT JOIN fencewatch.job_type t ON t.name = seen.job_type
      CROSS JOIN LATERAL (
-         SELECT CASE WHEN t.target IN ('A', 'E')
+         SELECT CASE WHEN t.target = 'A' OR t.target = 'E' AND t.declared_at IS NULL
                           OR seen.effect_fence IS DISTINCT FROM seen.fence AND seen.stamping_fence = seen.fence
                              AND (t.target <> 'D' OR seen.waiting_in_worker)
                      THEN 'queued' ELSE 'unknown' END AS next_state) d
@@ -33,8 +34,8 @@ BEGIN
     RETURNING 'applied', w.state, w.fence INTO press.outcome, press.state_now, press.fence_now;
 END $$;
 
--- Requeue an unknown item, given a fresh did_not_happen verdict. It keeps its identity, payload and attempt count, and
--- gets one more attempt, up to its job type's ceiling.
+-- Requeue an unknown item, given a fresh did_not_happen verdict or if it is safe to repeat. It keeps its identity,
+-- payload and attempt count, and gets one more attempt, up to its job type's ceiling.
 CREATE OR REPLACE FUNCTION fencewatch.redrive(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -42,6 +43,11 @@ BEGIN
     IF press.outcome IS NOT NULL THEN
         RETURN;
     END IF;
+    PERFORM set_config('fencewatch.action', (action || jsonb_build_object(
+                'subject', coalesce(nullif(action -> 'subject', 'null'), '{}') || '{"safe_to_repeat": true}'))::text,
+                true)
+       FROM CAST(current_setting('fencewatch.action') AS jsonb) action
+      WHERE fencewatch.is_safe_to_repeat(press.item);
     UPDATE fencewatch.work_item w
        SET state = 'queued',
            fence = w.fence + 1,

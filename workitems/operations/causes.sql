@@ -92,7 +92,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
          WHERE c.job_type = of_type
            AND c.state = of_state
            AND c.state IN ('unknown', 'quarantined')
-           AND ((of_state, of_because, of_fault) = ('unknown', '', '') OR (c.because, c.fault) = (of_because, of_fault))
+           AND ((of_state, of_because, of_fault) = ('unknown', '', '')
+                OR (fencewatch.cause_code(c.because, c.fault), c.fault) = (of_because, of_fault))
          GROUP BY c.tenant_digest
         HAVING sum(c.items) > 0
          UNION
@@ -120,7 +121,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
         SELECT DISTINCT m.user_id,
                CASE WHEN of_state = 'stalled' THEN 'revoke'
                     WHEN of_state = 'quarantined' THEN 'approve'
-                    WHEN (SELECT j.reconciles FROM fencewatch.job_type j WHERE j.name = of_type) THEN 'redrive'
+                    WHEN (SELECT j.reconciles OR j.target = 'E' AND j.declared_at IS NOT NULL
+                            FROM fencewatch.job_type j WHERE j.name = of_type) THEN 'redrive'
                     ELSE 'verdict' END AS verb
           FROM fencewatch.membership m
          WHERE of_tenants IS NOT NULL
@@ -166,8 +168,7 @@ BEGIN
      WHERE press.person IN (t.person, t.assignee)
        AND t.job_type = press.subject
        AND t.state = press.given ->> 'state'
-       AND t.because = press.given ->> 'because'
-       AND t.fault = press.given ->> 'fault';
+       AND (t.because, t.fault) IN ((press.given ->> 'because', press.given ->> 'fault'), ('', ''));
     press.outcome := CASE WHEN FOUND THEN 'applied' END;
     press.details := fencewatch.cause_details(press);
 END $$;
@@ -176,7 +177,8 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.cause_details(press fencewatch.press) RETURNS jsonb
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT jsonb_strip_nulls(jsonb_build_object(
-               'of', press.subject, 'state', press.given ->> 'state', 'because', press.given ->> 'because',
+               'of', press.subject, 'state', press.given ->> 'state',
+               'because', coalesce(nullif(press.given ->> 'because', ''), press.given ->> 'fault'),
                'hours', press.given ->> 'later',
                'user_id', CASE WHEN press.verb = 'assign' THEN (press.given ->> 'assignee')::bigint END))
      WHERE press.outcome = 'applied'

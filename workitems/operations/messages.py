@@ -72,6 +72,7 @@ _BECAUSE = {
     "unreachable": "The table could not be reached, so nothing was done. Try again in a few seconds.",
     "table_refused": "The table refused the change by a constraint, trigger or policy, so nothing was done. The"
     " dashboard's log names it.",
+    "unsafe_for_row": "The table's profile rules this out for this row. The item's page says why.",
     "not_in_profile": "The table's profile lacks the line under [write] that this needs.",
     "lease_not_expired": "Its lease has not run out. The table's profile cannot tell a heartbeat from a new claim, so"
     " only a row with an expired lease can be taken.",

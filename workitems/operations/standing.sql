@@ -146,7 +146,22 @@ BEGIN
             OR fencewatch.moved_since(w, answer.asked_at)) IS NOT TRUE;
 END $$;
 
--- The refusal code for a redrive or abandon, which need a valid did_not_happen verdict.
+-- True if a file declares that a repeat of this item does no harm. After a change of the file's prefixes, an item keeps
+-- its former job type until the keeper gets to it.
+CREATE OR REPLACE FUNCTION fencewatch.is_safe_to_repeat(of_item bytea) RETURNS boolean
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN EXISTS (
+        SELECT FROM fencewatch.work_item w
+          JOIN fencewatch.job_type t ON t.name = w.job_type
+         WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
+           AND t.target = 'E'
+           AND t.declared_at IS NOT NULL
+           AND (EXISTS (SELECT FROM fencewatch.attachment a WHERE a.names -> 'columns' ->> 'job_type' <> '')
+                OR t.name = fencewatch.type_of_row(w.operation_id, w.payload_ref)));
+END $$;
+
+-- The refusal code for a redrive or abandon. They need a valid did_not_happen verdict, except to repeat harmless work.
 CREATE OR REPLACE FUNCTION fencewatch.denial_refusal(of_verb text, w fencewatch.work_item, t fencewatch.job_type)
 RETURNS text
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -159,7 +174,8 @@ BEGIN
        AND (r.purpose IS NULL OR r.verdict = 'did_not_happen')   -- after an unclear last lookup, users may try again
      ORDER BY r.run_id DESC
      LIMIT 1;
-    IF NOT fencewatch.is_valid_denial(answer, w, t, clock_timestamp()) THEN
+    IF NOT fencewatch.is_valid_denial(answer, w, t, clock_timestamp())
+       AND NOT (of_verb = 'redrive' AND fencewatch.is_safe_to_repeat(w.op_digest)) THEN
         RETURN CASE WHEN fencewatch.can_be_asked(w, t) THEN 'no_fresh_answer' ELSE 'no_fresh_verdict' END;
     ELSIF of_verb = 'abandon' THEN
         -- At type C an earlier call may still arrive. Only an answer from after the settle time says that none will.
@@ -310,7 +326,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
        AND (m.from_group IS NOT NULL OR fencewatch.in_force(m.ends_at))
 $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.refusal, fencewatch.verb_may, fencewatch.ended_to, fencewatch.not_theirs
+GRANT EXECUTE ON FUNCTION fencewatch.refusal, fencewatch.verb_may, fencewatch.ended_to, fencewatch.not_theirs,
+    fencewatch.is_safe_to_repeat
     TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.offers, fencewatch.refused_everywhere, fencewatch.decides_payloads
     TO fencewatch_web;

@@ -59,8 +59,9 @@ ON_CALL = (
         does="puts the same operation back in the queue (redrive)",
         done="Will run again",
         effect="Puts the item back to `queued`, with the same identity, and grants one more attempt.",
-        condition="A valid `did_not_happen`. Attempts are below the ceiling. Type C: the provider still remembers the"
-        " key. Where nothing prevents a duplicate, as with type D: a second approver agrees, and then a"
+        condition="A valid `did_not_happen`, unless a job types file declares it safe to repeat. Attempts are below the"
+        " ceiling. Type C: the provider still remembers the key."
+        " Where nothing prevents a duplicate, as with type D: a second approver agrees, and then a"
         " [last lookup](#the-last-lookup) finds nothing. Its payload was not rejected.",
         states=(State.UNKNOWN,),
         leads_to=(State.QUEUED,),

@@ -19,7 +19,7 @@ from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.operations.perform import Inputs
 from fencewatch.workitems.queries.inbox import inbox
 from fencewatch.workitems.queries.work.double_effects import may_close_double
-from fencewatch.workitems.queries.work.item import Item
+from fencewatch.workitems.queries.work.item import Item, reason_against_write
 from fencewatch.workitems.states import MirrorState, State
 from fencewatch.workitems.verbs import CLOSE_DOUBLE, ON_ITEMS, VERBS
 from fencewatch.workitems.verbs.row import Input, Verb
@@ -163,9 +163,11 @@ def closing_form(
 
 def _why_not(offer: Offer, item: Item) -> str:
     """Turn the offer's refusal code into a message that suggests only next steps which this item's page offers."""
-    because = offer.because
+    because, set_list = offer.because, "requeue" if offer.verb in ("redrive", "approve") else "park"
     if because == "not_in_profile":
-        return f"{refusal_message(because)} Its key is {'requeue' if offer.verb in ('redrive', 'approve') else 'park'}."
+        return f"{refusal_message(because)} Its key is {set_list}."
+    if because == "unsafe_for_row":
+        return reason_against_write(item.digest, set_list) or refusal_message(because)
     if because == "no_fresh_verdict" and item.facts.is_reconciled_by_hand:
         return refusal_message("no_fresh_answer")
     if because == "not_understood" and item.facts.is_foreign:

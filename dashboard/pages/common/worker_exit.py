@@ -24,7 +24,7 @@ def may_be_missing(request: HttpRequest) -> bool:
 
 def is_asked_for_item(request: Any, item: Item) -> bool:
     """Return whether the item's redrive needs the confirmation. Call this inside `operator_context`."""
-    return item.was_taken and _has_profile(request)
+    return item.was_taken and not item.facts.is_safe_to_repeat and _has_profile(request)
 
 
 def is_asked_for_batch(request: Any, batch: Batch) -> bool:

@@ -57,6 +57,13 @@ def cause_page(request: PersonRequest) -> HttpResponse:
     if named is None:
         return missing(request)
     found = cached(request, "overview", lambda: snapshot(request.person.scope))
+    alike = [one for one in found.overview.causes if one.identity[:2] == named.identity[:2]]
+    if is_mirror() and not named.fault and all(one.identity != named.identity for one in alike):
+        parts = [one for one in alike if one.fault or not named.because]  # its items are divided by their errors
+        if len(parts) == 1 and not named.because:
+            (named,) = parts
+        elif parts:
+            return SeeOther(f"{reverse('work')}?{named.query}")
     return page(request, "overview/cause", _context(request, named, found))
 
 

@@ -143,12 +143,14 @@ def start_button(cause: Waiting, csrf: SafeString) -> SafeString:
     """Render the button that starts the suggested action on a cause's items. `csrf` is the token's hidden field."""
     if cause.verb == "approve":
         return _link(cause, "button primary", f"{shard_url(cause.database, 'group')}?{inbox_query(cause)}", "Decide")
+    runs_at_once = cause.verb == "redrive" and cause.facts.is_safe_to_repeat
+    label = VERBS["redrive"].button if runs_at_once else _BUTTONS[cause.verb]
     given = {"verb": cause.verb, **cause.filters}
     fields = "".join(f'<input type="hidden" name="{name}" value="{escape(value)}">' for name, value in given.items())
     return SafeString(
         f'<form method="post" action="{escape(shard_url(cause.database, "batch-new"))}">{csrf}{fields}'
         f'<button type="submit" class="primary" aria-describedby="n-{cause.key}{cause.database}">'
-        f"{_BUTTONS[cause.verb]}</button></form>"
+        f"{label}</button></form>"
     )
 
 

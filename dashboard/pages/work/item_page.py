@@ -32,7 +32,7 @@ from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.verbs import VERBS
 
 _OFFERS = "what you may do"
-_BY_PROFILE = ("not_in_profile", "lease_not_expired")  # these refusals stand where the action's form would
+_BY_PROFILE = ("not_in_profile", "unsafe_for_row", "lease_not_expired")  # they stand where the action's form would
 _MAY_BE_ABSENT = {"at_fence": "fence", "claim": "attempts"}  # columns of the history, and of a mirrored table
 
 

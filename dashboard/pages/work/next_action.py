@@ -34,6 +34,8 @@ def primary_action(item: Item, forms: Sequence[ActionForm], diagnosis: Diagnosis
     useful: Sequence[str] = ()
     if item.state is State.UNKNOWN and item.answer:
         useful = ("redrive", "abandon")
+    elif item.state is State.UNKNOWN and not item.closed and item.facts.is_safe_to_repeat:
+        useful = ("redrive", "verdict")
     elif item.state is State.UNKNOWN and not item.closed and not (item.newest_run and item.newest_run.is_under_way):
         could_not_tell = item.newest_run is not None and item.newest_run.verdict == "cannot_tell"
         useful = ("verdict", "reconcile") if could_not_tell else ("reconcile", "verdict")

@@ -128,6 +128,11 @@ CREATE OR REPLACE FUNCTION fencewatch.is_attached() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT EXISTS (SELECT FROM fencewatch.attachment) $$;
 
+-- The outcome code that names an item's cause, or '' for any: in a mirror, a fault alone names it (mirror/labels.sql).
+CREATE OR REPLACE FUNCTION fencewatch.cause_code(because text, fault text) RETURNS text
+LANGUAGE sql STABLE
+RETURN CASE WHEN fault <> '' AND fencewatch.is_attached() THEN '' ELSE because END;
+
 -- True for the tenant that holds the rows to which an attached table's profile gives none (mirror/table.py).
 CREATE OR REPLACE FUNCTION fencewatch.is_no_tenant(of_tenant text) RETURNS boolean
 LANGUAGE sql STABLE
@@ -173,6 +178,11 @@ BEGIN
                              OR of_verb IN ('abandon', 'reject') AND NOT a.names -> 'write' ? 'park'
                                 AND (m.facts -> 'is_parked')::boolean IS NOT TRUE
                         THEN 'not_in_profile'
+                        WHEN m.facts -> 'why_not' ? CASE
+                                 WHEN of_verb IN ('redrive', 'approve') THEN 'requeue'
+                                 WHEN of_verb IN ('revoke', 'abandon', 'reject')
+                                      AND NOT (m.facts -> 'is_parked')::boolean THEN 'park' END
+                        THEN 'unsafe_for_row'
                         -- The other row may have run the operation, even if it is deleted by now.
                         WHEN of_verb IN ('redrive', 'approve') AND (m.had_twin OR m.item_operation IS NOT NULL)
                         THEN 'identity_shared'
@@ -212,3 +222,4 @@ GRANT EXECUTE ON FUNCTION fencewatch.is_attached TO fencewatch_web, fencewatch_w
 GRANT EXECUTE ON FUNCTION fencewatch.mirror_refusal, fencewatch.mirror_allows_schedule TO fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.table_bars TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.outside_id TO fencewatch_reconciling;
+GRANT EXECUTE ON FUNCTION fencewatch.cause_code TO fencewatch_keeping;

@@ -38,6 +38,7 @@ FILES = (
     "features/mirror/guard.sql",
     "features/mirror/sync.sql",
     "features/mirror/decisions.sql",
+    "features/mirror/labels.sql",
     "features/mirror/tombstones.sql",
     "features/mirror/restores.sql",
     "features/mirror/intents.sql",

@@ -19,6 +19,7 @@ from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.identifiers import fence_cell, full, show
 from fencewatch.workitems.models import BatchItem
 from fencewatch.workitems.queries.common.scope import Filters, Scope
+from fencewatch.workitems.queries.common.stored import stored_items
 from fencewatch.workitems.queries.work import lists
 from fencewatch.workitems.queries.work.find import current_digests
 
@@ -41,6 +42,7 @@ REFUSALS = {
 HEADINGS = (
     *("item", "tenant", "job_type", "state", "outcome_code", "operation_id", "idempotency_key", "provider_references"),
     *("note", "attempts", "fence", "enqueued_at", "first_call_at", "last_call_at", "updated_at", "digest"),
+    "error_kind",
 )
 _NOTES = {
     "foreign": "Run by a foreign worker, whose key is not known",
@@ -178,6 +180,8 @@ def _enter(digests: list[bytes], total: int | None, chosen: str, reason: str, to
 def _revealed(token: UUID | None) -> list[Row]:
     """Return this shard's rows of a committed export, or [] unless all of them can be read."""
     found = fetch_all(_ROWS, [token], using=DASHBOARD)
+    items = stored_items([bytes(digest) for _, digest, *_ in found], at=datetime.datetime.now(datetime.UTC))
+    kinds = {bytes(item.op_digest): item.error_kind for item in items}
     rows = []
     for granted, digest, tenant, label, *texts, references, note, attempts, fence, enqueued, first, last, at in found:
         if granted != len(found):
@@ -195,6 +199,7 @@ def _revealed(token: UUID | None) -> list[Row]:
                 first_call_at=_utc(first),
                 last_call_at=_utc(last),
                 updated_at=_utc(at),
+                error_kind=kinds.get(bytes(digest)) or "",
             )
         )
     return rows

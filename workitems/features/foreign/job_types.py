@@ -29,9 +29,14 @@ TARGETS = {
     "drops repeats": Target.C,
     "checks the fence": Target.B,
     "same transaction": Target.A,
+    "safe to repeat": Target.E,
 }
 _NAME = re.compile(r"[a-z][a-z0-9_.-]{0,99}")
 _PREFIXES = ("operation_prefix", "payload_ref_prefix")
+_ALL_OTHER_ROWS = (
+    "would call all other rows safe to repeat, because no column names their job type. Give it a prefix, or write"
+    ' operation_prefix = "" if you mean them all.'
+)
 _OWNERS = ("owner", "producer_team", "system_owner")
 _DURATIONS = {"lease": "lease_seconds", "progress": "progress_seconds", "answer_valid": "answer_valid_seconds"}
 _KEYS = (
@@ -115,6 +120,9 @@ def read(path: Path, *, by_name: bool | None = False) -> list[Declared]:
     prefixed = [(job, key) for job in job_types for key in _PREFIXES if job.row[key]]
     if by_name and prefixed:
         prefixed[0][0].table.refuse(prefixed[0][1], "has no effect, because a column of the table names the job type.")
+    for job in job_types:
+        if by_name is False and job.row["target"] == Target.E and not any(key in job.table for key in _PREFIXES):
+            job.table.refuse("target", _ALL_OTHER_ROWS)
     if by_name is False or prefixed:
         for earlier, later in combinations(job_types, 2):
             _refuse_overlap(earlier, later)
@@ -191,6 +199,10 @@ def _columns(table: Table) -> dict[str, Any]:
         table.refuse("second_person", f"may name only these actions: {', '.join(TAKES_TWO)}.")
     if "side_effect" in table:
         row["side_effect"] = table.choice("side_effect", [str(kind) for kind in SideEffect])
+    if target == Target.E and row.setdefault("side_effect", str(SideEffect.IDEMPOTENT)) == SideEffect.IRREVERSIBLE:
+        table.refuse("side_effect", 'contradicts target = "safe to repeat". Remove one of the two.')
+    if target == Target.E and "reconcile" in table:
+        table.refuse("reconcile", 'would not be asked before a redrive with target = "safe to repeat". Remove one.')
     if "attempts_ceiling" in table:
         row["attempts_ceiling"] = table.number("attempts_ceiling", 1, maximum=1_000_000)
     if "recent_sign_in" in table:

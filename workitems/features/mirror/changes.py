@@ -37,7 +37,7 @@ def lists_for(table: Table, row: Row, item: Mapping[str, Any]) -> dict[str, str]
         raise TableRefused('its job type has the target "same transaction", but the profile accepts late writes')
     if state == State.QUEUED:  # only `park` stops an old worker
         names = ["park", "requeue"] if row.state == State.CLAIMED else ["requeue"]
-    elif state == State.SUCCEEDED and "succeed" in write:
+    elif state == State.SUCCEEDED and "succeed" in write and "succeed" not in row.why_not:
         names = ["succeed"]
     else:
         only_asks = state == item["state_before"] and not item["closed"]
@@ -45,7 +45,7 @@ def lists_for(table: Table, row: Row, item: Mapping[str, Any]) -> dict[str, str]
     for name in set(names) - write.keys():
         raise TableRefused(f"the profile has no write.{name}", because="not_in_profile")
     for name in row.why_not.keys() & names:
-        raise TableRefused(f"read.why_not_{name} gives a reason", because="not_in_profile")
+        raise TableRefused(f"read.why_not_{name} gives a reason", because="unsafe_for_row")
     return {name: write[name] for name in names}
 
 

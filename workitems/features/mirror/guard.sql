@@ -27,6 +27,7 @@ BEGIN
     NEW.enqueue_timeline := fencewatch.timeline();
     IF NEW.state = OLD.state THEN
         NEW.lease_owner := OLD.lease_owner;
+        NEW.fault := OLD.fault;
     END IF;
     PERFORM set_config('fencewatch.unsent', encode(OLD.op_digest, 'hex'), true);
     RETURN NEW;

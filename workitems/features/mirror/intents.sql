@@ -100,6 +100,7 @@ BEGIN
        SET version = i.version, fence = (i.change -> 'item' ->> 'fence')::bigint, moves = 0,
            is_open = coalesce(r.row_state, new_state) <> 'succeeded', failed_at = NULL, written_at = clock_timestamp(),
            row_state = r.row_state, facts = r.facts,
+           relabel_at = least(o.relabel_at, CASE WHEN r.facts ? 'why_not' THEN clock_timestamp() END),
            due_at = (SELECT fencewatch.due_since(r, clock_timestamp(), a) FROM fencewatch.attachment a),
            is_decided = (r.row_state <> 'queued'
                          AND (o.is_decided OR new_state <> i.change -> 'entry' ->> 'state_before')) IS TRUE
@@ -192,6 +193,7 @@ BEGIN
        SET (state, fence, outcome_code, max_attempts, unspent_attempts, closed, lease_owner, updated_at, available_at)
          = (n.state, n.fence, n.outcome_code, n.max_attempts, n.unspent_attempts, n.closed, n.lease_owner, n.updated_at,
             n.available_at),
+           fault = CASE n.state WHEN w.state THEN w.fault ELSE '' END,
            lease_expires_at = NULL, enqueue_timeline = fencewatch.timeline(),
            timeline_shift = (n.fence >> 32) - fencewatch.timeline()
      WHERE (w.tenant_id, w.operation_id) = (item.tenant_id, item.operation_id);

@@ -6,10 +6,11 @@ import datetime
 import hashlib
 from typing import Any
 
-from fencewatch.workitems.features.mirror.profile import DEAD
+from fencewatch.workitems.features.mirror.profile import DEAD, PARKED
 from fencewatch.workitems.features.mirror.rows import Item, Row
 from fencewatch.workitems.features.mirror.table import STILL_CLOCKS, Table
 from fencewatch.workitems.states import GAVE_UP, State
+from fencewatch.workitems.text.error_kinds import NO_CODE, shown_code
 
 _MOST_ATTEMPTS = 1_000_000_000
 _MOST_REFERENCE_BYTES = 2_500  # an index holds it
@@ -32,10 +33,11 @@ def as_read_row(table: Table, row: Row, *, skew: float) -> dict[str, Any]:
         "payload_ref": (row.payload_ref or "").encode()[:_MOST_REFERENCE_BYTES].decode(errors="ignore"),
         "was_claimed": _may_have_acted(table, row),
     }
-    if table.mapped:
-        return read
     if row.state == DEAD:
         read |= {"state": State.UNKNOWN, "outcome_code": ":".join(filter(None, (GAVE_UP, row.outcome_code)))[:100]}
+    read["fault"] = _fault(table, row, read["outcome_code"])
+    if table.mapped:
+        return read
     # The item's fence is a counter of Fencewatch's own.
     return read | {"fence": 1, "row_key": row.key, "row_state": row.state, "facts": _facts(table, row)}
 
@@ -47,6 +49,15 @@ def as_gone(table: Table, item: Item, *, is_deleted: bool) -> dict[str, Any]:
         return gone
     # A later row with the key of a deleted one is another run, whatever its values.
     return gone | {"facts": {"is_parked": False}} if is_deleted else gone | {"row_state": "unmapped"}
+
+
+def _fault(table: Table, row: Row, code: str | None) -> str:
+    """Return what names the item's cause in place of its outcome `code`, or "" if that code does (labels.sql)."""
+    if row.state not in PARKED:
+        return ""
+    shown = shown_code(code, row.error_excerpt)
+    # With an `error`, rows that have the same code may differ in their kind.
+    return shown or NO_CODE if shown != code or "error" in table.profile.read else ""
 
 
 def _may_have_acted(table: Table, row: Row) -> bool:
@@ -76,6 +87,8 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
         "marks": {key: _mark(getattr(row, name)) for name, key in keys.items()},
         "claim_marks": [keys[name] for name in of_claims],
     }
+    if row.why_not:
+        facts["why_not"] = row.why_not
     # Schema 20 marked `updated_at` under the running clock. Without a write since, that mark is one of these.
     if "fence" not in marks and row.updated_at and sql["updated_at"] != sql["updated_late"]:
         times = (row.updated_at, row.updated_early, row.updated_late)

@@ -38,6 +38,7 @@ class Row(NamedTuple):
     is_claimable: bool
     claim: int | None  # a hash
     error: int | None  # likewise
+    error_excerpt: str | None  # only its kind is stored
     why_not: Mapping[str, str]  # by the names of the SET lists that are unsafe for this row
     key: list[str]
     version: int

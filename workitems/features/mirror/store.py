@@ -69,6 +69,10 @@ class Mirror:
         found = self.call(statement, array_text(list(versions)), since, until)
         return [Item(*row) for row in found]
 
+    def to_relabel(self, *, most: int) -> list[Item]:
+        """Return items whose rows must be read again for their labels (labels.sql)."""
+        return [Item(*row) for row in self.call("SELECT * FROM fencewatch.items_to_relabel(%s::int)", most)]
+
     def close_tombstones(self, scan: Scan, versions: Collection[int]) -> None:
         """Stop expecting the rows with these versions whose items were removed."""
         statement = "SELECT fencewatch.close_tombstones(%s::bigint[], %s::text[])"

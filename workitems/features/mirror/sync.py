@@ -117,6 +117,8 @@ class Sync:
         end = identify(self._source, table, our_clock=mirror.clock)
         mirror.close_tombstones(scan, unmet)
         self._follow(mirror, scan, end, mirror.missed(unmet, since=server.replayed_at, until=end.replayed_at))
+        if due := {key for item in mirror.to_relabel(most=KEYS_AT_ONCE) if (key := item.key_in(table))}:
+            self._take(mirror, table, end, due)
         doubts += ["off_clock"] * self._is_off_clock(scan, began_at=server.replayed_at, end=end)
         mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True, doubts=doubts)
 

@@ -6,7 +6,7 @@
 CREATE TYPE fencewatch.read_row AS (
     tenant_id text, operation_id text, item_operation text, state text, fence bigint, attempts int, max_attempts int,
     lease_owner text, lease_expires_at timestamptz, updated_at timestamptz, outcome_code text, payload_hash bytea,
-    payload_ref text, job_type text, was_claimed boolean, version bigint, is_shared boolean,
+    payload_ref text, job_type text, was_claimed boolean, version bigint, is_shared boolean, fault text,
     row_key text[], row_state text, facts jsonb);
 
 -- The attachment's profile or mapping, when it was first read, and the versions that a scan expects to find.
@@ -151,6 +151,7 @@ BEGIN
                                        WHERE (i.tenant_id, i.operation_id) = (r.tenant_id, r.item_operation)
                                          FOR UPDATE SKIP LOCKED) w LOOP
         PERFORM fencewatch.take_known_row(found.r, found.was, read_at, a);
+        PERFORM fencewatch.take_labels(found.r, (found.was).item_id);
     END LOOP;
     PERFORM fencewatch.take_new_rows(new_rows, read_at, a);
     PERFORM fencewatch.inherit_from_tombstones(new_rows, a);
@@ -198,6 +199,13 @@ LANGUAGE sql IMMUTABLE
 RETURN CASE WHEN (r.facts -> 'is_due')::boolean AND r.updated_at IS NULL
             THEN CASE WHEN a.is_complete THEN read_at ELSE '-infinity' END END;
 
+-- When to read a row's labels (labels.sql) again, or null. A reason may rest on another row, and a keeper from
+-- before schema 24 sends no kind.
+CREATE OR REPLACE FUNCTION fencewatch.relabel_time(r fencewatch.read_row) RETURNS timestamptz
+LANGUAGE sql VOLATILE
+RETURN CASE WHEN r.fault IS NULL THEN '-infinity'
+            WHEN r.facts ? 'why_not' THEN clock_timestamp() + interval '1 minute' END;
+
 -- Give these rows their items. A claim without a lease counts as stalled.
 CREATE OR REPLACE FUNCTION fencewatch.take_new_rows(
     given fencewatch.read_row[], read_at timestamptz, a fencewatch.attachment)
@@ -212,7 +220,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
             tenant_id, operation_id, payload_hash, payload_ref, job_type, state, fence, attempts, max_attempts,
             lease_owner, lease_expires_at, outcome_code, updated_at, available_at, enqueued_at, claimed_at,
             foreign_claimed, effect_system, enqueue_timeline, timeline_shift, op_digest, tenant_digest,
-            digest_key_version)
+            digest_key_version, fault)
         SELECT n.tenant_id, n.item_operation, n.payload_hash, n.payload_ref, fencewatch.type_of_read_row(n.whole, a),
                n.state, n.fence, n.attempts, n.max_attempts, n.lease_owner,
                CASE WHEN n.state = 'claimed' THEN coalesce(n.lease_expires_at, n.seen_at - interval '1 ms') END,
@@ -222,7 +230,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
                CASE WHEN n.was_claimed THEN '?' ELSE '' END, fencewatch.timeline(),
                (n.fence >> 32) - fencewatch.timeline(),
                fencewatch.item_digest(k.inner_pad, k.outer_pad, n.tenant_id, n.item_operation), t.tenant_digest,
-               k.version
+               k.version, coalesce(n.fault, '')
           FROM new_row n
           JOIN fencewatch.tenant t USING (tenant_id)
          CROSS JOIN LATERAL (SELECT * FROM fencewatch.tenant_key y WHERE y.tenant_id = n.tenant_id
@@ -232,6 +240,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     made AS MATERIALIZED (
         SELECT i.*, n.operation_id AS their_operation, n.version, n.is_shared, n.is_kept, n.row_key, n.row_state,
                n.facts, fencewatch.due_since(n.whole, read_at, a) AS due_at,
+               fencewatch.relabel_time(n.whole) AS relabel_at,
                -- A profile's updated_at may be the row's creation. One that the last scan did not list has just run.
                greatest(n.lease_expires_at, CASE WHEN n.facts IS NOT NULL AND a.is_complete THEN read_at END)
                AS lease_until
@@ -249,10 +258,11 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
           FROM made m
          WHERE m.is_kept)
     INSERT INTO fencewatch.mirrored_row (item_id, tenant_id, operation_id, item_operation, version, fence, lease_until,
-                                         is_open, is_shared, is_kept, written_at, row_key, row_state, facts, due_at)
+                                         is_open, is_shared, is_kept, written_at, row_key, row_state, facts, due_at,
+                                         relabel_at)
     SELECT m.item_id, m.tenant_id, m.their_operation, nullif(m.operation_id, m.their_operation), m.version, m.fence,
            m.lease_until, m.state <> 'succeeded', m.is_shared, m.is_kept, clock_timestamp(), m.row_key, m.row_state,
-           m.facts, m.due_at
+           m.facts, m.due_at, m.relabel_at
       FROM made m
 $$;
 
@@ -293,6 +303,7 @@ BEGIN
         ELSIF is_same_run AND (m.is_decided OR was.closed) THEN   -- so does this one, but forms and verdicts do not
             r.state := 'unknown';
             r.outcome_code := was.outcome_code;
+            r.fault := was.fault;
         END IF;
         is_heartbeat := (was.state = 'claimed' AND r.state = 'claimed' AND r.facts -> 'claim' = m.facts -> 'claim')
                         IS TRUE;
@@ -320,6 +331,7 @@ BEGIN
            SET (payload_hash, payload_ref, state, fence, attempts, max_attempts, lease_owner, outcome_code)
              = (r.payload_hash, r.payload_ref, r.state, r.fence, r.attempts, r.max_attempts, r.lease_owner,
                 r.outcome_code),
+               fault = coalesce(r.fault, ''),
                job_type = fencewatch.type_of_read_row(r, a),
                lease_expires_at = CASE WHEN r.state = 'claimed'
                                        THEN coalesce(r.lease_expires_at, least(r.updated_at, read_at) - interval '1 ms')

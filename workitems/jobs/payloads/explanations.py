@@ -5,6 +5,7 @@ import re
 from typing import Any
 
 from fencewatch.workitems.states import QuarantineReason
+from fencewatch.workitems.text.error_kinds import NO_CODE
 
 JSON_TYPES = ("object", "array", "string", "number", "integer", "boolean", "null")
 
@@ -103,11 +104,12 @@ def quarantined_because(reason: str | None, fault: str = "") -> str:
             return unreadable(rule)
         case QuarantineReason.HANDLER_REFUSED, path, rule, _ if rule:
             return f"Handler refused {path or 'the payload'}: {rule}"
-    if not reason:
+    reason = reason or fault  # a mirror's group has only the kind of its error
+    if reason in ("", NO_CODE):
         return "No reason on record"
     if reason in _UNREADABLE:
         return f"Message {_UNREADABLE[reason]}"
-    return _REASONS.get(reason, reason.replace("_", " ").capitalize())
+    return _REASONS.get(reason, reason if "." in reason else (reason[0].upper() + reason[1:]).replace("_", " "))
 
 
 def unreadable(rule: str) -> str:

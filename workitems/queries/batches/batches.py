@@ -208,9 +208,10 @@ def digests_left(batch_id: UUID, *, step: int) -> Iterator[list[bytes]]:
 
 
 def has_taken_items(batch: Batch) -> bool:
-    """Return whether a user has ever taken one of the batch's items from its worker."""
+    """Return whether a user has ever taken one of the batch's items from its worker, and a repeat may do harm."""
     statement = (
         "SELECT EXISTS (SELECT FROM fencewatch.batch_item i JOIN fencewatch.work_event e USING (item_id)"
-        " WHERE i.batch_id = %s AND e.verb = 'revoke')"
+        " WHERE i.batch_id = %s AND e.verb = 'revoke'"
+        " AND i.job_type NOT IN (SELECT j.name FROM fencewatch.job_type j WHERE j.target = 'E'))"
     )
     return bool(fetch_value(statement, [batch.batch_id], using=DASHBOARD))

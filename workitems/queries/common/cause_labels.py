@@ -5,8 +5,7 @@ import re
 
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
 from fencewatch.workitems.states import GAVE_UP, State, Target
-
-NO_CODE = "-"  # represents a missing outcome code in URLs
+from fencewatch.workitems.text.error_kinds import NO_CODE as NO_CODE
 
 _SYSTEM = {Target.A: "database", Target.B: "store", Target.C: "API"}
 _CODES = {
@@ -63,15 +62,24 @@ def is_given_up(code: str | None) -> bool:
     return (code or "").partition(":")[0] == GAVE_UP
 
 
+def error_kind(state: str, shown_code: str | None) -> str | None:
+    """Return the kind of an unknown, quarantined or failed item's error, given its outcome code as pages show it."""
+    if state not in (State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL) or shown_code in (NO_CODE, GAVE_UP):
+        return None
+    return (shown_code or "").removeprefix(f"{GAVE_UP}:").removeprefix("ambiguous:") or None
+
+
 @functools.lru_cache(maxsize=1024)  # the rows of a list share few errors
 def went_wrong(state: str, code: str | None, fault: str = "", *, target: str = "") -> str:
     """Return a readable label for what went wrong with an item, such as `the call timed out`.
 
     `state` is its state or `stalled`, `code` its outcome code, `fault` its payload's validation error, and `target` its
-    target type (A to F). An unrecognised code is returned unchanged.
+    target type (A to F). An unrecognised code is returned unchanged. With the code "", `fault` is an error's kind.
     """
     if state == "stalled":
         return "the worker stopped or stands still"
+    if code == "":
+        code, fault = fault, ""
     if state == State.QUARANTINED:
         return quarantined_because(None if code == NO_CODE else code, fault)
     code = code or NO_CODE

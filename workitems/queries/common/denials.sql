@@ -3,8 +3,8 @@
 -- Return the unknown items of the signed context that have a valid answer "did not happen" at the time `at`: those
 -- among `of_items`, or with null those of the newest 10,000 answers. `is_begun`: it would count as begun otherwise.
 -- `is_final`, only for `of_items`: no earlier call can still arrive, as in fencewatch.denial_refusal.
-CREATE OR REPLACE FUNCTION fencewatch.denied_items(at timestamptz, of_items bigint[] DEFAULT NULL)
-RETURNS TABLE (item_id bigint, job_type text, is_begun boolean, is_final boolean)
+CREATE OR REPLACE FUNCTION fencewatch.denials(at timestamptz, of_items bigint[] DEFAULT NULL)
+RETURNS TABLE (item_id bigint, job_type text, is_begun boolean, is_final boolean, because text, fault text)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off
 SET enable_hashjoin = off SET enable_mergejoin = off AS $$
 DECLARE
@@ -17,7 +17,8 @@ BEGIN
     SELECT DISTINCT w.item_id, w.job_type::text, w.effect_fence IS NOT NULL OR fencewatch.is_begun(w),
            CASE WHEN of_items IS NULL THEN NULL
                 WHEN t.target = 'C' THEN (a.run).asked_at >= fencewatch.settles_at(w, t.settle_seconds)
-                ELSE true END
+                ELSE true END,
+           fencewatch.cause_code(coalesce(w.outcome_code, '-'), w.fault), w.fault
       FROM ((SELECT r FROM fencewatch.reconcile_run r
               WHERE of_items IS NULL AND r.verdict = 'did_not_happen' AND r.asked_at > oldest
                 AND (tenants IS NULL OR r.tenant_digest = ANY (tenants))
@@ -32,4 +33,10 @@ BEGIN
                 THEN fencewatch.is_valid_denial(a.run, w, t, at) END;
 END $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.denied_items TO fencewatch_web;
+-- The same, without their causes.
+CREATE OR REPLACE FUNCTION fencewatch.denied_items(at timestamptz, of_items bigint[] DEFAULT NULL)
+RETURNS TABLE (item_id bigint, job_type text, is_begun boolean, is_final boolean)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+AS $$ SELECT d.item_id, d.job_type, d.is_begun, d.is_final FROM fencewatch.denials(at, of_items) d $$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.denials, fencewatch.denied_items TO fencewatch_web;

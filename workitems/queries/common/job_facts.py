@@ -144,6 +144,11 @@ class JobFacts:
         return self.is_foreign and not self.reconciles
 
     @property
+    def is_safe_to_repeat(self) -> bool:
+        """True if a file declares that a repeat does no harm, so that a redrive needs no verdict."""
+        return self.declared_at is not None and self.target == Target.E
+
+    @property
     def may_act_late(self) -> bool:
         """True if a worker that lost its claim can still cause an effect that matters."""
         return self.target not in (Target.A, Target.E) and not (self.target == Target.B and self.reconciles)
@@ -202,6 +207,8 @@ class JobFacts:
             return "A worker may send it again after a lost lease"
         if self.drops_repeats is False:
             return "The provider is not known to deduplicate. A retry may send it again"
+        if self.is_safe_to_repeat:
+            return "It may run more than once, which does no harm, as the file of job types says"
         risk = DUPLICATE_RISK[Target(self.target)].format(window=self.key_window)
         if self.forgets_keys:
             return f"{risk}, as the file of job types says. The age of a key is not known, so it counts as expired"

@@ -142,7 +142,11 @@ class Filters:
         in_counters=True,
     ).field()
     fault: str | None = Filter(
-        "fault", "The exact fault of a quarantined item.", exact=True, condition="i.fault = %(value)s", in_counters=True
+        "fault",
+        "The exact fault of a quarantined item, or of an attached table's cause.",
+        exact=True,
+        condition="i.fault = %(value)s",
+        in_counters=True,
     ).field()
     targets: tuple[str, ...] = Filter(
         "target", "The target type.", choices=_TARGETS, convert=lambda target: (target,), label="Target"

@@ -11,10 +11,12 @@ from fencewatch.workitems.db.begun import BEGUN, FAILED_OVER
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.models.work import Item
+from fencewatch.workitems.queries.common.cause_labels import error_kind
 from fencewatch.workitems.queries.common.limit_waits import limit_waits
 from fencewatch.workitems.queries.common.reading import select
 from fencewatch.workitems.queries.common.scope import OPEN, WITHOUT_PROGRESS
 from fencewatch.workitems.states import State
+from fencewatch.workitems.text.error_kinds import NO_CODE, is_token, shown_code, without_text
 
 _SHARED = [column.name for column in Item._meta.concrete_fields]
 _COLUMNS = ", ".join(f"i.{name}" for name in _SHARED)
@@ -73,6 +75,15 @@ def stored_items(digests: Sequence[bytes], *, at: datetime.datetime) -> list[Sim
     return items
 
 
+def code_for_pages(state: str, code: str | None) -> str | None:
+    """Return the outcome code of an item or an event, without the free text that an attached table may have there."""
+    if not code or not is_mirror():
+        return code
+    if state == State.SUCCEEDED:
+        return code if is_token(code) else None
+    return shown_code(code)
+
+
 def _is_due_under_limits(item: SimpleNamespace) -> bool:
     is_due = item.is_lapsed or (item.state == State.QUEUED and item.available_at <= item.clock)
     return bool(is_due and item.registered and item.registered.limits)
@@ -82,10 +93,17 @@ def _stored(values: Sequence[Any], *, at: datetime.datetime) -> SimpleNamespace:
     """Convert a result row to an object with named columns, and add durations in seconds as of `at`.
 
     `since` is when the item entered its state: the claim time if claimed, the due time if queued, and the provider's
-    first pending response if pending.
+    first pending response if pending. `outcome_code` is for pages, and `exact_code` for programs.
     """
     item = SimpleNamespace(**dict(zip(_NAMES, values, strict=True)), clock=at, lease_left=None, silent_for=None)
     item.is_denied = item.is_denial_final is not None
+    item.exact_code = item.outcome_code
+    if is_mirror():  # its fault has what to show (features/mirror/labels.sql)
+        shown = item.fault or code_for_pages(item.state, item.outcome_code)
+        item.outcome_code, item.fault = None if shown == NO_CODE else shown, ""
+    else:
+        shown = item.outcome_code and without_text(item.outcome_code)
+    item.error_kind = error_kind(item.state, shown)
     item.since = item.updated_at
     if item.start_when_approved is not None:
         item.since = item.enqueued_at

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.states import State
@@ -51,7 +52,10 @@ def tallies(
     """Count items by state, job type and error. Return up to `maximum` groups per state, and each state's total."""
     ranges = "(VALUES (1)) AS t (everybody)" if scope.sees_all else "unnest(c.tenants) AS t (digest)"
     sql = statements(_SQL)["tallies"].format(
-        own=scope.condition, ranges=ranges, within="i.attempts >= 0" if scope.sees_all else "i.tenant_digest = t.digest"
+        own=scope.condition,
+        is_mirror=is_mirror(),
+        ranges=ranges,
+        within="i.attempts >= 0" if scope.sees_all else "i.tenant_digest = t.digest",
     )
     rows = fetch_all(
         sql, scope.params | {"states": [state.value for state in states], "most": maximum, "few": FEW}, using=DASHBOARD

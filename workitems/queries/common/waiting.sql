@@ -3,9 +3,11 @@
 
 -- name: tallies
 -- One row per state, job type, outcome code and fault, with its state's total. Only the oldest and newest items are
--- read, from the two ends of an index range. Zero rows: nothing waits.
+-- read, from the two ends of an index range. Zero rows: nothing waits. In a mirror, a fault alone names a cause, and
+-- its outcome code is '' (fencewatch.cause_code).
 WITH of_tenant AS (
-    SELECT i.state, i.job_type, i.because, i.fault, i.tenant_digest, sum(i.items) AS items,
+    SELECT i.state, i.job_type, CASE WHEN {is_mirror} AND i.fault <> '' THEN '' ELSE i.because END AS because,
+           i.fault, i.tenant_digest, sum(i.items) AS items,
            sum(i.items) FILTER (   -- as BEGUN in db/begun.py
                WHERE i.is_stamped
                   OR i.fence_timeline <> i.enqueue_timeline
@@ -14,7 +16,7 @@ WITH of_tenant AS (
                AS begun
       FROM fencewatch.waiting_count i
      WHERE i.state = ANY (%(states)s::text[]) AND {own}
-     GROUP BY i.state, i.job_type, i.because, i.fault, i.tenant_digest
+     GROUP BY 1, 2, 3, 4, 5
     HAVING sum(i.items) > 0),
 cause AS (
     SELECT o.state, o.job_type, o.because, o.fault, array_agg(o.tenant_digest) AS tenants,
@@ -37,20 +39,34 @@ SELECT c.state, c.job_type, c.because, c.fault, c.tenants, c.items, oldest.at, n
  CROSS JOIN LATERAL (
        SELECT min(f.updated_at) AS at, (array_agg(f.op_digest ORDER BY f.updated_at))[:%(few)s] AS digests
          FROM {ranges}
-        CROSS JOIN LATERAL (SELECT i.updated_at, i.op_digest FROM fencewatch.work_item i
-                             WHERE i.state NOT IN ('queued', 'claimed', 'succeeded') AND NOT i.closed AND {within}
-                               AND i.state = c.state AND i.job_type = c.job_type AND i.fault = c.fault
-                               AND CASE WHEN i.outcome_code IS NULL THEN '-' ELSE i.outcome_code END = c.because
-                             ORDER BY i.updated_at
-                             LIMIT CASE c.state WHEN 'unknown' THEN %(few)s ELSE 1 END) f) oldest
+        CROSS JOIN LATERAL ((SELECT i.updated_at, i.op_digest FROM fencewatch.work_item i
+                              WHERE i.state NOT IN ('queued', 'claimed', 'succeeded') AND NOT i.closed AND {within}
+                                AND i.state = c.state AND i.job_type = c.job_type AND i.fault = c.fault
+                                AND CASE WHEN i.outcome_code IS NULL THEN '-' ELSE i.outcome_code END = c.because
+                              ORDER BY i.updated_at
+                              LIMIT CASE c.state WHEN 'unknown' THEN %(few)s ELSE 1 END)
+                             UNION ALL
+                            (SELECT i.updated_at, i.op_digest FROM fencewatch.work_item i
+                              WHERE i.state NOT IN ('queued', 'claimed', 'succeeded') AND NOT i.closed AND {within}
+                                AND i.state = c.state AND i.job_type = c.job_type AND i.fault = c.fault
+                                AND {is_mirror} AND i.fault <> ''
+                              ORDER BY i.updated_at
+                              LIMIT CASE c.state WHEN 'unknown' THEN %(few)s ELSE 1 END)) f) oldest
  CROSS JOIN LATERAL (
        SELECT max(f.updated_at) AS at
          FROM {ranges}
-        CROSS JOIN LATERAL (SELECT i.updated_at FROM fencewatch.work_item i
-                             WHERE i.state NOT IN ('queued', 'claimed', 'succeeded') AND NOT i.closed AND {within}
-                               AND i.state = c.state AND i.job_type = c.job_type AND i.fault = c.fault
-                               AND CASE WHEN i.outcome_code IS NULL THEN '-' ELSE i.outcome_code END = c.because
-                             ORDER BY i.updated_at DESC
-                             LIMIT 1) f) newest
+        CROSS JOIN LATERAL ((SELECT i.updated_at FROM fencewatch.work_item i
+                              WHERE i.state NOT IN ('queued', 'claimed', 'succeeded') AND NOT i.closed AND {within}
+                                AND i.state = c.state AND i.job_type = c.job_type AND i.fault = c.fault
+                                AND CASE WHEN i.outcome_code IS NULL THEN '-' ELSE i.outcome_code END = c.because
+                              ORDER BY i.updated_at DESC
+                              LIMIT 1)
+                             UNION ALL
+                            (SELECT i.updated_at FROM fencewatch.work_item i
+                              WHERE i.state NOT IN ('queued', 'claimed', 'succeeded') AND NOT i.closed AND {within}
+                                AND i.state = c.state AND i.job_type = c.job_type AND i.fault = c.fault
+                                AND {is_mirror} AND i.fault <> ''
+                              ORDER BY i.updated_at DESC
+                              LIMIT 1)) f) newest
  WHERE c.rank <= %(most)s AND oldest.at IS NOT NULL
  ORDER BY oldest.at, c.state, c.job_type, c.because, c.fault;

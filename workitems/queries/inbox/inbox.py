@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.db.statements import fetch_all, fetch_value, statements
 from fencewatch.workitems.queries.common.cause_labels import NO_CODE
@@ -156,6 +157,7 @@ def _quarantined(scope: Scope) -> list[tuple[Any, ...]]:
 def digests(scope: Scope, group: GroupName, *, take: int) -> list[bytes]:
     """Return the digests of the oldest `take` items of a group on the producer teams' inbox page."""
     params = {"tenants": tenants_of(scope), "take": take, "because": group.reason or NO_CODE, **asdict(group)}
+    params["any_code"] = bool(group.fault) and is_mirror()  # as in fencewatch.cause_code
     return [bytes(digest) for (digest,) in _query("first_run_members" if group.first_run else "members", params)]
 
 

@@ -11,7 +11,8 @@ SELECT found.op_digest
                         AND i.state = (SELECT 'quarantined')   -- hidden from the planner, so that one index fits
                         AND i.tenant_digest = own.tenant
                         AND i.job_type = %(job_type)s
-                        AND CASE WHEN i.outcome_code IS NULL THEN '-' ELSE i.outcome_code END = %(because)s
+                        AND (%(any_code)s
+                             OR CASE WHEN i.outcome_code IS NULL THEN '-' ELSE i.outcome_code END = %(because)s)
                         AND i.fault = %(fault)s
                       ORDER BY i.updated_at, i.op_digest
                       LIMIT %(take)s) found

@@ -1,7 +1,8 @@
 """The overview's causes: groups of items of one job type that need attention for the same reason.
 
 All unknown items of a job type form a single cause, whatever their outcome codes, because one outage produces several
-codes (some calls time out, others get an error). The cause's `kinds` break it down by code.
+codes (some calls time out, others get an error). The cause's `kinds` break it down by code. In a mirror, each kind of
+error is a cause of its own: a queue gives up for any reason, and a person gives one verdict for a whole cause.
 """
 
 import datetime
@@ -19,7 +20,7 @@ from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.jobs.classification.advice import classify_for
-from fencewatch.workitems.queries.common.cause_labels import went_wrong
+from fencewatch.workitems.queries.common.cause_labels import error_kind, went_wrong
 from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.common.reading import Parts
 from fencewatch.workitems.queries.common.rows import AFTER_PAUSE
@@ -36,6 +37,7 @@ from fencewatch.workitems.queries.overview.cause_history import (
 )
 from fencewatch.workitems.queries.work.item import NextReconcile
 from fencewatch.workitems.states import SideEffect, State
+from fencewatch.workitems.text.error_kinds import without_text
 from fencewatch.workitems.verbs import VERBS
 
 SHOWN = 30  # causes on the overview
@@ -62,9 +64,14 @@ class Cause:
     @property
     def words(self) -> str:
         """The cause's readable label, such as `the call timed out`."""
-        if self.state == State.UNKNOWN and not self.because:
+        if self.state == State.UNKNOWN and not self.because and not self.fault:
             return "it is not known whether they took effect"
         return went_wrong(self.state, self.because, self.fault, target=self.facts.target)
+
+    @property
+    def error_kind(self) -> str | None:
+        """The kind of error that its items share, if they do."""
+        return error_kind(self.state, without_text(self.because) or self.fault)
 
     @property
     def settled_by(self) -> str:
@@ -76,7 +83,7 @@ class Cause:
         """The operator action to suggest for this whole group of items, such as `redrive`; empty if none suits."""
         match self.state:
             case State.UNKNOWN:
-                return "redrive" if self.facts.reconciles else "verdict"
+                return "redrive" if self.facts.reconciles or self.facts.is_safe_to_repeat else "verdict"
             case State.QUARANTINED:
                 return "approve"
             case "stalled":
@@ -209,8 +216,7 @@ def causes(
     # `cut` names the states whose tallies were truncated, so that their counts are lower bounds.
     groups: dict[tuple[str, str, str, str], list[Tally]] = defaultdict(list)
     for tally in tallies:
-        kind = ("", "") if tally.condition == State.UNKNOWN else (tally.because, tally.fault)
-        groups[_state_of(tally), tally.job_type, *kind].append(tally)
+        groups[_identity(_state_of(tally), tally.job_type, tally.because, tally.fault)].append(tally)
     if not groups:
         return ()
     names = {tally.job_type for tally in tallies}
@@ -223,7 +229,7 @@ def causes(
             group,
             at=at,
             is_cut=key[0] in cut and key[0] in (STALLED, State.UNKNOWN),  # only these add up several tallies
-            taken=taken.get(key, []),
+            taken=_taken(key, taken),
         )
         for key, group in groups.items()
     ]
@@ -278,7 +284,9 @@ def named_by(filters: Filters) -> Cause | None:
         return None
     if filters.stalled:
         state, because = STALLED, "-"
-    elif filters.states == (State.UNKNOWN,) or (len(filters.states) == 1 and filters.because is not None):
+    elif filters.states == (State.UNKNOWN,) or (
+        len(filters.states) == 1 and (filters.because is not None or filters.fault)
+    ):
         state, because = filters.states[0].value, filters.because or ""
     else:
         return None
@@ -291,6 +299,17 @@ def _names_of(identity: Key) -> tuple[str, str]:
     """Return a cause's query string, and a short hash of it."""
     query = urlencode(filters_of(*identity))
     return query, hashlib.sha256(query.encode()).hexdigest()[:20]
+
+
+def _identity(state: str, job_type: str, because: str, fault: str) -> Key:
+    is_whole = state == State.UNKNOWN and not is_mirror()
+    return (state, job_type, "", "") if is_whole else (state, job_type, because, fault)
+
+
+def _taken(key: Key, taken: Mapping[Key, list[Assignment]]) -> list[Assignment]:
+    """Return the assignments to a cause, and to all of its job type's items in its state, newest first."""
+    found = (mark for one in {key, (*key[:2], "", "")} for mark in taken.get(one, ()))
+    return sorted(found, key=lambda mark: mark.at, reverse=True)
 
 
 def _state_of(tally: Tally) -> str:
@@ -359,8 +378,10 @@ def _urgency(tally: Tally, facts: JobFacts) -> int:
 
 def _with_denials(shown: Sequence[Waiting], *, at: datetime.datetime) -> list[Waiting]:
     """Return the overview's item groups with the number of unknown items that are known not to have happened."""
-    denied = dict(_query("denied", {"at": at}))
-    return [replace(one, denied=denied.get(one.facts.name, 0)) if one.state == State.UNKNOWN else one for one in shown]
+    denied = Counter[Key]()
+    for job_type, because, fault, count in _query("denied", {"at": at}):
+        denied[_identity(State.UNKNOWN, job_type, because, fault)] += count
+    return [replace(one, denied=denied[one.identity]) if one.identity in denied else one for one in shown]
 
 
 def _scheduled(shown: Sequence[Waiting]) -> list[Waiting]:

@@ -14,8 +14,8 @@ SELECT v.verb, v.job_type,
 SELECT n.item, n.due_at, n.number, n.at_most FROM fencewatch.next_asks(%(items)s::bytea[]) n;
 
 -- name: denied
--- By job type, the unknown items that have begun, but did not happen according to a valid answer.
-SELECT d.job_type, count(*) FROM fencewatch.denied_items(%(at)s) d WHERE d.is_begun GROUP BY d.job_type;
+-- By job type and error, the unknown items that have begun, but did not happen according to a valid answer.
+SELECT d.job_type, d.because, d.fault, count(*) FROM fencewatch.denials(%(at)s) d WHERE d.is_begun GROUP BY 1, 2, 3;
 
 -- name: taken
 -- The assignments to causes that this user may see, newest first.

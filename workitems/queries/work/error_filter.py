@@ -6,6 +6,7 @@ It never reads the text of exceptions, which may quote ids and payload values.
 from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.queries.common.cause_labels import NO_CODE, went_wrong
 from fencewatch.workitems.queries.common.scope import BECAUSE, WAITING, IndexRange, Scope
@@ -32,7 +33,7 @@ def narrow(ranges: list[IndexRange], params: dict[str, Any], scope: Scope, text:
             _ERRORS.format(tenants=scope.condition), scope.params, using=DASHBOARD
         )
         if wanted in f"{'' if code == NO_CODE else code} {fault}".casefold()
-        or wanted in went_wrong(state, code, fault, target=target).casefold()
+        or wanted in went_wrong(state, "" if fault and is_mirror() else code, fault, target=target).casefold()
     ]
     params["error"] = text
     for place, name in enumerate(("error_states", "error_types", "error_codes", "error_faults")):

@@ -298,6 +298,13 @@ def _is_rejected(row: Row, newest: Sequence[Event]) -> bool:
     return row.state is State.UNKNOWN and next(decisions, "") == "reject"
 
 
+def reason_against_write(digest: bytes, set_list: str) -> str | None:
+    """Return why an attached table's profile rules out one of its SET lists for an item's row."""
+    sql = "SELECT min(reason) FROM fencewatch.reasons_against_writes(%s) WHERE list = %s"
+    reason: str | None = fetch_value(sql, [digest, set_list], using=DASHBOARD)
+    return reason and f"{reason[0].upper()}{reason[1:].removesuffix('.')}."
+
+
 def _is_row_parked(digest: bytes) -> bool:
     return is_mirror() and bool(fetch_value("SELECT fencewatch.is_row_parked(%s)", [digest], using=DASHBOARD))
 

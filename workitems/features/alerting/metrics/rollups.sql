@@ -63,8 +63,10 @@ CREATE OR REPLACE FUNCTION fencewatch.roll_up_causes(sampled_minute timestamptz,
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH found AS MATERIALIZED (
         SELECT w.tenant_digest, sum(w.items) AS items,
-               CASE w.state WHEN 'unknown' THEN fencewatch.cause_hash(w.state, w.job_type, '', '')
-                    ELSE fencewatch.cause_hash(w.state, w.job_type, w.because, w.fault) END AS cause
+               CASE WHEN w.state = 'unknown' AND NOT (SELECT fencewatch.is_attached())
+                    THEN fencewatch.cause_hash(w.state, w.job_type, '', '')
+                    ELSE fencewatch.cause_hash(w.state, w.job_type, fencewatch.cause_code(w.because, w.fault), w.fault)
+               END AS cause
           FROM fencewatch.waiting_count w
          GROUP BY w.tenant_digest, cause
         HAVING sum(w.items) > 0

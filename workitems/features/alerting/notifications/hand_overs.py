@@ -19,6 +19,7 @@ from fencewatch.workitems.features.alerting.runbooks import shard_site
 from fencewatch.workitems.queries.common.cause_labels import went_wrong
 from fencewatch.workitems.queries.overview.cause_history import BY_MAIL
 from fencewatch.workitems.queries.overview.causes import filters_of
+from fencewatch.workitems.text.error_kinds import without_text
 
 log = logging.getLogger(__name__)
 
@@ -84,11 +85,12 @@ def _messages(one: _HandOver, channels: Sequence[Channel]) -> dict[str, Message]
 def _texts(one: _HandOver) -> tuple[str, str]:
     giver, assignee = plain_words(one.giver), plain_words(one.assignee)
     what = f"{one.state} {printable(one.job_type)}"
-    why = f": {plain_cause(went_wrong(one.state, one.because, one.fault, target=one.target))}" if one.because else ""
+    code = without_text(one.because)
+    why = f": {plain_cause(went_wrong(one.state, code, one.fault, target=one.target))}" if code or one.fault else ""
     lines = [f"{giver} assigned a cause to {assignee}. Items: {what}{why}."]
     if one.note:
         lines.append(f"Note: {plain_words(one.note)}")
     if site := shard_site():
         query = urlencode(filters_of(one.state, one.job_type, one.because, one.fault))
-        lines.append(plain_url(f"{site}causes/?{query}"))
+        lines.append(plain_url(f"{site}causes/?{query}" if code == one.because else site))
     return f"Fencewatch: {what} assigned to {assignee}", "\n".join(lines)

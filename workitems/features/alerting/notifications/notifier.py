@@ -44,6 +44,7 @@ from fencewatch.workitems.queries.common.cause_labels import went_wrong
 from fencewatch.workitems.queries.common.scope import CAP
 from fencewatch.workitems.queries.work.double_effects import open_doubles
 from fencewatch.workitems.states import LEGACY, State, Target, next_owner
+from fencewatch.workitems.text.error_kinds import without_text
 
 log = logging.getLogger(__name__)
 
@@ -178,7 +179,7 @@ def alarms(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[Alar
 def _causes(state: str, stored: str | None, *, target: str | None) -> tuple[tuple[str, int], ...]:
     """Convert the JSON list of reasons why items wait in `state` into (description, item count) pairs."""
     return tuple(
-        (plain_cause(went_wrong(state, code, fault, target=target or "")), count)
+        (plain_cause(went_wrong(state, without_text(code), fault, target=target or "")), count)
         for code, fault, count in json.loads(stored or "[]")
     )
 

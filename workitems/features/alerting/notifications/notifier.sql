@@ -197,7 +197,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH clock AS MATERIALIZED (
         SELECT clock_timestamp() AS now),   -- read before the items
     seen AS MATERIALIZED (
-        SELECT DISTINCT s.state, left(w.kind, 200) AS kind, w.since, w.digest, w.because, w.fault
+        SELECT DISTINCT s.state, left(w.kind, 200) AS kind, w.since, w.digest,
+               fencewatch.cause_code(w.because, w.fault) AS because, w.fault
           FROM unnest(of_states) s (state), unnest(coalesce(of_tenants, ARRAY[NULL]::bytea[])) t (tenant),
                fencewatch.waiting_sample(s.state, t.tenant) w
          WHERE s.state IN ('unknown', 'quarantined', 'failed_terminal')

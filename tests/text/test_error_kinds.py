@@ -1,0 +1,79 @@
+"""Error texts of several languages become kinds that quote nothing of their messages."""
+
+import json
+import random
+import traceback
+import urllib.error
+
+import pytest
+
+from fencewatch.workitems.text.error_kinds import OTHER, shown_code, without_text
+
+
+class CardDeclined(Exception):
+    pass
+
+
+def traceback_of(error: Exception) -> str:
+    try:
+        raise error from TimeoutError("status 500")
+    except Exception:  # noqa: BLE001
+        return traceback.format_exc()
+
+
+AXIOS = {"name": "AxiosError", "config": {"timeout": 0, "name": "Jane"}, "message": "Request failed", "status": 502}
+KINDS = {
+    "bad currency in order 502": "invalid input",
+    "order 404 not found": "not found",
+    "could not mail jane@example.com": OTHER,
+    "JaneDoe: moved away": OTHER,
+    "jane_doe": OTHER,
+    "Request failed with status code 502": "HTTP 502",
+    "502 Server Error: Bad Gateway for url: https://pay.example/jane": "HTTP 502",
+    "upstream returned 5021 rows": OTHER,
+    "SMTP error 550 for jane@example.com": "SMTP 550",
+    'Post "https://pay.example/jane": context deadline exceeded': "timeout",
+    "Error: connect ECONNREFUSED 127.0.0.1:443\n    at Timeout._onTimeout": "connection refused",
+    "Net::ReadTimeout: jane": "ReadTimeout",
+    "java.sql.SQLException: jane\n\tat Pay.timeout(Pay.java:502)": "SQLException",
+    "** (RuntimeError) no such user jane": "RuntimeError",
+    "KeyError('jane')": "KeyError",
+    traceback_of(CardDeclined("Jane\nDoe: moved")): "CardDeclined",
+    traceback_of(Exception("timed out for jane")): "timeout",
+    traceback_of(urllib.error.URLError("timed out")): "URLError, timeout",
+    json.dumps(AXIOS): "AxiosError, HTTP 502",
+    json.dumps(AXIOS)[:-20]: "AxiosError",
+    json.dumps([{"error": "timeout"}, {"traceback": traceback_of(ValueError("jane"))}]): "ValueError",
+    "[" * 4000: OTHER,
+    "null": None,
+    " ": None,
+}
+
+
+def test_an_error_has_its_class_or_its_status_as_its_kind() -> None:
+    assert {error: shown_code(None, error) for error in KINDS} == KINDS
+
+
+@pytest.mark.parametrize("code", ["card_declined", "http_502", "40001", "AC04", "urllib3.S3Error", "gave_up:timeout"])
+def test_a_code_that_rows_share_is_shown_as_it_is(code: str) -> None:
+    assert shown_code(code) == code
+
+
+@pytest.mark.parametrize("code", ["order_17", "ch_3Nq8x2Lk", "jane@example.com", "no stock", "4111111111111111"])
+def test_a_code_with_an_id_or_a_sentence_is_not(code: str) -> None:
+    assert (shown_code(code), shown_code(f"gave_up:{code}")) == (OTHER, f"gave_up:{OTHER}")
+
+
+def test_the_error_divides_a_code_without_repeating_it() -> None:
+    assert shown_code("urllib.error.HTTPError", "HTTPError: HTTP Error 502") == "urllib.error.HTTPError, HTTP 502"
+
+
+def test_notifications_keep_the_codes_of_handlers_but_no_sentence() -> None:
+    assert [without_text(code) for code in ("refused_7", "timed out for jane", "")] == ["refused_7", "timeout", ""]
+
+
+def test_no_mixture_of_errors_gives_a_kind_that_quotes_a_name() -> None:
+    dice = random.Random(1)
+    texts = [dice.choice([" ", "\n", ": "]).join(dice.sample(list(KINDS), 3)) for _ in range(500)]
+    kinds = {shown_code(text[:100], text) for text in texts}
+    assert (len(kinds) > 10, [kind for kind in kinds if "jane" in kind.lower()]) == (True, [])
