@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from fencewatch.dashboard.embedded.serving import Say
-from fencewatch.workitems.features.mirror.catalog import find
+from fencewatch.workitems.features.mirror.catalog import describe
 from fencewatch.workitems.features.mirror.mistakes import check_profile
 from fencewatch.workitems.features.mirror.names import Names
 from fencewatch.workitems.features.mirror.profile import Description, Profile
@@ -29,7 +29,7 @@ class Chosen:
         profile = self.profile
         if self.is_file_missing:
             say(f"{profile.source} is missing, so the profile of the last start is used.")
-        if self.kept_table and find(source, self.kept_table):
+        if self.kept_table and describe(source, self.kept_table):
             if not is_spelling(profile.table, of=self.kept_table):
                 say(f"The profile names {profile.table}, but the table stays {self.kept_table}. --table changes it.")
             profile = replace(profile, table=self.kept_table)
@@ -41,7 +41,8 @@ class Chosen:
         if self.mistakes or not isinstance(stored, Profile) or profile.time_zone != stored.time_zone:
             return True
         is_same_built_in = profile.source == stored.source and profile.source in built_in_names()
-        is_same = is_same_built_in or replace(profile, table=stored.table) == stored
+        as_stored = [replace(profile, table=stored.table).for_schema(is_known=known) for known in (True, False)]
+        is_same = is_same_built_in or stored in as_stored
         return not (is_same and is_spelling(self.kept_table or profile.table, of=stored.table))
 
 
@@ -73,6 +74,7 @@ def choose(option: str, names: Names, stored: Description | None, *, folder: Pat
     ):
         kept = stored.table
     zone = names.time_zone or (stored.time_zone if stored else "")
+    profile = replace(profile, allows_unknown_schema=bool(option or (earlier and earlier.allows_unknown_schema)))
     return Chosen(
         profile=replace(profile, table=names.table or profile.table or kept, time_zone=zone, source=source),
         mistakes=[one for one in mistakes if one.key != "table" or not (names.table or kept)],

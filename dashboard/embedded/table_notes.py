@@ -5,12 +5,14 @@ from collections.abc import Iterator
 
 import psycopg
 
+from fencewatch.workitems.features.mirror.built_in import other_queues
 from fencewatch.workitems.features.mirror.catalog import Relation
+from fencewatch.workitems.features.mirror.drafting.draft_file import printable
 from fencewatch.workitems.features.mirror.hidden_rows import hidden_states, may_hide_rows
-from fencewatch.workitems.features.mirror.privileges import missing_grants
-from fencewatch.workitems.features.mirror.profile import Profile
-from fencewatch.workitems.features.mirror.source import Reads
-from fencewatch.workitems.features.mirror.table import Table
+from fencewatch.workitems.features.mirror.privileges import missing_grants, missing_policies
+from fencewatch.workitems.features.mirror.profile import Library, Profile
+from fencewatch.workitems.features.mirror.source import Reads, cause_of
+from fencewatch.workitems.features.mirror.table import UNKNOWN_SCHEMA, Table
 
 SEARCHED_ROWS = 100_000  # for one that `unfinished` hides. Scans search the others
 _LATE_WRITES = {
@@ -36,8 +38,12 @@ def notes_on(source: Reads, table: Table, *, acts: bool) -> Iterator[str]:
         yield from _on_mapping(source, table)
     else:
         yield f"It is read by the profile {table.profile.source}."
+    if table.profile.library:
+        yield from _on_library(source, table, table.profile.library)
     yield from _on_hidden_rows(source, table)
     yield from on_row_security(source, table.relation)
+    for policy in missing_policies(source, table, "SELECT") if table.relation.hides_rows else ():
+        yield f"No policy lets it see any row. To show it all of them: {policy}"
     if not acts:
         return
     if table.read_only:
@@ -56,6 +62,20 @@ def on_row_security(source: Reads, relation: Relation) -> Iterator[str]:
         yield f"It has row security, so the role {relation.role} may not see all rows."
         for (setting,) in source.read(_POLICY_SETTINGS, [relation.oid]):
             yield f"""A policy reads {setting}. To give it a value: ALTER ROLE {relation.role} SET "{setting}" = '…';"""
+
+
+def _on_library(source: Reads, table: Table, library: Library) -> Iterator[str]:
+    if others := other_queues(source, table.name):
+        yield f"The database also has {others}. For another queue, run this with --table in another folder."
+    if not table.is_known:
+        yield f"Warning: {UNKNOWN_SCHEMA}, so jobs may be shown wrongly."
+    for note in library.notes:
+        try:
+            ((text,),) = source.read(f"SELECT ({note})::text", (), table.settings)
+        except psycopg.Error as error:
+            text = f"Warning: the queue may rerun or delete stuck jobs. A check of that failed: {cause_of(error)}."
+        if text:
+            yield printable(text)
 
 
 def _on_hidden_rows(source: Reads, table: Table) -> Iterator[str]:

@@ -20,7 +20,7 @@ from fencewatch.dashboard.embedded.first_draft import POLICY_ERRORS, offer_draft
 from fencewatch.dashboard.embedded.table_notes import notes_on
 from fencewatch.workitems.features.mirror import built_in, proposal
 from fencewatch.workitems.features.mirror.catalog import find
-from fencewatch.workitems.features.mirror.mistakes import check_profile
+from fencewatch.workitems.features.mirror.mistakes import UnfitSchema, check_profile
 from fencewatch.workitems.features.mirror.names import USUAL_TABLE, Names, names_of
 from fencewatch.workitems.features.mirror.profile import Description
 from fencewatch.workitems.features.mirror.reader import Reader
@@ -113,10 +113,15 @@ class Given:
         chosen = choose(self.profile, self.names, stored, folder=folder)
         notes: list[str] = []
         with reading(address) as source:
-            if chosen:
-                table = chosen.check(source, acts=acts, say=notes.append)
-            else:
-                table = self._without_profile(source, stored if isinstance(stored, Names) else None, acts=acts)
+            try:
+                if chosen:
+                    table = chosen.check(source, acts=acts, say=notes.append)
+                else:
+                    table = self._without_profile(source, stored if isinstance(stored, Names) else None, acts=acts)
+            except UnfitSchema as unfit:
+                names = Names(table=unfit.profile.table, time_zone=unfit.profile.time_zone)
+                draft = offer_draft(source, names, acts=acts, command=self._command)
+                raise CannotWatch("\n".join((str(unfit), *draft))) from None
             if acts and table.resolved != stored:
                 _try_scan(source, table)
             return Checked(table, [*notes, *notes_on(source, table, acts=acts)])

@@ -8,7 +8,7 @@ from django.db import connections
 
 from fencewatch.workitems.features.mirror.attachment import set_longest_claim
 from fencewatch.workitems.features.mirror.built_in import recognise
-from fencewatch.workitems.features.mirror.mistakes import check_profile
+from fencewatch.workitems.features.mirror.mistakes import UnfitSchema, check_profile
 from fencewatch.workitems.features.mirror.reader import Reader, Scan
 from fencewatch.workitems.features.mirror.rows import Row, look_up
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source
@@ -77,9 +77,10 @@ def test_its_tables_are_recognised_without_a_privilege_and_in_any_schema(queue: 
 @pytest.mark.parametrize(
     "older", ["DROP TABLE procrastinate_workers CASCADE", "ALTER TABLE procrastinate_jobs DROP abort_requested CASCADE"]
 )
-def test_tables_that_lack_what_the_profile_uses_are_not_recognised(queue: Queue, source: Source, older: str) -> None:
+def test_tables_that_lack_what_the_profile_uses_do_not_fit(queue: Queue, source: Source, older: str) -> None:
     queue.team.run(older)
-    assert recognise(source) is None
+    with pytest.raises(UnfitSchema):
+        check_profile(source, recognise(source), acts=True)
 
 
 def test_a_job_that_ended_badly_is_dead_unless_a_user_stopped_it(queue: Queue, source: Source, table: Table) -> None:

@@ -127,5 +127,6 @@ def _audited(described: Description) -> dict[str, Any]:
         return {"mapping": " ".join(described.options)}
     about = {"profile": described.fingerprint, "key": ", ".join(described.key), "late_writes": described.late_writes}
     about |= {"time_zone": described.time_zone} if described.time_zone else {}
+    about |= {"unknown_schema": "allowed"} if described.allows_unknown_schema else {}
     sections = {"read": described.read, "write": described.write}
     return about | {f"{name}.{key}": sql for name, section in sections.items() for key, sql in section.items()}

@@ -1,25 +1,20 @@
 """Recognises the tables of a queue library that has a built-in profile. It reads only the catalog."""
 
-import re
-from collections.abc import Iterator
+from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from fencewatch.workitems.features.mirror import sql_text
-from fencewatch.workitems.features.mirror.catalog import find
+from fencewatch.workitems.features.mirror.catalog import describe
 from fencewatch.workitems.features.mirror.profile import Profile
 from fencewatch.workitems.features.mirror.profile_file import built_in_names, read_profile
 from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
 
-# The tables named $1 whose schema has each column $3 of the table $2.
+# The tables named $1 that have all the columns $2.
 _FITTING = """
 SELECT format('%I.%I', n.nspname, c.relname), pg_table_is_visible(c.oid)
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
- WHERE c.relname = $1 AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't'
-   AND NOT EXISTS (SELECT FROM unnest($2::text[], $3::text[]) AS used (relname, attname)
-                    WHERE NOT EXISTS (SELECT FROM pg_class r JOIN pg_attribute a ON a.attrelid = r.oid
-                                       WHERE r.relnamespace = n.oid AND r.relname = used.relname::name
-                                         AND a.attname = used.attname::name))
+ WHERE c.relname = $1 AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND NOT c.relispartition
+   AND $2::text[] <@ ARRAY(SELECT a.attname::text FROM pg_attribute a WHERE a.attrelid = c.oid)
  ORDER BY 1
 """
 
@@ -34,27 +29,42 @@ def recognise(source: Reads, table: str = "") -> Profile | None:
 
     Of several tables it takes the one on the role's search_path. Raises CannotWatch or psycopg.Error.
     """
-    found = [one for name in built_in_names() for one in _fitting(source, read_profile(name)[0])]
+    found = _all_queues(source)
     if found and table:
-        named = find(source, table)
+        named = describe(source, table)
         found = [one for one in found if named and one.profile.table == named.name]
-    found = [one for one in found if one.is_on_search_path] or found
-    if len(found) > 1:
-        tables = ", ".join(one.profile.table for one in found)
-        raise CannotWatch(f"the database has several queues: {tables}. Name one by --table.")
-    return found[0].profile if found else None
+    return _only(found)
 
 
-def _fitting(source: Reads, profile: Profile) -> Iterator[_Found]:
-    tables, columns = zip(*set(_columns_used(profile)), strict=True)
-    for name, is_visible in source.read(_FITTING, [profile.table, list(tables), list(columns)]):
-        yield _Found(replace(profile, table=name), is_visible)
+def locate(source: Reads, profile: Profile) -> Profile:
+    """Give a library's profile its table's schema, if the search_path lacks it. Raises CannotWatch or psycopg.Error."""
+    if not profile.library:
+        return profile
+    if profile.table != read_profile(profile.library.name)[0].table and describe(source, profile.table):
+        return profile
+    return _only(_fitting(source, profile)) or profile
 
 
-def _columns_used(profile: Profile) -> Iterator[tuple[str, str]]:
-    """Yield each table and column. A built-in profile names no schema, and has an alias before each column it reads."""
-    written = (column for sql in profile.write.values() for column in sql_text.assignments(sql))
-    yield from ((profile.table, column) for column in (*profile.key, *written))
-    for sql in (*profile.read.values(), *profile.write.values()):
-        tables = {"t": profile.table} | {alias: name for name, alias in re.findall(r"(?:FROM|JOIN) (\w+) (\w+)", sql)}
-        yield from ((tables[alias], column) for alias, column in re.findall(r"(\w+)\.(\w+)", sql) if alias in tables)
+def other_queues(source: Reads, table: str) -> str:
+    """List the libraries' tables beside the one with this full name, or return "". Raises psycopg.Error."""
+    return _listed([one for one in _all_queues(source) if one.profile.table != table])
+
+
+def _all_queues(source: Reads) -> list[_Found]:
+    return [one for name in built_in_names() for one in _fitting(source, read_profile(name)[0])]
+
+
+def _fitting(source: Reads, profile: Profile) -> list[_Found]:
+    tables = source.read(_FITTING, [profile.table, profile.library.columns]) if profile.library else []
+    return [_Found(replace(profile, table=name), is_visible) for name, is_visible in tables]
+
+
+def _only(found: Sequence[_Found]) -> Profile | None:
+    nearest = [one for one in found if one.is_on_search_path] or found
+    if len(nearest) > 1:
+        raise CannotWatch(f"the database has several queues: {_listed(found)}. Name one by --table.")
+    return nearest[0].profile if nearest else None
+
+
+def _listed(found: Sequence[_Found]) -> str:
+    return ", ".join(f"{one.profile.table} ({one.profile.source})" for one in found)

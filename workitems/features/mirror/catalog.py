@@ -7,11 +7,21 @@ from typing import NamedTuple
 
 import psycopg
 
+from fencewatch.workitems.features.mirror import sql_text
 from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
 
 WITH_ZONE, WITHOUT_ZONE = "timestamp with time zone", "timestamp without time zone"
-# The name is parsed as an SQL identifier first. If no such table exists, it is taken literally.
-_FIND = """
+POLICIES = """
+SELECT FROM pg_policy p
+ WHERE p.polrelid = c.oid
+   AND EXISTS (SELECT FROM unnest(p.polroles) r WHERE CASE r WHEN 0 THEN true ELSE pg_has_role(r, 'USAGE') END)"""
+"""The policies `p` of the table `c` that apply to the role."""
+_SEES_ALL = f"""
+EXISTS ({POLICIES} AND p.polcmd IN ('r', '*') AND p.polpermissive AND pg_get_expr(p.polqual, c.oid) = 'true')
+AND NOT EXISTS ({POLICIES} AND p.polcmd IN ('r', '*') AND NOT p.polpermissive)"""
+# The name is parsed as an SQL identifier first. If no such table exists, it is taken literally. With its schema, it
+# is $3 and $4, because to_regclass would need USAGE.
+_FIND = f"""
 SELECT format('%I.%I', n.nspname, c.relname), c.oid::bigint, c.relkind::text,
        (WITH RECURSIVE base (oid) AS (   -- the tables under a view
             SELECT c.oid
@@ -20,10 +30,12 @@ SELECT format('%I.%I', n.nspname, c.relname), c.oid::bigint, c.relkind::text,
               JOIN pg_rewrite w ON w.ev_class = base.oid
               JOIN pg_depend d ON d.classid = 'pg_rewrite'::regclass AND d.objid = w.oid
                AND d.refclassid = 'pg_class'::regclass)
-        SELECT bool_or(CASE t.oid WHEN c.oid THEN row_security_active(t.oid) ELSE t.relrowsecurity END)
+        SELECT bool_or(CASE t.oid WHEN c.oid THEN row_security_active(t.oid) AND NOT ({_SEES_ALL})
+                                  ELSE t.relrowsecurity END)
           FROM base JOIN pg_class t USING (oid)),
        has_table_privilege(c.oid, 'SELECT'), quote_ident(current_user), pg_is_in_recovery(),
        current_setting('search_path'), current_setting('server_encoding'),
+       quote_ident(n.nspname), has_schema_privilege(n.oid, 'USAGE'),
        (SELECT json_agg(json_build_array(a.attname, quote_ident(a.attname), format_type(t.oid, -1), t.typcategory,
                                          a.attnotnull OR d.typnotnull,
                                          ARRAY(SELECT e.enumlabel FROM pg_enum e WHERE e.enumtypid = t.oid),
@@ -44,7 +56,9 @@ SELECT format('%I.%I', n.nspname, c.relname), c.oid::bigint, c.relkind::text,
           FROM pg_index i
          WHERE i.indrelid = c.oid AND i.indisvalid AND i.indpred IS NULL)
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
- WHERE c.oid = coalesce(to_regclass($1), to_regclass(quote_ident($2)))
+ WHERE c.oid = coalesce((SELECT r.oid FROM pg_class r JOIN pg_namespace s ON s.oid = r.relnamespace
+                          WHERE s.nspname = $3::text::name AND r.relname = $4::text::name),
+                        (SELECT to_regclass($1)), to_regclass(quote_ident($2)))
 """
 _PART = r'(?:"(?:[^"]|"")+"|[^\s."]+)'
 
@@ -78,6 +92,8 @@ class Relation(NamedTuple):
     is_standby: bool
     search_path: str
     encoding: str
+    schema: str  # quoted for SQL
+    may_use_schema: bool
     columns: Mapping[str, Column]
     indexes: Sequence[tuple[bool, Sequence[str | None]]]  # whether it is unique, and its columns
 
@@ -89,18 +105,31 @@ class Relation(NamedTuple):
 
 def find(source: Reads, table: str, *, time_zone: str = "") -> Relation | None:
     """Describe the table or view with this name, or return None. Raises CannotWatch or psycopg.Error."""
+    relation = describe(source, table, time_zone=time_zone)
+    if relation and not relation.may_use_schema:
+        raise _needs_usage(relation.role, relation.schema, table)
+    return relation
+
+
+def _needs_usage(role: str, schema: str, table: str) -> CannotWatch:
+    return CannotWatch(
+        f"the role {role} may not use the schema {schema}. It needs: GRANT USAGE ON SCHEMA {schema} TO {role};"
+        f" GRANT SELECT ON {table} TO {role};"
+    )
+
+
+def describe(source: Reads, table: str, *, time_zone: str = "") -> Relation | None:
+    """Return what `find` does, also in a schema that the role may not use."""
+    with_schema = re.fullmatch(rf"({_PART})\.({_PART})", table)
+    parts = map(sql_text.name_of, with_schema.groups() if with_schema else ("", ""))
     as_sql = table if re.fullmatch(rf"{_PART}(\.{_PART})?", table) else None
     try:
-        found = source.read(_FIND, [as_sql, table], {"TimeZone": time_zone} if time_zone else {})
+        found = source.read(_FIND, [as_sql, table, *parts], {"TimeZone": time_zone} if time_zone else {})
     except psycopg.errors.InvalidParameterValue:
         raise CannotWatch(f"--time-zone {time_zone} is not known to the database.") from None
     except psycopg.errors.InsufficientPrivilege:
         ((role,),) = source.read("SELECT quote_ident(current_user)")
-        schema = re.findall(_PART, table)[0]
-        raise CannotWatch(
-            f"the role {role} may not use the schema {schema}. It needs: GRANT USAGE ON SCHEMA {schema} TO {role};"
-            f" GRANT SELECT ON {table} TO {role};"
-        ) from None
+        raise _needs_usage(role, re.findall(_PART, table)[0], table) from None
     if not found or found[0][2] not in "rpvmf":
         return None
     *about, described, indexes = found[0]

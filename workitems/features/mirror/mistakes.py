@@ -8,13 +8,22 @@ from dataclasses import replace
 import psycopg
 
 from fencewatch.workitems.features.mirror import sql_text
+from fencewatch.workitems.features.mirror.built_in import locate
+from fencewatch.workitems.features.mirror.catalog import describe
 from fencewatch.workitems.features.mirror.hidden_rows import hidden_states
 from fencewatch.workitems.features.mirror.mapping import TYPES
 from fencewatch.workitems.features.mirror.privileges import missing_grants
 from fencewatch.workitems.features.mirror.profile import CONDITION, READ, Profile
 from fencewatch.workitems.features.mirror.profile_file import Mistake
 from fencewatch.workitems.features.mirror.source import CannotWatch, Reads, cause_of
-from fencewatch.workitems.features.mirror.table import Table, inspect, key_mistakes, relation_of
+from fencewatch.workitems.features.mirror.table import (
+    UNKNOWN_SCHEMA,
+    Table,
+    has_known_schema,
+    inspect,
+    key_mistakes,
+    relation_of,
+)
 
 SAMPLE_ROWS = 2_000
 _TYPES: Mapping[str, Sequence[str]] = {**TYPES, CONDITION: ("boolean",)}
@@ -32,6 +41,18 @@ class BadProfile(CannotWatch):
         self.mistakes = [*mistakes, *(Mistake(key, f"needs {grant}") for grant, key in (grants or {}).items())]
 
 
+class UnfitSchema(BadProfile):
+    """A library's schema is not known, and the SQL of its `profile` fails on it."""
+
+    def __init__(self, profile: Profile, mistakes: Sequence[Mistake]) -> None:
+        super().__init__(profile, mistakes)
+        self.profile = profile
+
+    def __str__(self) -> str:
+        cause = f"{UNKNOWN_SCHEMA}, and {self.profile.source} does not fit {self.profile.table}:"
+        return "\n  ".join((cause, *map(str, self.mistakes)))
+
+
 def check_profile(source: Reads, profile: Profile, of_file: Sequence[Mistake] = (), *, acts: bool) -> Table:
     """Inspect the table, or raise BadProfile with the mistakes `of_file` and all others. Raises psycopg.Error too.
 
@@ -41,22 +62,28 @@ def check_profile(source: Reads, profile: Profile, of_file: Sequence[Mistake] = 
     mistakes = list(of_file)
     if not profile.table:
         raise BadProfile(profile, mistakes)
+    profile = locate(source, profile)
     try:
-        relation = relation_of(source, profile)
+        relation = describe(source, profile.table, time_zone=profile.time_zone) or relation_of(source, profile)
     except CannotWatch as error:
         raise BadProfile(profile, [*mistakes, Mistake("table", str(error))]) from None
     of_key = list(key_mistakes(relation, profile)) if profile.key else []
     checked = replace(profile, key=() if of_key else profile.key, write=profile.write if acts else {})
     table = Table(relation=relation, profile=checked)
     grants = missing_grants(source, table)
+    if not relation.may_use_schema:
+        raise BadProfile(profile, [*mistakes, *of_key], grants.to_read | grants.to_write)
     mistakes += [*of_key, *_of_reads(source, table, is_granted=not grants.to_read), *_of_writes(source, table)]
+    if mistakes and not (of_file or grants.to_read or has_known_schema(source, table)):
+        raise UnfitSchema(profile, mistakes)
     mistakes += _of_zones(table)
     if mistakes or grants.to_read:
         raise BadProfile(profile, mistakes, grants.to_read | grants.to_write)
     if table.times_in_ids and not profile.time_zone:  # it is stored, so that the ids outlast a new default
         ((zone,),) = source.read("SELECT current_setting('TimeZone')")
         profile = replace(profile, time_zone=zone)
-    return inspect(source, profile)
+    table = inspect(source, profile)
+    return replace(table, profile=profile.for_schema(is_known=table.is_known))
 
 
 def _of_reads(source: Reads, table: Table, *, is_granted: bool) -> Iterator[Mistake]:

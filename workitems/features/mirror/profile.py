@@ -2,8 +2,8 @@
 
 import hashlib
 import json
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 from fencewatch.workitems.features.mirror.names import COLUMNS, TEXT, Names
@@ -26,6 +26,17 @@ PARKED = (DEAD, State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL)  # unle
 
 
 @dataclass(frozen=True, kw_only=True)
+class Library:
+    """The queue library behind a built-in profile, from its section `[library]`. No SQL here is about a row."""
+
+    name: str
+    columns: Sequence[str]  # that its table has in every version
+    known: str  # a condition: the profile was tested with this schema
+    notes: Sequence[str]  # text expressions, to print at the start unless they are NULL
+    gives_late_writes: bool  # False if the user's file declares them
+
+
+@dataclass(frozen=True, kw_only=True)
 class Profile:
     """How to read and write the team's table (docs/reference/profiles.md). All SQL is about the row `t`."""
 
@@ -36,6 +47,14 @@ class Profile:
     late_writes: str = LATE_WRITES[0]
     time_zone: str = ""  # for timestamps without a zone; empty means the session's
     source: str = field(default="", compare=False)  # the file's path, or the name of a built-in profile
+    library: Library | None = field(default=None, compare=False)
+    allows_unknown_schema: bool = False  # the user has passed --profile for a schema that is not `library.known`
+
+    def for_schema(self, *, is_known: bool) -> "Profile":
+        """Return the profile to store. Consent given for a known schema does not cover the library's next one."""
+        if is_known:
+            return replace(self, allows_unknown_schema=False)
+        return replace(self, late_writes=LATE_WRITES[0]) if self.library and self.library.gives_late_writes else self
 
     @property
     def tells_claims(self) -> bool:
@@ -53,12 +72,15 @@ class Profile:
             "late_writes": self.late_writes,
             "time_zone": self.time_zone,
             "source": self.source,
+            **({"library": asdict(self.library)} if self.library else {}),
+            **({"allows_unknown_schema": True} if self.allows_unknown_schema else {}),
         }
 
     @property
     def fingerprint(self) -> str:
-        """A SHA-256 in hex of all that the profile says."""
-        return hashlib.sha256(json.dumps(self.stored | {"source": ""}, sort_keys=True).encode()).hexdigest()
+        """A SHA-256 in hex of all that the profile says about rows."""
+        said = replace(self, source="", library=None).stored
+        return hashlib.sha256(json.dumps(said, sort_keys=True).encode()).hexdigest()
 
 
 type Description = Profile | Names
@@ -70,4 +92,10 @@ def from_stored(stored: Mapping[str, Any]) -> Description:
     if "key" not in stored:
         return Names.from_stored(stored)
     same = {name: stored[name] for name in ("table", "write", "late_writes", "time_zone", "source")}
-    return Profile(key=tuple(stored["key"]), read=stored["columns"], **same)
+    return Profile(
+        key=tuple(stored["key"]),
+        read=stored["columns"],
+        library=Library(**stored["library"]) if "library" in stored else None,
+        allows_unknown_schema="allows_unknown_schema" in stored,
+        **same,
+    )

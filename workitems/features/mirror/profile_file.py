@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from fencewatch.workitems.features.mirror import sql_text
-from fencewatch.workitems.features.mirror.profile import LATE_WRITES, READ, WRITE, Profile
+from fencewatch.workitems.features.mirror.profile import LATE_WRITES, READ, WRITE, Library, Profile
 from fencewatch.workitems.features.mirror.source import CannotWatch
 from fencewatch.workitems.text import toml
 from fencewatch.workitems.text.files import BadText, read_path
@@ -42,8 +42,13 @@ def read_profile(source: str) -> tuple[Profile, list[Mistake]]:
     Raises CannotWatch if it is no TOML at all.
     """
     values, mistakes = _parse(source), []
-    if values.get("extends") in built_in_names():
-        values = _over(values, _parse(values["extends"]))
+    library = None
+    if source in built_in_names():
+        library = _library(source, values.pop("library"), gives_late_writes=True)
+    elif values.get("extends") in built_in_names():
+        base = _parse(values["extends"])
+        library = _library(values["extends"], base.pop("library"), gives_late_writes="late_writes" not in values)
+        values = _over(values, base)
     elif "extends" in values:
         mistakes.append(Mistake("extends", f"must name a built-in profile: {', '.join(built_in_names())}"))
     mistakes += _unknown_keys(values, _TOP, prefix="")
@@ -62,7 +67,20 @@ def read_profile(source: str) -> tuple[Profile, list[Mistake]]:
         if name not in read and f"read.{name}" not in dict(mistakes):
             mistakes.append(Mistake(f"read.{name}", f"is missing. {meaning}"))
     key = tuple(map(str, key))
-    return Profile(table=table, key=key, read=read, write=write, late_writes=late_writes, source=source), mistakes
+    profile = Profile(
+        table=table, key=key, read=read, write=write, late_writes=late_writes, source=source, library=library
+    )
+    return profile, mistakes
+
+
+def _library(name: str, section: Mapping[str, Any], *, gives_late_writes: bool) -> Library:
+    return Library(
+        name=name,
+        columns=section["columns"],
+        known=sql_text.expression(section["known"]),
+        notes=[sql_text.expression(note) for note in section["notes"]],
+        gives_late_writes=gives_late_writes,
+    )
 
 
 def _parse(source: str) -> dict[str, Any]:

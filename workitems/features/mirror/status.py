@@ -8,8 +8,9 @@ from dataclasses import dataclass, replace
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
-from fencewatch.workitems.features.mirror.profile import DEAD
+from fencewatch.workitems.features.mirror.profile import DEAD, LATE_WRITES
 from fencewatch.workitems.features.mirror.reader import NOT_LISTED
+from fencewatch.workitems.features.mirror.table import UNKNOWN_SCHEMA
 from fencewatch.workitems.queries.overview.overview import Overview, Tile
 
 STALE_SECONDS = 120  # as in fencewatch.mirror_troubles
@@ -197,7 +198,9 @@ def status(*, using: str = DASHBOARD) -> Status:
     """Return the status of the mirrored table's latest scan. The dashboard's role needs a signed context."""
     counts = [Count(*count) for count in fetch_all(_COUNTS, using=using)]
     *scan, alarms = fetch_row(_STATUS, using=using)
-    return Status(*scan, json.loads(alarms or "{}"), counts)  # type: ignore[call-arg]
+    found = Status(*scan, json.loads(alarms or "{}"), counts)  # type: ignore[call-arg]
+    # A library that has migrated since the start may no longer do what the stored profile declares.
+    return replace(found, late_writes=LATE_WRITES[0]) if found.read_only.startswith(UNKNOWN_SCHEMA) else found
 
 
 def status_if_any() -> Status | None:

@@ -12,7 +12,7 @@ import django.db
 import psycopg
 
 from fencewatch.workitems.features.mirror.hidden_rows import Search
-from fencewatch.workitems.features.mirror.mistakes import BadProfile, check_profile
+from fencewatch.workitems.features.mirror.mistakes import BadProfile, UnfitSchema, check_profile
 from fencewatch.workitems.features.mirror.profile import Profile
 from fencewatch.workitems.features.mirror.reader import LIMITS, MANY, Reader
 from fencewatch.workitems.features.mirror.rows import Item, Key, Row, look_up
@@ -20,7 +20,7 @@ from fencewatch.workitems.features.mirror.scan import Scan
 from fencewatch.workitems.features.mirror.server import Server, identify
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source, Stopped, cause_of
 from fencewatch.workitems.features.mirror.store import Mirror
-from fencewatch.workitems.features.mirror.table import Table, inspect
+from fencewatch.workitems.features.mirror.table import UNKNOWN_SCHEMA, Table, inspect
 
 log = logging.getLogger(__name__)
 
@@ -90,7 +90,8 @@ class Sync:
                     if isinstance(profile := mirror.description(), Profile):
                         check_profile(self._source, profile, acts=False)
                 except BadProfile as found:
-                    return CannotWatch(f"the profile's {' '.join(map(str, found.mistakes))}")
+                    start = f"{UNKNOWN_SCHEMA}, and the" if isinstance(found, UnfitSchema) else "the"
+                    return CannotWatch(f"{start} profile's {' '.join(map(str, found.mistakes))}")
         return error
 
     def _scan(self, mirror: Mirror) -> None:

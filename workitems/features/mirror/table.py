@@ -1,9 +1,12 @@
 """The team's table under its profile, and the SQL that reads its rows under Fencewatch's names."""
 
 import re
+import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import cached_property
+
+import psycopg
 
 from fencewatch.workitems.features.mirror import sql_text
 from fencewatch.workitems.features.mirror.catalog import WITH_ZONE, WITHOUT_ZONE, Column, Relation, find
@@ -15,6 +18,7 @@ from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
 
 ONLY_TENANT = "main"  # the tenant id used for a table without tenants
 NO_TENANT = "(no tenant)"  # and for a row whose profile gives it none
+UNKNOWN_SCHEMA = "the queue has a schema that its profile was not tested with"
 # `updated_at` may count a due time once it has passed. Under a clock that stands still, only a write changes it.
 STILL_CLOCKS = {"updated_early": "to_timestamp(0)", "updated_late": "to_timestamp(2147483647)"}
 _LONGEST = {"payload_ref": 2000, "outcome_code": 100, "job_type": 100}  # characters, as in Fencewatch's work table
@@ -32,6 +36,7 @@ class Table:
     relation: Relation
     profile: Profile
     mapped: Mapped | None = None
+    is_known: bool = True  # False if a library's schema is none that its profile was tested with
 
     @property
     def name(self) -> str:
@@ -80,6 +85,9 @@ class Table:
             return f"{self.name} is no table. To act, attach the table under it"
         if self.mapped and self.mapped.harm:
             return self.mapped.harm
+        if not self.is_known and not self.profile.allows_unknown_schema:
+            option = f"--profile {shlex.quote(self.profile.source)}"
+            return f"{UNKNOWN_SCHEMA}. To act all the same, restart `fencewatch attach` with {option}"
         if self.relation.is_standby:
             return "--url names a replica. To act, name the primary"
         if lacking := [column.quoted for column in self.written if not column.may_update]:
@@ -221,7 +229,19 @@ def inspect(source: Reads, described: Description) -> Table:
                 f"the role {relation.role} may not use the type of {column.name}. It needs:"
                 f" GRANT USAGE ON SCHEMA {column.hidden_schema} TO {relation.role};"
             )
-    return table
+    return replace(table, is_known=has_known_schema(source, table))
+
+
+def has_known_schema(source: Reads, table: Table) -> bool:
+    """Return False if the table is a library's, in a schema that was not tested. Raises psycopg.Error."""
+    if not table.profile.library:
+        return True
+    try:
+        return source.read(f"SELECT ({table.profile.library.known})", (), table.settings) == [(True,)]
+    except psycopg.errors.InsufficientPrivilege:
+        raise
+    except (psycopg.ProgrammingError, psycopg.DataError):  # the library keeps its version in another way
+        return False
 
 
 def relation_of(source: Reads, described: Description) -> Relation:

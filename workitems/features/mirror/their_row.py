@@ -11,8 +11,8 @@ from fencewatch.workitems.features.mirror import changes, sql_text
 from fencewatch.workitems.features.mirror.catalog import Column
 from fencewatch.workitems.features.mirror.changes import TableRefused
 from fencewatch.workitems.features.mirror.rows import Key, Row, look_up
-from fencewatch.workitems.features.mirror.source import SETTINGS, connect, set_locally
-from fencewatch.workitems.features.mirror.table import NO_TENANT, Table
+from fencewatch.workitems.features.mirror.source import SETTINGS, CannotWatch, connect, set_locally
+from fencewatch.workitems.features.mirror.table import NO_TENANT, Table, has_known_schema
 from fencewatch.workitems.states import State
 
 # If this process freezes, the server ends its transaction, and so frees the row for the team's workers.
@@ -50,7 +50,10 @@ class Transaction:
             self._missed_lock = not self._connection.execute(statement.encode(), key).rowcount
 
     def locked_rows(self, table: Table, key: Key) -> list[Row]:
-        """Return the rows that `lock` has locked. Raises TableRefused or psycopg.Error."""
+        """Return the rows that `lock` has locked. Raises CannotWatch, TableRefused or psycopg.Error."""
+        # The lock may have waited for a migration.
+        if cause := replace(table, is_known=has_known_schema(self, table)).read_only:
+            raise CannotWatch(cause)
         rows = look_up(self, table, [key])
         if rows and self._missed_lock:
             raise TableRefused("row security lets the role read the row, but not update it")
