@@ -74,7 +74,9 @@ def choose(option: str, names: Names, stored: Description | None, *, folder: Pat
     ):
         kept = stored.table
     zone = names.time_zone or (stored.time_zone if stored else "")
-    profile = replace(profile, allows_unknown_schema=bool(option or (earlier and earlier.allows_unknown_schema)))
+    # A profile without its library was stored by a release that wrote to any schema.
+    was_allowed = earlier is not None and (earlier.allows_unknown_schema or not earlier.library)
+    profile = replace(profile, allows_unknown_schema=bool(option) or was_allowed)
     return Chosen(
         profile=replace(profile, table=names.table or profile.table or kept, time_zone=zone, source=source),
         mistakes=[one for one in mistakes if one.key != "table" or not (names.table or kept)],

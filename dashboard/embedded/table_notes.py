@@ -69,6 +69,8 @@ def _on_library(source: Reads, table: Table, library: Library) -> Iterator[str]:
         yield f"The database also has {others}. For another queue, run this with --table in another folder."
     if not table.is_known:
         yield f"Warning: {UNKNOWN_SCHEMA}, so jobs may be shown wrongly."
+    if not library.has_lease:
+        yield "Its workers send no heartbeat, so a lost job looks like a slow one: both show as running for long."
     for note in library.notes:
         try:
             ((text,),) = source.read(f"SELECT ({note})::text", (), table.settings)

@@ -45,7 +45,7 @@ def inbox_query(cause: Cause) -> str:
 @register.filter
 def headline(cause: Waiting) -> str:
     """Return a cause's label for the overview's table: that of its most frequent error, without a leading "the"."""
-    if cause.state == STALLED:
+    if cause.state == STALLED and cause.facts.has_lease:
         if is_mirror():  # its lease may be a mere time limit, which says nothing of the worker
             return "lease expired"
         return "lease expired while paused" if cause.is_paused else "worker unresponsive"

@@ -28,8 +28,8 @@ WORDS = {
 # A scan sees no progress, only how long a claim lasts.
 _MIRROR_WORDS = {"without_progress": "Claimed too long"}
 _MIRROR_MEANINGS = {
-    "stalled": "Claimed, but the lease ran out or the claim lasts too long",
-    "without_progress": "The lease is valid, but the claim lasts longer than its job type allows",
+    "stalled": "Claimed for longer than its lease or its time limit allows",
+    "without_progress": "The claim lasts longer than its job type allows",
 }
 
 MEANINGS = {

@@ -179,6 +179,8 @@ class WorkTable(Table):
         return f"pending at the provider, {then}"
 
     def _claimed(self, record: Row) -> str:
+        if not record.facts.has_lease:
+            return "running for long" if record.stalled else "running"
         if record.has_no_lease:
             return "has no lease"
         if record.without_progress and is_mirror():

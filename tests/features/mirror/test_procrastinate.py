@@ -14,8 +14,9 @@ from fencewatch.workitems.features.mirror.rows import Row, look_up
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source
 from fencewatch.workitems.features.mirror.table import Table, inspect
 from tests.features.mirror.attached import Attached, words
-from tests.features.mirror.procrastinate_queue import Queue, procrastinate_queue
+from tests.features.mirror.procrastinate_queue import VENV, Queue, procrastinate_queue
 from tests.features.mirror.team import Team
+from tests.features.mirror.tenants import assert_apart
 from tests.fixtures.cluster import Cluster
 
 BUILT_IN = 'extends = "procrastinate"\n'
@@ -81,6 +82,17 @@ def test_tables_that_lack_what_the_profile_uses_do_not_fit(queue: Queue, source:
     queue.team.run(older)
     with pytest.raises(UnfitSchema):
         check_profile(source, recognise(source), acts=True)
+
+
+def test_each_schema_that_its_migrations_make_since_3_1_is_known(queue: Queue, source: Source) -> None:
+    queue.team.run("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+    known = {}
+    for file in sorted(VENV.glob("lib/*/site-packages/procrastinate/sql/migrations/*.sql")):
+        queue.team.run(file.read_text())
+        if file.name > "03":
+            known[file.name] = inspect(source, recognise(source)).is_known
+    assert set(known.values()) == {False, True}
+    assert known == {name: name > "03.01" for name in known}
 
 
 def test_a_job_that_ended_badly_is_dead_unless_a_user_stopped_it(queue: Queue, source: Source, table: Table) -> None:
@@ -188,6 +200,12 @@ def test_a_profile_adds_ids_from_the_arguments_to_a_queue_in_another_schema(queu
     assert [queue.of(job) for job in jobs] == ["succeeded", "succeeded", "doing", "aborted"]
 
 
+def test_a_user_of_one_tenant_gets_nothing_of_another(queue: Queue, attach) -> None:
+    queue.team.run("SELECT setval('procrastinate_jobs_id_seq', 770077007700)")
+    north, south = (queue.finish(queue.running(shop=shop), "failed") for shop in ("north", "south"))
+    assert_apart(attach(profile=f"""{BUILT_IN}read.tenant_id = "args->>'shop'" """), north=north, south=south)
+
+
 def test_deleting_a_job_raises_an_alarm_only_if_it_was_unresolved(queue: Queue, attach) -> None:
     running, failed = queue.running(), queue.finish(queue.running(), "failed")
     queue.abort(queue.defer())
@@ -202,9 +220,11 @@ def test_deleting_a_job_raises_an_alarm_only_if_it_was_unresolved(queue: Queue, 
 @pytest.mark.programs
 def test_a_frozen_workers_late_write_is_rejected_only_while_its_job_is_parked(queue: Queue, attach) -> None:
     parked, claimed, waiting = ([queue.defer(), queue.defer(times_out=True)] for _ in range(3))
+    scheduled = queue.defer(at="now() + interval '1 day'")
     worker = queue.freeze_worker()
     queue.let_an_hour_pass()
     attached = attach(profile=BUILT_IN)
+    assert (attached.items()[scheduled], long_due(attached.source, attached.table)) == ("queued", 0)
     assert attached.table.profile.late_writes == "rejected while parked"
     for job in parked + claimed + waiting:
         attached.act(job, "revoke")

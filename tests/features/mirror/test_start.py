@@ -2,16 +2,13 @@
 
 import re
 import shlex
-from argparse import ArgumentParser
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from fencewatch.dashboard.embedded.their_table import Checked, Given, add_mapping_options
-from fencewatch.workitems.features.mirror.source import CannotWatch, parse_url
 from tests.features.mirror.queues import RUNS, SALES, STEPS
+from tests.features.mirror.starting import given, refusal, start
 from tests.features.mirror.team import Team
 
 pytestmark = pytest.mark.usefixtures("source_at")
@@ -20,23 +17,6 @@ pytestmark = pytest.mark.usefixtures("source_at")
 @pytest.fixture(autouse=True)
 def in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-
-
-def given(*words: str) -> Given:
-    parser = ArgumentParser()
-    parser.add_argument("--url")
-    add_mapping_options(parser)
-    return Given.parse("attach", vars(parser.parse_args(words)), others=["url"])
-
-
-def start(team: Team, *words: str, **more: Any) -> Checked:
-    return given("--url", team.url, *words).check(parse_url(team.url), **{"acts": True, **more})
-
-
-def refusal(team: Team, *words: str, **more: Any) -> str:
-    with pytest.raises(CannotWatch) as refused:
-        start(team, *words, **more)
-    return str(refused.value)
 
 
 def test_a_later_start_reads_the_file_again_and_keeps_table_and_zone(team: Team, tmp_path: Path) -> None:

@@ -26,7 +26,8 @@ SELECT 1, format('GRANT USAGE ON SCHEMA %s TO %I;', relnamespace::regnamespace, 
   FROM named WHERE NOT has_schema_privilege(relnamespace, 'USAGE')
  UNION
 SELECT 2, format('GRANT %s ON %s TO %I;', $4::text, name, current_user)
-  FROM named WHERE NOT CASE $4 WHEN 'DELETE' THEN has_table_privilege(oid, $4) ELSE has_any_column_privilege(oid, $4) END
+  FROM named
+ WHERE NOT CASE $4 WHEN 'DELETE' THEN has_table_privilege(oid, $4) ELSE has_any_column_privilege(oid, $4) END
  UNION
 SELECT 3, format('GRANT USAGE ON SEQUENCE %s.%I TO %I;', s.relnamespace::regnamespace, s.relname, current_user)
   FROM named
@@ -75,7 +76,7 @@ def missing_grants(source: Reads, table: Table) -> Grants:
 
 
 def missing_policies(source: Reads, table: Table, command: str) -> list[str]:
-    """Return the CREATE POLICY statement without which SELECT or UPDATE reaches no row of the table, if there is one."""
+    """Return the CREATE POLICY statement without which SELECT or UPDATE reaches no row of the table, if any."""
     return [one for one in _lacking(source, table, command, f"UPDATE {table.name}") if one.startswith(_POLICY)]
 
 

@@ -33,6 +33,7 @@ class Library:
     columns: Sequence[str]  # that its table has in every version
     known: str  # a condition: the profile was tested with this schema
     notes: Sequence[str]  # text expressions, to print at the start unless they are NULL
+    has_lease: bool  # False if `lease_expires_at` is a mere time limit, which says nothing of the worker
     gives_late_writes: bool  # False if the user's file declares them
 
 

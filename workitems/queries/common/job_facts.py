@@ -25,6 +25,7 @@ from fencewatch.workitems.states import (
 from fencewatch.workitems.text.zones import abbreviation, in_zone
 
 _NO_CEILING = 2**31 - 1  # stored for a file-declared job type that has no attempts ceiling
+_LACKS_LEASE = "SELECT 1 FROM fencewatch.attachment WHERE names #> '{library,has_lease}' = 'false'"
 _UNREAD = (
     "Fencewatch could not read the payload. Look at it where your producer keeps it, and compare its hash with the one"
     " on the item's page."
@@ -55,6 +56,7 @@ class JobFacts:
     owner: str = ""
     producer_team: str = ""
     system_owner: str = ""
+    has_lease: bool = True  # False in an attached queue whose claims have a mere time limit
     lease_seconds: int | None = None
     progress_seconds: int | None = None
     max_attempts: int | None = None
@@ -257,8 +259,9 @@ def facts_of(name: str, registered: JobType | None) -> JobFacts:
     taken = {
         field: getattr(registered, field)
         for field in JobFacts.__dataclass_fields__
-        if field not in {"registered", "target_name", "is_held_for_tenant"}
+        if field not in {"registered", "target_name", "is_held_for_tenant", "has_lease"}
     }
+    taken["has_lease"] = vars(registered).get("has_lease", True)
     taken["limits"] = rules_of(registered.limits)
     taken["answer_valid_seconds"] = registered.answers_last_seconds
     if name == LEGACY or registered.attempts_ceiling == _NO_CEILING:
@@ -270,9 +273,17 @@ def facts_of(name: str, registered: JobType | None) -> JobFacts:
 
 def registered_types(names: Iterable[str] | None = None) -> dict[str, JobType]:
     """Return these job types (or all) by name, in name order, without the temporary copies that drills create."""
+    return {name: row for name, row in stored_types(names).items() if not name.endswith(" (drill)")}
+
+
+def stored_types(names: Iterable[str] | None) -> dict[str, JobType]:
+    """Return these job types (or all) by name, with what `facts_of` needs to know of an attached table."""
     which = "true" if names is None else "i.name = ANY (%(names)s::text[])"
     found = select(JobType, f"WHERE {which} ORDER BY i.name", {"names": list(names or ())})
-    return {row.name: row for row in found if not row.name.endswith(" (drill)")}
+    if found and is_mirror() and fetch_all(_LACKS_LEASE, using=DASHBOARD):
+        for row in found:
+            vars(row)["has_lease"] = False
+    return {row.name: row for row in found}
 
 
 def registered_targets() -> dict[str, str]:

@@ -9,11 +9,10 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.begun import BEGUN, FAILED_OVER
 from fencewatch.workitems.db.statements import fetch_all
-from fencewatch.workitems.models import JobType
 from fencewatch.workitems.models.work import Item
 from fencewatch.workitems.queries.common.cause_labels import error_kind
+from fencewatch.workitems.queries.common.job_facts import stored_types
 from fencewatch.workitems.queries.common.limit_waits import limit_waits
-from fencewatch.workitems.queries.common.reading import select
 from fencewatch.workitems.queries.common.scope import OPEN, WITHOUT_PROGRESS
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.error_kinds import NO_CODE, is_token, shown_code, without_text
@@ -65,7 +64,7 @@ def stored_items(digests: Sequence[bytes], *, at: datetime.datetime) -> list[Sim
         return []
     items = [_stored(values, at=at) for values in found]
     names = {item.job_type for item in items}
-    types = {row.name: row for row in select(JobType, "WHERE i.name = ANY (%(names)s::text[])", {"names": list(names)})}
+    types = stored_types(names)
     for item in items:
         item.registered = types.get(item.job_type)
     limited = {item.op_digest: item.registered.limits for item in items if _is_due_under_limits(item)}
