@@ -99,13 +99,12 @@ def test_a_schema_that_the_profile_does_not_fit_gets_a_draft(queue: Queue) -> No
     assert start(queue.team, "--profile", "profile.toml").table.profile.library is None
 
 
-def test_a_table_is_recognised_by_its_columns_and_several_need_a_choice(queue: Queue) -> None:
+def test_a_table_is_recognised_by_its_columns_and_further_queues_are_named(queue: Queue) -> None:
     team, other = queue.team, read_profile("django-tasks-db")[0]
     team.run(f"CREATE TABLE {other.table} (id int)")
     assert start(team).table.profile.source == "procrastinate"
     team.run(f"ALTER TABLE {other.table} {', '.join(f'ADD {name} text' for name in other.library.columns)}")
-    assert re.search(r"several queues.*\(django-tasks-db\).*\(procrastinate\).*--table", refusal(team))
-    for words in (["--table", "procrastinate_jobs"], ["--profile", "procrastinate"]):
+    for words in ([], ["--table", "procrastinate_jobs"], ["--profile", "procrastinate"]):
         assert f"also has public.{other.table}" in " ".join(start(team, *words).notes)
     team.run(f"{TABLE}; {KEY}")
     assert start(team).table.name == "public.work_item"

@@ -33,7 +33,7 @@ def recognise(source: Reads, table: str = "") -> Profile | None:
     if found and table:
         named = describe(source, table)
         found = [one for one in found if named and one.profile.table == named.name]
-    return _only(found)
+    return _only([one for one in found if one.profile.library and one.profile.library.goes_first] or found)
 
 
 def locate(source: Reads, profile: Profile) -> Profile:

@@ -34,6 +34,7 @@ class Library:
     known: str  # a condition: the profile was tested with this schema
     notes: Sequence[str]  # text expressions, to print at the start unless they are NULL
     has_lease: bool  # False if `lease_expires_at` is a mere time limit, which says nothing of the worker
+    goes_first: bool  # it is chosen among the queues of several libraries
     gives_late_writes: bool  # False if the user's file declares them
 
 

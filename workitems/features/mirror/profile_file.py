@@ -80,6 +80,7 @@ def _library(name: str, section: Mapping[str, Any], *, gives_late_writes: bool) 
         known=sql_text.expression(section["known"]),
         notes=[sql_text.expression(note) for note in section["notes"]],
         has_lease=section.get("has_lease", True),
+        goes_first=section.get("goes_first", False),
         gives_late_writes=gives_late_writes,
     )
 

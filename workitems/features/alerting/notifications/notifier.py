@@ -254,7 +254,7 @@ def _owner(
     if owner is None or producer_team is None or system_owner is None:
         return _NO_OWNER
     if state == "stalled":
-        return "On-call: a worker does not make progress"
+        return "On-call" if is_mirror() else "On-call: a worker does not make progress"
     if state == "second_person":
         return "Another user with this permission"
     if state == "first_run":
