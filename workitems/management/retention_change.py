@@ -1,4 +1,4 @@
-"""What `fencewatch retention` says of a change: the periods before and after, and how much all shards will delete."""
+"""Describes a change of retention: the periods before and after, and how much all shards will delete."""
 
 from collections import Counter
 from collections.abc import Iterator, Mapping

@@ -1,4 +1,4 @@
-"""What the commands say about retention: the periods in force, and the rules without effect."""
+"""Describes retention for the commands: the periods in force, and the rules without effect."""
 
 from collections.abc import Iterator
 from math import inf

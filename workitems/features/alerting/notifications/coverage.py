@@ -1,4 +1,4 @@
-"""What the filters of a notification channel match in the database."""
+"""Finds the job types and tenants that the filters of a notification channel match."""
 
 from dataclasses import dataclass
 
