@@ -21,8 +21,11 @@ $$;
 -- code of an action is shown by that.
 CREATE OR REPLACE FUNCTION fencewatch.take_labels(r fencewatch.read_row, of_item bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    of_fence bigint;
 BEGIN
-    IF NOT EXISTS (SELECT FROM fencewatch.mirrored_row m WHERE m.item_id = of_item AND m.version = r.version) THEN
+    SELECT m.fence INTO of_fence FROM fencewatch.mirrored_row m WHERE m.item_id = of_item AND m.version = r.version;
+    IF NOT FOUND THEN
         RETURN;
     END IF;
     UPDATE fencewatch.mirrored_row m
@@ -31,8 +34,8 @@ BEGIN
      WHERE m.item_id = of_item AND m.relabel_at IS DISTINCT FROM fencewatch.relabel_time(r);
     UPDATE fencewatch.work_item w
        SET fault = r.fault, state = w.state   -- naming the state updates the counts
-     WHERE w.tenant_id = r.tenant_id AND w.operation_id = r.item_operation
-       AND w.state = r.state AND w.outcome_code IS NOT DISTINCT FROM r.outcome_code AND w.fault <> r.fault;
+     WHERE w.tenant_id = r.tenant_id AND w.operation_id = r.item_operation AND w.state = r.state AND w.fence = of_fence
+       AND w.outcome_code IS NOT DISTINCT FROM r.outcome_code AND w.fault <> r.fault;
 END $$;
 
 -- The profile's reasons against writes to an item's row, for its page.
