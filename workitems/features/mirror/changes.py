@@ -11,7 +11,7 @@ from fencewatch.workitems.features.mirror.table import Table
 from fencewatch.workitems.states import State
 
 UNDONE = "a trigger or a policy has undone or altered the change"
-_KEPT = ("tenant_id", "operation_id", "payload_hash", "payload_ref")
+_KEPT = ("tenant_id", "operation_id", "payload_hash", "payload", "payload_ref")
 
 
 class TableRefused(FencewatchError):

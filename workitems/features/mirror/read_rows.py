@@ -29,7 +29,7 @@ def as_read_row(table: Table, row: Row, *, skew: float) -> dict[str, Any]:
         "lease_expires_at": moment(row.lease_expires_at, skew),
         "updated_at": moment(row.updated_at, skew),
         "outcome_code": row.outcome_code or None,
-        "payload_hash": f"\\x{_hash(row.payload_hash).hex()}",
+        "payload_hash": f"\\x{hash_bytes(row.payload_hash).hex()}",
         "payload_ref": (row.payload_ref or "").encode()[:_MOST_REFERENCE_BYTES].decode(errors="ignore"),
         "was_claimed": _may_have_acted(table, row),
     }
@@ -76,6 +76,7 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
     of_claims = [name for name in ("fence", "attempts", "claim") if name in profile.read]
     marks = [*of_claims, *(name for name in ("error", "outcome_code") if name in profile.read)]
     marks += ["payload_hash"] * (row.payload_hash is not None) + [*STILL_CLOCKS] * ("fence" not in marks)
+    marks += ["payload"] * (row.payload is not None)
     # `state` may quarantine a row by its error, which a clean-up may set to null.
     marks += ["own_state"] * (row.own_state != State.QUARANTINED or "error" not in marks)
     keys = {name: _short(sql[name], profile.time_zone * (name in STILL_CLOCKS)) for name in marks}
@@ -89,6 +90,8 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
     }
     if row.why_not:
         facts["why_not"] = row.why_not
+    if profile.read.keys() >= {"payload", "payload_hash"}:
+        facts["payload"] = row.payload
     # Schema 20 marked `updated_at` under the running clock. Without a write since, that mark is one of these.
     if "fence" not in marks and row.updated_at and sql["updated_at"] != sql["updated_late"]:
         times = (row.updated_at, row.updated_early, row.updated_late)
@@ -111,7 +114,7 @@ def moment(seconds: float | None, skew: float = 0.0) -> str | None:
     return datetime.datetime.fromtimestamp(min(max(seconds + skew, _EARLIEST), _LATEST), datetime.UTC).isoformat()
 
 
-def _hash(text: str | None) -> bytes:
+def hash_bytes(text: str | None) -> bytes:
     """Decode a payload hash from hex or base64, ignoring a prefix such as `sha256:`. Other text is encoded as UTF-8."""
     digits = (text or "").rpartition(":")[2].removeprefix("\\x")
     with contextlib.suppress(ValueError):

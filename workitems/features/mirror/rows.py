@@ -39,6 +39,7 @@ class Row(NamedTuple):
     claim: int | None  # a hash
     error: int | None  # likewise
     error_excerpt: str | None  # only its kind is stored
+    payload: str | None  # its SHA-256, unless `payload_hash` is that
     why_not: Mapping[str, str]  # by the names of the SET lists that are unsafe for this row
     key: list[str]
     version: int

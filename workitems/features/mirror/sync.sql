@@ -285,6 +285,7 @@ BEGIN
     IF m.written_at >= read_at
        OR (m.version, m.is_shared) IS NOT DISTINCT FROM (r.version, r.is_shared)
           AND (has_profile AND r.payload_hash <> was.payload_hash) IS NOT TRUE   -- it may be in another table
+          AND (r.facts -> 'payload' <> coalesce(m.facts -> 'payload', 'null')) IS NOT TRUE
        OR EXISTS (SELECT FROM fencewatch.intent i WHERE i.item_id = was.item_id) THEN
         RETURN;
     END IF;

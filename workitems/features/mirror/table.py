@@ -156,6 +156,7 @@ class Table:
             "claim": f"hashtextextended({self._text('claim')}, 0)",
             "error": f"hashtextextended({self._text('error')}, 0)",
             "error_excerpt": _EXCERPT.format(self._text("error")),
+            "payload": "NULL::text",
             "why_not": f"jsonb_strip_nulls(jsonb_build_object({', '.join(reasons)}))",
             "key": f"ARRAY[{', '.join(f't.{one.quoted}::text' for one in self.key)}]",
         }
@@ -168,9 +169,10 @@ class Table:
         if "tenant_id" in read:
             values["tenant_id"] = f"coalesce(nullif({values['tenant_id']}, ''), '{NO_TENANT}')"
         values["version"] = self._version(values)  # before the payload, so that no scan reads payloads
-        if "payload" in read and "payload_hash" not in read:
+        if "payload" in read:  # a hash of the team's need not change with it
             payload = f"convert_to({self._text('payload')}, getdatabaseencoding())"
-            values["payload_hash"] = f"encode(sha256({payload}), 'hex')"
+            digest = f"encode(sha256({payload}), 'hex')"
+            values |= {"payload": digest} if "payload_hash" in read else {"payload_hash": digest}
         return values
 
     def _version(self, values: dict[str, str]) -> str:

@@ -82,7 +82,7 @@ class Transaction:
 
     def _set(self, table: Table, row: Row, set_list: str) -> Row:
         """Run one UPDATE, on the condition that the row is as it was read. The lock does not hold other tables."""
-        names = ["state", "fence", "attempts", "payload_hash"]
+        names = ["state", "fence", "attempts", "payload_hash", "payload"]
         names.append("claim" if row.state == State.CLAIMED and table.profile.tells_claims else "version")
         conditions = [_equal(table.key)]
         conditions += [
