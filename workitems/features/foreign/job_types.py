@@ -129,6 +129,13 @@ def read(path: Path, *, by_name: bool | None = False) -> list[Declared]:
     return job_types
 
 
+def read_payloads(path: Path, name: str, *, fingerprint: str) -> Payloads | None:
+    """Parse one job type's `payloads`, without its lookup's variables. None if it is not as stored. Raises BadFile."""
+    tables = Table.read(path).table("job_types")
+    job = _job_type(tables, name, is_any_name=True, with_lookup=False) if name in tables else None
+    return job.payloads if job and job.row["fingerprint"] == fingerprint else None
+
+
 def require_fit(job_types: Sequence[Declared], described: Description | None) -> None:
     """Raise BadFile for a job type that relies on something which the attached table's profile lacks."""
     if not isinstance(described, Profile):
@@ -168,7 +175,7 @@ def fingerprints(*, using: str = "reconciler") -> dict[str, str]:
     return dict(fetch_all(query, using=using))
 
 
-def _job_type(tables: Table, name: str, *, is_any_name: bool) -> Declared:
+def _job_type(tables: Table, name: str, *, is_any_name: bool, with_lookup: bool = True) -> Declared:
     if not isinstance(tables.values[name], dict):
         tables.refuse(name, "must be inside the table of a job type, such as [job_types.refund].")
     if not (_NAME.fullmatch(name) or (is_any_name and 0 < len(name) <= 100 and name.isprintable())):
@@ -178,7 +185,7 @@ def _job_type(tables: Table, name: str, *, is_any_name: bool) -> Declared:
     table = tables.table(name)
     table.only(_KEYS)
     row = {"name": name, **_columns(table), "reconciles": "reconcile" in table, "reads_payloads": "payloads" in table}
-    look_up = LookUp.read(table.table("reconcile")) if "reconcile" in table else None
+    look_up = LookUp.read(table.table("reconcile")) if with_lookup and "reconcile" in table else None
     payloads = Payloads.read(table.table("payloads")) if "payloads" in table else None
     # Variables are hashed by name, not value, so a new password keeps the fingerprint and its hash is never stored.
     whole = [row, table.values.get("reconcile"), table.values.get("payloads"), payloads and payloads.schema]
