@@ -32,6 +32,7 @@ from fencewatch.workitems.features.mirror.names import Names
 from fencewatch.workitems.features.mirror.profile import Description
 from fencewatch.workitems.features.mirror.source import parse_url
 from fencewatch.workitems.features.project import database_setup, environment_file, setup_checks, urls
+from fencewatch.workitems.features.project.pages_environment import of_pages
 from fencewatch.workitems.features.project.urls import OWNER
 from fencewatch.workitems.features.retention.announcements import of_defaults
 from fencewatch.workitems.features.setup.setup_mirror import DATA, MirrorSetup, require_empty, user_names
@@ -219,7 +220,7 @@ def _programs(variables: Mapping[str, str]) -> dict[str, Program]:
     variables = {**variables, "DJANGO_SETTINGS_MODULE": "fencewatch.dashboard.embedded.settings"}
     keeper = "keeper with job types" if JOB_TYPES in variables else "keeper"
     return {
-        "the dashboard": Program(PAGES, environment_file.needed_by("pages", variables)),
+        "the dashboard": Program(PAGES, of_pages(variables)),
         "the keeper": Program((*FENCEWATCH, "keeper"), environment_file.needed_by(keeper, variables)),
     }
 

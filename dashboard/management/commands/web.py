@@ -19,6 +19,7 @@ from fencewatch.dashboard.embedded.processes import why_not_bound
 from fencewatch.workitems.conf import databases, environment, options
 from fencewatch.workitems.features.mirror.attachment import why_not_matched
 from fencewatch.workitems.features.project.environment_file import keeper_process, needed_by
+from fencewatch.workitems.features.project.pages_environment import of_pages
 from fencewatch.workitems.maintenance.supervisor import Program, run
 from fencewatch.workitems.management.terminal import PlainCommand
 
@@ -52,7 +53,7 @@ class Command(PlainCommand):
             self.stdout.write(f"The dashboard is at {url or bind or 'http://127.0.0.1:8000'}. Ctrl-C stops it.")
             # Each process gets only its own secrets. Variables with old names were copied, or belong to a host project.
             variables = without_old(os.environ) | moved
-            programs = {"the dashboard": Program(GUNICORN, needed_by("pages", variables))}
+            programs = {"the dashboard": Program(GUNICORN, of_pages(variables))}
             if not alone:
                 programs["the keeper"] = Program((*FENCEWATCH, "keeper"), needed_by(keeper_process(), variables))
             if settings.CELERY_BROKER_URL and not alone:
