@@ -225,3 +225,20 @@ def test_an_unread_flag_and_an_unclear_unit_are_asked_about(team: Team, source: 
                  INSERT INTO jobs (id, run_at) VALUES (1, {NOW_S}), (2, {2**63 - 1})""")
     doubts = str(drafted(source).doubts)
     assert ("If status marks a success" in doubts, "Check its unit" in doubts) == (True, True)
+
+
+@pytest.mark.parametrize(
+    ("column", "value", "key"),
+    [
+        ("result_code text", "'card_declined'", "outcome_code"),
+        ("result_code int", "NULL", "outcome_code"),
+        ("result_code text", "'no mailbox ann@example.com'", "error"),
+        ("result_code text", "NULL", "error"),
+        ("traceback text", "NULL", "error"),
+    ],
+)
+def test_text_that_may_be_free_is_drafted_as_the_error(team: Team, source: Source, column, value, key) -> None:
+    team.run(f"CREATE TABLE jobs (id int PRIMARY KEY, status text, {column})")
+    team.run(f"INSERT INTO jobs VALUES (1, 'failed', {value})")
+    read = draft_of(source, find(source, "jobs", time_zone="")).profile.read
+    assert [name for name, sql in read.items() if sql == column.split()[0]] == [key]

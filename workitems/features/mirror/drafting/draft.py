@@ -8,6 +8,7 @@ from fencewatch.workitems.features.mirror.catalog import Relation
 from fencewatch.workitems.features.mirror.drafting.by_marks import by_marks
 from fencewatch.workitems.features.mirror.drafting.by_status import ByStatus
 from fencewatch.workitems.features.mirror.drafting.evidence import Evidence
+from fencewatch.workitems.features.mirror.drafting.fields import Field
 from fencewatch.workitems.features.mirror.drafting.lifecycle import Lifecycle, latest
 from fencewatch.workitems.features.mirror.drafting.set_lists import set_lists
 from fencewatch.workitems.features.mirror.mistakes import BadProfile, check_profile
@@ -100,7 +101,16 @@ def _read(evidence: Evidence, lifecycle: Lifecycle) -> dict[str, str]:
         **{key: str(evidence.fields.get(role, "")) for key, role in _AS_THEY_ARE.items()},
         "max_attempts": lifecycle.limit,
     }
+    if read["outcome_code"] and _may_be_free_text(evidence, evidence.fields["outcome"]):
+        code = read.pop("outcome_code")  # it would be stored, unlike an error
+        read["error"] = f"nullif(concat_ws(': ', {code}, {read['error']}), '')" if read["error"] else code
     return {key: sql for key, sql in read.items() if sql}
+
+
+def _may_be_free_text(evidence: Evidence, field: Field) -> bool:
+    """Return False only if a column's type or its rows show that it holds short codes."""
+    are_codes = f"""bool_and(nullif({field}::text, '') COLLATE "C" ~ '^[A-Za-z0-9_.:-]{{1,60}}$')"""
+    return field.column.category == "S" and not evidence.sample.value(are_codes)
 
 
 def _last_change(evidence: Evidence) -> str:

@@ -82,7 +82,7 @@ ROLES = {
     "error": (
         "text other",
         f"""(last|{_OF})?(error|err|exception|failure|fail|failed)(message|msg|text|reason|details?|json)? errors
-        (last)?errorcode""",
+        (last)?(error)?(traceback|stacktrace|backtrace) (last)?errorcode""",
     ),
     "outcome": ("text number", "(last)?(outcome|result|error|status|response)code (last)?(http|response)status(code)?"),
     "payload_hash": ("text", "payload(hash|digest|sha256)"),
