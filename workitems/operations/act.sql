@@ -301,7 +301,8 @@ BEGIN
                               WHEN press.because = 'changed_meanwhile' THEN 'changed'
                               ELSE 'refused' END;
     END IF;
-    IF press.because IS DISTINCT FROM 'lookup_runs' THEN   -- that is no result yet: see last_lookup.sql
+    -- These are no results yet: see last_lookup.sql and last_check.sql.
+    IF (press.because = 'lookup_runs' OR press.because = 'check_runs' AND press.outcome = 'busy') IS NOT TRUE THEN
         press := fencewatch.with_lookup_answer(press);
         PERFORM fencewatch.enter_press(press);
     END IF;

@@ -83,7 +83,10 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.approve(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    press := fencewatch.ask_last(press);
+    press := fencewatch.check_last(press);
+    IF press.outcome IS NULL THEN
+        press := fencewatch.ask_last(press);
+    END IF;
     IF press.outcome IS NOT NULL THEN
         RETURN;
     END IF;

@@ -105,6 +105,7 @@ FILES = (
     "operations/causes.sql",
     "features/alerting/notifications/hand_overs.sql",
     "operations/checks.sql",
+    "operations/last_check.sql",
     "operations/approvals.sql",
     "operations/second_person.sql",
     "operations/batches.sql",
