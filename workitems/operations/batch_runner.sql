@@ -149,7 +149,7 @@ BEGIN
            SET acting_xid = pg_current_xact_id()
          WHERE n.batch_id = i.batch_id AND n.place = i.place;
     END IF;
-    missing := fencewatch.refusal(b.verb, i.op_digest);
+    missing := coalesce(fencewatch.refusal(b.verb, i.op_digest), fencewatch.missing_last_check(b.verb, i));
     next_verb := coalesce(CASE WHEN NOT has_asked_last THEN fencewatch.question_before(missing) END, b.verb);
     IF missing IN ('reconcile_runs', 'check_runs') AND fencewatch.stands_as(i.op_digest, i.state, i.fence) THEN
         -- The answer is for the batch from now on, so the schedule does not put the item back in the queue.
