@@ -294,6 +294,15 @@ function showStale() {
   if (stale) stale.hidden = act.dataset.standing === region()?.dataset.standing;
 }
 
+// A row's payload can change. It must not stay beside forms that a poll has made for the next one.
+function removeStalePayload() {
+  const payload = document.querySelector("#shown-payload[data-version]");
+  if (!payload || payload.dataset.version === byId("act")?.dataset.version) return;
+  payload.previousElementSibling.textContent = "Payload";
+  payload.textContent = "The item has changed since. Reveal it again before you decide.";
+}
+
+document.addEventListener("htmx:after:swap", removeStalePayload);
 document.addEventListener("toggle", freeze, true);
 document.addEventListener("htmx:after:swap", showStale);
 

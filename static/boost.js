@@ -76,7 +76,7 @@ document.addEventListener("htmx:after:swap", (event) => {
 document.addEventListener("submit", (event) => event.submitter?.matches("[data-reveals]") && event.stopPropagation(), true);
 
 window.addEventListener("pagehide", () => {
-  const revealed = [...document.querySelectorAll("[data-revealed], .answer:has(.revealed)")];
+  const revealed = [...document.querySelectorAll("[data-revealed]")];
   for (const part of revealed) part.remove();
   if (revealed.length) window.addEventListener("pageshow", () => location.reload());
 });

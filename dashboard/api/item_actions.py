@@ -1,7 +1,7 @@
 """One endpoint for each action on an item. Paths, schemas and texts are derived from workitems/verbs."""
 
 from collections.abc import Callable
-from typing import Annotated, Any, Literal, TypedDict
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from pydantic import Field, create_model
 
@@ -9,7 +9,7 @@ from fencewatch.dashboard.api.actions import KEY, Result, action_token, applied
 from fencewatch.dashboard.api.endpoints import ApiRequest, endpoint
 from fencewatch.dashboard.api.fields import Body, Omitted, PathDigest, SeenFence, one_of
 from fencewatch.dashboard.api.problems import Problem
-from fencewatch.dashboard.services import actions
+from fencewatch.dashboard.services import actions, reveals
 from fencewatch.dashboard.services.caller import Caller
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
 from fencewatch.workitems.operations.actions import ExpectedState
@@ -45,6 +45,7 @@ class Revealed(TypedDict):
 
     field: str
     value: Annotated[str | None, Field(description="Null if there is none, or for a repeat after more than a minute.")]
+    is_cut: NotRequired[Annotated[bool, Field(description="Present if this is only the start of a value of yours.")]]
 
 
 def fields_of(verb: Verb) -> dict[str, Any]:
@@ -126,10 +127,10 @@ def reveal(request: ApiRequest, digest: PathDigest, body: Reveal, key: str | Non
     """Return a hidden value, after the audit entry about the access is committed."""
     asked: Any = body
     token = action_token(request.caller, key)
-    found = actions.reveal(request.caller, digest, field=asked.field, reason=asked.reason, token=token)
+    found = reveals.reveal(request.caller, digest, field=asked.field, reason=asked.reason, token=token)
     applied(found.answer)
-    if found.misconfigured:
-        raise Problem(503, "store_unreachable", found.misconfigured)
-    if found.is_unreachable:
-        raise Problem(503, "store_unreachable", "The store of payloads does not answer. Try again later.")
-    return {"field": asked.field, "value": None if found.value is None else found.value.decode(errors="replace")}
+    part = found.parts[asked.field]
+    if part.is_unreachable:
+        raise Problem(503, "store_unreachable", part.misconfigured or part.note)
+    shown = Revealed(field=asked.field, value=None if part.value is None else part.value.decode(errors="replace"))
+    return {**shown, "is_cut": True} if part.is_cut else shown

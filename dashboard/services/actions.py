@@ -1,20 +1,18 @@
 """Operator actions on one item, and on a request for a second approver."""
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from uuid import UUID
-
-from django.core.exceptions import ImproperlyConfigured
 
 from fencewatch.dashboard.people import sources
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.services.caller import Caller
 from fencewatch.dashboard.services.ownership import Locator, of_item, of_request
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.jobs.stores import PostgresPayloads, StoreUnreachable, payload_store
-from fencewatch.workitems.operations import actions, approvals, last_lookup
-from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, RevealedPayload
+from fencewatch.workitems.operations import approvals, last_check, last_lookup
+from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
 from fencewatch.workitems.operations.messages import locked_by_worker
 from fencewatch.workitems.operations.perform import (
     NO_INPUTS,
@@ -44,24 +42,13 @@ class ActionReport:
     request_id: UUID | None = None  # of the request for a second approver that was sent
 
 
-@dataclass(frozen=True, kw_only=True)
-class Revealed:
-    """The result of a reveal. A repeat after more than a minute has no value."""
-
-    answer: ActionResult
-    value: bytes | None = None
-    is_absent: bool = False  # the payload is not stored
-    is_unreachable: bool = False  # the store of payloads does not answer
-    misconfigured: str = ""  # why this process cannot use the store of payloads
-
-
 def perform(
     caller: Caller, verb: str, digest: bytes, expected: ExpectedState, inputs: Inputs = NO_INPUTS
 ) -> ActionReport:
     """Perform the action `verb` on an item if it is still as `expected`, and wake the processes that follow it up."""
 
     def act(person: Person) -> ActionReport:
-        current = _current_digest(person, digest)
+        current = current_digest(person, digest)
         answer = perform_action(verb, current, expected, inputs)
         if answer.outcome != "applied":
             return _not_applied(person, current, answer, inputs)
@@ -69,13 +56,13 @@ def perform(
         is_unchecked = "payload" in inputs and not approvals.known_versions(current)
         return ActionReport(answer=answer, message=UNCHECKED_PAYLOAD if is_unchecked else "")
 
-    return _with_last_lookup(caller, of_item(digest), act)
+    return _with_last_looks(caller, of_item(digest), act, may_approve=verb == "approve")
 
 
 def perform_each(caller: Caller, verb: str, expected: Mapping[bytes, ExpectedState]) -> list[ActionResult]:
     """Perform an action without inputs on a few items of the current shard, in one transaction."""
     with caller.acting() as person:
-        answers = [perform_action(verb, _current_digest(person, digest), one) for digest, one in expected.items()]
+        answers = [perform_action(verb, current_digest(person, digest), one) for digest, one in expected.items()]
         _wake_for(verb)
         return answers
 
@@ -85,7 +72,7 @@ def request_approval(
 ) -> ActionReport:
     """Ask a second approver for the action `verb` on an item. The request lapses if the item changes from `expected`."""
     with caller.acting(of_item(digest)) as person:
-        current = _current_digest(person, digest)
+        current = current_digest(person, digest)
         answer = request_second_approval(verb, current, expected, inputs)
         if answer.outcome != "applied":
             return _not_applied(person, current, answer, inputs)
@@ -103,46 +90,56 @@ def decide_request(caller: Caller, request_id: UUID, decision: str, *, reason: s
             ask_on_commit()
         return ActionReport(answer=answer)
 
-    return _with_last_lookup(caller, of_request(request_id), act).answer
+    return _with_last_looks(caller, of_request(request_id), act, may_approve=decision == "agree").answer
 
 
-def _with_last_lookup(caller: Caller, locator: Locator, act: Callable[[Person], ActionReport]) -> ActionReport:
-    """Call `act` in a transaction. If it has started a last lookup, wait outside any transaction and call it again."""
+def _with_last_looks(
+    caller: Caller, locator: Locator, act: Callable[[Person], ActionReport], *, may_approve: bool
+) -> ActionReport:
+    """Call `act` in a transaction, and again after each last check or lookup that it starts. No transaction waits."""
     with caller.on_shard_of(locator):
         with caller.acting() as person:
+            if may_approve:
+                last_check.ask_for()
             report = act(person)
-            if (run_id := last_lookup.started_by(report.answer)) is None:
-                return report
-            ask_on_commit()
-        while True:  # the database ends the wait
-            _pause()
-            with caller.acting() as person:
-                if not last_lookup.is_awaited(run_id):
-                    last_lookup.rely_on(run_id)
-                    sources.forget_reads()  # a form for another try must not be older than this lookup
-                    return act(person)
+            if check_id := last_check.started_by(report.answer):
+                check_on_commit()
+            run_id = _started_lookup(report)
+        if check_id:
+            with _after(caller, lambda: last_check.is_awaited(check_id)) as person:
+                last_check.rely_on(check_id)
+                report = act(person)
+                run_id = _started_lookup(report)
+        if run_id:
+            with _after(caller, lambda: last_lookup.is_awaited(run_id)) as person:
+                last_lookup.rely_on(run_id)
+                report = act(person)
+        return report
+
+
+def _started_lookup(report: ActionReport) -> int | None:
+    if run_id := last_lookup.started_by(report.answer):
+        ask_on_commit()
+    return run_id
+
+
+@contextmanager
+def _after(caller: Caller, is_awaited: Callable[[], bool]) -> Iterator[Person]:
+    """Open a writable context as soon as nothing is awaited. The database ends the wait."""
+    while True:
+        _pause()
+        with caller.acting() as person:
+            if not is_awaited():
+                sources.forget_reads()  # a form for another try must not be older than what was awaited
+                yield person
+                return
 
 
 def _pause() -> None:
     time.sleep(LOOKUP_POLL_SECONDS)
 
 
-def reveal(caller: Caller, digest: bytes, *, field: str, reason: str, token: UUID | None) -> Revealed:
-    """Return one of an item's real identifiers, or its payload, after committing an audit entry about the access."""
-    with caller.on_shard_of(of_item(digest)):
-        with caller.acting() as person:
-            answer = actions.reveal(_current_digest(person, digest), field=field, reason=reason, token=token)
-        if answer.outcome != "applied" or token is None:
-            return Revealed(answer=answer)
-        with caller.context():
-            if field != "payload":
-                text = actions.revealed(token)
-                return Revealed(answer=answer, value=None if text is None else text.encode())
-            found = actions.revealed_payload(token)
-        return _with_payload(answer, found)  # outside the transaction, because this may call object storage
-
-
-def _current_digest(person: Person, digest: bytes) -> bytes:
+def current_digest(person: Person, digest: bytes) -> bytes:
     """Return an item's digest after any key rotation. An unknown one stays, for the database to refuse and audit."""
     return find.current_digest(person.scope, digest) or digest
 
@@ -163,17 +160,3 @@ def _wake_for(verb: str) -> None:
         check_on_commit()
     elif wakes is Process.WORKERS:
         wake_on_commit(using=DASHBOARD)
-
-
-def _with_payload(answer: ActionResult, found: RevealedPayload | None) -> Revealed:
-    if found is None:
-        return Revealed(answer=answer)
-    body = found.body
-    try:
-        if body is None and not isinstance(store := payload_store(DASHBOARD), PostgresPayloads):
-            body = store.get(tenant_id=found.tenant_id, payload_ref=found.payload_ref)
-    except StoreUnreachable:
-        return Revealed(answer=answer, is_unreachable=True)
-    except ImproperlyConfigured as error:
-        return Revealed(answer=answer, misconfigured=str(error))
-    return Revealed(answer=answer, value=body, is_absent=body is None)

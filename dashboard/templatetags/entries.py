@@ -79,6 +79,8 @@ _REFUSALS = {
     "lookup_unanswered": "the last lookup got no answer",
     "lookup_unclear": "the last lookup could not tell",
     "no_fresh_answer": "no valid answer that it did not happen",
+    "check_unanswered": "the payload was not read in time",
+    "payload_changed": "the payload had changed",
     "no_fresh_check": "no valid payload check",
     "no_fresh_verdict": "no valid verdict that it did not happen",
     "no_open_double": "no open double effect",
@@ -198,6 +200,8 @@ def value(content: Any, name: str = "") -> str:
             return verdict_word(content)
         case "field", str():
             return field_name(content)
+        case "fields", [str(), *_]:
+            return ", ".join(field_name(str(field)) for field in content)
         case "because" | "last_lookup", str():
             return word(content)
         case "state" | "webhook", str():

@@ -147,6 +147,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("old_snapshot", "undone_at", "rights_expired"),
         *("queue_heads", "metrics", "cause_hash", "open_doubles"),
         *("act", "offers", "refused_everywhere", "revealed", "revealed_payload"),
+        *("hidden_fields", "revealed_fields", "revealed_item", "is_check_awaited"),
         *("administered_outsiders", "administered_reservations", "decides_payloads"),
         *("open_report", "keep_report_part", "key_columns", "compare_report", "known_keys", "compare_lines"),
         *("open_batch", "add_to_batch", "examine_batch", "batches_to_decide"),

@@ -130,16 +130,16 @@ def test_a_reason_that_is_being_typed_outlives_a_redrawn_list_and_stays_with_its
     page.goto(f"{pages.url}/requests/")
     first, second = page.locator(".request").nth(0), page.locator(".request").nth(1)
     first.locator("summary:has-text('Agree')").click()
-    first.locator("input[name=reason] >> nth=0").fill("half a sen")
-    token = first.locator("input[name=token] >> nth=0").input_value()
+    first.locator("[id^=why-agree]").fill("half a sen")
+    token = first.locator("form[action$='/agree/'] [name=token]").input_value()
     superuser.execute("DELETE FROM second_person_request WHERE encode(op_digest, 'hex') = %s", [eight[2]])
     page.clock.run_for(POLL_MS)
     expect(page.locator(".request")).to_have_count(2)
-    expect(first.locator("input[name=reason] >> nth=0")).to_have_value("half a sen")
-    assert first.locator("input[name=token] >> nth=0").input_value() == token
+    expect(first.locator("[id^=why-agree]")).to_have_value("half a sen")
+    assert first.locator("form[action$='/agree/'] [name=token]").input_value() == token
     page.reload()
-    expect(first.locator("input[name=reason] >> nth=0")).to_have_value("half a sen")
-    expect(second.locator("input[name=reason] >> nth=0")).to_have_value("")
+    expect(first.locator("[id^=why-agree]")).to_have_value("half a sen")
+    expect(second.locator("[id^=why-agree]")).to_have_value("")
 
 
 def test_nobody_finds_what_another_person_typed_in_the_same_tab(

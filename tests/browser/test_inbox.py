@@ -113,7 +113,7 @@ def test_a_producer_opens_the_inbox_and_decides_and_a_second_person_agrees(
     page.keyboard.press("s")
     page.wait_for_selector("#requests")
     page.click("a.group:has-text('the bank confirmed it')")
-    page.fill("#why-agree", "seen the letter")
+    page.fill("[id^=why-agree]", "seen the letter")
     page.keyboard.press("Enter")
     expect(page.locator("[data-applied]")).to_contain_text("Agreed")
     run(4, superuser=superuser)

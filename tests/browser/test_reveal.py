@@ -37,19 +37,20 @@ def test_the_key_and_the_error_are_shown_by_a_reason_and_easy_to_copy(
     expect(page.locator(".events")).to_contain_text("Error")
     expect(page.locator("body")).not_to_contain_text("DE89")
 
-    def reveal(field: str) -> str:
-        page.click("#act-reveal > summary")
-        page.check(f"#act-reveal input[value={field}]")
-        page.fill("#why-reveal", "the provider's desk asks for it")
-        page.click("#act-reveal button[type=submit]")
-        page.click(".answer .copy")
-        expect(page.locator(".answer .copy")).to_have_text("Copied")
+    page.click("#act-reveal > summary")
+    page.fill("#why-reveal", "the provider's desk asks for it")
+    page.click("#act-reveal button[type=submit]")
+
+    def copy(field: str) -> str:
+        button = page.locator(f"#shown-{field} .copy, dt:has(+ #shown-{field}) .copy")
+        button.click()
+        expect(button).to_have_text("Copied")
         copied: str = page.evaluate("navigator.clipboard.readText()")
-        assert page.locator("#revealed").inner_text() == copied
+        assert page.locator(f"#shown-{field} .revealed").inner_text() == copied
         return copied
 
-    assert reveal("identity_key") == str(row(tenants[0], "payout")["idempotency_key"])
-    assert "no answer for DE89 3704\n  payouts.py:41 in send_payout" in reveal("error")
+    assert copy("identity_key") == str(row(tenants[0], "payout")["idempotency_key"])
+    assert "no answer for DE89 3704\n  payouts.py:41 in send_payout" in copy("error")
     assert_fits_and_is_readable(page)
     page.reload()
     expect(page.locator("#item")).to_be_visible()

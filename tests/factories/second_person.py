@@ -38,10 +38,18 @@ def request_verb(person: Any, verb: str, tenant_id: str, operation_id: str = "op
 def decide(
     person: Any, request: UUID, decision: str = "agree", *, reason: str = "read the request", token: UUID | None = None
 ) -> ActionResult:
-    """Agree to a request, decline it, or withdraw it. If it takes a last lookup, that cannot tell."""
-    with patch.object(actions, "_pause", lambda: answer_last_lookup("cannot_tell")):
+    """Agree to a request, decline it, or withdraw it. A last check finds no change, and a last lookup cannot tell."""
+    with patch.object(actions, "_pause", lambda: _pass_last_check() or answer_last_lookup("cannot_tell")):
         caller = Caller(user_id=person.pk, access=Access.SIGNED_IN)
         return actions.decide_request(caller, request, decision, reason=reason, token=token or uuid4())
+
+
+def _pass_last_check() -> bool:
+    landed = """
+    SELECT fencewatch.land_check(check_id, 'host/9/rec', NULL, payload_hash, 2, '{}')
+      FROM fencewatch.take_check(ARRAY(SELECT name::text FROM fencewatch.job_type WHERE reads_payloads), 'host/9/rec')
+    """
+    return bool(reconciles.call_function(landed))
 
 
 def answer_last_lookup(verdict: str) -> None:

@@ -89,7 +89,9 @@ MARK_FILE = environment.text(
 NOTICES = environment.text("FENCEWATCH_NOTICES", "keeper, workers: TOML file of notification channels, mode 600")
 MESSAGES = environment.text("FENCEWATCH_MESSAGES", "intakes, keeper, workers: TOML file of message queues, mode 600")
 
-JOB_TYPES = environment.text("FENCEWATCH_JOB_TYPES", "keeper: TOML file of the job types for foreign workers")
+JOB_TYPES = environment.text(
+    "FENCEWATCH_JOB_TYPES", "dashboard, keeper: TOML file of the job types for foreign workers"
+)
 
 ATTACHED_URL = environment.text(
     "FENCEWATCH_ATTACHED_DATABASE_URL", "dashboard, keeper: the database of the table that `fencewatch attach` mirrors"

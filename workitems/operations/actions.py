@@ -5,7 +5,7 @@ fence that the user saw. Each request carries an idempotency token: repeating it
 result and changes nothing. See docs/reference/states-and-actions.md, "Operator actions".
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from datetime import datetime
@@ -66,6 +66,14 @@ class ExpectedState:
 def reveal(op_digest: bytes, *, field: str, reason: str, token: UUID | None, using: str = DASHBOARD) -> ActionResult:
     """Request audited access to an item's hidden `field`. After commit, `revealed(token)` returns it for a minute."""
     return submit_action("reveal", item=op_digest, subject=field, reason=reason, token=token, using=using)
+
+
+def reveal_together(op_digest: bytes, *, fields: Sequence[str], reason: str, token: UUID | None) -> ActionResult:
+    """Request access to several hidden fields, with one audit entry. After commit, `reveals.granted` returns them."""
+    subject, inputs = ",".join(fields), {"together": True}
+    return submit_action(
+        "reveal", item=op_digest, subject=subject, inputs=inputs, reason=reason, token=token, using=DASHBOARD
+    )
 
 
 def revealed(token: UUID, *, using: str = DASHBOARD) -> str | None:

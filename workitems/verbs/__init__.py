@@ -58,7 +58,6 @@ NOT_ON_MIRROR = (
     "prove",
     "cut_over",
     "switch_back",
-    "reveal_payload",
 )
 """The permissions that allow nothing on an attached table."""
 

@@ -24,7 +24,7 @@ ON_PAYLOADS = (
         wakes=Process.CHECKERS,
         refusals={
             "check_runs": "A check is running. Wait for its result.",
-            "payload_unread": "Fencewatch cannot read its payload. Look at it where your producer keeps it.",
+            "payload_unread": "Fencewatch cannot check its payload. Reveal it, or look where your producer keeps it.",
         },
     ),
     Verb(
@@ -34,7 +34,7 @@ ON_PAYLOADS = (
         done="Approved",
         effect="Puts the item back to `queued` with the same payload. The claim that ended in quarantine does not"
         " count as an attempt, if the worker did not begin.",
-        condition="A valid check found no fault. If Fencewatch cannot read the payload: a second approver agrees. Where"
+        condition="A valid check found no fault. If Fencewatch cannot check the payload: a second approver agrees. Where"
         " nothing prevents a duplicate: a [last lookup](#the-last-lookup) finds nothing. After a rejection that left the"
         " item unknown: the conditions of a redrive too.",
         states=(State.QUARANTINED,),
@@ -59,6 +59,9 @@ ON_PAYLOADS = (
         wakes=Process.WORKERS,
         refusals={
             "no_fresh_check": "Check the payload first.",
+            "check_unanswered": "The payload must be read once more, and that failed or took too long. Check that the"
+            " keeper runs and reaches it, and try again.",
+            "payload_changed": "The payload has changed or vanished since it was checked, so nothing was approved.",
             "not_understood": "The payload is invalid. Fix the code that reads it and check again, or replace the"
             " payload.",
         },
@@ -141,8 +144,8 @@ ON_PAYLOADS = (
         button="Reveal",
         does="shows an identifier, the payload or an error, and logs that you saw it",
         done="Revealed",
-        effect="Shows one real identifier, the provider's reference or a type C item's idempotency key for a minute."
-        " Producer teams may also see the payload and the errors' text.",
+        effect="Shows the real identifiers, the provider's reference and a type C item's idempotency key for a minute."
+        " Producer teams also see the error and the payload. The dashboard shows them together, and the API one.",
         condition="The user has the permission. The audit entry is committed first.",
         states=tuple(State),
         before_first_run=True,
@@ -161,7 +164,7 @@ ON_PAYLOADS = (
                     Option(value="provider_reference", text="Reference at the provider"),
                     Option(
                         value="error",
-                        text="Error messages",
+                        text="Error",
                         consequence="producer team only; they may quote the payload",
                     ),
                     Option(value="payload", text="Payload", consequence="producer team only"),

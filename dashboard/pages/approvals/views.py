@@ -1,7 +1,7 @@
 """The Requests page: pending two-person approvals and recent decisions on them."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any
 from uuid import UUID
 
@@ -9,48 +9,30 @@ from django.http import HttpResponse
 from django.urls import reverse
 from django.views.decorators.http import require_safe
 
+from fencewatch.dashboard.pages.approvals.cards import Card, cards_of
 from fencewatch.dashboard.pages.common.action_forms import (
-    ActionForm,
     form_done,
     posted_fields,
     posted_token,
     refusal_context,
     text_to_copy,
-    token_for,
 )
 from fencewatch.dashboard.pages.common.context import PersonRequest, caller_of, fans_out, request_context
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, live, missing, page
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.routing.actions import post_only
-from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.services.actions import decide_request
 from fencewatch.dashboard.services.fan_out import Parts
 from fencewatch.dashboard.services.statuses import status_of
-from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.features.retention.kept import erasures_asked
 from fencewatch.workitems.operations import approvals
 from fencewatch.workitems.operations.actions import ActionResult
-from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.queries.approvals.approval_requests import Request, RequestDecision, answers_to
+from fencewatch.workitems.queries.approvals.approval_requests import Request
 from fencewatch.workitems.queries.approvals.approval_requests import requests as read_requests
 from fencewatch.workitems.queries.batches.batches import asked
 from fencewatch.workitems.queries.common.reading import stamp_of
-from fencewatch.workitems.queries.common.rows import Row, rows_of
-from fencewatch.workitems.verbs import VERBS
-from fencewatch.workitems.verbs.row import Verb
-
-
-@dataclass(frozen=True, kw_only=True)
-class Card:
-    """A two-person approval request as the Requests page shows it, with the forms in which the user can decide it."""
-
-    request: Request
-    item: Row | None
-    answers: Sequence[RequestDecision]
-    verb: Verb
-    why_not: str  # the reason, if the user may not decide
-    forms: tuple[ActionForm, ...]
+from fencewatch.workitems.queries.common.rows import rows_of
 
 
 @post_only
@@ -84,31 +66,17 @@ def _context(
     given: dict[str, str] | None = None,
 ) -> tuple[dict[str, Any], str]:
     found = read_requests(request.person.scope)
-    digests = [bytes.fromhex(waiting.full) for waiting in found.waiting]
-    items = {row.full: row for row in rows_of(digests, at=found.at)}
-    answers = answers_to(found.waiting)
-
-    def form_for(card_id: str, decision: str) -> ActionForm:
-        form = ActionForm(
-            verb=VERBS[decision],
-            token=token_for(request.person.user_id, decision, card_id),
-            reasons=VERBS[decision].reasons,
-            url=shard_url(shown_name(), "decide", decision),
-        )
-        return form.refused(answer.because, given) if answer and tried == (card_id, decision) else form
+    cards = {
+        one.request.request_id: one for one in cards_of(found.waiting, user_id=request.person.user_id, at=found.at)
+    }
 
     def card(of: Request) -> Card:
-        decisions: Sequence[str] = ("agree", "decline") if of.is_yours_to_decide else ()
-        if of.waits and of.refusal == "own_request":
-            decisions = ("withdraw",)
-        return Card(
-            request=of,
-            item=items.get(of.full),
-            answers=answers[of.request_id],
-            verb=VERBS[of.verb],
-            why_not=refusal_message(of.refusal),
-            forms=tuple(form_for(str(of.request_id), decision) for decision in decisions),
+        plain = cards[of.request_id]
+        forms = (
+            form.refused(answer.because, given) if answer and tried == (str(of.request_id), form.verb.code) else form
+            for form in plain.forms
         )
+        return replace(plain, forms=tuple(forms))
 
     did = form_done(request, verb__in=approvals.DECISIONS)
     did_item = next(iter(rows_of([bytes(did.op_digest)], at=found.at)), None) if did and did.op_digest else None

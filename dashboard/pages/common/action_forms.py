@@ -12,7 +12,6 @@ from django.urls import reverse
 from django.utils.crypto import constant_time_compare
 from django.utils.dateparse import parse_datetime
 
-from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.models import ActionToken
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, Offer
 from fencewatch.workitems.operations.messages import refusal_message
@@ -41,7 +40,7 @@ _MANUAL_RECONCILE = replace(
         *VERBS["verdict"].consequences,
     ),
 )
-_MIRROR_REVEAL = replace(VERBS["reveal"], does="shows an identifier of its row, and logs that you saw it")
+REVEAL_ALL = replace(VERBS["reveal"], does="shows its ids, error and payload, and logs that you saw them")
 
 
 def applicable_actions(item: Item) -> tuple[str, ...]:
@@ -133,7 +132,7 @@ def forms_for_item(
         )
 
     applies, by_hand = applicable_actions(item), item.facts.is_reconciled_by_hand
-    reworded = {"verdict": _MANUAL_RECONCILE if by_hand else None, "reveal": _MIRROR_REVEAL if is_mirror() else None}
+    reworded = {"verdict": _MANUAL_RECONCILE if by_hand else None, "reveal": REVEAL_ALL}
     forms = [form(offer) for offer in offers if offer.verb in applies and not (by_hand and offer.verb == "reconcile")]
     return tuple(sorted(forms, key=lambda one: one.verb is not _MANUAL_RECONCILE))
 

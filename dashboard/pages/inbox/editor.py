@@ -29,7 +29,7 @@ from fencewatch.dashboard.pages.inbox.editor_page import Editing, editor_context
 from fencewatch.dashboard.pages.inbox.payload_text import Original, original_of
 from fencewatch.dashboard.pages.inbox.series import Series, advance, new_series, posted_series
 from fencewatch.dashboard.people.access import Person
-from fencewatch.dashboard.services import actions
+from fencewatch.dashboard.services import actions, reveals
 from fencewatch.dashboard.services.actions import ActionReport
 from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.workitems.identifiers import show
@@ -119,11 +119,11 @@ def _open(request: HttpRequest, digest: bytes, editing: Editing, *, token: UUID 
         return _show(request, digest, editing)
     # The token follows from the form's, so that a form that arrives twice is one reveal.
     token = token and uuid5(token, item.full)
-    found = actions.reveal(caller_of(request), digest, field="payload", reason=editing.texts["reason"], token=token)
+    found = reveals.reveal(caller_of(request), digest, field="payload", reason=editing.texts["reason"], token=token)
     if found.answer.outcome != "applied":
         refused = ActionReport(answer=found.answer, message=refusal_message(found.answer.because))
         return _show(request, digest, replace(editing, refused=refused, tried="reveal"))
-    original = original_of(found, payload_hash=item.payload_hash)
+    original = original_of(found.parts["payload"], payload_hash=item.payload_hash)
     texts = {**editing.texts, "payload": editing.texts["payload"] or original.text or ""}
     return _show(request, digest, replace(editing, original=original, texts=texts))
 

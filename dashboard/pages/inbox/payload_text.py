@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 
 from django.core.signing import BadSignature, Signer
 
-from fencewatch.dashboard.services.actions import Revealed
+from fencewatch.dashboard.services.reveals import Part
 from fencewatch.workitems.jobs.payloads import Unparseable, parse
 
 PAYLOAD_SHOWN = 100_000  # bytes
@@ -39,7 +39,7 @@ class Original:
             return cls()
 
 
-def original_of(found: Revealed, *, payload_hash: str) -> Original:
+def original_of(found: Part, *, payload_hash: str) -> Original:
     """Prepare the result of a granted reveal for the editor. `payload_hash` is the item's, in hexadecimal."""
     body = found.value
     if body is None:
@@ -75,7 +75,7 @@ def _encoding(body: bytes) -> str:
     return guess if body.decode(guess, "replace").lstrip().startswith(("{", "[")) else "utf-8"
 
 
-def _why_missing(found: Revealed) -> str:
+def _why_missing(found: Part) -> str:
     if found.is_absent:
         return f"The payload is missing: it was erased, or never stored here. {_BY_HAND}"
     if found.misconfigured:

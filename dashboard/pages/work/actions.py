@@ -20,10 +20,11 @@ from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
 from fencewatch.dashboard.pages.inbox import editor
 from fencewatch.dashboard.pages.inbox.payload_text import PAYLOAD_SHOWN
 from fencewatch.dashboard.pages.work.item_page import item_context
+from fencewatch.dashboard.pages.work.revealed import revealed_context
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.routing.actions import post_only
-from fencewatch.dashboard.services import actions
-from fencewatch.dashboard.services.actions import ActionReport, Revealed
+from fencewatch.dashboard.services import actions, reveals
+from fencewatch.dashboard.services.actions import ActionReport
 from fencewatch.dashboard.services.statuses import status_of
 from fencewatch.workitems.operations.actions import ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
@@ -38,7 +39,7 @@ def act(request: HttpRequest, digest: bytes, verb: str) -> HttpResponse:
     caller, fields = caller_of(request), posted_fields(request.POST)
     expected = expected_state(request.POST, user_id=caller.user_id, verb=verb, subject=digest.hex())
     if verb == "reveal":
-        return _reveal(request, digest, expected, field=fields["field"])
+        return _reveal(request, digest, expected, field=None if fields["field"] == "all" else fields["field"])
     if verb == "replace":
         return editor.edit(request, digest, expected, is_request=False)
     report = _unconfirmed_exit(request, digest, verb, expected) or actions.perform(
@@ -76,8 +77,10 @@ def _unconfirmed_exit(request: Any, digest: bytes, verb: str, expected: Expected
     return ActionReport(answer=worker_exit.NOT_CONFIRMED, message=refusal_message(worker_exit.NOT_CONFIRMED.because))
 
 
-def _reveal(request: Any, digest: bytes, expected: ExpectedState, *, field: str) -> HttpResponse:
-    found = actions.reveal(caller_of(request), digest, field=field, reason=expected.reason, token=expected.token)
+def _reveal(request: Any, digest: bytes, expected: ExpectedState, *, field: str | None) -> HttpResponse:
+    found = reveals.reveal(
+        caller_of(request), digest, field=field, reason=expected.reason, token=expected.token, limit=PAYLOAD_SHOWN
+    )
     if found.answer.outcome != "applied":
         refused = ActionReport(answer=found.answer, message=refusal_message(found.answer.because))
         return _redirect_or_explain(request, digest, "reveal", refused, expected)
@@ -85,18 +88,7 @@ def _reveal(request: Any, digest: bytes, expected: ExpectedState, *, field: str)
         item = _current_item(person, digest)
         if item is None:
             return missing(request)
-        return page(
-            request, "work/item", item_context(request, item) | {"revealed_field": field} | _revealed_context(found)
-        )
-
-
-def _revealed_context(found: Revealed) -> dict[str, Any]:
-    """Return the template context for a revealed value, which is cut after PAYLOAD_SHOWN bytes."""
-    if found.value is None:
-        why = {"unreachable": found.is_unreachable, "absent": found.is_absent, "misconfigured": found.misconfigured}
-        return {"revealed": None, **why}
-    size = len(found.value)
-    return {"revealed": found.value[:PAYLOAD_SHOWN].decode(errors="replace"), "size": size, "cut": size > PAYLOAD_SHOWN}
+        return page(request, "work/item", item_context(request, item) | revealed_context(request, item, found))
 
 
 def _redirect_or_explain(

@@ -140,7 +140,7 @@ def act_by_hand(team: Team, worker: Program, ada: Person, ben: Person, *, paid: 
         team.let_pass(charge, "1 hour")
         ada.find(charge)
         expect(ada.offer("Run again")).to_have_count(0)
-        shows(ada.choose("Reveal", option="Operation id"), charge)
+        shows(ada.choose("Reveal"), charge)
         ada.find(charge)
         if team.effects(charge):
             ada.choose("Reconcile", option="It happened", evidence="Stripe lists a refund")
@@ -152,7 +152,7 @@ def act_by_hand(team: Team, worker: Program, ada: Person, ben: Person, *, paid: 
 
     team.app.execute("INSERT INTO currency VALUES ('chf')")
     ada.find(strange)
-    expect(ada.offer("Approve")).to_contain_text("could not read the payload")
+    expect(ada.offer("Approve")).to_contain_text("has not checked the payload")
     ada.choose("Approve")
     assert team.state(strange) == "quarantined"
     ben.agree()

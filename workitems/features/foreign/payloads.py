@@ -20,6 +20,7 @@ from fencewatch.workitems.jobs.payloads.differences import compare_with
 from fencewatch.workitems.jobs.payloads.json_errors import ends_early, place_of
 from fencewatch.workitems.jobs.payloads.schemas import faults_of_schema, keywords
 from fencewatch.workitems.jobs.payloads.structure import encoding_of, region_of, structure
+from fencewatch.workitems.operations.reveals import RevealedItem
 from fencewatch.workitems.states import QuarantineReason
 from fencewatch.workitems.worker.payload_checker import Checked, TakenCheck
 
@@ -60,13 +61,21 @@ class Payloads:
             max_bytes=table.number("max_bytes", LIMIT_BYTES, maximum=16 * LIMIT_BYTES),
         )
 
+    def fetch(self, item: TakenCheck | RevealedItem) -> bytes | None:
+        """Fetch up to `max_bytes` + 1 bytes of a payload, or None if it is missing. Raises NotSent or SourceError."""
+        reference = item.payload_ref.removeprefix(self.strip_prefix)
+        identifiers = {"tenant_id": item.tenant_id, "operation_id": item.operation_id, "payload_ref": reference}
+        return self.source.payload(identifiers, limit=self.max_bytes)
+
+    def hash_of(self, body: bytes, *, like: bytes) -> bytes:
+        """Return the hash of a payload, written as the stored hash `like` is."""
+        return _written_like(like, hashlib.new(self.algorithm, body, usedforsecurity=False).digest())
+
     def check(self, taken: TakenCheck) -> Checked:
         """Fetch a work item's payload, and verify its size, hash and schema. The result quotes none of its values."""
-        reference = taken.payload_ref.removeprefix(self.strip_prefix)
-        identifiers = {"tenant_id": taken.tenant_id, "operation_id": taken.operation_id, "payload_ref": reference}
         too_large = {"not_read": f"it is larger than {self.max_bytes:,} bytes"}
         try:
-            body = self.source.payload(identifiers, limit=self.max_bytes)
+            body = self.fetch(taken)
         except TooLarge:
             return Checked(reason=QuarantineReason.UNPARSEABLE, findings=too_large)
         except NotSent as error:
@@ -78,7 +87,7 @@ class Payloads:
         if len(body) > self.max_bytes:
             return Checked(reason=QuarantineReason.UNPARSEABLE, findings=too_large)
         reason, findings = self._content(body)
-        found = _written_like(taken.payload_hash, hashlib.new(self.algorithm, body, usedforsecurity=False).digest())
+        found = self.hash_of(body, like=taken.payload_hash)
         return Checked(
             reason=reason if found == taken.payload_hash else QuarantineReason.HASH_MISMATCH,
             hash_found=found,

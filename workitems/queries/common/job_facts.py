@@ -27,8 +27,8 @@ from fencewatch.workitems.text.zones import abbreviation, in_zone
 _NO_CEILING = 2**31 - 1  # stored for a file-declared job type that has no attempts ceiling
 _LACKS_LEASE = "SELECT 1 FROM fencewatch.attachment WHERE names #> '{library,has_lease}' = 'false'"
 _UNREAD = (
-    "Fencewatch could not read the payload. Look at it where your producer keeps it, and compare its hash with the one"
-    " on the item's page."
+    "Fencewatch has not checked the payload. Reveal it, or look at it where your producer keeps it and compare its hash"
+    " with the one on the item's page."
 )
 _MAY_BE_ALIVE = (
     "A worker that lost its claim may still be alive, and nothing stops its call. Stop it first, then check the other"

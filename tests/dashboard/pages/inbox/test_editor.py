@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from fencewatch.dashboard.services import actions as action_service
+from fencewatch.dashboard.services import reveals
 from fencewatch.workitems.jobs.definition import JobType
 from fencewatch.workitems.jobs.registration import registry
 from fencewatch.workitems.jobs.stores import StoreUnreachable
@@ -160,7 +160,7 @@ def test_a_payload_that_is_gone_or_out_of_reach_leaves_an_empty_editor(
     def out_of_reach(_: str) -> None:
         raise StoreUnreachable
 
-    monkeypatch.setattr(action_service, "payload_store", out_of_reach)
+    monkeypatch.setattr(reveals, "payload_store", out_of_reach)
     editor = step(pia, editor, "skip")
     assert (payload_in(editor), "does not answer" in text(editor), 'value="reveal"' in editor.text) == ("", True, True)
 

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from fencewatch.dashboard.services import actions as action_service
+from fencewatch.dashboard.services import reveals
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.tenancy import add_to_team
 from fencewatch.workitems.jobs.s3_payloads import S3Payloads
@@ -220,7 +220,7 @@ def test_a_payload_is_revealed_on_the_page_with_its_entry(pia: Any, tenants: tup
     digest = make_item(State.QUARANTINED, tenants[0]).op_digest.hex()
     answer = press(signed_in(pia), digest, "reveal", field="payload")
     assert answer.status_code == 200
-    assert "{&quot;&lt;b&gt;&quot;: &quot;canary \ufffd&quot;}" in answer.content.decode()
+    assert "{&quot;&lt;b&gt;&quot;: &quot;canary \\xff&quot;}" in answer.content.decode()
     otto = add_person("otto", tenants[0])
     assert "canary" not in press(signed_in(otto), digest, "reveal", field="payload").content.decode()
 
@@ -238,7 +238,7 @@ def test_what_waits_for_approval_is_no_backlog_that_is_due(pia: Any, tenants: tu
 def test_a_payload_in_a_bucket_is_revealed_too_and_one_that_is_gone_or_out_of_reach_is_told(
     pia: Any, bucket: S3Payloads, tenants: tuple[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(action_service, "payload_store", lambda _: bucket)
+    monkeypatch.setattr(reveals, "payload_store", lambda _: bucket)
     add_job_type()
     digest = make_item(State.QUARANTINED, tenants[0]).op_digest.hex()
     client = signed_in(pia)

@@ -7,12 +7,11 @@ import pytest
 
 from fencewatch.dashboard.pages.inbox.payload_changes import changes
 from fencewatch.dashboard.pages.inbox.payload_text import Original, original_of
-from fencewatch.dashboard.services.actions import Revealed
-from fencewatch.workitems.operations.actions import ActionResult
+from fencewatch.dashboard.services.reveals import Part
 
 
 def opened(body: bytes, *, enqueued: bytes | None = None) -> Original:
-    found = Revealed(answer=ActionResult(outcome="applied"), value=body)
+    found = Part(value=body)
     return original_of(found, payload_hash=hashlib.sha256(enqueued or body).hexdigest())
 
 

@@ -21,7 +21,7 @@ from tests.factories.second_person import decide, request_verb
 from tests.factories.worker_reports import pass_minutes, report_work
 
 FROZEN = "may only be frozen"
-UNREAD = "Fencewatch could not read the payload"
+UNREAD = "Fencewatch has not checked the payload"
 LOOK_IT_UP = "It may have acted before it was quarantined"
 
 
