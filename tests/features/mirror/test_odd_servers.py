@@ -13,6 +13,7 @@ from fencewatch.workitems.features.mirror.server import identify
 from fencewatch.workitems.features.mirror.source import CannotWatch, Source
 from fencewatch.workitems.features.mirror.table import inspect
 from tests.factories.plain_table import INDEX, KEY, TABLE
+from tests.factories.reveals import parts_of
 from tests.features.mirror.team import Team
 from tests.fixtures.cluster import Cluster
 
@@ -91,6 +92,7 @@ def test_bytes_that_are_no_text_are_replaced_and_such_a_key_is_counted(team: Tea
             assert (attached.said, codes) == ([], {"é-1": "refus\ufffd", "é-2": f"x{'é' * 49}\ufffd"})
             counted = attached.ours.execute("SELECT flaw, items FROM mirror_count ORDER BY 1").fetchall()
             assert counted == [("no_key", 1), ("unmapped", 1)]
+            assert parts_of(attached.send(attached.form("é-1", "reveal")))["error"].startswith(r"refus\xe9")
             attached.act("é-1", "approve")
             assert theirs.run("SELECT operation_id FROM work_item WHERE state = 'queued'").fetchall() == [("é-1",)]
     finally:

@@ -105,6 +105,16 @@ def test_a_row_that_is_no_longer_the_items_shows_nothing(team: Team, attach) -> 
     assert reveal(attached, "3")["payload"] == "Your database does not answer."
 
 
+def test_a_row_that_has_just_become_another_teams_is_not_shown(team: Team, attach) -> None:
+    attached = MAILS.attached(team, attach, MARKED)
+    attached.declare('[job_types.salary]\nproducer_team = "payroll"')
+    assert attached.ben
+    attached.ours.execute("INSERT INTO team_member (user_id, team) VALUES (%s, 'payroll')", [attached.people["ben"].pk])
+    team.run("UPDATE mails SET type = 'salary' WHERE id = 4")
+    assert [reveal(attached)["payload"] for _ in range(2)] == [CHANGED, WHY_NOT["not_your_team"]]
+    assert reveal(attached, client=attached.ben)["payload"] == PAYLOAD
+
+
 def test_the_row_of_an_erased_item_is_not_read(team: Team, attach) -> None:
     attached = MAILS.attached(team, attach, MARKED)
     ((tenant,),) = attached.ours.execute("SELECT encode(tenant_digest, 'hex') FROM tenant WHERE tenant_id = 'acme'")
