@@ -89,7 +89,7 @@ sizing: venv ## measure what one item costs, for docs/scale/sizing.md: ten minut
 		--only-binary :all: requirements/schemathesis.txt
 	@touch $@
 
-# And the Python queues that have a built-in profile.
+# And the Python queues that `fencewatch attach` is tested on.
 .venv-procrastinate/installed: requirements/procrastinate.txt | venv
 	.uv/bin/uv venv --quiet --no-project --clear --python $(PYTHON) .venv-procrastinate
 	UV_SYSTEM_CERTS=1 .uv/bin/uv pip sync --quiet --link-mode copy --python .venv-procrastinate/bin/python \

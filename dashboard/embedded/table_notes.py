@@ -66,7 +66,8 @@ def on_row_security(source: Reads, relation: Relation) -> Iterator[str]:
 
 def _on_library(source: Reads, table: Table, library: Library) -> Iterator[str]:
     if others := other_queues(source, table.name):
-        yield f"The database also has {others}. For another queue, run this with --table in another folder."
+        yield f"The database also has {others}."
+    yield "For another table, run this with --table in another folder."
     if not table.is_known:
         yield f"Warning: {UNKNOWN_SCHEMA}, so jobs may be shown wrongly."
     if not library.has_lease:

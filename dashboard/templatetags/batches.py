@@ -12,6 +12,7 @@ from fencewatch.dashboard.templatetags.verbs import does
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.batches.batches import ELIGIBLE, Part, Progress, kind_of
+from fencewatch.workitems.queries.common.cause_labels import is_given_up
 from fencewatch.workitems.queries.common.outcome_labels import outcome_label
 from fencewatch.workitems.queries.common.scope import FILTERS
 from fencewatch.workitems.queries.common.type_labels import type_label
@@ -193,8 +194,8 @@ def _filter_word(name: str, text: str) -> str:
         return state_word(name)
     if one is None:
         return f"{name} {text}"
-    if one.name == "because":
-        return outcome_label(text) or text
+    if one.name == "because" or is_given_up(text):
+        return outcome_label(text, is_own=is_given_up(text)) or text
     return one.phrase.format(type_label(text) if name == "type" else one.choices.get(text) or text)
 
 

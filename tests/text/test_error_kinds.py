@@ -7,16 +7,16 @@ import urllib.error
 
 import pytest
 
-from fencewatch.workitems.text.error_kinds import OTHER, shown_code, without_text
+from fencewatch.workitems.text.error_kinds import CUT, OTHER, shown_code, without_text
 
 
 class CardDeclined(Exception):
     pass
 
 
-def traceback_of(error: Exception) -> str:
+def traceback_of(error: Exception, cause: Exception | None = None) -> str:
     try:
-        raise error from TimeoutError("status 500")
+        raise error from cause
     except Exception:  # noqa: BLE001
         return traceback.format_exc()
 
@@ -44,6 +44,17 @@ KINDS = {
     json.dumps(AXIOS): "AxiosError, HTTP 502",
     json.dumps(AXIOS)[:-20]: "AxiosError",
     json.dumps([{"error": "timeout"}, {"traceback": traceback_of(ValueError("jane"))}]): "ValueError",
+    traceback_of(RuntimeError("jane"), TimeoutError()): "RuntimeError, timeout",
+    traceback_of(ExceptionGroup("jane", [OSError("HTTP 502")])): "HTTP 502",
+    traceback_of(ValueError("rows")).partition("    raise")[0] + f"{CUT}ved\nJane: moved": OTHER,
+    f'[{{"error": "connection refused{CUT}"}}, {{"error": "timed out"}}]': "timeout",
+    r'{"{\"error\": \"HTTP 502\"}","{\"error\": \"timed out\"}"}': "timeout",
+    json.dumps({"$metadata": {"httpStatusCode": 503}}, indent=2): "HTTP 503",
+    "timeout after 30s (earlier: connection refused)": "timeout",
+    "query returned 412 rows": OTHER,
+    "Refund of 500 from jane": OTHER,
+    "HTTP 502 from https://mail.example/smtp/jane": "HTTP 502",
+    "FileNotFoundError: jane": "FileNotFoundError",
     "[" * 4000: OTHER,
     "null": None,
     " ": None,
@@ -54,14 +65,33 @@ def test_an_error_has_its_class_or_its_status_as_its_kind() -> None:
     assert {error: shown_code(None, error) for error in KINDS} == KINDS
 
 
-@pytest.mark.parametrize("code", ["card_declined", "http_502", "40001", "AC04", "urllib3.S3Error", "gave_up:timeout"])
+@pytest.mark.parametrize(
+    "code",
+    [
+        "card_declined",
+        "http_502",
+        "40001",
+        "ORA-00060",
+        "twilio_21211",
+        "sha256_mismatch",
+        "ungültig",
+        "AC04",
+        "urllib3.S3Error",
+        "gave_up:timeout",
+    ],
+)
 def test_a_code_that_rows_share_is_shown_as_it_is(code: str) -> None:
     assert shown_code(code) == code
 
 
-@pytest.mark.parametrize("code", ["order_17", "ch_3Nq8x2Lk", "jane@example.com", "no stock", "4111111111111111"])
+@pytest.mark.parametrize("code", ["jane@example.com", "no stock", "4111111111111111"])
 def test_a_code_with_an_id_or_a_sentence_is_not(code: str) -> None:
     assert (shown_code(code), shown_code(f"gave_up:{code}")) == (OTHER, f"gave_up:{OTHER}")
+
+
+def test_a_code_loses_its_id() -> None:
+    codes = ["order_B4711", "bad_currency_17", "ch_3Nq8x2Lk", "unknown_user:jane.doe", "call:timeout"]
+    assert list(map(shown_code, codes)) == ["order", "bad_currency", "ch", "unknown_user", "call, timeout"]
 
 
 def test_the_error_divides_a_code_without_repeating_it() -> None:

@@ -161,7 +161,7 @@ BEGIN
                 OR t.name = fencewatch.type_of_row(w.operation_id, w.payload_ref)));
 END $$;
 
--- The refusal code for a redrive or abandon. They need a valid did_not_happen verdict, except to repeat harmless work.
+-- The refusal code for a redrive or abandon. They need a valid did_not_happen verdict, except for harmless work.
 CREATE OR REPLACE FUNCTION fencewatch.denial_refusal(of_verb text, w fencewatch.work_item, t fencewatch.job_type)
 RETURNS text
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -175,7 +175,7 @@ BEGIN
      ORDER BY r.run_id DESC
      LIMIT 1;
     IF NOT fencewatch.is_valid_denial(answer, w, t, clock_timestamp())
-       AND NOT (of_verb = 'redrive' AND fencewatch.is_safe_to_repeat(w.op_digest)) THEN
+       AND NOT fencewatch.is_safe_to_repeat(w.op_digest) THEN
         RETURN CASE WHEN fencewatch.can_be_asked(w, t) THEN 'no_fresh_answer' ELSE 'no_fresh_verdict' END;
     ELSIF of_verb = 'abandon' THEN
         -- At type C an earlier call may still arrive. Only an answer from after the settle time says that none will.
@@ -199,7 +199,7 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- The state of an item that a user ends: failed, or unknown if an earlier claim may have acted. An unknown item can be
--- ended only after a did_not_happen verdict, so it fails.
+-- ended only after a did_not_happen verdict, so it fails. Of work that is safe to repeat, nobody needs to know.
 CREATE OR REPLACE FUNCTION fencewatch.ended_to(of_item bytea) RETURNS text
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -213,7 +213,8 @@ BEGIN
     IF w.state = 'queued' THEN
         w.attempts := w.attempts + 1;   -- as the next claim would find it
     END IF;
-    RETURN CASE WHEN w.state = 'queued' AND coalesce(fencewatch.may_still_land(w, t, fencewatch.timeline()), true)
+    RETURN CASE WHEN fencewatch.is_safe_to_repeat(of_item) THEN 'failed_terminal'
+                WHEN w.state = 'queued' AND coalesce(fencewatch.may_still_land(w, t, fencewatch.timeline()), true)
                      OR fencewatch.input_may_have_acted(w, t) THEN 'unknown' ELSE 'failed_terminal' END;
 END $$;
 

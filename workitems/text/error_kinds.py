@@ -4,7 +4,7 @@ A kind has only an exception's class, a status number, and words from this modul
 decides nothing.
 """
 
-import contextlib
+import itertools
 import json
 import re
 from collections import defaultdict
@@ -15,46 +15,56 @@ from fencewatch.workitems.states import GAVE_UP
 OTHER = "other error"
 NO_CODE = "-"  # represents a missing outcome code in URLs
 
-_TOKEN = re.compile(r"[\w.:-]{1,100}", re.ASCII)
-_CODE_PART = re.compile(r"[A-Za-z]{0,60}|[A-Za-z]{1,30}[0-9][A-Za-z]{0,30}|[A-Z]{1,3}[0-9]{1,4}|[2-5]xx")
-_CODE_NUMBER = re.compile(
-    r"(?:^|(?<![a-z])(?:http|smtp|status|code|error|err|errno|exit|refused)[_.:-]?)[0-9]{1,5}(?![0-9])"
-    r"|[_.:-](?:429|50[0234])$",
+CUT = "\0"  # stands for the middle of a long error
+
+_PREFIXES = (GAVE_UP, "ambiguous", "contested")
+_TOKEN = re.compile(r"[\w.:-]{1,100}")
+_WORD = re.compile(
+    r"[^\W\d]*+(?:[0-9][^\W\d]++)?|(?i:urllib3|psycopg2|boto3|oauth2|sha256|base64|x509|utf8|md5|s3|v[0-9])"
+)
+_OF_IDS = "order|user|customer|account|invoice|payment|charge|refund|job|task|item|row|line|id|ref"
+# A vendor's number after one word, as in ORA-00060, or a status after several.
+_NUMBERED = re.compile(
+    rf"(?!(?:{_OF_IDS})(?![a-z]))[a-z]*+[_.-]?[a-z]{{0,2}}(?:[0-9]{{1,5}}|[0-9]{{2}}P[0-9]{{2}}|[245]\.[0-9]\.[0-9]{{1,2}})"
+    r"|[a-z_.-]*(?:(?:http|smtp|status|code|error|errno)[_.-]?[0-9]{1,5}|[_.-](?:429|50[0234]))[a-z_.-]*",
     re.IGNORECASE,
 )
 
 _PATH = r"(?:[\w<>]{1,60}(?:\.|::|\\)){0,12}"
 _NAME = r"(?:[A-Z][a-z]{0,20}+[0-9]?+){1,12}?"
 _ENDINGS = "Error|Exception|Timeout|Failure|Fault|Violation|Exceeded|Refused|Denied|Invalid|NotFound|DoesNotExist"
-_CLASS = re.compile(rf"(?:^|: |\*\* \(|#<){_PATH}({_NAME}(?:{_ENDINGS}))(?=$|[:()]| [\[(-])", re.ASCII)
+_CLASS = re.compile(rf"(?:^|: | \(|#<|\" ){_PATH}({_NAME}(?:{_ENDINGS}))(?=$|[:()]| [\[(-])", re.ASCII)
 _RAISED = re.compile(rf"{_PATH}(_?{_NAME})(?=$|: )", re.ASCII)
 _PYTHON_FRAMES = re.compile(r'^  File ".*\n(?:  .*(?:\n|$))*+', re.MULTILINE)
-_MEMBER = re.compile(r'"(\w+)": ?(?:"((?:[^"\\]|\\.)*+)|([0-9]+))')
+_STACK_OR_URL = re.compile(r"^\s++(?:at |from |\| {3}).*|\bhttps?://\S+", re.MULTILINE)
+_ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*+)"|([^,{}"]+)', re.DOTALL)
+_MEMBER = re.compile(r'"(\w+)" ?: ?(?:"((?:[^"\\]|\\.)*+)|([0-9]+))')
 _TEXT_MEMBERS = (
     *("traceback", "name", "class", "type", "exception", "exceptiontype", "errorclass", "errortype"),
-    *("stack", "message", "exceptionmessage", "errormessage", "error", "value", "reason", "code"),
+    *("stack", "message", "exceptionmessage", "errormessage", "error", "value", "reason", "detail", "code"),
 )
 
 # A number alone may be an order's, so it needs a word beside it.
 _PHRASES = (f"{one.value}(?=:? \\(?{one.phrase})" for one in HTTPStatus if one >= 400)
 _STATUS = re.compile(
     r"(?i:(?:\bhttp(?:/[0-9.]+|[ _]?error)?|status(?:[ _]?code)?|\b(?:responded|answered|replied|returned)(?: with)?"
-    r"|\b(?:response|error)(?: code)?))[ :=_(']{0,3}([45][0-9]{2})(?![0-9a-zA-Z]|[.,][0-9])"
-    rf"|\b({'|'.join(_PHRASES)}|[45][0-9]{{2}}(?= (?:Client|Server) Error)|(?:429|50[0234])(?= from ))"
-    r"|^(429|50[0234])\b"
+    r"|\b(?:response|error)(?: code)?))[ :=_(']{0,3}([45][0-9]{2})(?![0-9a-zA-Z]|[.,][0-9]| [a-z]+s\b)"
+    rf"|\b({'|'.join(_PHRASES)}|[45][0-9]{{2}}(?= (?:Client|Server) Error)|(?:429|50[234])(?= from ))"
+    r"|(?:^|(?:Error|Exception): \(?)(429|50[0234])\b"
 )
-# These divide one class, because they differ in whether the call may have arrived.
+_SMTP_STATUS = re.compile(r"(?i:\bsmtp)[A-Za-z :(]{0,30}([45][0-9]{2})\b|\b([45][0-9]{2})[ -][45]\.[0-9]\.[0-9]")
+# These divide one class. The last two suggest that no call arrived, so the others go first.
 _OF_CALLS = {
     "HTTP 502": r"bad gateway",
     "HTTP 503": r"service unavailable",
     "HTTP 504": r"gateway time-?out",
-    "connection refused": r"connection refused|econnrefused",
-    "host not found": r"enotfound|eai_again|getaddrinfo|no such host|name resolution|service not known",
-    "timeout": r"timed?[ _-]?out(?!=)|deadline exceeded",
+    "timeout": r"timed?[ _-]?out(?!=)|deadline.?exceeded",
     "connection lost": r"connection (?:was )?(?:reset|closed|aborted|lost)|econnreset|broken pipe|socket hang up",
+    "rate limit": r"rate.?limit|too many requests|throttl",
+    "connection refused": r"connection refused|econnrefused",
+    "host not found": r"\benotfound|eai_again|getaddrinfo|no such host|name resolution|service not known",
 }
 _WITHOUT_CLASS = {
-    "rate limit": r"rate.?limit|too many requests|throttl",
     "deadlock": r"deadlock",
     "out of memory": r"out of memory",
     "access denied": r"unauthori[sz]ed|forbidden|(?:permission|access) denied",
@@ -64,13 +74,17 @@ _WITHOUT_CLASS = {
 }
 
 
-def shown_code(code: str | None, error: str | None = None) -> str | None:
-    """Return a row's outcome code as pages show it: with the kind of its `error`, and with a kind for any free text."""
-    if code and code.partition(":")[0] == GAVE_UP:
-        return ":".join(filter(None, (GAVE_UP, shown_code(code.partition(":")[2], error))))
-    if code and _is_code(code):
-        more = [part for part in _parts(error or "") if _letters(part) not in _letters(code)]
-        return ", ".join((code, *more))[:180]
+def shown_code(code: str | None, error: str | None = None, *, is_declared: bool = False) -> str | None:
+    """Return a row's outcome code as pages show it: with the kind of its `error`, and with a kind for any free text.
+
+    `is_declared` says that the code is a constant of the profile's, and so no row's data.
+    """
+    prefix, _, rest = (code or "").partition(":")
+    if prefix in _PREFIXES:
+        return ":".join(filter(None, (prefix, shown_code(rest, error, is_declared=is_declared))))
+    if code and (shared := code if is_declared else _without_id(code)):
+        found = _parts(error or (code if shared != code else ""), has_code=True)
+        return ", ".join((shared, *(part for part in found if _letters(part) not in _letters(shared))))[:180]
     if not code and not (error and error.strip() not in ("", "null", "{}", "[]")):
         return None
     return ", ".join(_parts(error or "") or _parts(code or "")) or OTHER
@@ -87,43 +101,67 @@ def without_text(code: str) -> str:
     return code if is_fit else shown_code(code) or ""
 
 
-def _is_code(text: str) -> bool:
-    """Return whether many rows can share this text, as `card_declined` or `http_502`, and unlike `order_4711`."""
-    return is_token(text) and all(map(_CODE_PART.fullmatch, re.split("[_.:-]", _CODE_NUMBER.sub("", text))))
+def _without_id(code: str) -> str:
+    """Return the start of a code that many rows can share: `bad_currency` of `bad_currency_4711`. A sentence has none."""
+    start = re.split("(?<!:):(?!:)", code)[0] if is_token(code) else ""
+    if _NUMBERED.fullmatch(start):
+        return start
+    parts = itertools.takewhile(lambda part: _WORD.fullmatch(part.lstrip("_.:-")), re.split("(?=[_.:-])", start))
+    return "".join(parts)
 
 
 def _letters(text: str) -> str:
     return re.sub(r"[\W_]", "", text.lower())
 
 
-def _parts(error: str) -> list[str]:
+def _parts(error: str, *, has_code: bool = False) -> list[str]:
     """Return the exception's class and what went wrong, as far as each is recognised."""
-    headlines = [_headline(text) for text in _texts(error.strip())]
+    texts = _texts(error.strip())
+    headlines = [_headline(text) for text in texts]
     name = next((name for name, _ in headlines if name not in ("", "Exception", "Error")), "")[:60]
-    message = "\n".join(line for _, line in headlines)
-    if status := _STATUS.search(message):
-        problem = f"{'SMTP' if 'smtp' in message.lower() else 'HTTP'} {''.join(status.groups(''))}"
-    else:
-        known = _OF_CALLS if name else _OF_CALLS | _WITHOUT_CLASS
-        problem = next((kind for kind, pattern in known.items() if re.search(pattern, message, re.IGNORECASE)), "")
+    message = _STACK_OR_URL.sub("", "\n".join(line for _, line in headlines))
+    with_causes = _STACK_OR_URL.sub("", _PYTHON_FRAMES.sub("", "\n".join(texts)))[:2000]
+    problem = _of_call(message) or _of_call(with_causes) or _first({} if name or has_code else _WITHOUT_CLASS, message)
     return [name] * bool(name) + [problem] * (_letters(problem) not in _letters(name))
+
+
+def _of_call(text: str) -> str:
+    for protocol, pattern in (("SMTP", _SMTP_STATUS), ("HTTP", _STATUS)):
+        if status := pattern.search(text):
+            return f"{protocol} {''.join(status.groups(''))}"
+    return _first(_OF_CALLS, text)
+
+
+def _first(kinds: dict[str, str], text: str) -> str:
+    lower = text.lower()
+    return next((kind for kind, pattern in kinds.items() if re.search(pattern, lower)), "")
 
 
 def _texts(error: str) -> list[str]:
     """Return the texts that describe an error. JSON may be cut, and its other members may hold the whole request."""
-    with contextlib.suppress(ValueError, RecursionError):
-        match json.loads(error):
-            case str(text) | [*_, str(text)]:
-                return [text]
-            case [*_, last]:  # one entry for each attempt
-                error = json.dumps(last)
-    if not error.startswith(('{"', '[{"')):
-        return [error]
+    error = _last_attempt(error)
+    start, _, end = error.partition(CUT)
+    if not re.match(r'\[?\s*\{\s*"', error):
+        return [end[frames.start() :] if (frames := _PYTHON_FRAMES.search(end)) else start]
+    is_list = error.startswith("[")  # it is cut, and its last attempt counts
+    found = _MEMBER.findall(end)[::-1] if is_list else _MEMBER.findall(start) + _MEMBER.findall(end)
     members = defaultdict(list)
-    for name, text, number in _MEMBER.findall(error):
+    for name, text, number in found:
         members[_letters(name)].append(text.replace("\\n", "\n").replace('\\"', '"') or number)
-    statuses = [f"status {one}" for one in (*members["statuscode"], *members["status"])]
+    statuses = [f"status {one}" for name in ("httpstatuscode", "statuscode", "status") for one in members[name][:1]]
     return [text for name in _TEXT_MEMBERS for text in members[name][:1]] + statuses
+
+
+def _last_attempt(error: str) -> str:
+    """Unwrap a JSON string, and the last entry of a JSON list or of an SQL array."""
+    try:
+        value = json.loads(error)
+    except (ValueError, RecursionError):
+        is_array = error.startswith("{") and error.endswith("}") and CUT not in error and not _MEMBER.search(error)
+        entries = _ELEMENT.findall(error) if is_array else []
+        return re.sub(r"\\(.)", r"\1", "".join(entries[-1])) if entries else error
+    last = value[-1] if isinstance(value, list) and value else value
+    return last if isinstance(last, str) else json.dumps(last)
 
 
 def _headline(text: str) -> tuple[str, str]:

@@ -159,7 +159,7 @@ ON_CALL = (
         done="Cancelled",
         effect="Ends the item as `failed_terminal`. A queued item that may have acted becomes `unknown`.",
         condition="The item is queued, or there is a valid `did_not_happen`. Type C: the answer came after the settle"
-        " time.",
+        " time. Work that a job types file declares safe to repeat always ends, without a verdict.",
         states=(State.UNKNOWN, State.QUEUED),
         leads_to=(State.UNKNOWN, State.FAILED_TERMINAL),
         template="abandon.html",

@@ -70,6 +70,7 @@ def item_context(
         "primary": primary,
         "refusal": refusal,
         "barred": [form for form in forms if form.verb.code in barred],
+        "bars_redrive": "redrive" in barred,
         "asks_exit": worker_exit.is_asked_for_item(request, item),
         "diagnosis": diagnosis,
         "differences": lambda: DifferencesTable(diagnosis),

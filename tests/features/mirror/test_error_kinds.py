@@ -11,6 +11,7 @@ from django.urls import reverse
 
 from fencewatch.workitems.features.alerting.metrics.exposition import exposition
 from fencewatch.workitems.features.alerting.notifications.notifier import waiting_work
+from fencewatch.workitems.features.mirror.source import SETTINGS
 from tests.factories.api_client import api_of
 from tests.features.mirror.attached import Attached
 from tests.features.mirror.crawling import crawl
@@ -90,7 +91,7 @@ def test_items_without_a_kind_get_one_and_keep_their_verdicts_and_assignments(te
     with ours.transaction():  # as schema 23 has left them
         ours.execute(
             "INSERT INTO taken_cause (person, job_type, state, because, fault, note)"
-            f" VALUES ({attached.people['ada'].pk}, 'receipt', 'unknown', '', '', '')"
+            f" SELECT {attached.people['ada'].pk}, 'receipt', *, '', '' FROM (VALUES ('unknown', ''), ('quarantined', '-')) v"
         )
         ours.execute("SET LOCAL ROLE fencewatch_owner; SET LOCAL fencewatch.syncs = 'on'")
         ours.execute("UPDATE work_item SET fault = '', state = state; UPDATE mirrored_row SET relabel_at = DEFAULT")
@@ -99,14 +100,14 @@ def test_items_without_a_kind_get_one_and_keep_their_verdicts_and_assignments(te
     assert attached.send(form).status_code == 303
     assert attached.ada.get("/causes/?state=unknown&type=receipt").url == "/work/?state=unknown&type=receipt"
 
-    assert sum(map(len, causes(attached, "assignments").values())) == 3
+    assert sum(map(len, causes(attached, "assignments").values())) == 4
     page = attached.ada.get(f"/causes/?{urlencode(causes(attached, 'filters')['unknown', 'timeout'])}")
     assert attached.send(_form(page.text, "/leave/")).status_code == 303
-    assert not any(causes(attached, "assignments").values())
+    assert [state for (state, _), people in causes(attached, "assignments").items() if people] == ["quarantined"]
 
 
 def test_a_reason_against_a_write_stands_in_place_of_its_form_for_as_long_as_it_holds(team: Team, attach) -> None:
-    reason = """(SELECT 'it has a <b>copy</b>' FROM copies c WHERE c.id = t.id)"""
+    reason = """(SELECT 'It has a <b>copy</b>' FROM copies c WHERE c.id = t.id)"""
     profile = MAILS.reading(f'why_not_requeue = "{reason}"\nwhy_not_park = "{reason}"\nwhy_not_succeed = "{reason}"')
     attached = MAILS.attached(team, attach, "CREATE TABLE copies AS SELECT 3 AS id", profile=profile)
     assert (attached.form("3", "revoke"), "It has a <b>copy</b>." in attached.text(attached.page("3"))) == (None, True)
@@ -121,3 +122,22 @@ def test_a_reason_against_a_write_stands_in_place_of_its_form_for_as_long_as_it_
     attached.ours.execute("UPDATE mirrored_row SET relabel_at = relabel_at - interval '1 minute'")
     attached.scan()
     attached.act("3", "revoke")
+
+
+def test_long_errors_and_the_profiles_own_words_give_their_kinds(team: Team, attach) -> None:
+    rows = r"""
+    INSERT INTO mails (id, status, last_error) VALUES
+        (6, 'failed', E'  File "a.py"\n    pay()\nValueError: rows\n' || repeat(E'Müller: no address\n', 9000)),
+        (7, 'failed', repeat(E'  File "ü.py"\n    pay()\n', 90000) || 'KeyError: 1')"""
+    profile = MAILS.reading("""outcome_code = "CASE id WHEN 4 THEN 'card expired' END" """)
+    attached = MAILS.attached(team, attach, rows, profile=profile)
+    assert {kind for _, kind in causes(attached)} == {None, "card expired", "ValueError", "KeyError"}
+
+
+def test_rows_that_are_too_slow_to_read_together_are_read_in_parts(team: Team, attach, monkeypatch) -> None:
+    profile = MAILS.profile.replace('error = "last_error"', 'error = "last_error || pg_sleep(0.08)"')
+    attached = MAILS.attached(team, attach, "TRUNCATE mails", profile=profile)
+    team.run(FAILED)
+    monkeypatch.setitem(SETTINGS, "statement_timeout", "1s")
+    attached.scan()
+    assert causes(attached) == CAUSES

@@ -110,3 +110,15 @@ def test_a_frozen_workers_late_success_deletes_a_parked_job_and_raises_an_alarm(
     attached.scan()
     assert [queue.of(job, "xmin") for job in (succeeds, fails)] == [None, version]
     assert (list(queue.bank.effects), attached.alarms()) == ([succeeds], {succeeds: "vanished"})
+
+
+def test_a_reused_key_leaves_a_decision_alone_and_a_withdrawn_job_is_barred(queue: GraphileWorker, attach) -> None:
+    queue.work_off(decided := queue.add(FAILS, jobKey="a"))
+    queue.call("permanentlyFailJobs", [withdrawn := queue.add(jobKey="b", later=True)], "not wanted")
+    attached = attach(profile=queue.profile)
+    attached.let_settle()
+    attached.act(decided, "verdict", verdict="happened", evidence="it is on the statement")
+    queue.add(jobKey="a", later=True)
+    attached.scan()
+    assert (attached.items()[decided], attached.alarms()) == ("succeeded", {})
+    assert "withdrawn" in queue.row(attached, withdrawn).why_not["requeue"]

@@ -58,6 +58,16 @@ def test_its_maintenance_spares_taken_and_redriven_jobs(queue: PgBoss, attach) -
     assert set(queue.fetch()) == {redriven, rerun}
     assert (queue.row(attached, taken).state, queue.row(attached, expired).outcome_code) == ("unknown", "job_expired")
     assert attached.alarms()[forgotten] == "vanished"
+    attached.let_settle()
+    attached.deny(expired)
+    assert "worker_exited" in attached.form(expired, "redrive")[1]
+
+
+def test_a_cancelled_job_that_was_scheduled_can_be_redriven(queue: PgBoss, attach) -> None:
+    job, attached = queue.add(later=True), attach(profile=queue.profile)
+    attached.act(job, "abandon")
+    redrive(attached, job)
+    assert queue.fetch() == [job]
 
 
 def test_a_heartbeat_extends_the_lease_and_is_no_new_claim(queue: PgBoss, attach) -> None:
@@ -94,11 +104,14 @@ def test_only_jobs_that_its_fetch_takes_are_claimable(queue: PgBoss, attach) -> 
     holders = [queue.running(policy, singletonKey="held") for policy in policies]
     jobs += [queue.add(to=policy, singletonKey=key) for policy in policies for key in ("held", "free")]
     attached = attach(profile=queue.profile)
-    attached.act(holders[-1], "revoke")  # it still holds its key
     redrive(attached, waits_its_turn)
     queue.let_pass("5 minutes")
     claimable = [job for job in (*jobs, waits_its_turn) if queue.row(attached, job).is_claimable]
     assert claimable == jobs[2::2] == [job for name in ("pay", *policies) for job in queue.fetch(name)]
+
+    attached.scan()
+    attached.act(holders[-1], "revoke")
+    assert (queue.fetch("key_strict_fifo"), queue.row(attached, jobs[-2]).is_claimable) == ([], True), "it is overdue"
 
 
 @each_version

@@ -20,7 +20,8 @@ def test_one_operator_redrives_dead_and_taken_rows_of_that_type_alone(team: Team
     attached.act("3", "revoke")
     url, fields = attached.form("3", "redrive")
     assert ("/request/" in url, "worker_exited" in fields) == (False, False)
-    assert attached.form("4", "abandon") is None, "a failure would say that it did not happen"
+    attached.act("1", "abandon")
+    assert (attached.items()["1"], attached.form("6", "abandon")) == ("failed_terminal", None)
     attached.start_batch("redrive", ["3", "4", "6"])
     attached.run_batches(4)
     assert queued(team) == [3, 4]

@@ -21,6 +21,7 @@ from fencewatch.workitems.features.foreign.toml_file import Table
 from fencewatch.workitems.features.mirror.profile import Description, Profile, from_stored
 from fencewatch.workitems.jobs.registration.definition_checks import is_address
 from fencewatch.workitems.states import LEGACY, NAMELESS, SideEffect, Target
+from fencewatch.workitems.text.spelling import nearest
 from fencewatch.workitems.verbs import TAKES_TWO
 
 MAX_JOB_TYPES = 100
@@ -183,7 +184,10 @@ def _job_type(tables: Table, name: str, *, is_any_name: bool, with_lookup: bool 
     if name in (LEGACY, NAMELESS):
         tables.refuse(name, "is reserved. Choose another name: without a prefix, a job type takes all other rows.")
     table = tables.table(name)
-    table.only(_KEYS)
+    nested = [key for key, value in table.values.items() if isinstance(value, dict) and not nearest(key, _KEYS)]
+    table.only(_KEYS, hints=dict.fromkeys(nested, 'A name with dots needs quotes, as in [job_types."shop.send"].'))
+    if len(name) == 100 and table.values.get("target") == "safe to repeat":
+        table.refuse("target", "would also cover longer names, because a row's job type is cut at 100 characters.")
     row = {"name": name, **_columns(table), "reconciles": "reconcile" in table, "reads_payloads": "payloads" in table}
     look_up = LookUp.read(table.table("reconcile")) if with_lookup and "reconcile" in table else None
     payloads = Payloads.read(table.table("payloads")) if "payloads" in table else None

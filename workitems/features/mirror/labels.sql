@@ -23,6 +23,7 @@ CREATE OR REPLACE FUNCTION fencewatch.take_labels(r fencewatch.read_row, of_item
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     of_fence bigint;
+    of_type text;
 BEGIN
     SELECT m.fence INTO of_fence FROM fencewatch.mirrored_row m WHERE m.item_id = of_item AND m.version = r.version;
     IF NOT FOUND THEN
@@ -35,7 +36,15 @@ BEGIN
     UPDATE fencewatch.work_item w
        SET fault = r.fault, state = w.state   -- naming the state updates the counts
      WHERE w.tenant_id = r.tenant_id AND w.operation_id = r.item_operation AND w.state = r.state AND w.fence = of_fence
-       AND w.outcome_code IS NOT DISTINCT FROM r.outcome_code AND w.fault <> r.fault;
+       AND w.outcome_code IS NOT DISTINCT FROM r.outcome_code AND w.fault <> r.fault
+    RETURNING w.job_type INTO of_type;
+    IF FOUND AND r.fault <> '' THEN   -- who has the cause of its outcome code gets that of its kind
+        INSERT INTO fencewatch.taken_cause
+        SELECT (jsonb_populate_record(t, jsonb_build_object('because', '', 'fault', r.fault, 'notify_at', NULL))).*
+          FROM fencewatch.taken_cause t
+         WHERE (t.job_type, t.state, t.because, t.fault) = (of_type, r.state, coalesce(r.outcome_code, '-'), '')
+        ON CONFLICT DO NOTHING;
+    END IF;
 END $$;
 
 -- The profile's reasons against writes to an item's row, for its page.

@@ -8,9 +8,10 @@ from typing import Any
 
 from fencewatch.workitems.features.mirror.profile import DEAD, PARKED
 from fencewatch.workitems.features.mirror.rows import Item, Row
+from fencewatch.workitems.features.mirror.sql_text import literal
 from fencewatch.workitems.features.mirror.table import STILL_CLOCKS, Table
 from fencewatch.workitems.states import GAVE_UP, State
-from fencewatch.workitems.text.error_kinds import NO_CODE, shown_code
+from fencewatch.workitems.text.error_kinds import NO_CODE, is_token, shown_code
 
 _MOST_ATTEMPTS = 1_000_000_000
 _MOST_REFERENCE_BYTES = 2_500  # an index holds it
@@ -55,9 +56,13 @@ def _fault(table: Table, row: Row, code: str | None) -> str:
     """Return what names the item's cause in place of its outcome `code`, or "" if that code does (labels.sql)."""
     if row.state not in PARKED:
         return ""
-    shown = shown_code(code, row.error_excerpt)
+    read, own = table.profile.read, row.outcome_code or ""
+    is_declared = literal(own) in read.get("outcome_code", "")
+    has_text = "error" in read or not (is_declared or is_token(own))
+    error = row.error_excerpt.decode(errors="replace") if row.error_excerpt and has_text else None
+    shown = shown_code(code, error, is_declared=is_declared)
     # With an `error`, rows that have the same code may differ in their kind.
-    return shown or NO_CODE if shown != code or "error" in table.profile.read else ""
+    return shown or NO_CODE if "error" in read or not code == shown == shown_code(code) else ""
 
 
 def _may_have_acted(table: Table, row: Row) -> bool:

@@ -38,7 +38,7 @@ class Row(NamedTuple):
     is_claimable: bool
     claim: int | None  # a hash
     error: int | None  # likewise
-    error_excerpt: str | None  # only its kind is stored
+    error_excerpt: bytes | None  # of `error`, or else of the uncut `outcome_code`. Only its kind is stored
     payload: str | None  # its SHA-256, unless `payload_hash` is that
     why_not: Mapping[str, str]  # by the names of the SET lists that are unsafe for this row
     key: list[str]

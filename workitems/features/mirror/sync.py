@@ -165,10 +165,19 @@ class Sync:
     ) -> list[Row]:
         self._source.rest()
         read_at = mirror.clock()
-        rows = look_up(self._source, table, keys)
+        rows = self._look_up(table, keys)
         mirror.take_rows(table, rows, expected=expected, read_at=read_at, skew=server.skew)
         self._taken += len(rows)
         if self._taken > 2 * self._analyzed_at + 100:
             self._analyzed_at = self._taken
             mirror.call("SELECT fencewatch.analyze_mirror()")
         return rows
+
+    def _look_up(self, table: Table, keys: Collection[Key]) -> list[Row]:
+        """Read rows, and fewer at once if their errors or payloads are too large for one statement."""
+        try:
+            return look_up(self._source, table, keys)
+        except psycopg.errors.QueryCanceled:
+            if len(keys) == 1 or table.is_view:
+                raise
+        return [row for some in itertools.batched(keys, len(keys) // 10 or 1) for row in self._look_up(table, some)]

@@ -22,10 +22,10 @@ UNKNOWN_SCHEMA = "the queue has a schema that its profile was not tested with"
 # `updated_at` may count a due time once it has passed. Under a clock that stands still, only a write changes it.
 STILL_CLOCKS = {"updated_early": "to_timestamp(0)", "updated_late": "to_timestamp(2147483647)"}
 _LONGEST = {"payload_ref": 2000, "outcome_code": 100, "job_type": 100}  # characters, as in Fencewatch's work table
-# A traceback names its exception at one end or the other. Finding the end of a huge text takes too long.
-_EXCERPT = """
-(SELECT CASE WHEN octet_length(e) > 1e6 THEN left(e, 4000) WHEN length(e) <= 4000 THEN e
-             ELSE concat(left(e, 1000), chr(10), '  ', right(e, 3000)) END FROM (SELECT {} OFFSET 0) whole (e))"""
+# A traceback names its exception at one end or the other. Bytes are cut much faster than characters.
+_EXCERPT = r"""
+(SELECT CASE WHEN length(b) <= 12000 THEN b ELSE substr(b, 1, 6000) || '\x00'::bytea || substr(b, length(b) - 5999) END
+   FROM (SELECT convert_to({}, getdatabaseencoding()) OFFSET 0) whole (b))"""
 _STATE_COLUMN = re.compile(r'CASE ((?:t\.)?(?:\w+|"(?:[^"]|"")+"))(?:::text)? WHEN ', re.IGNORECASE)
 
 
@@ -155,7 +155,7 @@ class Table:
             "is_claimable": f"(({read['claimable']}) IS TRUE)",
             "claim": f"hashtextextended({self._text('claim')}, 0)",
             "error": f"hashtextextended({self._text('error')}, 0)",
-            "error_excerpt": _EXCERPT.format(self._text("error")),
+            "error_excerpt": _EXCERPT.format(self._text("error" if "error" in read else "outcome_code")),
             "payload": "NULL::text",
             "why_not": f"jsonb_strip_nulls(jsonb_build_object({', '.join(reasons)}))",
             "key": f"ARRAY[{', '.join(f't.{one.quoted}::text' for one in self.key)}]",

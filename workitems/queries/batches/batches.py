@@ -14,6 +14,7 @@ from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, BatchItem, JobType, Tenant
 from fencewatch.workitems.queries.common.job_facts import facts_of, registered_types
 from fencewatch.workitems.queries.common.reading import database_clock, select, stamp_of
+from fencewatch.workitems.states import TAKEN_BY_QUEUE
 
 SHOWN = 100  # items on one page
 LATELY = datetime.timedelta(days=30)
@@ -208,10 +209,10 @@ def digests_left(batch_id: UUID, *, step: int) -> Iterator[list[bytes]]:
 
 
 def has_taken_items(batch: Batch) -> bool:
-    """Return whether a user has ever taken one of the batch's items from its worker, and a repeat may do harm."""
+    """Return whether one of the batch's items was ever taken from its worker, and a repeat may do harm."""
     statement = (
         "SELECT EXISTS (SELECT FROM fencewatch.batch_item i JOIN fencewatch.work_event e USING (item_id)"
-        " WHERE i.batch_id = %s AND e.verb = 'revoke'"
+        " WHERE i.batch_id = %s AND (e.verb = 'revoke' OR e.outcome_code = ANY (%s::text[]))"
         " AND i.job_type NOT IN (SELECT j.name FROM fencewatch.job_type j WHERE j.target = 'E'))"
     )
-    return bool(fetch_value(statement, [batch.batch_id], using=DASHBOARD))
+    return bool(fetch_value(statement, [batch.batch_id, list(TAKEN_BY_QUEUE)], using=DASHBOARD))

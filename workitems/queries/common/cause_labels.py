@@ -7,6 +7,8 @@ from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
 from fencewatch.workitems.states import GAVE_UP, State, Target
 from fencewatch.workitems.text.error_kinds import NO_CODE as NO_CODE
 
+ENDED_BY_PERSON = ("abandoned", "rejected", "superseded")
+_NO_ERRORS = (NO_CODE, GAVE_UP, "revoked", *ENDED_BY_PERSON)
 _SYSTEM = {Target.A: "database", Target.B: "store", Target.C: "API"}
 _CODES = {
     NO_CODE: "the worker disappeared",
@@ -19,7 +21,7 @@ _CODES = {
     "restored": "it may have run before the database was restored",
     "pending_too_long": "too long pending at the provider",
     "returned_without_begin": "the job did not say whether it made the call",
-    **dict.fromkeys(("abandoned", "rejected", "superseded"), "a person ended it, but it may have acted"),
+    **dict.fromkeys(ENDED_BY_PERSON, "a person ended it, but it may have acted"),
 }
 _FAILED = {
     NO_CODE: "no reason on record",
@@ -64,7 +66,7 @@ def is_given_up(code: str | None) -> bool:
 
 def error_kind(state: str, shown_code: str | None) -> str | None:
     """Return the kind of an unknown, quarantined or failed item's error, given its outcome code as pages show it."""
-    if state not in (State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL) or shown_code in (NO_CODE, GAVE_UP):
+    if state not in (State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL) or shown_code in _NO_ERRORS:
         return None
     return (shown_code or "").removeprefix(f"{GAVE_UP}:").removeprefix("ambiguous:") or None
 

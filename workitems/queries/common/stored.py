@@ -79,7 +79,7 @@ def code_for_pages(state: str, code: str | None) -> str | None:
     if not code or not is_mirror():
         return code
     if state == State.SUCCEEDED:
-        return code if is_token(code) else None
+        return code.partition(":")[0] if is_token(code) else None
     return shown_code(code)
 
 

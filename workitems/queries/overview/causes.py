@@ -20,7 +20,7 @@ from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.jobs.classification.advice import classify_for
-from fencewatch.workitems.queries.common.cause_labels import error_kind, went_wrong
+from fencewatch.workitems.queries.common.cause_labels import ENDED_BY_PERSON, error_kind, went_wrong
 from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.common.reading import Parts
 from fencewatch.workitems.queries.common.rows import AFTER_PAUSE
@@ -85,7 +85,8 @@ class Cause:
         """The operator action to suggest for this whole group of items, such as `redrive`; empty if none suits."""
         match self.state:
             case State.UNKNOWN:
-                return "redrive" if self.facts.reconciles or self.facts.is_safe_to_repeat else "verdict"
+                is_wanted = self.facts.is_safe_to_repeat and self.because not in ENDED_BY_PERSON
+                return "redrive" if self.facts.reconciles or is_wanted else "verdict"
             case State.QUARANTINED:
                 return "approve"
             case "stalled":

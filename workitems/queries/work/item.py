@@ -38,7 +38,7 @@ from fencewatch.workitems.queries.work.lost_claims import (
 )
 from fencewatch.workitems.queries.work.queue_place import QueuePlace, queue_place
 from fencewatch.workitems.queries.work.reconcile_runs import Run, runs_of
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import TAKEN_BY_QUEUE, State
 
 _UNNAMED = "?"  # the worker of a mirrored claim whose row names none
 
@@ -290,7 +290,8 @@ def _named(worker: str | None) -> str:
 
 def _was_taken(row: Row, newest: Sequence[Event]) -> bool:
     since = itertools.takewhile(lambda event: event.state_after == State.UNKNOWN, newest)
-    return row.state is State.UNKNOWN and (row.outcome_code == "revoked" or any(one.verb == "revoke" for one in since))
+    has_its_code = row.stored.exact_code in ("revoked", *TAKEN_BY_QUEUE)
+    return row.state is State.UNKNOWN and (has_its_code or any(one.verb == "revoke" for one in since))
 
 
 def _is_rejected(row: Row, newest: Sequence[Event]) -> bool:
@@ -302,7 +303,7 @@ def reason_against_write(digest: bytes, set_list: str) -> str | None:
     """Return why an attached table's profile rules out one of its SET lists for an item's row."""
     sql = "SELECT min(reason) FROM fencewatch.reasons_against_writes(%s) WHERE list = %s"
     reason: str | None = fetch_value(sql, [digest, set_list], using=DASHBOARD)
-    return reason and f"{reason[0].upper()}{reason[1:].removesuffix('.')}."
+    return reason and f"{reason.removesuffix('.')}."
 
 
 def _is_row_parked(digest: bytes) -> bool:
