@@ -116,7 +116,7 @@ def _letters(text: str) -> str:
 
 def _parts(error: str, *, has_code: bool = False) -> list[str]:
     """Return the exception's class and what went wrong, as far as each is recognised."""
-    texts = _texts(error.strip())
+    texts = _texts(error.strip("\r\n"))
     headlines = [_headline(text) for text in texts]
     name = next((name for name, _ in headlines if name not in ("", "Exception", "Error")), "")[:60]
     message = _STACK_OR_URL.sub("", "\n".join(line for _, line in headlines))

@@ -107,7 +107,7 @@ def test_the_start_says_what_the_queue_does_to_stuck_jobs(queue: Queue, source: 
     assert (said.count("itself reruns"), said.count("resolved or not"), said.count("Warning")) == (1, 1, 0), said
     if isinstance(queue, PgBoss):
         queue.call("updateQueue", "pay", {"retryLimit": 0})
-        assert "itself reruns" not in "\n".join(notes_on(source, table, acts=True))
+        assert "Queues with retries: 0." in "\n".join(notes_on(source, table, acts=True))
 
 
 @each_library
