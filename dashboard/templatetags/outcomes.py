@@ -9,6 +9,7 @@ from fencewatch.workitems.queries.common.rows import Row
 from fencewatch.workitems.queries.common.stored import code_for_pages
 from fencewatch.workitems.queries.work.history import Event
 from fencewatch.workitems.states import State
+from fencewatch.workitems.text.error_kinds import OTHER
 
 register = template.Library()
 
@@ -37,7 +38,10 @@ def event_outcome(event: Event, item: Row) -> SafeString:
         return SafeString("")
     keeps_closing_code = event.verb == "void" and item.ended_by_person
     is_own = keeps_closing_code or not (event.is_late or event.shown_state in _ENDED)
-    return outcome(code_for_pages(event.state_after, event.outcome_code) or "", item, is_own=is_own)
+    code = code_for_pages(event.state_after, event.outcome_code) or ""
+    if code != event.outcome_code:  # the item may have a better kind, from its whole row
+        code = code.removesuffix(OTHER).removesuffix(":")
+    return outcome(code, item, is_own=is_own)
 
 
 def current_outcome_text(item: Row) -> str:

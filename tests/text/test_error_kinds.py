@@ -55,6 +55,10 @@ KINDS = {
     "Refund of 500 from jane": OTHER,
     "HTTP 502 from https://mail.example/smtp/jane": "HTTP 502",
     "FileNotFoundError: jane": "FileNotFoundError",
+    "SMTP connect to port 587 timed out": "timeout",
+    "status 503 retries exhausted": "HTTP 503",
+    traceback_of(ConnectionResetError(), OSError("connection refused")): "ConnectionResetError, connection lost",
+    '{"traceback": "' + CUT + json.dumps(traceback_of(KeyError("jane")))[1:] + "}": "KeyError",
     "[" * 4000: OTHER,
     "null": None,
     " ": None,
@@ -75,6 +79,7 @@ def test_an_error_has_its_class_or_its_status_as_its_kind() -> None:
         "twilio_21211",
         "sha256_mismatch",
         "ungültig",
+        "stripe:card_declined",
         "AC04",
         "urllib3.S3Error",
         "gave_up:timeout",
@@ -84,14 +89,14 @@ def test_a_code_that_rows_share_is_shown_as_it_is(code: str) -> None:
     assert shown_code(code) == code
 
 
-@pytest.mark.parametrize("code", ["jane@example.com", "no stock", "4111111111111111"])
+@pytest.mark.parametrize("code", ["jane@example.com", "no stock", "山田のカード", "4111111111111111"])
 def test_a_code_with_an_id_or_a_sentence_is_not(code: str) -> None:
     assert (shown_code(code), shown_code(f"gave_up:{code}")) == (OTHER, f"gave_up:{OTHER}")
 
 
 def test_a_code_loses_its_id() -> None:
-    codes = ["order_B4711", "bad_currency_17", "ch_3Nq8x2Lk", "unknown_user:jane.doe", "call:timeout"]
-    assert list(map(shown_code, codes)) == ["order", "bad_currency", "ch", "unknown_user", "call, timeout"]
+    codes = ["INV-10234", "order_B4711", "bad_currency_17", "ch_3Nq8x2Lk", "unknown_user:jane.doe", "call:timeout"]
+    assert list(map(shown_code, codes)) == ["INV", "order", "bad_currency", "ch", "unknown_user", "call, timeout"]
 
 
 def test_the_error_divides_a_code_without_repeating_it() -> None:

@@ -18,14 +18,14 @@ NO_CODE = "-"  # represents a missing outcome code in URLs
 CUT = "\0"  # stands for the middle of a long error
 
 _PREFIXES = (GAVE_UP, "ambiguous", "contested")
-_TOKEN = re.compile(r"[\w.:-]{1,100}")
+_TOKEN = re.compile(r"[\w\u00c0-\u024f.:-]{1,100}", re.ASCII)  # Latin, because other scripts may need no spaces
 _WORD = re.compile(
     r"[^\W\d]*+(?:[0-9][^\W\d]++)?|(?i:urllib3|psycopg2|boto3|oauth2|sha256|base64|x509|utf8|md5|s3|v[0-9])"
 )
-_OF_IDS = "order|user|customer|account|invoice|payment|charge|refund|job|task|item|row|line|id|ref"
-# A vendor's number after one word, as in ORA-00060, or a status after several.
+# Nothing in its form tells ORA-00060 from INV-10234, so a number stays only beside a word that is known.
 _NUMBERED = re.compile(
-    rf"(?!(?:{_OF_IDS})(?![a-z]))[a-z]*+[_.-]?[a-z]{{0,2}}(?:[0-9]{{1,5}}|[0-9]{{2}}P[0-9]{{2}}|[245]\.[0-9]\.[0-9]{{1,2}})"
+    r"(?:[a-z]{0,2}|(?:ora|pg|err|exit|smtp|sqlstate|stripe|twilio|adyen|upstream|refused)[_.-]?)"
+    r"(?:[0-9]{1,5}|[0-9]{2}P[0-9]{2}|[245]\.[0-9]\.[0-9]{1,2})"
     r"|[a-z_.-]*(?:(?:http|smtp|status|code|error|errno)[_.-]?[0-9]{1,5}|[_.-](?:429|50[0234]))[a-z_.-]*",
     re.IGNORECASE,
 )
@@ -36,8 +36,8 @@ _ENDINGS = "Error|Exception|Timeout|Failure|Fault|Violation|Exceeded|Refused|Den
 _CLASS = re.compile(rf"(?:^|: | \(|#<|\" ){_PATH}({_NAME}(?:{_ENDINGS}))(?=$|[:()]| [\[(-])", re.ASCII)
 _RAISED = re.compile(rf"{_PATH}(_?{_NAME})(?=$|: )", re.ASCII)
 _PYTHON_FRAMES = re.compile(r'^  File ".*\n(?:  .*(?:\n|$))*+', re.MULTILINE)
-_STACK_OR_URL = re.compile(r"^\s++(?:at |from |\| {3}).*|\bhttps?://\S+", re.MULTILINE)
-_ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*+)"|([^,{}"]+)', re.DOTALL)
+_STACK_OR_URL = re.compile(r"^[ \t]++(?:at |from |\| {3}).*|\bhttps?://\S+", re.MULTILINE)
+_ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*+)"?|([^,{}"]+)', re.DOTALL)
 _MEMBER = re.compile(r'"(\w+)" ?: ?(?:"((?:[^"\\]|\\.)*+)|([0-9]+))')
 _TEXT_MEMBERS = (
     *("traceback", "name", "class", "type", "exception", "exceptiontype", "errorclass", "errortype"),
@@ -47,21 +47,23 @@ _TEXT_MEMBERS = (
 # A number alone may be an order's, so it needs a word beside it.
 _PHRASES = (f"{one.value}(?=:? \\(?{one.phrase})" for one in HTTPStatus if one >= 400)
 _STATUS = re.compile(
-    r"(?i:(?:\bhttp(?:/[0-9.]+|[ _]?error)?|status(?:[ _]?code)?|\b(?:responded|answered|replied|returned)(?: with)?"
-    r"|\b(?:response|error)(?: code)?))[ :=_(']{0,3}([45][0-9]{2})(?![0-9a-zA-Z]|[.,][0-9]| [a-z]+s\b)"
+    r"(?i:(?:\bhttp(?:/[0-9.]+|[ _]?error)?|status(?:[ _]?code)?|\b(?:responded|answered|replied|returned(?! [0-9]+ (?!for|from)[a-z]))(?: with)?"
+    r"|\b(?:response|error)(?: code)?))[ :=_(']{0,3}([45][0-9]{2})(?![0-9a-zA-Z]|[.,][0-9])"
     rf"|\b({'|'.join(_PHRASES)}|[45][0-9]{{2}}(?= (?:Client|Server) Error)|(?:429|50[234])(?= from ))"
     r"|(?:^|(?:Error|Exception): \(?)(429|50[0234])\b"
 )
-_SMTP_STATUS = re.compile(r"(?i:\bsmtp)[A-Za-z :(]{0,30}([45][0-9]{2})\b|\b([45][0-9]{2})[ -][45]\.[0-9]\.[0-9]")
+_SMTP_STATUS = re.compile(
+    r"(?i:\bsmtp[a-z]{0,30}(?: error| code| status)?)[ :(]{1,3}([45][0-9]{2})\b|\b([45][0-9]{2})[ -][45]\.[0-9]\.[0-9]"
+)
 # These divide one class. The last two suggest that no call arrived, so the others go first.
 _OF_CALLS = {
     "HTTP 502": r"bad gateway",
     "HTTP 503": r"service unavailable",
     "HTTP 504": r"gateway time-?out",
     "timeout": r"timed?[ _-]?out(?!=)|deadline.?exceeded",
-    "connection lost": r"connection (?:was )?(?:reset|closed|aborted|lost)|econnreset|broken pipe|socket hang up",
+    "connection lost": r"connection.?(?:was )?(?:reset|closed|aborted|lost)|econnreset|broken pipe|socket hang up",
     "rate limit": r"rate.?limit|too many requests|throttl",
-    "connection refused": r"connection refused|econnrefused",
+    "connection refused": r"connection.?refused|econnrefused",
     "host not found": r"\benotfound|eai_again|getaddrinfo|no such host|name resolution|service not known",
 }
 _WITHOUT_CLASS = {
@@ -97,13 +99,12 @@ def is_token(code: str) -> bool:
 
 def without_text(code: str) -> str:
     """Return an outcome code, or its kind if another program has written a sentence there."""
-    is_fit = is_token(code) or code.startswith(("ambiguous:", "contested:"))
-    return code if is_fit else shown_code(code) or ""
+    return code if is_token(code) else shown_code(code) or ""
 
 
 def _without_id(code: str) -> str:
     """Return the start of a code that many rows can share: `bad_currency` of `bad_currency_4711`. A sentence has none."""
-    start = re.split("(?<!:):(?!:)", code)[0] if is_token(code) else ""
+    start = re.split("(?<!:):(?!:|[a-z]+_[a-z_]+$)", code)[0] if is_token(code) else ""
     if _NUMBERED.fullmatch(start):
         return start
     parts = itertools.takewhile(lambda part: _WORD.fullmatch(part.lstrip("_.:-")), re.split("(?=[_.:-])", start))
@@ -141,15 +142,22 @@ def _texts(error: str) -> list[str]:
     """Return the texts that describe an error. JSON may be cut, and its other members may hold the whole request."""
     error = _last_attempt(error)
     start, _, end = error.partition(CUT)
-    if not re.match(r'\[?\s*\{\s*"', error):
-        return [end[frames.start() :] if (frames := _PYTHON_FRAMES.search(end)) else start]
+    is_json = re.match(r'\[?\s*\{\s*"', error)
+    if frames := _PYTHON_FRAMES.search(_unescaped(end) if is_json else end):
+        return [frames.string[frames.start() :]]
+    if not is_json:
+        return [start]
     is_list = error.startswith("[")  # it is cut, and its last attempt counts
     found = _MEMBER.findall(end)[::-1] if is_list else _MEMBER.findall(start) + _MEMBER.findall(end)
     members = defaultdict(list)
     for name, text, number in found:
-        members[_letters(name)].append(text.replace("\\n", "\n").replace('\\"', '"') or number)
+        members[_letters(name)].append(_unescaped(text) or number)
     statuses = [f"status {one}" for name in ("httpstatuscode", "statuscode", "status") for one in members[name][:1]]
     return [text for name in _TEXT_MEMBERS for text in members[name][:1]] + statuses
+
+
+def _unescaped(text: str) -> str:
+    return text.replace("\\n", "\n").replace('\\"', '"')
 
 
 def _last_attempt(error: str) -> str:

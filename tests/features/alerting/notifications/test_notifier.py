@@ -232,15 +232,15 @@ def test_a_line_says_what_went_wrong_and_how_often(hook: Webhook, tenants: tuple
     )
     assert re.search(r"the oldest for \d+ s: /amount has the wrong type \(1\)\. Oldest: op_", quarantined)
     with guard_off(superuser):
-        superuser.execute("UPDATE work_item SET outcome_code = E'ambiguous:<!channel> [now](http://evil.example)\n*x*'")
+        superuser.execute("UPDATE work_item SET fault = E'/<!channel> [now](http://evil.example)*x* type'")
     pass_time(superuser, hours=25)
     notify([channel(hook.url)])
-    assert " ?channel? ?now?(http:?evil.example)?x? (6)" in hook.got[1]["message"]
+    assert "/?channel? ?now?(http:?evil.example)?x? has the wrong type (1)" in hook.got[1]["message"]
     with guard_off(superuser):
-        superuser.execute("UPDATE work_item SET outcome_code = 'no mailbox for jane@example.com'")
+        superuser.execute("UPDATE work_item SET outcome_code = 'ambiguous: no mailbox for jane@example.com'")
     pass_time(superuser, hours=25)
     notify([channel(hook.url)])
-    assert (": other error (6)" in hook.got[2]["message"], "jane" in str(hook.got[2])) == (True, False)
+    assert (" other error (6)" in hook.got[2]["message"], "jane" in str(hook.got[2])) == (True, False)
 
 
 def test_the_link_leads_to_the_work_that_the_line_counts(
