@@ -47,7 +47,8 @@ _TEXT_MEMBERS = (
 # A number alone may be an order's, so it needs a word beside it.
 _PHRASES = (f"{one.value}(?=:? \\(?{one.phrase})" for one in HTTPStatus if one >= 400)
 _STATUS = re.compile(
-    r"(?i:(?:\bhttp(?:/[0-9.]+|[ _]?error)?|status(?:[ _]?code)?|\b(?:responded|answered|replied|returned(?! [0-9]+ (?!for|from)[a-z]))(?: with)?"
+    r"(?i:(?:\bhttp(?:/[0-9.]+|[ _]?error)?|status(?:[ _]?code)?"
+    r"|\b(?:responded|answered|replied|returned(?! [0-9]+ (?!for|from)[a-z]))(?: with)?"
     r"|\b(?:response|error)(?: code)?))[ :=_(']{0,3}([45][0-9]{2})(?![0-9a-zA-Z]|[.,][0-9])"
     rf"|\b({'|'.join(_PHRASES)}|[45][0-9]{{2}}(?= (?:Client|Server) Error)|(?:429|50[234])(?= from ))"
     r"|(?:^|(?:Error|Exception): \(?)(429|50[0234])\b"

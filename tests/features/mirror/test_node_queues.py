@@ -1,4 +1,4 @@
-"""What holds for the built-in profiles of both pg-boss and graphile-worker, with their own workers."""
+"""The built-in profiles of both pg-boss and graphile-worker, with their own workers."""
 
 from collections.abc import Iterator
 from dataclasses import replace
