@@ -13,16 +13,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import psycopg
 from django.conf import settings
 from django.db import connections
 from psycopg.conninfo import make_conninfo
 
 from fencewatch.compat.variables import without_old
-from fencewatch.dashboard.embedded import LASTING_DATABASE, LITTLE_HASHERS, postgres, their_table
-from fencewatch.dashboard.embedded.installation import FENCEWATCH, PAGES, locked, require_port
-from fencewatch.dashboard.embedded.processes import ServerFailed, port_is_taken, why_not_bound
-from fencewatch.dashboard.embedded.serving import Say, become_supervisor, supervised, until_signal
+from fencewatch.dashboard.embedded import LASTING_DATABASE, LITTLE_HASHERS, lasting_database, postgres, their_table
+from fencewatch.dashboard.embedded.installation import locked, require_port
+from fencewatch.dashboard.embedded.processes import ServerFailed, why_not_bound
+from fencewatch.dashboard.embedded.programs import DEFAULTS, programs
+from fencewatch.dashboard.embedded.serving import Say, become_supervisor, until_signal
 from fencewatch.dashboard.embedded.their_table import Checked, Given, Unreadable
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.foreign import job_types
@@ -32,35 +32,13 @@ from fencewatch.workitems.features.mirror.names import Names
 from fencewatch.workitems.features.mirror.profile import Description
 from fencewatch.workitems.features.mirror.source import parse_url
 from fencewatch.workitems.features.project import database_setup, environment_file, setup_checks, urls
-from fencewatch.workitems.features.project.pages_environment import of_pages
 from fencewatch.workitems.features.project.urls import OWNER
 from fencewatch.workitems.features.retention.announcements import of_defaults
 from fencewatch.workitems.features.setup.setup_mirror import DATA, MirrorSetup, require_empty, user_names
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED, ON_THIS_MACHINE, place_of
 from fencewatch.workitems.maintenance.config_files import bad_files, warn_of_names
-from fencewatch.workitems.maintenance.supervisor import Program
 
 BIND, URL, JOB_TYPES = "FENCEWATCH_BIND", "FENCEWATCH_URL", "FENCEWATCH_JOB_TYPES"
-POSTGRES = {
-    "shared_buffers": "24MB",
-    "maintenance_work_mem": "16MB",
-    "autovacuum_max_workers": "1",
-    "default_statistics_target": "10",  # as in fencewatch.analyze_mirror. A busy mirror is analyzed each minute
-    "max_connections": "60",
-    "max_wal_size": "256MB",
-    "min_wal_size": "32MB",
-    "jit": "off",
-    "io_method": "sync",
-    "log_checkpoints": "off",
-}
-# fencewatch.env and the environment take precedence.
-DEFAULTS = {
-    "FENCEWATCH_LOG_LEVEL": "WARNING",
-    "FENCEWATCH_WEB_PROCESSES": "1",
-    "FENCEWATCH_WEB_THREADS": "4",
-    "FENCEWATCH_POOL_SIZE": "4",
-    "MALLOC_ARENA_MAX": "1",  # glibc would keep freed memory for each thread
-}
 _LONGEST_CLAIM = "SELECT progress_seconds FROM fencewatch.job_type WHERE name = 'legacy'"
 ORPHAN_SECONDS = 10  # for the dashboard of a killed command to give up its port
 
@@ -97,7 +75,7 @@ class Attach:
                 require_empty(admin_url, checked.table, owner_url=known.get(OWNER))
             if is_embedded:
                 self.say("Starting the database and the dashboard, which can take half a minute ...")
-                server = stack.enter_context(_embedded(folder / DATA, known))
+                server = stack.enter_context(lasting_database.running(folder / DATA, known))
                 admin_url, child = server.url(database=LASTING_DATABASE), (server.process.pid, server.log)
                 settings.PASSWORD_HASHERS = LITTLE_HASHERS
             setup = MirrorSetup.of(admin_url, is_embedded=is_embedded, say=self.say)
@@ -111,7 +89,7 @@ class Attach:
             variables = _changed({**DEFAULTS, **environment_file.read(), **inherited}, changes)
             url = variables.get(URL) or f"http://{bind}"
             welcome = f"\nThe dashboard is at {url if urlsplit(url).path else f'{url}/'}\nCtrl-C stops it."
-            become_supervisor(_programs(variables), bind=bind, welcome=welcome, lock=lock, postgres=child)
+            become_supervisor(programs(variables), bind=bind, welcome=welcome, lock=lock, postgres=child)
 
     @contextlib.contextmanager
     def _folder(self) -> Iterator[tuple[Path, int]]:
@@ -216,15 +194,6 @@ class Attach:
             self.say(of_defaults())
 
 
-def _programs(variables: Mapping[str, str]) -> dict[str, Program]:
-    variables = {**variables, "DJANGO_SETTINGS_MODULE": "fencewatch.dashboard.embedded.settings"}
-    keeper = "keeper with job types" if JOB_TYPES in variables else "keeper"
-    return {
-        "the dashboard": Program(PAGES, of_pages(variables)),
-        "the keeper": Program((*FENCEWATCH, "keeper"), environment_file.needed_by(keeper, variables)),
-    }
-
-
 def _changed(variables: Mapping[str, str], changes: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in {**variables, **changes}.items() if value or name not in changes}
 
@@ -243,38 +212,3 @@ def _require_free(bind: str, *, seconds: float) -> None:
         if time.monotonic() >= deadline:
             raise ServerFailed(f"{bind} cannot be used ({why_not}). Choose another port by --port.")
         time.sleep(0.1)
-
-
-@contextlib.contextmanager
-def _embedded(data: Path, known: Mapping[str, str]) -> Iterator[postgres.Postgres]:
-    """Run the server in `data` for the duration of the block. It keeps the port in fencewatch.env if it can."""
-    data.mkdir(mode=0o700, exist_ok=True)
-    data.chmod(0o700)
-    postgres.await_exit(folder=data)
-    former = int(urls.parts(known.get(OWNER, "")).get("port", 0))
-    port = former if former and not port_is_taken(former) else None
-    server = postgres.start_postgres(folder=data, port=port, settings=POSTGRES, is_durable=True)
-    with supervised(server.process, log=server.log):
-        if former:
-            _follow(server, known, former=former)
-        server.make_database(LASTING_DATABASE)
-        yield server
-
-
-def _follow(server: postgres.Postgres, known: Mapping[str, str], *, former: int) -> None:
-    """Point fencewatch.env to the server's present port, unless the file was written for another server."""
-    moved = {
-        name: known[name].replace(f"@127.0.0.1:{former}/", f"@127.0.0.1:{server.port}/")
-        for name in known.keys() & database_setup.VARIABLES.values()
-    }
-    with psycopg.connect(server.url()) as connection:
-        has_roles = connection.execute("SELECT FROM pg_roles WHERE rolname = 'fencewatch_migrator'").rowcount
-    try:
-        if has_roles:  # otherwise the first set-up was interrupted
-            database_setup.connect(moved[OWNER]).close()
-    except psycopg.OperationalError:
-        raise FencewatchError(
-            f"{environment_file.path()} does not belong to {server.folder}: its passwords are refused there. Restore both"
-            " from one backup. Or move the file away, and repeat this with --url, which writes a new one."
-        ) from None
-    environment_file.write({**known, **moved})
