@@ -31,6 +31,7 @@ SCHEMAS = {
     21: "3fe39c37",
     22: "ff97de3a",
     23: "73b093a6",
+    24: "c7429739",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {
