@@ -14,6 +14,7 @@ from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.batches.batches import ELIGIBLE, Part, Progress, kind_of
 from fencewatch.workitems.queries.common.cause_labels import is_given_up
 from fencewatch.workitems.queries.common.outcome_labels import outcome_label
+from fencewatch.workitems.queries.common.rows import duration_in_words
 from fencewatch.workitems.queries.common.scope import FILTERS
 from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.verbs import VERBS
@@ -147,6 +148,18 @@ def batch_bar(progress: Progress) -> SafeString:
     rects = format_html_join("", '<rect class="s-{}" x="{}" width="{}" height="4"/>', pieces)
     return format_html(
         '<svg class="batch-bar" viewBox="0 0 100 4" preserveAspectRatio="none" aria-hidden="true">{}</svg>', rects
+    )
+
+
+@register.filter
+def pace_words(progress: Progress) -> str:
+    """Describe a running batch's measured rate and the time left, or return "" if they are not known."""
+    if not (progress.rate and progress.seconds_left):
+        return ""
+    rate = f"{progress.rate:,.0f}" if progress.rate >= 10 else f"{progress.rate:.2g}"
+    return (
+        f"{rate} a second, with a limit of {progress.batch.per_second:,}."
+        f" About {duration_in_words(progress.seconds_left)} left."
     )
 
 

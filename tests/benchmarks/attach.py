@@ -24,11 +24,14 @@ import psycopg
 from fencewatch.dashboard.embedded.processes import wheel
 from fencewatch.demo import servers
 from fencewatch.demo.descendants import descendants
+from tests.benchmarks import attach_service
 from tests.benchmarks.server import FOLDER, SETTINGS, machine
+from tests.benchmarks.usage import memory_bytes
 from tests.factories.plain_table import INDEX, KEY, TABLE
 
 HOME = FOLDER / "attach"
 FIRST_PAGE_SECONDS, DELAY_SECONDS, MEGABYTES, SLOWDOWN = 60, 30, 400, 0.05
+PARTS = ("memory", "batches", "scans")
 ROUND_SECONDS, UNBROKEN_SECONDS, PATIENCE_SECONDS = 20, 40, 300
 PROBES, PROBE_EVERY_SECONDS = 12, 3.5
 POLL_SECONDS = 5  # of an open overview
@@ -105,6 +108,7 @@ def main() -> int:
         "--rounds", type=int, default=3, help="each has four runs: without, with, with, without Fencewatch"
     )
     parser.add_argument("--profile", action="store_true", help="attach by a profile, and not by the usual names")
+    parser.add_argument("--only", choices=PARTS, action="append", help="measure only this part")
     options = parser.parse_args()
     servers.erase_postgres(folder=HOME / "source")
     # Commits do not wait for the disk, so that the workers need every processor that Fencewatch takes from them.
@@ -112,9 +116,13 @@ def main() -> int:
     missed: list[str] = []
     try:
         print(machine(server), flush=True)
-        with psycopg.connect(server.url(), autocommit=True) as superuser:
-            _fill(superuser, rows=options.rows)
-            missed += _measure(server, superuser, rounds=max(2, options.rounds), has_profile=options.profile)
+        parts = options.only or PARTS
+        missed += attach_service.memory(server) if "memory" in parts else []
+        missed += attach_service.batches(server) if "batches" in parts else []
+        if "scans" in parts:
+            with psycopg.connect(server.url(), autocommit=True) as superuser:
+                _fill(superuser, rows=options.rows)
+                missed += _measure(server, superuser, rounds=max(2, options.rounds), has_profile=options.profile)
     finally:
         server.stop()
         servers.erase_postgres(folder=HOME / "source")
@@ -123,7 +131,7 @@ def main() -> int:
 
 
 def _fill(superuser: psycopg.Connection[Any], *, rows: int) -> None:
-    superuser.execute(TABLE)
+    superuser.execute(f"DROP TABLE IF EXISTS work_item; {TABLE}")
     superuser.execute(FILL, {"rows": rows})
     superuser.execute("SET maintenance_work_mem = '1GB'")
     for statement in (KEY, FOR_CLAIMS, INDEX, "VACUUM ANALYZE work_item", "CHECKPOINT"):
@@ -296,13 +304,7 @@ class Dashboard:
         return ticks / os.sysconf("SC_CLK_TCK")
 
     def sample(self) -> None:
-        """Add up the memory of all its processes. A shared page is divided among those that share it."""
-        total = 0
-        for pid in self._pids():
-            with contextlib.suppress(OSError):  # it has ended
-                sizes = re.findall(r"^Pss: +(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE)
-                total += 1024 * sum(map(int, sizes))
-        self.most_bytes = max(self.most_bytes, total)
+        self.most_bytes = max(self.most_bytes, memory_bytes([self._process.pid]))
 
     @contextlib.contextmanager
     def sampled(self) -> Iterator[None]:

@@ -35,6 +35,9 @@ SCHEMAS = {
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {
+    "constraint batch_item_once on batch_item": "batch_item_digest refuses the same rows, and no statement names the key",
+    "index batch_item_once on batch_item": "it belongs to that constraint",
+    "index batch_item_digest on batch_item": "it refuses the rows that batch_item_once did",
     "constraint plain_external_runs_once on job_type": "it allows more, and only for job types from a file",
     "constraint membership_role_known on membership": "it allows one more role, whose rows a dashboard cannot read",
     "constraint outcome_known on audit_entry": "it allows one more outcome, which only a mirror writes",

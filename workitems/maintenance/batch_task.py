@@ -7,7 +7,8 @@ from functools import partial
 
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.db.statements import fetch_row
+from fencewatch.workitems.db.statements import fetch_row, fetch_value
+from fencewatch.workitems.features.mirror.session import Session
 from fencewatch.workitems.features.mirror.writes import write_through
 from fencewatch.workitems.worker import tasks
 from fencewatch.workitems.worker.runner import never
@@ -29,14 +30,16 @@ def carry_out(*, seconds: float, stop: Callable[[], bool] = never, using: str = 
     """Run due batches for up to `seconds`, and return the number of items processed."""
     ends_at, processed = time.monotonic() + seconds, 0
     step = partial(fetch_row, "SELECT acted, pause FROM fencewatch.run_batch(%s)", [__version__], using=using)
-    while not stop():
-        acted, pause = write_through(step, using=using, can_wait=True)
-        if acted:
-            processed += acted
-            # Most actions start with a reconcile or a payload check, so wake those processes too.
-            for wake in (tasks.publish, tasks.publish_reconcile, tasks.publish_check):
-                wake()
-        if pause is None or time.monotonic() + max(pause, 0) > ends_at:
-            break
-        time.sleep(max(pause, 0 if acted is not None else 0.5))  # another keeper may hold the due batch
+    next_item = partial(fetch_value, "SELECT fencewatch.next_batch_item()", using=using)
+    with Session() as session:
+        while not stop():
+            acted, pause = write_through(step, using=using, item=next_item, can_wait=True, session=session)
+            if acted:
+                processed += acted
+                # Most actions start with a reconcile or a payload check, so wake those processes too.
+                for wake in (tasks.publish, tasks.publish_reconcile, tasks.publish_check):
+                    wake()
+            if pause is None or time.monotonic() + max(pause, 0) > ends_at:
+                break
+            time.sleep(max(pause, 0 if acted is not None else 0.5))  # another keeper may hold the due batch
     return processed

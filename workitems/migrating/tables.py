@@ -86,11 +86,11 @@ class AddColumn(OnlineOperation):
 class AddIndex(OnlineOperation):
     """Build an index without blocking writes. `definition` is the text after ON, such as `work_item (priority)`."""
 
-    def __init__(self, name: str, definition: str) -> None:
-        self.name, self.definition = name, definition
+    def __init__(self, name: str, definition: str, *, is_unique: bool = False) -> None:
+        self.name, self.definition, self.kind = name, definition, "UNIQUE INDEX" if is_unique else "INDEX"
 
     def run(self, *, using: str) -> None:
-        create_index(self.name, f"CREATE INDEX {self.name} ON {self.definition}", using=using)
+        create_index(self.name, f"CREATE {self.kind} {self.name} ON {self.definition}", using=using)
 
 
 def create_index(name: str, statement: str, *, using: str) -> bool:

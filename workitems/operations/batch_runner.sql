@@ -1,13 +1,53 @@
 -- The keeper's batch runner. Each call of run_batch does one small step of a due batch in one transaction, so if the
 -- keeper crashes, the next call repeats the step. Each action goes through fencewatch.act as the batch's user, with
 -- that user's current permissions.
+--
+-- A batch's rows are new, so the planner's statistics say nothing about them. Each statement must therefore reach its
+-- rows by one index, whatever it expects.
+
+-- The batches that have a step to do, in a random order, so that the others have their turn if one fails each time. The
+-- order holds for the transaction, which may repeat its step (mirror/writes.py).
+CREATE OR REPLACE FUNCTION fencewatch.due_batches() RETURNS uuid[]
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT q.batch_id
+          FROM fencewatch.batch q
+         WHERE q.due_at <= (SELECT clock_timestamp())
+           AND NOT EXISTS (SELECT FROM fencewatch.intent i WHERE i.change -> 'entry' ->> 'batch' = q.batch_id::text)
+         ORDER BY sha256(uuid_send(q.batch_id) || timestamptz_send(transaction_timestamp())));
+END $$;
+
+-- The item that run_batch will probably change in this transaction, or null. The keeper locks its row in an attached
+-- table first. A wrong guess costs only a second run of the step.
+CREATE OR REPLACE FUNCTION fencewatch.next_batch_item() RETURNS bytea
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    due uuid[] := fencewatch.due_batches();
+    b fencewatch.batch;
+BEGIN
+    SELECT * INTO b FROM fencewatch.batch q WHERE q.batch_id = due[1] AND q.stage = 'running' AND q.verb <> 'check';
+    IF NOT FOUND OR fencewatch.suspension() IS NOT NULL THEN
+        RETURN NULL;
+    END IF;
+    RETURN coalesce(
+        (SELECT i.op_digest FROM fencewatch.batch_item i
+          WHERE i.batch_id = b.batch_id AND i.result = 'asking' AND b.verb <> 'reconcile'
+            AND fencewatch.answer_about(i) IN ('did_not_happen', 'checked')
+          ORDER BY i.place
+          LIMIT 1),
+        CASE WHEN fencewatch.room_for_turns(b) > 0 THEN fencewatch.next_waiting(b) END);
+END $$;
 
 -- Run one step of one batch. `acted` is the number of items processed. `pause` is the seconds until a batch is next
 -- due: negative if one is due now, null if there is none.
 CREATE OR REPLACE FUNCTION fencewatch.run_batch(
     software text, OUT acted int, OUT pause float8)
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off SET jit = off AS $$
 DECLARE
+    due uuid[] := fencewatch.due_batches();
     b fencewatch.batch;
 BEGIN
     IF fencewatch.rights_expired() OR fencewatch.suspension() IS NOT NULL THEN   -- batches go on by themselves
@@ -15,11 +55,8 @@ BEGIN
     END IF;
     SELECT * INTO b
       FROM fencewatch.batch q
-     WHERE q.due_at <= (SELECT clock_timestamp())
-       AND NOT EXISTS (SELECT FROM fencewatch.intent i WHERE i.change -> 'entry' ->> 'batch' = q.batch_id::text)
-     -- At random, so that the others have their turn if one batch fails each time. A transaction that repeats the step
-     -- (mirror/writes.py) gets the same batch again.
-     ORDER BY sha256(uuid_send(q.batch_id) || timestamptz_send(transaction_timestamp()))
+     WHERE q.batch_id = ANY (due) AND q.due_at <= (SELECT clock_timestamp())
+     ORDER BY array_position(due, q.batch_id)
      LIMIT 1
        FOR UPDATE SKIP LOCKED;
     IF FOUND THEN
@@ -34,9 +71,16 @@ BEGIN
                    holds_until = NULL
              WHERE q.batch_id = b.batch_id;
         ELSE
-            PERFORM fencewatch.follow_outcomes(b);
-            acted := fencewatch.follow_questions(b);
-            acted := acted + fencewatch.take_turns(b);
+            -- Eight outcomes for each item that the step may process: 25, or one while a batch goes through a mirror.
+            PERFORM fencewatch.follow_outcomes(
+                b, CASE WHEN b.stage = 'running' AND b.at_place > 0 AND b.ended_well + b.ended_badly >= b.first_items
+                             AND EXISTS (SELECT FROM fencewatch.attachment) THEN 8 ELSE 200 END);
+            acted := 0;
+            -- While an attached table is read-only, a running batch waits. It would refuse one item after the other.
+            IF b.stage <> 'running' OR NOT EXISTS (SELECT FROM fencewatch.attachment a WHERE a.read_only <> '') THEN
+                acted := fencewatch.follow_questions(b);
+                acted := acted + fencewatch.take_turns(b);
+            END IF;
             PERFORM fencewatch.end_or_go_on(b.batch_id, acted);
         END IF;
         PERFORM set_config('fencewatch.context', '', true);
@@ -72,10 +116,11 @@ CREATE OR REPLACE FUNCTION fencewatch.take_turns(b fencewatch.batch) RETURNS int
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     i fencewatch.batch_item;
-    room int := fencewatch.room_for_turns(b.batch_id);
+    room int := (SELECT fencewatch.room_for_turns(q) FROM fencewatch.batch q
+                  WHERE q.batch_id = b.batch_id AND fencewatch.batch_trouble(q) IS NULL);
     turns int := 0;
 BEGIN
-    IF b.stage <> 'running' OR room <= 0 OR fencewatch.unsent_item() IS NOT NULL THEN
+    IF b.stage <> 'running' OR coalesce(room, 0) <= 0 OR fencewatch.unsent_item() IS NOT NULL THEN
         RETURN 0;
     END IF;
     FOR i IN SELECT * FROM fencewatch.batch_item n
@@ -90,22 +135,27 @@ BEGIN
     RETURN turns;
 END $$;
 
+-- The item whose turn is next, or null after the last one.
+CREATE OR REPLACE FUNCTION fencewatch.next_waiting(b fencewatch.batch) RETURNS bytea
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT i.op_digest FROM fencewatch.batch_item i
+     WHERE i.batch_id = b.batch_id AND i.result = 'waiting' AND i.place > b.at_place
+     ORDER BY i.place
+     LIMIT 1
+$$;
+
 -- The number of reconciles or checks that a batch may have open. Each expires if no process takes it within two
 -- minutes. The answer of a last lookup must not wait for its write, so there are only few of those.
 CREATE OR REPLACE FUNCTION fencewatch.questions_at_once(b fencewatch.batch) RETURNS int
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN fencewatch.needs_last_lookup(b.verb, (
-                         SELECT i.op_digest FROM fencewatch.batch_item i
-                          WHERE i.batch_id = b.batch_id AND i.result = 'waiting' AND i.place > b.at_place
-                          ORDER BY i.place
-                          LIMIT 1))
+    SELECT CASE WHEN fencewatch.needs_last_lookup(b.verb, fencewatch.next_waiting(b))
                 THEN least(8, b.per_second) ELSE 50 END
 $$;
 
 -- The number of items that may be processed now.
-CREATE OR REPLACE FUNCTION fencewatch.room_for_turns(of_batch uuid) RETURNS int
+CREATE OR REPLACE FUNCTION fencewatch.room_for_turns(b fencewatch.batch) RETURNS int
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT least(CASE WHEN fencewatch.batch_trouble(b) IS NULL THEN 25 ELSE 0 END, b.per_second,
+    SELECT least(25, b.per_second,
                  fencewatch.questions_at_once(b) - (SELECT count(*) FROM fencewatch.batch_item i
                                                      WHERE i.batch_id = b.batch_id AND i.result = 'asking'),
                  CASE WHEN b.ended_well + b.ended_badly < b.first_items
@@ -114,8 +164,6 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                                                      WHERE i.batch_id = b.batch_id
                                                        AND i.result IN ('asking', 'running')
                                                      LIMIT b.first_items) n) END)::int
-      FROM fencewatch.batch b
-     WHERE b.batch_id = of_batch AND b.stage = 'running'
 $$;
 
 -- The reason to stop a batch (too many bad outcomes, or its user lost permission), or null.
@@ -199,8 +247,7 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.keep_result(
     i fencewatch.batch_item, new_result text, code text, new_fence bigint DEFAULT NULL)
 RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-SET plan_cache_mode = force_custom_plan AS $$   -- the table may have been empty when the plan was made
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     UPDATE fencewatch.batch_item n
        SET result = new_result,
            because = code,
@@ -272,21 +319,22 @@ $$;
 -- Record the outcomes of the items that the batch requeued, and return how many ended. A canary item that has not ended
 -- within five minutes (counted again after a resume) is a failure. If its job type has limits, the time for which it
 -- waits for them does not count. Later items do not fail by waiting.
-CREATE OR REPLACE FUNCTION fencewatch.follow_outcomes(b fencewatch.batch) RETURNS int
+CREATE OR REPLACE FUNCTION fencewatch.follow_outcomes(b fencewatch.batch, most int) RETURNS int
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH looked AS MATERIALIZED (
-        SELECT i.batch_id, i.place, coalesce(w.state, (SELECT t.state FROM fencewatch.tombstone t
+        SELECT i.ctid AS tid, i.place, coalesce(w.state, (SELECT t.state FROM fencewatch.tombstone t
                                                         WHERE t.op_digest = i.op_digest), 'gone') AS state,
                greatest(i.acted_at, b.resumed_at,
                         CASE WHEN w.state IN ('queued', 'claimed') AND b.ended_well + b.ended_badly < b.first_items
                              THEN fencewatch.admitted_after(w.place, i.acted_at) END)
                    < (SELECT clock_timestamp()) - interval '5 minutes' AS is_late
-          FROM fencewatch.batch_item i
-          LEFT JOIN fencewatch.item_key k ON k.op_digest = i.op_digest
-          LEFT JOIN fencewatch.items() w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id
-         WHERE i.batch_id = b.batch_id AND i.result = 'running' AND i.place > b.looked_at
-         ORDER BY i.place
-         LIMIT 200),
+          FROM (SELECT n.ctid, n.* FROM fencewatch.batch_item n
+                 WHERE n.batch_id = b.batch_id AND n.result = 'running' AND n.place > b.looked_at
+                 ORDER BY n.place
+                 LIMIT most) i
+          LEFT JOIN LATERAL (SELECT n.state, n.place FROM fencewatch.key_of(i.op_digest) k
+                               JOIN fencewatch.items() n USING (tenant_id, operation_id)
+                              LIMIT 1) w ON true),
     ended AS (
         UPDATE fencewatch.batch_item i
            SET result = CASE WHEN l.state = 'succeeded'
@@ -297,13 +345,12 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                              THEN 'done' ELSE 'failed' END,
                because = l.state
           FROM looked l
-         WHERE i.batch_id = l.batch_id
-           AND i.place = l.place
+         WHERE i.ctid = l.tid
            AND (l.state NOT IN ('queued', 'claimed') OR l.is_late)
         RETURNING i.result),
     counted AS (
         UPDATE fencewatch.batch q
-           SET looked_at = coalesce((SELECT max(l.place) FROM looked l HAVING count(*) = 200), 0),
+           SET looked_at = coalesce((SELECT max(l.place) FROM looked l HAVING count(*) = most), 0),
                ended_well = q.ended_well + (SELECT count(*) FROM ended e WHERE e.result = 'done'),
                ended_badly = q.ended_badly + (SELECT count(*) FROM ended e WHERE e.result = 'failed')
          WHERE q.batch_id = b.batch_id)
@@ -339,10 +386,12 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
            holds_until = CASE d.next_stage WHEN 'running' THEN clock_timestamp() + interval '1 hour'
                                            WHEN 'paused' THEN b.holds_until END,
            due_at = CASE WHEN d.next_stage = 'running' OR d.next_stage <> 'ended' AND d.is_under_way
-                         THEN clock_timestamp() + CASE WHEN acted > 0 THEN interval '1 second' * acted / b.per_second
-                                                       ELSE interval '500 milliseconds' END END
+                         -- From the step's start, so that its own time counts towards the pace.
+                         THEN CASE WHEN acted > 0
+                                   THEN transaction_timestamp() + interval '1 second' * acted / b.per_second
+                                   ELSE clock_timestamp() + interval '500 milliseconds' END END
       FROM decided d
      WHERE b.batch_id = d.batch_id
 $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.run_batch TO fencewatch_keeper;
+GRANT EXECUTE ON FUNCTION fencewatch.run_batch, fencewatch.next_batch_item TO fencewatch_keeper;

@@ -313,7 +313,8 @@ CREATE OR REPLACE FUNCTION fencewatch.agreed_to_batch(of_verb text, of_item byte
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT b.agreed_by
       FROM fencewatch.batch_item i
-      JOIN fencewatch.batch b USING (batch_id)
+     -- LIMIT keeps the planner from starting at the batch, and reading all its items
+     CROSS JOIN LATERAL (SELECT q.verb, q.agreed_by FROM fencewatch.batch q WHERE q.batch_id = i.batch_id LIMIT 1) b
      WHERE i.item_id = (SELECT w.item_id FROM fencewatch.work_item w
                          WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item)))
        AND i.acting_xid = pg_current_xact_id_if_assigned()

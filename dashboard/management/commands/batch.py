@@ -24,7 +24,7 @@ from fencewatch.dashboard.management.list_options import add_filter_flags, filte
 from fencewatch.dashboard.services import batches, items
 from fencewatch.dashboard.services.batch_shapes import progress_as_json
 from fencewatch.dashboard.services.caller import Caller
-from fencewatch.dashboard.templatetags.batches import became, kind_word, stage_of, will_be
+from fencewatch.dashboard.templatetags.batches import became, kind_word, pace_words, stage_of, will_be
 from fencewatch.dashboard.templatetags.verbs import verdict_word
 from fencewatch.workitems.management.arguments import pasted_uuid
 from fencewatch.workitems.operations.batches import MAX_ITEMS
@@ -115,6 +115,8 @@ class Command(UserCommand):
             lines += [f"{part.count:>8,}  {will_be(part.key, of)}" for part in found.expected]
         else:
             lines += [f"{part.count:>8,}  {kind_word(part.key)}: {became(part, of)}" for part in found.became]
+        if pace := pace_words(found):
+            lines.append(pace)
         if of.stage == "preview":
             lines.append(f"Nothing has changed yet. Next: fencewatch batch start {batch} --reason …")
         self.stdout.write("\n".join(lines))

@@ -1,11 +1,12 @@
 """
 A program that acts on an attached table, and meets a fault at the n-th statement that it sends to any database.
 
-Each line of its input is a JSON object: `fault`, `step`, and `user` and `item` unless it is to run the batches. It forks
-a process for the line, and answers with "met" or, if the work had fewer statements, with "done".
+Each line of its input is a JSON object: `fault`, `step`, and `user` and `item`, or the `place` of a batch's item.
+It forks a process for the line, and answers with "met" or, if the work had fewer statements, with "done".
 """
 
 import contextlib
+import itertools
 import json
 import logging
 import os
@@ -81,8 +82,14 @@ def work(order: dict[str, Any]) -> None:
             print(answer.outcome, answer.because, end=" ", flush=True)
         else:
             django.db.connections["keeper"].ensure_connection()
-            sabotage()
-            tasks.carry_out(seconds=0)
+            steps = itertools.count(1)
+
+            def stop() -> bool:
+                if (step := next(steps)) == order["place"]:
+                    sabotage()
+                return step > order["place"] and saboteur.left >= 0  # after a fault, it goes on if it can
+
+            tasks.carry_out(seconds=60, stop=stop)
     finally:
         os._exit(MET if saboteur.left < 0 else DONE)
 

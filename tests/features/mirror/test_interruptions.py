@@ -116,16 +116,21 @@ def test_at_each_step_of_an_action(team: Team, attach, interrupt, fault: str, ha
     assert recovered(attached) == expected.get(fault, {"applied", "busy"})
 
 
-@pytest.mark.long
 @pytest.mark.programs
-@pytest.mark.parametrize("fault", FAULTS)
-@both_tables
-def test_at_each_step_of_a_batch(team: Team, attach, interrupt, fault: str, has_fence: bool) -> None:
+@pytest.mark.parametrize(
+    ("fault", "has_fence", "place"),
+    [
+        pytest.param(*case, marks=[pytest.mark.long] * (case != ("killed", True, 2)))
+        for case in itertools.product(FAULTS, [True, False], [1, 2])
+    ],
+)
+def test_at_each_step_of_a_batch(team: Team, attach, interrupt, fault: str, has_fence: bool, place: int) -> None:
+    """The item at the second place has the connections and the inspected table of the first."""
     attached = with_rows(team, attach, 200, has_fence=has_fence)
     for step in itertools.count():
         operations = [f"op-{2 * step + 1}", f"op-{2 * step + 2}"]
         batch = attached.start_batch("reject", operations)
-        answer = interrupt(fault=fault, step=step)
+        answer = interrupt(fault=fault, step=step, place=place)
         settle(attached)
         for operation in operations:
             check(attached, operation)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from fencewatch.workitems.features.mirror import server, sync, their_row, writes
+from fencewatch.workitems.features.mirror import server, session, sync, their_row
 from fencewatch.workitems.features.mirror.rows import look_up
 from fencewatch.workitems.features.mirror.writes import Unreachable
 from tests.factories import batches
@@ -306,14 +306,14 @@ def test_while_their_database_is_away_a_form_is_busy_and_a_batch_waits(team: Tea
 def test_a_move_that_a_scan_stores_during_an_action_makes_its_form_stale(team: Team, attached, monkeypatch) -> None:
     team.add("quarantined")
     attached.scan()
-    form, inspect = attached.form("quarantined-1", "reject"), writes.inspect
+    form, inspect = attached.form("quarantined-1", "reject"), session.inspect
 
     def move_then_inspect(*arguments):
         team.run("UPDATE work_item SET payload_hash = sha256('other')")
         attached.scan()
         return inspect(*arguments)
 
-    monkeypatch.setattr(writes, "inspect", move_then_inspect)
+    monkeypatch.setattr(session, "inspect", move_then_inspect)
     assert attached.send(form).status_code == 409
 
 

@@ -19,6 +19,14 @@ SELECT FROM pg_policy p
 _SEES_ALL = f"""
 EXISTS ({POLICIES} AND p.polcmd IN ('r', '*') AND p.polpermissive AND pg_get_expr(p.polqual, c.oid) = 'true')
 AND NOT EXISTS ({POLICIES} AND p.polcmd IN ('r', '*') AND NOT p.polpermissive)"""
+# The versions of the catalog's rows about the table `c`. A privilege may also come from a role's membership.
+_STAMP = """concat(
+    c.oid, '/', c.xmin, pg_is_in_recovery(),
+    ARRAY(SELECT (a.xmin, has_column_privilege(c.oid, a.attnum, 'UPDATE'),
+                  ARRAY(SELECT e.xmin FROM pg_enum e WHERE e.enumtypid = a.atttypid ORDER BY e.enumsortorder))
+            FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 ORDER BY a.attnum),
+    ARRAY(SELECT i.xmin FROM pg_index i WHERE i.indrelid = c.oid ORDER BY i.indexrelid),
+    ARRAY(SELECT p.xmin FROM pg_policy p WHERE p.polrelid = c.oid ORDER BY p.polname))"""
 # The name is parsed as an SQL identifier first. If no such table exists, it is taken literally. With its schema, it
 # is $3 and $4, because to_regclass would need USAGE.
 _FIND = f"""
@@ -35,7 +43,7 @@ SELECT format('%I.%I', n.nspname, c.relname), c.oid::bigint, c.relkind::text,
           FROM base JOIN pg_class t USING (oid)),
        has_table_privilege(c.oid, 'SELECT'), quote_ident(current_user), pg_is_in_recovery(),
        current_setting('search_path'), current_setting('server_encoding'),
-       quote_ident(n.nspname), has_schema_privilege(n.oid, 'USAGE'),
+       quote_ident(n.nspname), has_schema_privilege(n.oid, 'USAGE'), {_STAMP},
        (SELECT json_agg(json_build_array(a.attname, quote_ident(a.attname), format_type(t.oid, -1), t.typcategory,
                                          a.attnotnull OR d.typnotnull,
                                          ARRAY(SELECT e.enumlabel FROM pg_enum e WHERE e.enumtypid = t.oid),
@@ -94,6 +102,7 @@ class Relation(NamedTuple):
     encoding: str
     schema: str  # quoted for SQL
     may_use_schema: bool
+    stamp: str  # it changes with the table's columns, indexes, policies and privileges
     columns: Mapping[str, Column]
     indexes: Sequence[tuple[bool, Sequence[str | None]]]  # whether it is unique, and its columns
 
@@ -109,6 +118,12 @@ def find(source: Reads, table: str, *, time_zone: str = "") -> Relation | None:
     if relation and not relation.may_use_schema:
         raise _needs_usage(relation.role, relation.schema, table)
     return relation
+
+
+def is_current(source: Reads, relation: Relation) -> bool:
+    """Return whether the relation's name still means it, and no migration has altered it. Raises psycopg.Error."""
+    statement = f"SELECT {_STAMP} FROM pg_class c WHERE c.oid = to_regclass($1)"
+    return source.read(statement, [relation.name]) == [(relation.stamp,)]
 
 
 def _needs_usage(role: str, schema: str, table: str) -> CannotWatch:

@@ -14,8 +14,8 @@ BEGIN
        SET ended_at = clock_timestamp(), ended_xid = pg_current_xact_id(), ended_as = 'overtaken'
      WHERE q.item_id = item.item_id AND q.ended_at IS NULL;
     UPDATE fencewatch.batch_item i SET result = 'changed', because = item.state, acted_at = clock_timestamp()
-     WHERE i.batch_id = ANY (ARRAY(SELECT b.batch_id FROM fencewatch.batch b WHERE b.stage <> 'ended'))
-       AND i.op_digest = item.op_digest
+     WHERE i.item_id = item.item_id
+       AND (SELECT b.stage <> 'ended' FROM fencewatch.batch b WHERE b.batch_id = i.batch_id)
        AND i.result IN ('waiting', 'asking')
        AND i.state = item.state
        AND coalesce(i.asked_fence, i.fence) >= item.fence;

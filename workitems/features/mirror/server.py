@@ -21,7 +21,7 @@ SELECT date_part('epoch', CASE WHEN pg_last_wal_receive_lsn() <= pg_last_wal_rep
                                     AND EXISTS (SELECT FROM pg_stat_wal_receiver) THEN 'infinity'
                                ELSE coalesce(pg_last_xact_replay_timestamp(), pg_postmaster_start_time()) END)
 """
-# Some services refuse these functions, so each has its own statement.
+# Some services refuse these functions, so each can be asked by itself.
 _PROBES = {
     "server": "SELECT system_identifier::text FROM pg_control_system()",
     "timeline": "SELECT CASE WHEN NOT pg_is_in_recovery() THEN left(pg_walfile_name(pg_current_wal_lsn()), 8) END",
@@ -53,12 +53,14 @@ class Server:
 def identify(source: Reads, table: Table, *, our_clock: Callable[[], float]) -> Server:
     """Read the identity and the clock of the server that has `table`. Raises what `source.read` raises."""
     read_at = our_clock()
-    parts = {name: _probe(source, statement) for name, statement in _PROBES.items()}
-    replayed = _probe(source, _REPLAYED) if table.relation.is_standby else float("inf")
-    ((clock, next_xid, database),) = source.read(_CLOCK)
+    replayed = _value(source, _REPLAYED) if table.relation.is_standby else float("inf")
+    together = _probe(source, ", ".join((_CLOCK, *(f"({probe})" for probe in _PROBES.values()))))
+    answers = together[3:] if together else [_value(source, probe) for probe in _PROBES.values()]
+    clock, next_xid, database, *_ = together or source.read(_CLOCK)[0]
     after = our_clock()
     # The round trip counts as skew, so no lease looks expired, and no settle time over, before it is.
     skew = 0.0 if 0 <= after - clock < SAME_SECONDS else after - clock
+    parts = dict(zip(_PROBES, answers, strict=True))
     run = parts.pop("run")
     parts |= {"database": database, "table": None if table.is_view else str(table.relation.oid)}
     return Server(
@@ -72,12 +74,18 @@ def identify(source: Reads, table: Table, *, our_clock: Callable[[], float]) -> 
     )
 
 
+def _value(source: Reads, statement: str) -> Any:
+    row = _probe(source, statement)
+    return row[0] if row else None
+
+
 def _probe(source: Reads, statement: str) -> Any:
+    """Return the statement's row, or None if the service refuses it."""
     which = (json.dumps(source.address, sort_keys=True), statement)
     if which in _refused:
         return None
     try:
-        return source.read(statement)[0][0]
+        return source.read(statement)[0]
     except psycopg.Error as error:
         if (error.sqlstate or "08").startswith(_PASSING):
             raise

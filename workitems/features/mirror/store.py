@@ -59,6 +59,18 @@ class Mirror:
         """Return what is needed to find an item's row."""
         return Item(*self.call("SELECT * FROM fencewatch.mirrored_item(%s)", item_id)[0])
 
+    def find(self, digest: bytes) -> tuple[Item, int, Description] | None:
+        """Return the item with this digest, its revision, and the `description` to which its key belongs."""
+        found = self.call(
+            "SELECT i.*, k.revision, fencewatch.mirror_names()::text"
+            " FROM fencewatch.mirrored_key(%s) k, fencewatch.mirrored_item(k.item_id) i",
+            digest,
+        )
+        if not found:
+            return None
+        ((*item, revision, self._described),) = found
+        return Item(*item), revision, from_stored(json.loads(self._described))
+
     def versions(self) -> set[int]:
         """Return the versions of the open items. Rows that share an identity are left out."""
         return set(self.call("SELECT fencewatch.mirrored_versions()")[0][0])

@@ -3,15 +3,18 @@
 import contextlib
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from functools import lru_cache
 from typing import Any
 
 import psycopg
+from psycopg import sql
+from psycopg.pq import TransactionStatus
 
 from fencewatch.workitems.features.mirror import changes, sql_text
 from fencewatch.workitems.features.mirror.catalog import Column
 from fencewatch.workitems.features.mirror.changes import TableRefused
 from fencewatch.workitems.features.mirror.rows import Key, Row, look_up
-from fencewatch.workitems.features.mirror.source import SETTINGS, CannotWatch, connect, set_locally
+from fencewatch.workitems.features.mirror.source import SETTINGS, CannotWatch, connect
 from fencewatch.workitems.features.mirror.table import NO_TENANT, Table, has_known_schema
 from fencewatch.workitems.states import State
 
@@ -29,22 +32,28 @@ class Transaction:
         self.server_version = self._connection.info.server_version
         self._missed_lock = False
         try:
-            self._connection.execute("BEGIN ISOLATION LEVEL READ COMMITTED")
-            set_locally(self._connection, _SETTINGS)
-            self._connection.execute(_DURABLE)
+            self.begin()
         except psycopg.Error:
             self.close()
             raise
 
+    def begin(self) -> None:
+        """Begin the next transaction on this connection, after `commit` or `roll_back`. Raises psycopg.Error."""
+        self._connection.execute(f"BEGIN ISOLATION LEVEL READ COMMITTED; {_locally(**_SETTINGS)}; {_DURABLE}".encode())
+
     def read(self, statement: str, values: Sequence[Any] = (), settings: Mapping[str, str] | None = None) -> list[Any]:
         """Run one statement that writes nothing, and return its rows. Its settings and its errors end with it."""
-        with self._connection.transaction(force_rollback=True):
-            set_locally(self._connection, {**(settings or {}), "transaction_read_only": "on"})
+        try:
+            self._connection.execute(f"SAVEPOINT r; {_locally(**settings or {}, transaction_read_only='on')}".encode())
             return self._connection.execute(statement.encode(), values).fetchall()
+        finally:
+            if not self._connection.closed:
+                self._connection.execute("ROLLBACK TO r; RELEASE r")
 
     def lock(self, table: Table, key: Key) -> None:
         """Lock the rows with this key, unless the profile never writes: a lock needs UPDATE. Raises psycopg.Error."""
-        set_locally(self._connection, table.settings)
+        if settings := table.settings:
+            self._connection.execute(_locally(**settings).encode())
         if table.profile.write:
             statement = f"SELECT FROM {table.name} t WHERE {_equal(table.found_by)} FOR NO KEY UPDATE"
             self._missed_lock = not self._connection.execute(statement.encode(), key).rowcount
@@ -137,9 +146,24 @@ class Transaction:
         if self._connection.execute("COMMIT").statusmessage != "COMMIT":
             raise psycopg.OperationalError("the transaction was rolled back")
 
+    def roll_back(self) -> None:
+        """Roll back what is not committed. If that fails, end the connection, which does the same."""
+        try:
+            if self._connection.info.transaction_status != TransactionStatus.IDLE:
+                self._connection.execute("ROLLBACK")
+        except psycopg.Error:
+            self.close()
+
     def close(self) -> None:
         """End the connection."""
         self._connection.close()
+
+
+@lru_cache
+def _locally(**settings: str) -> str:
+    """Return a statement that changes settings until the transaction ends. Without parameters, it can share a trip."""
+    calls = (f"set_config({sql.quote(name)}, {sql.quote(value)}, true)" for name, value in settings.items())
+    return f"SELECT {', '.join(calls)}"
 
 
 def _equal(columns: Sequence[Column]) -> str:

@@ -22,16 +22,16 @@ from fencewatch.workitems.features.mirror.changes import TableRefused, foreseen
 from fencewatch.workitems.features.mirror.read_rows import as_read_row
 from fencewatch.workitems.features.mirror.rows import Row
 from fencewatch.workitems.features.mirror.server import Server, identify
-from fencewatch.workitems.features.mirror.source import CannotWatch, cause_of, parse_url
+from fencewatch.workitems.features.mirror.session import BUSY, Session
+from fencewatch.workitems.features.mirror.source import CannotWatch, cause_of
 from fencewatch.workitems.features.mirror.store import Mirror
-from fencewatch.workitems.features.mirror.table import Table, inspect
+from fencewatch.workitems.features.mirror.table import Table
 from fencewatch.workitems.features.mirror.their_row import Transaction
 from fencewatch.workitems.identifiers import show
 
 log = logging.getLogger(__name__)
 
 MOST_RUNS = 60  # of one step. Each further run follows from another item, and a step of a batch has up to 25.
-_BUSY = (psycopg.errors.LockNotAvailable, psycopg.errors.DeadlockDetected, psycopg.errors.QueryCanceled)
 
 
 class Unconfirmed(FencewatchError):
@@ -54,25 +54,27 @@ def write_through[Result](
     step: Callable[[], Result],
     *,
     using: str,
-    item: bytes | None = None,
+    item: bytes | Callable[[], bytes | None] | None = None,
     revision: int | None = None,
     can_wait: bool = False,
     asks: Callable[[Result], Sequence[Asked]] = lambda _: (),
+    session: Session | None = None,
 ) -> Result:
     """Run `step` on the connection `using`, and repeat its change of one item in the attached table, if there is one.
 
     `step` may be rolled back and run again, so it must have no effect outside that connection. It learns of what stands
-    in the way from `fencewatch.refusal`. `item` is the item that it is about, if known. If that item no longer has
-    the `revision` that the user saw, the step finds it changed. `asks` gives the actions that the step has requested.
-    Their writes are tried and rolled back, so that the first user learns of a refusal. Raises Unconfirmed, and with
-    `can_wait`, Unreachable.
+    in the way from `fencewatch.refusal`. `item` is the item that it is about, if known, or a function that finds it in
+    the step's transaction. If that item no longer has the `revision` that the user saw, the step finds it changed.
+    `asks` gives the actions that the step has requested. Their writes are tried and rolled back, so that the first user
+    learns of a refusal. Consecutive calls may share a `session`. Raises Unconfirmed, and with `can_wait`, Unreachable.
     """
     if not options.ATTACHED_URL:
         return step()
     with transaction.atomic(using=using), contextlib.ExitStack() as stack:
-        write = _Write(stack, can_wait=can_wait)
-        if item is not None:
-            write.lock(item, revision=revision)
+        write = _Write(session or stack.enter_context(Session()), can_wait=can_wait)
+        stack.callback(write.release)
+        if digest := item() if callable(item) else item:
+            write.lock(digest, revision=revision)
         for _ in range(MOST_RUNS):
             with transaction.atomic(using=using):
                 execute(
@@ -80,10 +82,12 @@ def write_through[Result](
                 )
                 result = step()
                 unsent = fetch_row("SELECT change, signature FROM fencewatch.unsent_change()", using=using)
-                is_sent = unsent is not None and write.send(*unsent)
-                if is_sent:
-                    execute("SELECT fencewatch.close_intent()", using=using)
-                if is_sent or (unsent is None and write.would_take(asks(result))):
+                if unsent is not None and write.send(*unsent):
+                    execute(
+                        "SELECT fencewatch.close_intent(), set_config('fencewatch.obstacles', '', true)", using=using
+                    )
+                    return result
+                if unsent is None and write.would_take(asks(result)):
                     execute("SELECT set_config('fencewatch.obstacles', '', true)", using=using)
                     return result
                 transaction.set_rollback(True, using=using)
@@ -98,59 +102,52 @@ class _Held:
 
     item: bytes
     item_id: int
+    theirs: Transaction
     table: Table
     server: Server
     row: Row
 
 
 class _Write:
-    """The two further connections of one action: to the team's database, and to Fencewatch's outside the action."""
+    """The locked row of one step, and what stands in the way of its items."""
 
-    def __init__(self, stack: contextlib.ExitStack, *, can_wait: bool) -> None:
+    def __init__(self, session: Session, *, can_wait: bool) -> None:
         self.obstacles: dict[int, str] = {}  # refusal codes, by item id
         self._revisions: dict[bytes, int] = {}  # on which the decision about each item rests
-        self._stack, self._can_wait = stack, can_wait
-        self._ours: Mirror | None = None
-        self._theirs: Transaction | None = None
+        self._session, self._can_wait = session, can_wait
         self._held: _Held | None = None
-        stack.callback(self._release)
 
     @property
     def _mirror(self) -> Mirror:
-        self._ours = self._ours or self._stack.enter_context(Mirror.connected())
-        return self._ours
+        return self._session.mirror
 
     def lock(self, item: bytes, *, revision: int | None = None) -> None:
         """Lock the item's row and bring the mirror up to date with it, or note why that is not possible."""
-        self._release()
-        found = self._mirror.call("SELECT * FROM fencewatch.mirrored_key(%s)", item)
-        if not found or found[0][0] in self.obstacles:
+        self.release()
+        found = self._mirror.find(item)
+        if not found or found[0].item_id in self.obstacles:
             return
-        ((item_id, *_, revision_now),) = found
+        known, revision_now, described = found
+        item_id = known.item_id
         self._revisions.setdefault(item, revision_now if revision is None else revision)
         try:
-            self._theirs = theirs = Transaction(parse_url(options.ATTACHED_URL))
-            table = inspect(theirs, self._mirror.description())
-            if table.read_only:
-                raise CannotWatch(table.read_only)
-            server = identify(theirs, table, our_clock=self._mirror.clock)
+            theirs, table = self._session.lock(known, described)
+            server = identify(theirs, table, our_clock=self._mirror.clock)  # behind a pooler, it may be another one now
             self._mirror.take_server(server)
-            known = self._mirror.item(item_id)
-            if key := known.key_in(table):
-                theirs.lock(table, key)
-            read_at = self._mirror.clock()
-            rows = theirs.locked_rows(table, key) if key else []
-            self._mirror.take_rows(table, rows, expected=[known], read_at=read_at, skew=server.skew, awaited=item)
+            rows = theirs.locked_rows(table, key) if (key := known.key_in(table)) else []
+            self._mirror.take_rows(
+                table, rows, expected=[known], read_at=server.read_at, skew=server.skew, awaited=item
+            )
             if not self._has_moved(item_id, item) and len(rows) == 1 and known.is_of(rows[0]):
-                self._held = _Held(item=item, item_id=item_id, table=table, server=server, row=rows[0])
+                self._held = _Held(item=item, item_id=item_id, theirs=theirs, table=table, server=server, row=rows[0])
         except (psycopg.Error, CannotWatch, TableRefused) as error:
             self._fail(item_id, item, error)
 
     def send(self, change: str, signature: bytes) -> bool:
         """Commit the mirror's change in the team's table. Return False, with nothing sent, if the step must run again."""
         parts: dict[str, Any] = json.loads(change)
-        held, theirs = self._held, self._theirs
-        if not held or not theirs or (held.item_id, held.row.version) != (parts["item"]["item_id"], parts["version"]):
+        held = self._held
+        if not held or (held.item_id, held.row.version) != (parts["item"]["item_id"], parts["version"]):
             return False
         state_before, fence_before = parts["entry"]["state_before"], parts["entry"]["fence_before"]
         if held.table.mapped and (held.row.state, held.row.fence or 0) != (state_before, fence_before):
@@ -159,7 +156,7 @@ class _Write:
         try:
             if self._has_moved(held.item_id, held.item):  # the step has locked the item by now
                 return False
-            xid, after = theirs.update(held.table, held.row, parts["item"] | {"state_before": state_before})
+            xid, after = held.theirs.update(held.table, held.row, parts["item"] | {"state_before": state_before})
         except (psycopg.Error, TableRefused) as error:
             self._fail(held.item_id, held.item, error)
             return False
@@ -173,7 +170,7 @@ class _Write:
         except psycopg.Error as error:  # if the intent is stored all the same, the keeper finds that nothing was sent
             raise django.db.OperationalError(cause_of(error)) from error
         try:
-            theirs.commit()
+            held.theirs.commit()
         except psycopg.Error as error:
             raise Unconfirmed(f"the answer to a commit was lost: {cause_of(error)}.") from None
         return True
@@ -185,15 +182,15 @@ class _Write:
     def _rehearse(self, asked: Asked) -> bool:
         if not self._held or self._held.item != asked.item:
             self.lock(asked.item)
-        held, theirs = self._held, self._theirs
-        if not held or not theirs:
+        held = self._held
+        if not held:
             return True
         try:
-            theirs.rehearse(held.table, held.row, foreseen(held.row, asked.verb, asked.inputs))
+            held.theirs.rehearse(held.table, held.row, foreseen(held.row, asked.verb, asked.inputs))
         except (psycopg.Error, TableRefused) as error:
             self._fail(held.item_id, held.item, error)
             return False
-        self._release()
+        self.release()
         return True
 
     def _has_moved(self, item_id: int, item: bytes) -> bool:
@@ -202,7 +199,7 @@ class _Write:
         return item_id in self.obstacles
 
     def _fail(self, item_id: int, item: bytes, error: Exception) -> None:
-        self._release()
+        self.release()
         because, cause = _obstacle(error)
         if self._can_wait and because in ("unreachable", "read_only"):
             raise Unreachable(f"the attached table takes no change: {cause}.") from None
@@ -218,17 +215,17 @@ class _Write:
             if isinstance(error, CannotWatch):
                 self._mirror.call("SELECT fencewatch.take_read_only(%s)", cause)
 
-    def _release(self) -> None:
-        if self._theirs is not None:
-            self._theirs.close()
-        self._theirs = self._held = None
+    def release(self) -> None:
+        """Give up the row's lock, and any change that is not committed."""
+        self._session.unlock()
+        self._held = None
 
 
 def _obstacle(error: Exception) -> tuple[str, str]:
     """Return the refusal code for an error, and its cause. A server's message about a row may quote it, and is left out."""
     if not isinstance(error, psycopg.Error):
         return error.because if isinstance(error, TableRefused) else "read_only", cause_of(error)
-    if isinstance(error, _BUSY):
+    if isinstance(error, BUSY):
         return "locked", "its row is locked"
     if error.sqlstate is None or error.diag.severity_nonlocalized != "ERROR":  # it is about the connection
         return "unreachable", cause_of(error)

@@ -131,6 +131,9 @@ BEGIN
         ELSIF b.due_at IS NOT NULL AND fencewatch.suspension() IS NOT NULL THEN
             since := least(b.due_at, fencewatch.page_clock());
             because := 'suspended';
+        ELSIF b.stage = 'running' AND EXISTS (SELECT FROM fencewatch.attachment a WHERE a.read_only <> '') THEN
+            since := (SELECT max(n.acted_at) FROM fencewatch.batch_item n WHERE n.batch_id = b.batch_id);
+            because := 'read_only';
         ELSIF b.due_at < fencewatch.page_clock() - interval '30 seconds' THEN
             since := b.due_at;
             because := 'no_keeper';

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from uuid import UUID
 
 from django.contrib.postgres.aggregates import ArrayAgg
-from django.db.models import Count, Q
+from django.db.models import Count, Min, Q
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_value
@@ -18,12 +18,14 @@ from fencewatch.workitems.states import TAKEN_BY_QUEUE
 
 SHOWN = 100  # items on one page
 LATELY = datetime.timedelta(days=30)
+RATE_WINDOW = datetime.timedelta(seconds=30)
 
 KINDS = ("done", "under_way", "waiting", "changed", "refused", "failed")
 """The result categories of batch items, in the order of the progress bar. Each item is in exactly one."""
 
 ELIGIBLE = ("acts", "asks")  # forecasts of the items that the batch will process
 _RESULTS = {"under_way": ("asking", "running")}
+_AHEAD = ("waiting", "asking")
 _NOT_DONE = ("waiting", "changed", "refused", "failed")
 
 
@@ -65,6 +67,7 @@ class Progress:
     expected: tuple[Part, ...]  # by forecast
     became: tuple[Part, ...]  # by result
     cautions: tuple[str, ...] = ()  # warnings about this action from the items' job types
+    rate: float | None = None  # items a second in the last RATE_WINDOW. None if too few have had their turn to tell
 
     @property
     def unexamined(self) -> int:
@@ -91,6 +94,13 @@ class Progress:
     def left(self) -> int:
         """The number of this batch's items that a new batch could retry: those waiting, changed, refused or failed."""
         return sum(part.count for part in self.kinds if part.key in _NOT_DONE)
+
+    @property
+    def seconds_left(self) -> float | None:
+        """The time until each item has had its turn, at the measured rate. None unless items are being processed."""
+        ahead = sum(part.count for part in self.became if part.result in _AHEAD)
+        is_moving = self.batch.stage == "running" and not self.waits_for_first
+        return max(ahead / self.rate, 1) if is_moving and ahead and self.rate else None
 
     @property
     def stamp(self) -> str:
@@ -144,13 +154,24 @@ def progress(batch_id: UUID) -> Progress | None:
     expected = members.values_list("forecast").annotate(number=Count("place"), foreign=foreign).order_by("-number")
     names = {name for _, _, found in expected for name in found}
     types = registered_types(names) if names else {}
-    became = members.values_list("result", "because").annotate(number=Count("place")).order_by("-number")
+    at = database_clock()
+    # A scan marks items as changed at any pace.
+    lately = Q(acted_at__gt=at - RATE_WINDOW) & ~Q(result__in=(*_AHEAD, "changed"))
+    became = (
+        members.values_list("result", "because")
+        .annotate(number=Count("place"), turns=Count("place", filter=lately), first=Min("acted_at", filter=lately))
+        .order_by("-number")
+    )
     parts = [
-        Part(key=kind_of(result), count=count, result=result, because=because) for result, because, count in became
+        Part(key=kind_of(result), count=count, result=result, because=because) for result, because, count, *_ in became
     ]
+    turns = sum(turns for *_, turns, _ in became)
+    seconds = max(((at - first).total_seconds() for *_, first in became if first), default=0)
     return Progress(
         batch=batch,
-        at=database_clock(),
+        at=at,
+        # A step takes up to a second's items at once, which a short measurement would count as more than the limit.
+        rate=min((turns - 1) / seconds, batch.per_second) if turns > 1 and seconds >= 1 else None,
         kinds=tuple(Part(key=kind, count=sum(part.count for part in parts if part.key == kind)) for kind in KINDS),
         expected=tuple(Part(key=forecast or "", count=count) for forecast, count, _ in expected),
         cautions=tuple(sorted({facts_of(name, row).caution(batch.verb) for name, row in types.items()} - {""})),

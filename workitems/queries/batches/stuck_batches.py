@@ -18,6 +18,7 @@ _FOR_PERSON = {
 }
 CAUSES = _FOR_PERSON | {
     "suspended": ("The database is suspended", "It goes on when the suspension ends."),
+    "read_only": ("The table takes no change", "Fix the cause that the banner names. The batch then goes on."),
     "no_keeper": ("No keeper runs it", "Start `fencewatch keeper` or a worker. If one runs, read its log."),
     "no_reconciler": ("No process takes the reconciles of {job_type}", _START_WORKER),
     "no_checker": ("No process checks the payloads of {job_type}", _START_WORKER),

@@ -191,3 +191,17 @@ def test_a_first_item_does_not_fail_while_it_waits_for_a_limit(
     assert stage_after(0) == "running", "its five minutes begin with its claim"
     pass_minutes(superuser, 6, "work_event", "at")
     assert stage_after(0) == "stopped"
+
+
+def test_a_running_batch_says_its_measured_rate_and_the_time_left(ada, tenants, superuser) -> None:
+    add_job_type()
+    batch = preview(ada, "reconcile", [make_item(State.UNKNOWN, tenants[0], f"op-{n}").op_digest for n in range(30)])
+    start(ada, batch, speed=100)
+    client, page = signed_in(ada), f"/batches/{batch}/"
+    assert 'id="pace"' not in client.get(page).text
+    turn = "UPDATE batch_item SET result = %s, acted_at = now() - %s::interval WHERE place BETWEEN %s AND %s"
+    for values in (("done", "1 h", 1, 5), ("done", "20 s", 6, 7), ("refused", "1 s", 8, 8), ("changed", "1 s", 9, 12)):
+        superuser.execute(turn, values)
+    assert re.search(r'id="pace">0\.(1|0[89]\d?) a second, with a limit of 100\. About 3 min', client.get(page).text)
+    decide(ada, "pause_batch", batch)
+    assert 'id="pace"' not in client.get(page).text
