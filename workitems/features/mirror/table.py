@@ -175,6 +175,15 @@ class Table:
             values |= {"payload": digest} if "payload_hash" in read else {"payload_hash": digest}
         return values
 
+    @cached_property
+    def later_values(self) -> dict[str, str] | None:
+        """`values`, with the state and `claimable` as of a moment later. None if neither reads the clock."""
+        read = self.profile.read
+        later = {name: sql_text.a_moment_later(read[name]) for name in ("state", "claimable")}
+        if later.items() <= read.items():
+            return None
+        return replace(self, profile=replace(self.profile, read={**read, **later})).values
+
     def _version(self, values: dict[str, str]) -> str:
         """Return the SQL for a hash that changes with each write to the row, and with the profile.
 

@@ -10,7 +10,7 @@ import psycopg
 from psycopg import sql
 from psycopg.pq import TransactionStatus
 
-from fencewatch.workitems.features.mirror import changes, sql_text
+from fencewatch.workitems.features.mirror import changes
 from fencewatch.workitems.features.mirror.catalog import Column
 from fencewatch.workitems.features.mirror.changes import TableRefused
 from fencewatch.workitems.features.mirror.rows import Key, Row, look_up
@@ -110,11 +110,8 @@ class Transaction:
 
     def _a_moment_later(self, table: Table, row: Row) -> Row:
         """Return a written row with the state and the `claimable` that a worker's next claim will find."""
-        read = table.profile.read
-        later = {name: sql_text.a_moment_later(read[name]) for name in ("state", "claimable")}
-        if later.items() <= read.items():
+        if not (value := table.later_values):
             return row
-        value = replace(table, profile=replace(table.profile, read={**read, **later})).values
         statement = f"SELECT {value['state']}, {value['is_claimable']} FROM {table.name} t WHERE {_equal(table.key)}"
         ((state, is_claimable),) = self.read(statement, row.key)
         return row._replace(state=state, is_claimable=is_claimable)
