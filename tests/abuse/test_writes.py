@@ -252,6 +252,7 @@ MAY_CALL: dict[str, set[str]] = {
             "take_server",
             "take_fault",
             "take_read_only",
+            "take_scanner",
             "drop_passed",
             "close_tombstones",
             "analyze_mirror",

@@ -55,7 +55,7 @@ _STATUS = """
 SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_complete, fault, lag_seconds,
        took_seconds, scanned_at, coalesce(date_part('epoch', clock_timestamp() - scanned_at), 0), read_only,
        coalesce(names -> 'columns' ->> 'job_type', '') <> '', names ? 'key', coalesce(names ->> 'late_writes', ''),
-       ARRAY(SELECT jsonb_object_keys(names -> 'write')), doubts,
+       ARRAY(SELECT jsonb_object_keys(names -> 'write')), doubts, database_name,
        (SELECT json_object_agg(kind, items ORDER BY kind)::text FROM fencewatch.alarm_counts())
   FROM fencewatch.attachment
 """
@@ -103,6 +103,7 @@ class Status:
     late_writes: str  # what the profile declares of an old worker's writes; empty under a mapping
     writes: Sequence[str]  # the keys of the profile's `[write]`
     scan_doubts: Sequence[str]  # the codes, of `DOUBTS`, that the scan itself has stored
+    database: str  # as database_name.py names it; empty until a scan has begun
     alarms: Mapping[str, int]  # the open ones, by kind
     counts: Sequence[Count]
 

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 import django.db
 import psycopg
 
+from fencewatch.workitems.features.mirror.database_name import name_of
 from fencewatch.workitems.features.mirror.hidden_rows import Search
 from fencewatch.workitems.features.mirror.mistakes import BadProfile, UnfitSchema, check_profile
 from fencewatch.workitems.features.mirror.profile import Profile
@@ -95,6 +96,7 @@ class Sync:
         return error
 
     def _scan(self, mirror: Mirror) -> None:
+        mirror.call("SELECT fencewatch.take_scanner(%s, 0)", name_of(self._source.address))
         unmet = mirror.versions()
         self._scans += 1
         self._source.is_in_a_hurry = self._scans <= HURRIED_SCANS or not unmet

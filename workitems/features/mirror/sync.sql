@@ -486,6 +486,13 @@ BEGIN
     HAVING sum(u.items) > 0;
 END $$;
 
+-- Store which database the scans read, and the interval between them.
+CREATE OR REPLACE FUNCTION fencewatch.take_scanner(of_database text, seconds int) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    UPDATE fencewatch.attachment a SET database_name = of_database, interval_seconds = seconds
+     WHERE (a.database_name, a.interval_seconds) <> (of_database, seconds)
+$$;
+
 -- Store why the table cannot be read. If the mapping no longer fits it, no action is offered either.
 CREATE OR REPLACE FUNCTION fencewatch.take_fault(cause text, stops_actions boolean) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -522,5 +529,5 @@ GRANT EXECUTE ON FUNCTION
     fencewatch.mirror_names, fencewatch.mirrored_versions, fencewatch.missed_rows, fencewatch.mirrored_key,
     fencewatch.take_read_rows, fencewatch.drop_passed, fencewatch.take_scan, fencewatch.take_fault,
     fencewatch.take_read_only, fencewatch.analyze_mirror, fencewatch.first_read, fencewatch.missed_items,
-    fencewatch.mirrored_item, fencewatch.take_described_rows
+    fencewatch.mirrored_item, fencewatch.take_described_rows, fencewatch.take_scanner
     TO fencewatch_keeper;
