@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from fencewatch.workitems.conf.mirror import is_mirror
-from fencewatch.workitems.features.mirror.status import DOUBTS, NEXT_STEPS, UNLISTED, Status
+from fencewatch.workitems.features.mirror.status import DOUBTS, UNLISTED, Status
 from fencewatch.workitems.identifiers import show, show_fence
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.operations.messages import refusal_message
@@ -43,7 +43,7 @@ def mirror_as_lines(status: Status | None) -> list[str]:
         return []
     unlisted = [count for count in status.counts if count.flaw == UNLISTED]
     return [
-        *(f"Warning: {DOUBTS[code]}. {NEXT_STEPS.get(code, 'Items may be old or missing.')}" for code in status.doubts),
+        *(f"Warning: {DOUBTS[code]}. {status.advice(code)}" for code in status.doubts),
         *(f"{count.items:,} more {count.state} rows of the table are not listed." for count in unlisted),
     ]
 

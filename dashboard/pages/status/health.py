@@ -12,6 +12,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.features.alerting.notifications.health import HealthProblem, common_problems
 from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.mirror.access_faults import REASONS
 
 
 @require_safe
@@ -48,6 +49,8 @@ def _shard_problems() -> list[str]:
 
 
 def _line(problem: HealthProblem) -> str:
+    if problem.because in REASONS:
+        return f"{problem.title}. {problem.cause} {problem.next_step}"
     return f"{problem.title}. {problem.cause}" if problem.cause else problem.title
 
 

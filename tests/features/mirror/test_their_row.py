@@ -270,8 +270,9 @@ OBSTACLES = {
     "a deferred trigger": VETO.format(
         "RAISE 'no'", "CONSTRAINT TRIGGER veto AFTER UPDATE ON work_item INITIALLY DEFERRED FOR EACH ROW"
     ),
-    "a policy for reading only": "ALTER TABLE work_item ENABLE ROW LEVEL SECURITY;"
-    " CREATE POLICY reads ON work_item FOR SELECT USING (true)",
+    "a policy for other rows": "ALTER TABLE work_item ENABLE ROW LEVEL SECURITY;"
+    " CREATE POLICY reads ON work_item FOR SELECT USING (true);"
+    " CREATE POLICY writes ON work_item FOR UPDATE USING (fence > 9)",
 }
 
 

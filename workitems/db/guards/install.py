@@ -39,6 +39,7 @@ FILES = (
     "features/mirror/sync.sql",
     "features/mirror/decisions.sql",
     "features/mirror/labels.sql",
+    "features/mirror/access.sql",
     "features/mirror/tombstones.sql",
     "features/mirror/restores.sql",
     "features/mirror/intents.sql",

@@ -44,6 +44,9 @@ SELECT format('%I.%I', n.nspname, c.relname), c.oid::bigint, c.relkind::text,
        has_table_privilege(c.oid, 'SELECT'), quote_ident(current_user), pg_is_in_recovery(),
        current_setting('search_path'), current_setting('server_encoding'),
        quote_ident(n.nspname), has_schema_privilege(n.oid, 'USAGE'), {_STAMP},
+       CASE WHEN row_security_active(c.oid) AND NOT EXISTS ({POLICIES} AND p.polcmd IN ('w', '*') AND p.polpermissive)
+            THEN format('CREATE POLICY %I ON %I.%I FOR UPDATE TO %I USING (true);', 'update_by_' || current_user,
+                        n.nspname, c.relname, current_user) ELSE '' END,
        (SELECT json_agg(json_build_array(a.attname, quote_ident(a.attname), format_type(t.oid, -1), t.typcategory,
                                          a.attnotnull OR d.typnotnull,
                                          ARRAY(SELECT e.enumlabel FROM pg_enum e WHERE e.enumtypid = t.oid),
@@ -103,6 +106,7 @@ class Relation(NamedTuple):
     schema: str  # quoted for SQL
     may_use_schema: bool
     stamp: str  # it changes with the table's columns, indexes, policies and privileges
+    lacking_policy: str  # the CREATE POLICY without which the role can update no row, if any
     columns: Mapping[str, Column]
     indexes: Sequence[tuple[bool, Sequence[str | None]]]  # whether it is unique, and its columns
 

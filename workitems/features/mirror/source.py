@@ -5,7 +5,7 @@ import json
 import re
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Protocol
 
 import psycopg
@@ -138,6 +138,7 @@ class Source:
     def __init__(self, address: Mapping[str, str], *, ends: threading.Event) -> None:
         self.address = address
         self.is_in_a_hurry = False  # shortens the pauses to a fifth
+        self.before_statement: Callable[[], None] | None = None  # runs while the connection is open and idle
         self._ends = ends
         self._connection: psycopg.Connection[Any] | None = None
         self._free_at = 0.0
@@ -151,6 +152,8 @@ class Source:
         """
         self.rest()
         connection = self._connection = self._connection or connect(self.address)
+        if self.before_statement:
+            self.before_statement()
         began = time.monotonic()
         try:
             return _in_one_trip(connection, statement.encode(), values, SETTINGS | dict(settings or {}))

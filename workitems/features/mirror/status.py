@@ -2,12 +2,14 @@
 
 import datetime
 import json
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
+from fencewatch.workitems.features.mirror.access_faults import Fault
 from fencewatch.workitems.features.mirror.profile import DEAD, LATE_WRITES
 from fencewatch.workitems.features.mirror.reader import NOT_LISTED
 from fencewatch.workitems.features.mirror.table import UNKNOWN_SCHEMA
@@ -21,6 +23,7 @@ ALARMS = ("vanished", "contradicted")
 UNLISTED = "unlisted"  # the `flaw` of rows that exceed the listing limit of their state
 DOUBTS = {
     "unreadable": "The table cannot be read",
+    "cannot_act": "Actions fail",
     "first_scan": "The first scan is under way",
     "stale": "The data is old",
     "row_security": "Row security may hide rows of the table",
@@ -56,6 +59,7 @@ SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_com
        took_seconds, scanned_at, coalesce(date_part('epoch', clock_timestamp() - scanned_at), 0), read_only,
        coalesce(names -> 'columns' ->> 'job_type', '') <> '', names ? 'key', coalesce(names ->> 'late_writes', ''),
        ARRAY(SELECT jsonb_object_keys(names -> 'write')), doubts, database_name,
+       (SELECT ARRAY[code, detail, process] FROM fencewatch.access_fault()),
        (SELECT json_object_agg(kind, items ORDER BY kind)::text FROM fencewatch.alarm_counts())
   FROM fencewatch.attachment
 """
@@ -104,6 +108,7 @@ class Status:
     writes: Sequence[str]  # the keys of the profile's `[write]`
     scan_doubts: Sequence[str]  # the codes, of `DOUBTS`, that the scan itself has stored
     database: str  # as database_name.py names it; empty until a scan has begun
+    access_fault: Fault | None  # why actions fail, although they should work
     alarms: Mapping[str, int]  # the open ones, by kind
     counts: Sequence[Count]
 
@@ -139,8 +144,9 @@ class Status:
 
     @property
     def grant(self) -> str:
-        """The GRANT statement that would allow actions, or "" if they are barred for another reason, or allowed."""
-        return "".join(self.read_only.partition("GRANT ")[1:])
+        """The GRANT or policy that would allow actions, or "" if they are barred for another reason, or allowed."""
+        found = re.search("(GRANT|CREATE POLICY) .*", self.read_only, re.DOTALL)
+        return found[0] if found else ""
 
     @property
     def read_only_cause(self) -> str:
@@ -157,6 +163,7 @@ class Status:
         """The codes, of `DOUBTS`, for why items that need an operator may be missing."""
         applies = {
             "unreadable": bool(self.fault),
+            "cannot_act": bool(self.access_fault) and not self.fault,
             "first_scan": not self.is_complete,
             "stale": self.age_seconds > STALE_SECONDS or self.lags,
             "row_security": self.hides_rows,
@@ -173,6 +180,12 @@ class Status:
     def stamp(self) -> str:
         """A string that changes whenever the scan status that the dashboard shows for the mirrored table changes."""
         return repr((replace(self, age_seconds=0), self.is_stale))
+
+    def advice(self, doubt: str) -> str:
+        """Return what follows from one of `doubts`."""
+        if doubt == "cannot_act" and self.access_fault:
+            return f"{self.access_fault.reason.cause} {self.access_fault.reason.next_step}"
+        return NEXT_STEPS.get(doubt, "Items may be old or missing.")
 
     def misses(self, state: str) -> bool:
         """Return whether the table may have rows in this state that the mirror does not list."""
@@ -198,8 +211,8 @@ class Status:
 def status(*, using: str = DASHBOARD) -> Status:
     """Return the status of the mirrored table's latest scan. The dashboard's role needs a signed context."""
     counts = [Count(*count) for count in fetch_all(_COUNTS, using=using)]
-    *scan, alarms = fetch_row(_STATUS, using=using)
-    found = Status(*scan, json.loads(alarms or "{}"), counts)  # type: ignore[call-arg]
+    *scan, access, alarms = fetch_row(_STATUS, using=using)
+    found = Status(*scan, access and Fault(*access), json.loads(alarms or "{}"), counts)  # type: ignore[call-arg]
     # A library that has migrated since the start may no longer do what the stored profile declares.
     return replace(found, late_writes=LATE_WRITES[0]) if found.read_only.startswith(UNKNOWN_SCHEMA) else found
 

@@ -7,10 +7,12 @@ import random
 import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 
 import django.db
 import psycopg
 
+from fencewatch.workitems.features.mirror.access import KeeperCheck
 from fencewatch.workitems.features.mirror.database_name import name_of
 from fencewatch.workitems.features.mirror.hidden_rows import Search
 from fencewatch.workitems.features.mirror.mistakes import BadProfile, UnfitSchema, check_profile
@@ -42,7 +44,8 @@ class Sync:
         self._source, self._say, self._limits = source, say, limits
         self._reader = Reader(source, limits=limits)
         self._search = Search(source)
-        self._error = ""
+        self._check = KeeperCheck(source.address, say=say)
+        self._error = self._read_only = ""
         self._scans = 0  # failed ones too, so that a server in trouble gets the full pauses
         self._taken = self._analyzed_at = 0  # in rows
         self._newest = self._newest_seen_at = 0.0  # the latest updated_at of any scan, and when the last scan began
@@ -69,6 +72,7 @@ class Sync:
 
     def poll(self, mirror: Mirror) -> None:
         """Scan the table once, and store the result, or why there is none. Raises psycopg.Error if that fails too."""
+        self._source.before_statement = partial(self._check.run_if_due, mirror)
         try:
             self._scan(mirror)
         except (psycopg.Error, CannotWatch) as raised:
@@ -78,10 +82,14 @@ class Sync:
             if cause_of(error) != self._error:
                 self._error = cause_of(error)
                 self._say(f"The table cannot be read: {self._error}. Trying again.")
+            self._check.run_if_due(mirror)
         else:
             if self._error:
                 self._say("The table can be read again.")
+                self._check.run(mirror)
             self._error = ""
+        finally:
+            self._source.before_statement = None
 
     def _with_key(self, error: Exception, mirror: Mirror) -> Exception:
         """Return the mistakes of a profile that no longer fits its table, or else `error`."""
@@ -124,6 +132,9 @@ class Sync:
             self._take(mirror, table, end, due)
         doubts += ["off_clock"] * self._is_off_clock(scan, began_at=server.replayed_at, end=end)
         mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True, doubts=doubts)
+        if table.read_only != self._read_only:
+            self._read_only = table.read_only
+            self._check.run(mirror)
 
     def _is_off_clock(self, scan: Scan, *, began_at: float, end: Server) -> bool:
         """Return whether times without a zone seem to be in another zone than the one in which they are read.

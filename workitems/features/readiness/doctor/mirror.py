@@ -1,9 +1,15 @@
-"""The `fencewatch doctor` check of an attached table. It reads what the last scan has stored."""
+"""The `fencewatch doctor` check of an attached table. It reads what is stored, and tries its own URL."""
 
+from django.db import connections
+
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.features.alerting.notifications.descriptions import SUSPENDED
 from fencewatch.workitems.features.alerting.notifications.health import health_problems
 from fencewatch.workitems.features.mirror import status as mirror
+from fencewatch.workitems.features.mirror.access import find_fault
 from fencewatch.workitems.features.mirror.attachment import why_not_served
+from fencewatch.workitems.features.mirror.source import parse_url
+from fencewatch.workitems.features.mirror.store import Mirror
 from fencewatch.workitems.features.readiness.doctor.findings import Finding, Findings
 from fencewatch.workitems.queries.common.scope import Scope
 
@@ -16,8 +22,9 @@ def attached_table() -> Findings:
     status = mirror.status(using="owner")
     if status.fault:
         yield Finding("WRONG", f"it cannot be read: {status.fault}.")
+    yield from _access(status)
     for problem in health_problems(Scope(sees_all=True), using="owner"):
-        if problem.kind not in (SUSPENDED, "table_unreadable"):  # both are reported above
+        if problem.kind not in (SUSPENDED, "table_unreadable", "cannot_act"):  # these are reported above
             since = f" since {problem.since:%d %b %H:%M} UTC" if problem.since else ""
             yield Finding("WRONG" if problem.stops_work else "note", f"{problem.title}{since}. {problem.next_step}")
     if status.read_only and status.read_only != status.fault:
@@ -27,3 +34,14 @@ def attached_table() -> Findings:
             yield Finding("note", f"{mirror.DOUBTS[code]}. {mirror.NEXT_STEPS[code]}")
     if status.is_slow and status.index:
         yield Finding("note", f"a scan takes {status.took_seconds:.0f} seconds. This makes it fast:", status.index)
+
+
+def _access(status: mirror.Status) -> Findings:
+    """Report why actions fail in a running process, and with this command's URL, which may be another."""
+    stored = status.access_fault
+    own = find_fault(parse_url(options.ATTACHED_URL), Mirror(connections["owner"].connection))
+    for fault in (stored, None if own and stored and own.detail == stored.detail else own):
+        if fault and (fault.detail != status.fault or fault.reason.signs):
+            says = f"actions fail for {fault.process or 'this command'}: {fault.detail}"
+            has_advice = fault.code not in ("read_only", "unreachable")  # theirs is to run the doctor
+            yield Finding("WRONG", f"{says}. {fault.reason.next_step}" if has_advice else says)
