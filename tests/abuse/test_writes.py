@@ -252,7 +252,7 @@ MAY_CALL: dict[str, set[str]] = {
             "take_server",
             "take_fault",
             "take_read_only",
-            "take_scanner",
+            *("take_scanner", "is_scan_awaited"),
             *("access_fault", "expected_access", "claim_access_check", "take_access"),
             "drop_passed",
             "close_tombstones",

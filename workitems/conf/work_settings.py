@@ -96,6 +96,13 @@ JOB_TYPES = environment.text(
 ATTACHED_URL = environment.text(
     "FENCEWATCH_ATTACHED_DATABASE_URL", "dashboard, keeper: the database of the table that `fencewatch attach` mirrors"
 )
+SCAN_EVERY_SECONDS = environment.number(
+    "FENCEWATCH_SCAN_EVERY_SECONDS",
+    "keeper, `fencewatch watch`: seconds between scans of your table, from 2 to 86,400",
+    2,
+    minimum=2,
+    maximum=86_400,
+)
 
 SHADOW_URL = environment.text("FENCEWATCH_SHADOW_URL", "`fencewatch shadow`: broker URL of the Celery application")
 

@@ -2,9 +2,8 @@
 
 from collections.abc import Sequence
 
-from fencewatch.workitems.features.mirror.access_faults import OF_CONNECTIONS
-
 from fencewatch.workitems.operations.same_person import ONE_PERSON
+from fencewatch.workitems.text.access_faults import OF_CONNECTIONS
 from fencewatch.workitems.verbs import VERBS
 
 _FAULTS_SHOWN = 5

@@ -12,7 +12,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.features.alerting.notifications.health import HealthProblem, common_problems
 from fencewatch.workitems.features.cluster import shards
-from fencewatch.workitems.features.mirror.access_faults import REASONS
+from fencewatch.workitems.text.access_faults import REASONS
 
 
 @require_safe

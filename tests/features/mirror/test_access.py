@@ -9,10 +9,10 @@ from fencewatch.workitems.features.alerting.metrics.exposition import exposition
 from fencewatch.workitems.features.alerting.notifications.health import problems_to_notify
 from fencewatch.workitems.features.alerting.notifications.lines import ProblemLine
 from fencewatch.workitems.features.mirror import access
-from fencewatch.workitems.features.mirror.access_faults import REASONS
 from fencewatch.workitems.features.mirror.reader import Reader
 from fencewatch.workitems.features.mirror.status import status
 from fencewatch.workitems.features.readiness.doctor.mirror import attached_table
+from fencewatch.workitems.text.access_faults import REASONS
 from tests.features.mirror.attached import Attached, words
 from tests.features.mirror.own_servers import OwnServers
 from tests.features.mirror.team import Team

@@ -106,6 +106,7 @@ def test_no_page_is_all_clear_while_the_mirror_is_uncertain(team: Team, attach, 
         assert re.search("The table cannot be read.*Cause: .*fence.*read-only", attached.text("/batches/"))
         assert calm(attached) == []
         team.run("ALTER TABLE work_item RENAME epoch TO fence; ALTER TABLE work_item ENABLE ROW LEVEL SECURITY")
+        team.run("CREATE POLICY few ON work_item USING (fence > 1)")
         attached.scan()
         assert ("Row security may hide rows" in attached.text("/trends/"), calm(attached)) == (True, ["/health/"])
 

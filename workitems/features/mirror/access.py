@@ -18,7 +18,6 @@ import django.db
 import psycopg
 
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.features.mirror.access_faults import Fault, code_of
 from fencewatch.workitems.features.mirror.database_name import name_of
 from fencewatch.workitems.features.mirror.profile import from_stored
 from fencewatch.workitems.features.mirror.server import identify
@@ -26,6 +25,7 @@ from fencewatch.workitems.features.mirror.source import CannotWatch, cause_of, p
 from fencewatch.workitems.features.mirror.store import Mirror
 from fencewatch.workitems.features.mirror.table import inspect
 from fencewatch.workitems.features.mirror.their_row import Transaction
+from fencewatch.workitems.text.access_faults import Fault, code_of
 
 log = logging.getLogger(__name__)
 
@@ -47,7 +47,7 @@ def find_fault(address: Mapping[str, str], mirror: Mirror, *, is_keeper: bool = 
             table = inspect(theirs, from_stored(json.loads(described)))
             if not is_keeper:  # for the keeper, another server is a restore
                 identity = {part: one for part, one in zip(("server", "database"), scanned, strict=True) if one}
-                if not identify(theirs, table, our_clock=time.time).is_same_as(identity):
+                if not identify(theirs, table, our_clock=mirror.clock).is_same_as(identity):
                     return Fault("other_database", f"its URL names {name_of(address)}")
             if table.read_only:
                 return Fault("read_only", table.read_only)

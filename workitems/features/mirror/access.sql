@@ -1,12 +1,6 @@
 -- The results of the checks that actions can reach the team's table (access.py). attachment.access_checks has an object
 -- for each process, with `seen_at` and `checked_at`, and during a fault its `code`, `detail` and `since`.
 
--- True for the refusal codes of a failed connection (access_faults.py).
-CREATE OR REPLACE FUNCTION fencewatch.is_unreachable(code text) RETURNS boolean
-LANGUAGE sql IMMUTABLE
-RETURN code IN ('unreachable', 'password_refused', 'login_disabled', 'connect_denied', 'connection_limit',
-                'host_refused');
-
 -- What a check must find. Zero rows: the table is read-only, and always was for this role, so no action is expected.
 CREATE OR REPLACE FUNCTION fencewatch.expected_access(of_writer text)
 RETURNS TABLE (server text, database text, names text)
@@ -65,4 +59,3 @@ $$;
 GRANT EXECUTE ON FUNCTION fencewatch.access_fault TO fencewatch_web, fencewatch_keeper;
 GRANT EXECUTE ON FUNCTION fencewatch.expected_access, fencewatch.claim_access_check, fencewatch.take_access
     TO fencewatch_keeper;
-GRANT EXECUTE ON FUNCTION fencewatch.is_unreachable TO fencewatch_actions;

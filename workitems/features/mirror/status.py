@@ -9,13 +9,13 @@ from dataclasses import dataclass, replace
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
-from fencewatch.workitems.features.mirror.access_faults import Fault
 from fencewatch.workitems.features.mirror.profile import DEAD, LATE_WRITES
 from fencewatch.workitems.features.mirror.reader import NOT_LISTED
 from fencewatch.workitems.features.mirror.table import UNKNOWN_SCHEMA
 from fencewatch.workitems.queries.overview.overview import Overview, Tile
+from fencewatch.workitems.text.access_faults import Fault
 
-STALE_SECONDS = 120  # as in fencewatch.mirror_troubles
+STALE_SECONDS = 120  # beyond the interval between scans, as in fencewatch.mirror_troubles
 SLOW_SECONDS = 15  # the threshold for suggesting the index after a slow scan, and for reporting replica lag
 MAX_COUNTS = 20  # in the banner; doubts come from all counts
 MAX_ALARMS = 1_000  # as in fencewatch.alarm_counts
@@ -58,7 +58,7 @@ _STATUS = """
 SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_complete, fault, lag_seconds,
        took_seconds, scanned_at, coalesce(date_part('epoch', clock_timestamp() - scanned_at), 0), read_only,
        coalesce(names -> 'columns' ->> 'job_type', '') <> '', names ? 'key', coalesce(names ->> 'late_writes', ''),
-       ARRAY(SELECT jsonb_object_keys(names -> 'write')), doubts, database_name,
+       ARRAY(SELECT jsonb_object_keys(names -> 'write')), doubts, database_name, interval_seconds,
        (SELECT ARRAY[code, detail, process] FROM fencewatch.access_fault()),
        (SELECT json_object_agg(kind, items ORDER BY kind)::text FROM fencewatch.alarm_counts())
   FROM fencewatch.attachment
@@ -108,6 +108,7 @@ class Status:
     writes: Sequence[str]  # the keys of the profile's `[write]`
     scan_doubts: Sequence[str]  # the codes, of `DOUBTS`, that the scan itself has stored
     database: str  # as database_name.py names it; empty until a scan has begun
+    interval_seconds: int  # between two scans
     access_fault: Fault | None  # why actions fail, although they should work
     alarms: Mapping[str, int]  # the open ones, by kind
     counts: Sequence[Count]
@@ -129,8 +130,17 @@ class Status:
 
     @property
     def is_stale(self) -> bool:
-        """True if the last scan failed or is older than STALE_SECONDS."""
-        return bool(self.fault) or self.age_seconds > STALE_SECONDS
+        """True if the last scan failed or the next one is overdue."""
+        return bool(self.fault) or self._is_overdue
+
+    @property
+    def _is_overdue(self) -> bool:
+        return self.age_seconds > self.interval_seconds + STALE_SECONDS
+
+    @property
+    def is_seldom_read(self) -> bool:
+        """True if scans are so far apart that nobody may take the pages for live."""
+        return self.interval_seconds > SLOW_SECONDS
 
     @property
     def lags(self) -> bool:
@@ -165,7 +175,7 @@ class Status:
             "unreadable": bool(self.fault),
             "cannot_act": bool(self.access_fault) and not self.fault,
             "first_scan": not self.is_complete,
-            "stale": self.age_seconds > STALE_SECONDS or self.lags,
+            "stale": self._is_overdue or self.lags,
             "row_security": self.hides_rows,
         }
         found = {*self.scan_doubts, *self.alarms, *(count.doubt for count in self.counts)}

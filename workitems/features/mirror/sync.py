@@ -12,7 +12,9 @@ from functools import partial
 import django.db
 import psycopg
 
+from fencewatch.workitems.conf import options
 from fencewatch.workitems.features.mirror.access import KeeperCheck
+from fencewatch.workitems.features.mirror.cadence import REST_SECONDS, Cadence
 from fencewatch.workitems.features.mirror.database_name import name_of
 from fencewatch.workitems.features.mirror.hidden_rows import Search
 from fencewatch.workitems.features.mirror.mistakes import BadProfile, UnfitSchema, check_profile
@@ -27,7 +29,7 @@ from fencewatch.workitems.features.mirror.table import UNKNOWN_SCHEMA, Table, in
 
 log = logging.getLogger(__name__)
 
-REST_SECONDS = 2.0  # between two scans
+WAKE_TRIES = 3  # so many connections to a server that may be asleep can fail before that is an error
 # The first scan reads each stuck row in full, which may take minutes. The second catches up on that time.
 HURRIED_SCANS = 2
 KEYS_AT_ONCE = 1_000
@@ -44,6 +46,8 @@ class Sync:
         self._source, self._say, self._limits = source, say, limits
         self._reader = Reader(source, limits=limits)
         self._search = Search(source)
+        self._cadence = Cadence(options.SCAN_EVERY_SECONDS)
+        self._may_sleep = False  # the team's server
         self._check = KeeperCheck(source.address, say=say)
         self._error = self._read_only = ""
         self._scans = 0  # failed ones too, so that a server in trouble gets the full pauses
@@ -64,11 +68,21 @@ class Sync:
                     with opened() as mirror:
                         while True:
                             if is_due():
-                                self.poll(mirror)
+                                self.poll_if_due(mirror)
+                            else:
+                                self._source.close()
                             self._source.rest(seconds=REST_SECONDS)
                 except (psycopg.Error, django.db.Error) as error:  # the pages say that their data is old
                     log.error("the mirror could not be written", exc_info=error)
                     self._source.rest(seconds=REST_SECONDS)
+
+    def poll_if_due(self, mirror: Mirror) -> None:
+        """Scan if the interval is over, or an action's outcome is awaited. Otherwise leave the team's server alone."""
+        if self._cadence.is_due or mirror.call("SELECT fencewatch.is_scan_awaited()") == [(True,)]:
+            self.poll(mirror)
+        else:
+            self._source.close()
+            self._may_sleep = True
 
     def poll(self, mirror: Mirror) -> None:
         """Scan the table once, and store the result, or why there is none. Raises psycopg.Error if that fails too."""
@@ -90,6 +104,16 @@ class Sync:
             self._error = ""
         finally:
             self._source.before_statement = None
+        self._cadence.note_scan(has_failed=bool(self._error or self._check.fault))
+
+    def _wake(self) -> None:
+        """Give a server that has slept the time to start."""
+        self._may_sleep = False
+        for _ in range(WAKE_TRIES):
+            with contextlib.suppress(psycopg.OperationalError):
+                self._source.read("SELECT 1")
+                return
+            self._source.rest(seconds=REST_SECONDS)
 
     def _with_key(self, error: Exception, mirror: Mirror) -> Exception:
         """Return the mistakes of a profile that no longer fits its table, or else `error`."""
@@ -104,7 +128,9 @@ class Sync:
         return error
 
     def _scan(self, mirror: Mirror) -> None:
-        mirror.call("SELECT fencewatch.take_scanner(%s, 0)", name_of(self._source.address))
+        mirror.call("SELECT fencewatch.take_scanner(%s, %s::int)", name_of(self._source.address), self._cadence.seconds)
+        if self._may_sleep and not self._error:
+            self._wake()
         unmet = mirror.versions()
         self._scans += 1
         self._source.is_in_a_hurry = self._scans <= HURRIED_SCANS or not unmet

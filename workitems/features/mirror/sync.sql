@@ -178,14 +178,16 @@ RETURN CASE WHEN a.names -> 'columns' ->> 'job_type' <> ''
             ELSE fencewatch.type_of_row(r.operation_id, r.payload_ref) END;
 
 -- The earliest time at which a row's claim can have begun. A claim need not set updated_at, but one that the last scan
--- did not show began after that scan did.
+-- did not show began after that scan did. The interval between scans does not count, or a new claim would look stalled.
 CREATE OR REPLACE FUNCTION fencewatch.claim_of_read_row(
     r fencewatch.read_row, read_at timestamptz, a fencewatch.attachment)
 RETURNS timestamptz
 LANGUAGE sql STABLE
 RETURN CASE WHEN r.state = 'claimed'
             THEN greatest(least(r.updated_at, read_at),
-                          CASE WHEN a.is_complete THEN a.scanned_at - make_interval(secs => a.took_seconds) END) END;
+                          CASE WHEN a.is_complete
+                               THEN least(read_at, a.scanned_at + make_interval(secs => a.interval_seconds))
+                                    - make_interval(secs => a.took_seconds) END) END;
 
 CREATE OR REPLACE FUNCTION fencewatch.needs_operator(state text, lease_until timestamptz, clock timestamptz)
 RETURNS boolean
@@ -493,6 +495,16 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE (a.database_name, a.interval_seconds) <> (of_database, seconds)
 $$;
 
+-- True while a batch is under way, and for a minute after an action on an item. Scans then ignore their interval.
+CREATE OR REPLACE FUNCTION fencewatch.is_scan_awaited() RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM fencewatch.batch b
+                    WHERE b.stage NOT IN ('preview', 'asked', 'ended') AND b.due_at IS NOT NULL
+                      AND fencewatch.suspension() IS NULL)
+        OR EXISTS (SELECT FROM fencewatch.audit_entry e
+                    WHERE e.at > (SELECT clock_timestamp()) - interval '1 minute' AND e.op_digest IS NOT NULL)
+$$;
+
 -- Store why the table cannot be read. If the mapping no longer fits it, no action is offered either.
 CREATE OR REPLACE FUNCTION fencewatch.take_fault(cause text, stops_actions boolean) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -529,5 +541,5 @@ GRANT EXECUTE ON FUNCTION
     fencewatch.mirror_names, fencewatch.mirrored_versions, fencewatch.missed_rows, fencewatch.mirrored_key,
     fencewatch.take_read_rows, fencewatch.drop_passed, fencewatch.take_scan, fencewatch.take_fault,
     fencewatch.take_read_only, fencewatch.analyze_mirror, fencewatch.first_read, fencewatch.missed_items,
-    fencewatch.mirrored_item, fencewatch.take_described_rows, fencewatch.take_scanner
+    fencewatch.mirrored_item, fencewatch.take_described_rows, fencewatch.take_scanner, fencewatch.is_scan_awaited
     TO fencewatch_keeper;
