@@ -181,6 +181,7 @@ groups:
 
       - alert: FencewatchManyQuarantined
         # A tenth of the finished items, and more than ten, so that a single bad payload raises no alert.
+        # An attached table has no counters. There, the items that wait count, and only a whole number is a limit.
         expr: |
           max by (job, job_type) (increase(fencewatch_events_total{verb="quarantine"}[15m])) > 10
             and on (job, job_type)
@@ -192,13 +193,24 @@ groups:
                   (max by (job_type) (fencewatch:limit{alert="FencewatchManyQuarantined"})
                    or max by (job_type) (fencewatch_events_total) * 0
                       + scalar(max(fencewatch:limit{alert="FencewatchManyQuarantined", job_type=""}) or vector(0.1)))
+          or label_replace(
+            max by (job, job_type) (fencewatch_quarantined_items)
+              > on (job_type) group_left ()
+                (max by (job_type) (fencewatch:limit{alert="FencewatchManyQuarantined"} == floor(fencewatch:limit))
+                 or max by (job_type) (fencewatch_quarantined_items) * 0
+                    + scalar(
+                        max(fencewatch:limit{alert="FencewatchManyQuarantined", job_type=""} == floor(fencewatch:limit))
+                        or vector(10)))
+              unless on (job) fencewatch_events_total,
+            "table", "attached", "", "")
         for: 5m
         labels: {severity: ticket}
         annotations:
           summary: Many payloads of {{ $labels.job_type }} are invalid
           description: >-
-            {{ $value | printf "%.0f" }} items of {{ $labels.job_type }} were quarantined within 15 minutes. A producer
-            probably sends a new payload format since its last release.
+            {{ $value | printf "%.0f" }} items of {{ $labels.job_type }} {{ if $labels.table }}are quarantined{{ else
+            }}were quarantined within 15 minutes{{ end }}. A producer probably sends a new payload format since its last
+            release.
           runbook_url: https://fencewatch.example/runbooks/many-quarantined/?type={{ $labels.job_type }}
 
       - alert: FencewatchManyTakeovers

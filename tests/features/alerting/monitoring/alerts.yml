@@ -1,4 +1,4 @@
-# promtool runs these tests of deploy/monitoring/alerts.yml. All series belong to the scrape job "shop".
+# promtool runs these tests of deploy/monitoring/alerts.yml. Most series belong to the scrape job "shop".
 # fencewatch_counted_until_timestamp_seconds moves on with the clock (0+60x60), or the metrics would be missing.
 rule_files: [../../../../deploy/monitoring/alerts.yml]
 evaluation_interval: 1m
@@ -408,6 +408,8 @@ tests:
     input_series:
       - {series: 'fencewatch_counted_until_timestamp_seconds{job="shop"}', values: 0+60x120}
       - {series: 'fencewatch_events_total{job="shop",job_type="payout",verb="quarantine"}', values: 0+4x120}
+      - {series: 'fencewatch_quarantined_items{job="shop",job_type="refund"}', values: 11x120}
+      - {series: 'fencewatch_quarantined_items{job="mirror",job_type="refund"}', values: 11x120}
       - {series: 'fencewatch_events_total{job="shop",job_type="payout",verb="enqueue"}', values: 0+10x120}
     alert_rule_test:
       - alertname: FencewatchManyQuarantined
@@ -420,6 +422,13 @@ tests:
                 60 items of payout were quarantined within 15 minutes. A producer probably sends a new payload format
                 since its last release.
               runbook_url: https://fencewatch.example/runbooks/many-quarantined/?type=payout
+          - exp_labels: {job: mirror, job_type: refund, severity: ticket, table: attached}
+            exp_annotations:
+              summary: Many payloads of refund are invalid
+              description: >-
+                11 items of refund are quarantined. A producer probably sends a new payload format since its last
+                release.
+              runbook_url: https://fencewatch.example/runbooks/many-quarantined/?type=refund
 
   - name: FencewatchManyTakeovers
     interval: 1m

@@ -154,7 +154,7 @@ METRICS = (
 )
 # These are about Fencewatch's own workers and tasks, or count events, which scans miss. A zero would be false.
 NOT_ON_MIRROR = {
-    *("pending_items", "twins", "double_effects", "paused_seconds", "workers", "worker_slots", "worker_slots_held"),
+    *("pending_items", "twins", "paused_seconds", "workers", "worker_slots", "worker_slots_held"),
     *("job_trouble", "sweep_lag_seconds", "outbox_items", "outbox_age_seconds"),
     *("events_total", "waited_seconds", "ran_seconds"),
 }
