@@ -273,6 +273,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("take_turn", "idle_tasks", "report_task", "take_hand_overs", "close_hand_over"),
         "ended_batches",
         "recent_contradictions",
+        *("notice_backlog", "open_backlog", "close_backlog"),
         *("is_foreign", "foreign_workers", "assign_job_types", "forget_deleted"),
         *("common_troubles", "report_worker", "report_end", "doubles_to_tell", "troubles_to_tell", "forget_reports"),
         *("outcomes_sent", "outcomes_not_sent", "outcomes_waiting", "take_outcomes", "count_events"),

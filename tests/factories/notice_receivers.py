@@ -1,6 +1,7 @@
 """Receivers of notices: a webhook whose answer the test chooses, and a mail server that keeps its mails."""
 
 import json
+import socket
 import socketserver
 import threading
 from collections.abc import Iterator
@@ -10,6 +11,9 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from itertools import chain, repeat
 from typing import Any
 from unittest.mock import Mock, patch
+from urllib.parse import urlsplit
+
+from requests.adapters import HTTPAdapter
 
 from fencewatch.workitems.features.alerting.notifications import channels
 
@@ -22,6 +26,8 @@ class Webhook:
 
     port: int = 0
     status: int = 200
+    answer: bytes = b""
+    refuses: str = ""  # a request with this text gets 404
     got: list[dict[str, Any]] = field(default_factory=list)
     paths: list[str] = field(default_factory=list)
     may_answer: threading.Event = field(default_factory=threading.Event)
@@ -50,11 +56,13 @@ def webhook(*, status: int = 200, hangs: bool = False) -> Iterator[Webhook]:
             body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
             receiver.may_answer.wait(180)
             receiver.paths.append(self.path)
-            if receiver.status == 200:
+            status = 404 if receiver.refuses and receiver.refuses in json.dumps(body) else receiver.status
+            if status == 200:
                 receiver.got.append(body)
-            self.send_response(receiver.status)
-            self.send_header("Content-Length", "0")
+            self.send_response(status)
+            self.send_header("Content-Length", str(len(receiver.answer)))
             self.end_headers()
+            self.wfile.write(receiver.answer)
 
         def log_message(self, *_: object) -> None:
             """Quiet."""
@@ -71,6 +79,30 @@ def webhook(*, status: int = 200, hangs: bool = False) -> Iterator[Webhook]:
         server.shutdown()
         thread.join()
         server.server_close()
+
+
+@contextmanager
+def hosted_service() -> Iterator[Webhook]:
+    """Stand in for every service with a fixed address, whose host begins the path. No other host can be looked up."""
+    send, look_up = HTTPAdapter.send, socket.getaddrinfo
+
+    def send_here(adapter: HTTPAdapter, request: Any, **options: Any) -> Any:
+        if (host := urlsplit(request.url).hostname) != "127.0.0.1":
+            request.url = f"http://127.0.0.1:{receiver.port}/{host}{request.path_url}"
+        return send(adapter, request, **options | {"proxies": {}, "timeout": 60})
+
+    def only_loopback(host: str, *more: Any, **options: Any) -> Any:
+        assert host in ("127.0.0.1", "localhost"), f"a request to {host}"
+        return look_up(host, *more, **options)
+
+    with (
+        webhook() as receiver,
+        patch.object(HTTPAdapter, "send", send_here),
+        patch.object(socket, "getaddrinfo", only_loopback),
+        patch.multiple(channels, PAUSE_SECONDS=0),
+    ):
+        receiver.answer = b'{"requestId": "1"}'
+        yield receiver
 
 
 def send_until(messages: list[channels.Message], *, answers: int) -> list[channels.Sent]:
@@ -94,7 +126,7 @@ class Mailbox:
 
 @contextmanager
 def mail_server() -> Iterator[Mailbox]:
-    """Run a mail server with the few commands of SMTP (RFC 5321) that one mail needs."""
+    """Run a mail server with the few commands of SMTP (RFC 5321) that one mail needs. It refuses `left@`."""
     box = Mailbox()
 
     class Handler(socketserver.StreamRequestHandler):
@@ -106,6 +138,8 @@ def mail_server() -> Iterator[Mailbox]:
                         self.say("250-here\r\n250 AUTH PLAIN LOGIN")
                     case "AUTH":
                         self.say("235 signed in")
+                    case "RCPT" if "<left@" in line:
+                        self.say("550 no such user")
                     case "DATA":
                         self.say("354 go on")
                         box.got.append(self.message())

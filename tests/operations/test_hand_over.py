@@ -188,6 +188,19 @@ def test_a_crash_or_a_failure_only_delays_it_for_those_not_reached(
     assert [(mark.is_unsent, mark.failure) for mark in marks(ada)] == [(False, None)]
 
 
+def test_each_url_of_a_channel_is_retried_by_itself(ada: Any, otto: Any, superuser: Any) -> None:
+    hand_over(ada, otto)
+    with webhook() as chat, webhook(status=429) as pager:
+        team = channel("team", "", urls=(chat.url, pager.url))
+        tell(team)
+        assert [(mark.channels, mark.failure) for mark in marks(ada)] == [(["team"], "json: answered 429")]
+        pager.status = 200
+        make_due(superuser)
+        tell(team)
+    assert (len(chat.got), len(pager.got)) == (1, 1)
+    assert [(mark.notified, mark.is_unsent) for mark in marks(ada)] == [(("team",), False)]
+
+
 @pytest.mark.parametrize("address", ["", "a@example.org, b@example.org", "a@example.org\nBcc: b@example.org"])
 def test_without_a_usable_address_nobody_is_notified(
     address: str, ada: Any, otto: Any, box: Mailbox, superuser: Any

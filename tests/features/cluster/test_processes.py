@@ -187,7 +187,7 @@ def told(*names: str, trouble: bool) -> list[Message]:
         messages.extend(sent)
         return [Sent(took=1, failures=()) for _ in sent]
 
-    channel = Channel(name="ops", urls=(), states=("quarantined",), trouble=trouble, quiet_minutes=0)
+    channel = Channel(name="ops", urls=("json://127.0.0.1",), states=("quarantined",), trouble=trouble, quiet_minutes=0)
     for name in names:
         with shards.on_shard(name), override_settings(URL="https://ops.example"):
             notify([channel], sending=receive)

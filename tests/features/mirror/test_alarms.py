@@ -12,6 +12,7 @@ from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.features.alerting.metrics.exposition import exposition
 from fencewatch.workitems.features.alerting.notifications.channels import Channel, Message, Sent
 from fencewatch.workitems.features.alerting.notifications.notifier import notify
+from fencewatch.workitems.features.mirror.database_name import attached_database
 from fencewatch.workitems.features.mirror.status import DOUBTS, MAX_COUNTS, NEXT_STEPS, status
 from fencewatch.workitems.features.readiness.doctor.mirror import attached_table
 from tests.factories.people import add_person, signed_in
@@ -37,7 +38,7 @@ def notified(*tenants: bytes) -> str:
         return [Sent(took=1, failures=())] * len(messages)
 
     options: dict[str, Any] = {"states": ("unknown",), "trouble": True, "tenants": tenants, "quiet_minutes": 0}
-    notify([Channel(name=f"of-{len(tenants)}", urls=(), **options)], sending=send)
+    notify([Channel(name=f"of-{len(tenants)}", urls=("json://127.0.0.1",), **options)], sending=send)
     return " ".join(message.title for message in sent)
 
 
@@ -55,7 +56,7 @@ def test_vanished_rows_are_reported_until_those_seen_are_acknowledged_on_a_read_
     assert re.search("4 unresolved rows have vanished.*The table needs a look", attached.text())
     assert "Its row vanished" in attached.text(attached.page("unknown-1"))
     assert "Its row vanished" not in attached.text(attached.page("claimed-1"))
-    assert (notified(), notified()) == ("Fencewatch: 4 rows vanished while unresolved", "")
+    assert (notified(), notified()) == (f"Fencewatch from {attached_database()}: 4 rows vanished while unresolved", "")
     assert 'fencewatch_row_alarms{kind="vanished"} 4.0' in exposition()
     assert Client().get("/health/").status_code == 200
     for reason in (" ", "seeunknown-2x"):

@@ -1,15 +1,17 @@
 """Health problems, notifications, metrics and `doctor` on an attached table."""
 
 import pytest
-from django.test import Client
+from django.test import Client, override_settings
 
 from fencewatch.workitems.db.guards import drift
 from fencewatch.workitems.features.alerting.metrics.exposition import exposition
+from fencewatch.workitems.features.alerting.notifications.channels import Channel
 from fencewatch.workitems.features.alerting.notifications.health import problems_to_notify
 from fencewatch.workitems.features.alerting.notifications.lines import ProblemLine
-from fencewatch.workitems.features.alerting.notifications.notifier import waiting_work
+from fencewatch.workitems.features.alerting.notifications.notifier import notify, waiting_work
 from fencewatch.workitems.features.readiness.doctor.installation import CHECKS, run_checks
 from fencewatch.workitems.maintenance.periodic_tasks import TASKS
+from tests.factories.notice_receivers import hosted_service
 from tests.features.mirror.lost_answer import lose_the_answer
 from tests.features.mirror.team import Team
 
@@ -81,3 +83,21 @@ def test_a_notification_names_no_owner_that_nobody_declared(team: Team, attach) 
     attach()
     owners = [line.owner for line in waiting_work(["quarantined", "failed_terminal"])]
     assert owners == ["An approver", "No owner is declared"]
+
+
+@pytest.mark.parametrize("options", ["", "?dedup=ours"])
+def test_a_copy_for_staging_has_its_own_name_and_resolves_no_incident_of_production(
+    team: Team, attach, options: str
+) -> None:
+    attached = attach()
+    oncall = Channel(name="oncall", urls=(f"pagerduty://key@token{options}",), states=(), trouble=True, quiet_minutes=0)
+    attached.ours.execute("UPDATE attachment SET scanned_at = scanned_at - interval '3 minutes'")
+    with hosted_service() as pager:
+        notify([oncall])
+        attached.scan()
+        with override_settings(ATTACHED_URL=f"{team.url}_staging"):
+            notify([oncall])
+    trigger, resolve = pager.got
+    assert trigger["payload"]["summary"].startswith(f"Fencewatch from {team.role} on ")
+    assert (f"-{team.role}-on-" in trigger["dedup_key"], "_staging-on-" in resolve["dedup_key"]) == (True, True)
+    assert "sesame" not in str(pager.got)

@@ -17,6 +17,7 @@ from fencewatch.workitems.db.statements import execute, fetch_all
 from fencewatch.workitems.features.alerting.notifications.channels import BadNotices, Channel, Message, read, send
 from fencewatch.workitems.features.alerting.notifications.coverage import Coverage, coverage
 from fencewatch.workitems.features.alerting.notifications.notifier import notify
+from fencewatch.workitems.features.alerting.notifications.origin import Origin, read_origin
 from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.text.spelling import suggest
@@ -72,7 +73,7 @@ class Command(PlainCommand):
             raise CommandError(f"the file has no such channel. {advice}")
         covered = self._check_names([channel]).get(name)
         body = f"This is a test of the channel {name}. There is nothing to do."
-        (sent,) = send([Message(channel=channel, title="Fencewatch: test", body=body)])
+        (sent,) = send([Message(channel=channel, title=_origin().title("test"), body=body)])
         result = f"{sent.took} of {len(channel.urls)} URLs accepted the message"
         if as_json:
             self.stdout.write(json.dumps({"channel": name, "took": sent.took, "failures": list(sent.failures)}))
@@ -115,6 +116,13 @@ def _channels() -> tuple[Channel, ...]:
             "FENCEWATCH_NOTICES is missing. Set it to the file of channels. docs/operate/notifications.md has an example."
         )
     return read(Path(settings.NOTICES))
+
+
+def _origin() -> Origin:
+    try:
+        return read_origin()
+    except DatabaseError:  # a test is sent even then
+        return Origin()
 
 
 def _facts(channels: Sequence[Channel]) -> list[dict[str, Any]]:

@@ -11,6 +11,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, statements
 
 COUNTED = 10_000  # results are not counted for batches larger than this
+ONE_URL = "/"  # joins a channel's name and the digest of a notified URL, while its other URLs are retried
 BY_MAIL = "own mail"  # stands for the assignee's address among those notified; no channel can have this name
 _SQL = Path(__file__).with_name("causes.sql")
 
@@ -42,7 +43,7 @@ class Assignment:
     @property
     def channels(self) -> list[str]:
         """The names of the channels that have been told of the hand-over."""
-        return [name for name in self.notified if name != BY_MAIL]
+        return list(dict.fromkeys(name.partition(ONE_URL)[0] for name in self.notified if name != BY_MAIL))
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -14,8 +14,9 @@ import requests
 from django.test import override_settings
 
 from fencewatch.workitems.features.alerting.notifications import channels
+from fencewatch.workitems.features.alerting.notifications.composing import message_of
 from fencewatch.workitems.features.alerting.notifications.lines import AnyLine, DoubleLine, Line
-from fencewatch.workitems.features.alerting.notifications.notifier import message_of
+from fencewatch.workitems.features.alerting.notifications.origin import Origin
 from fencewatch.workitems.features.alerting.notifications.plain_text import (
     plain_cause,
     plain_url,
@@ -67,7 +68,7 @@ def test_no_service_gets_markup(url: str, monkeypatch: pytest.MonkeyPatch) -> No
         return answer
 
     monkeypatch.setattr(requests.Session, "request", request)
-    (sent,) = channels.send([message_of(channels.Channel(name="oncall", urls=(url,), states=()), lines())])
+    (sent,) = channels.send([message_of(channels.Channel(name="oncall", urls=(url,), states=()), lines(), Origin())])
     assert sent.failure is None
     text = SERVICES[url](posted[0])
     assert MARKUP.findall(text) == []
@@ -77,7 +78,9 @@ def test_no_service_gets_markup(url: str, monkeypatch: pytest.MonkeyPatch) -> No
 
 def test_a_mail_gets_no_markup_and_no_further_header() -> None:
     with mail_server() as box:
-        (sent,) = channels.send([message_of(channels.Channel(name="oncall", urls=(box.url,), states=()), lines()[:1])])
+        (sent,) = channels.send(
+            [message_of(channels.Channel(name="oncall", urls=(box.url,), states=()), lines()[:1], Origin())]
+        )
     mail = email.message_from_string(box.got[0], policy=email.policy.default)
     assert (sent.failure, mail.get_content_type(), mail["Bcc"]) == (None, "text/plain", None)
     assert "(at)ada" in mail.get_content()

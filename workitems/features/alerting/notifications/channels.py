@@ -5,6 +5,7 @@ quotes them, and is therefore intercepted here.
 """
 
 import contextvars
+import hashlib
 import logging
 import queue
 import re
@@ -20,6 +21,8 @@ from typing import Any
 import apprise
 
 from fencewatch.workitems.conf.private_file import BadFile, named_entries, read_toml
+from fencewatch.workitems.features.alerting.notifications.lengths import fitting_title, room, shortened
+from fencewatch.workitems.features.alerting.notifications.pagers import close_by_alias, pager_of
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.invisible import visible
 
@@ -31,6 +34,9 @@ STATES = (
 )
 CONNECT_SECONDS, READ_SECONDS = 4.0, 8.0
 DEADLINE_SECONDS = 20.0  # for all messages of a run, which are sent concurrently
+PAUSE_SECONDS = 0.5  # between two messages to one URL; Teams, for one, takes four a second
+SOME_REFUSED = "not all recipients got it"  # counts as delivered, since a retry would repeat it for the others
+_PASSWORD = re.compile(r"^(\w+://[^:/?]*):[^/?]*(?=@)|([?&]pass(?:word)?=)[^&]*", re.IGNORECASE)
 MAX_CHANNELS, MAX_URLS, MAX_WORDS = 50, 10, 100
 _NAME = re.compile(r"[a-z0-9-]{1,40}")
 BATCH = "batch"  # a batch has ended, or stopped automatically
@@ -68,14 +74,21 @@ class Channel:
         return subscribed and (not job_type or any(fnmatchcase(job_type, pattern) for pattern in self.job_types))
 
     @property
+    def urls_by_digest(self) -> dict[str, str]:
+        """The delivery URLs, by a name that may be stored. It omits the password, so it cannot confirm a guessed one."""
+        bare = [_PASSWORD.sub(r"\1\2", url) for url in self.urls]
+        names = [f"{self.name} {bare[:place].count(url)} {url}" for place, url in enumerate(bare)]
+        return dict(zip((hashlib.sha256(name.encode()).hexdigest()[:12] for name in names), self.urls, strict=True))
+
+    @property
     def mail_urls(self) -> tuple[str, ...]:
         """The delivery URLs that name an SMTP server."""
-        return tuple(url for url in self.urls if _scheme(url) in ("mailto", "mailtos"))
+        return tuple(url for url in self.urls if scheme_of(url) in ("mailto", "mailtos"))
 
     @property
     def schemes(self) -> dict[str, int]:
         """How many of this channel's delivery URLs use each scheme, such as `mailto` or `slack`."""
-        kinds = [_scheme(url) for url in self.urls]
+        kinds = [scheme_of(url) for url in self.urls]
         return {kind: kinds.count(kind) for kind in sorted(set(kinds))}
 
 
@@ -87,11 +100,18 @@ class Message:
     title: str
     body: str
     to: str = ""  # a mail address that replaces the recipients of the channel's mail URLs
+    severity: apprise.NotifyType = apprise.NotifyType.WARNING
+    incident: str = ""  # the key of the incident that it triggers or resolves at a pager
+
+    @property
+    def is_solved(self) -> bool:
+        """True if the message says only that something is over."""
+        return self.severity == apprise.NotifyType.SUCCESS
 
 
 @dataclass(frozen=True, kw_only=True)
 class Sent:
-    """The result of sending a message: how many URLs accepted it, and the kinds of failure at the others."""
+    """The result of sending a message: how many URLs accepted it, at least in part, and the kinds of failure."""
 
     took: int
     failures: tuple[str, ...]
@@ -122,7 +142,7 @@ def _channel(entry: Mapping[str, Any]) -> Channel:
         raise BadFile(f"has a key that is none of {', '.join(sorted(_KEYS))}.")
     urls = _words(entry, "urls", maximum=MAX_URLS)
     for place, url in enumerate(urls, start=1):
-        if _scheme(url) == "?" or apprise.Apprise.instantiate(url, asset=_ASSET) is None:
+        if scheme_of(url) == "?" or service_of(url) is None:
             raise BadFile(f"has a URL, number {place} of its urls, that apprise does not accept.")
     states = _words(entry, "states", maximum=len(STATES))
     if set(states) - set(STATES):
@@ -168,7 +188,8 @@ def _number(entry: Mapping[str, Any], key: str, *, default: int, maximum: int) -
     return given
 
 
-def _scheme(url: str) -> str:
+def scheme_of(url: str) -> str:
+    """Return a URL's scheme, the only part of it that may be shown, or "?"."""
     found = re.match(r"([a-z0-9]{1,20})://", url.lower())
     return found[1] if found else "?"
 
@@ -186,7 +207,9 @@ class _FailureCollector(logging.Handler):
             return
         error = sys.exc_info()[1]  # apprise logs from inside its except blocks
         answered = re.search(r"error=(\d{3})\b", record.getMessage())
-        if error is not None:
+        if str(record.msg).startswith("SMTP recipient"):  # logged only if the mail's other recipients accepted it
+            kinds.append(SOME_REFUSED)
+        elif error is not None:
             kinds.append(type(error).__name__)
         elif answered is not None:
             kinds.append(f"answered {answered[1]}")
@@ -201,8 +224,8 @@ _LOGGER.propagate = False
 def send(messages: Sequence[Message], *, seconds: float = DEADLINE_SECONDS) -> list[Sent]:
     """Send each message to all URLs of its channel concurrently, and return the results. Never raises.
 
-    A URL that has not responded within `seconds` counts as failed. Its thread is abandoned, and ends by its own
-    timeouts or with the process.
+    A channel's messages to one URL go in order. A URL that has not responded within `seconds` counts as failed. Its
+    thread is abandoned, begins no further message, and ends by its own timeouts or with the process.
     """
     # Load apprise's plugins before the deadline starts, because that is slow on a busy machine.
     apprise.Apprise.instantiate("json://localhost")
@@ -211,12 +234,21 @@ def send(messages: Sequence[Message], *, seconds: float = DEADLINE_SECONDS) -> l
         (number, place) for number, message in enumerate(messages) for place, _ in enumerate(message.channel.urls)
     }
 
-    def deliver(number: int, place: int) -> None:
-        message = messages[number]
-        results.put((number, place, _deliver(message.channel.urls[place], message)))
-
+    by_url: dict[tuple[str, str], list[tuple[int, int]]] = {}
     for number, place in sorted(waiting):
-        threading.Thread(target=deliver, args=(number, place), daemon=True).start()
+        channel = messages[number].channel
+        by_url.setdefault((channel.name, channel.urls[place]), []).append((number, place))
+    ended = threading.Event()
+
+    def deliver(url: str, own: list[tuple[int, int]]) -> None:
+        for number, place in own:
+            results.put((number, place, _deliver(url, messages[number])))
+            if ended.wait(PAUSE_SECONDS):
+                return
+
+    for (_, url), own in by_url.items():
+        threading.Thread(target=deliver, args=(url, own), daemon=True).start()
+    took = [0] * len(messages)
     failed: dict[int, list[str]] = {number: [] for number, _ in enumerate(messages)}
     end = time.monotonic() + seconds
     while waiting:
@@ -225,14 +257,21 @@ def send(messages: Sequence[Message], *, seconds: float = DEADLINE_SECONDS) -> l
         except queue.Empty:
             break
         waiting.discard((number, place))
+        took[number] += failure in (None, SOME_REFUSED)
         if failure is not None:
-            failed[number].append(f"{_scheme(messages[number].channel.urls[place])}: {failure}")
+            failed[number].append(f"{scheme_of(messages[number].channel.urls[place])}: {failure}")
+    ended.set()
     for number, place in sorted(waiting):
-        failed[number].append(f"{_scheme(messages[number].channel.urls[place])}: no answer in {seconds:g} s")
-    return [
-        Sent(took=len(message.channel.urls) - len(failed[number]), failures=tuple(sorted(failed[number])))
-        for number, message in enumerate(messages)
-    ]
+        failed[number].append(f"{scheme_of(messages[number].channel.urls[place])}: no answer in {seconds:g} s")
+    return [Sent(took=count, failures=tuple(sorted(failed[number]))) for number, count in enumerate(took)]
+
+
+def service_of(url: str) -> Any:
+    """Return apprise's plugin for a URL, set to plain text, or None if the URL is invalid. This sends nothing."""
+    service: Any = apprise.Apprise.instantiate(url, asset=_ASSET)
+    if service is not None:
+        service.notify_format = apprise.NotifyFormat.TEXT
+    return service
 
 
 def _deliver(url: str, message: Message) -> str | None:
@@ -240,21 +279,54 @@ def _deliver(url: str, message: Message) -> str | None:
     kinds: list[str] = []
     _failures.set(kinds)  # for this thread only
     try:
-        service: Any = apprise.Apprise.instantiate(url, asset=_ASSET)
+        service = service_of(url)
         service.socket_connect_timeout = min(service.socket_connect_timeout, CONNECT_SECONDS)
         service.socket_read_timeout = min(service.socket_read_timeout, READ_SECONDS)
         if message.to:
             service.targets, service.cc, service.bcc = [(False, message.to)], set(), set()
-        service.notify_format = apprise.NotifyFormat.TEXT
-        # For services with a length limit, truncate the text instead of letting the service reject it.
+        if service.request_rate_per_sec == apprise.NotifyBase.request_rate_per_sec:
+            service.request_rate_per_sec = PAUSE_SECONDS  # with its default pause, five recipients miss the deadline
+        # If the service's escaping makes the text too long, truncate it instead of letting the service reject it.
         if service.overflow_mode == apprise.OverflowMode.UPSTREAM:
             service.overflow_mode = apprise.OverflowMode.TRUNCATE
+        if message.incident and (pager := pager_of(service)):
+            for name, value in {pager.key: message.incident, **(pager.resolving if message.is_solved else {})}.items():
+                setattr(service, name, value)
+            if message.is_solved and not pager.resolving:
+                return close_by_alias(service)
+        _accept_partial_delivery(service, kinds)
         accepted = service.notify(
-            body=message.body,
-            title=message.title,
-            notify_type=apprise.NotifyType.WARNING,
+            body=shortened(message.body, room(service, message.title)),
+            title=fitting_title(service, message.title),
+            notify_type=message.severity,
             body_format=apprise.NotifyFormat.TEXT,
         )
     except Exception as error:  # noqa: BLE001 - an error in one service's plugin must not stop the others
         return type(error).__name__
-    return None if accepted else next((kind for kind in kinds if re.fullmatch(r"[\w ]{1,60}", kind)), "not accepted")
+    if accepted:
+        return SOME_REFUSED if SOME_REFUSED in kinds else None
+    return next((kind for kind in kinds if kind != SOME_REFUSED and re.fullmatch(r"[\w ]{1,60}", kind)), "not accepted")
+
+
+def _accept_partial_delivery(service: Any, kinds: list[str]) -> None:
+    """Make a plugin's `send` succeed if any recipient got the text, and add SOME_REFUSED to `kinds` unless all did.
+
+    Apprise fails the whole URL for one recipient, but its plugins call `mark_delivered` for each that they reach.
+    """
+    send_to_all = service.send
+    reached: list[object] = []
+
+    def mark_delivered(key: object, per_message: bool = False) -> None:
+        if not per_message:  # that would be an icon
+            reached.append(key)
+
+    def send_to_any(**arguments: Any) -> bool:
+        reached.clear()
+        before = len(kinds)
+        if send_to_all(**arguments):
+            return True
+        if reached:
+            kinds.append(SOME_REFUSED)
+        return SOME_REFUSED in kinds[before:]
+
+    service.mark_delivered, service.send = mark_delivered, send_to_any

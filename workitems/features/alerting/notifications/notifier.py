@@ -5,10 +5,7 @@ once: if the notifier crashes between sending and recording, the message is sent
 """
 
 import json
-import logging
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import replace
-from datetime import datetime
+from collections.abc import Callable, Sequence
 from functools import cache
 
 from django.db import connections
@@ -19,25 +16,25 @@ from fencewatch.workitems.features.alerting.notifications.channels import (
     ATTESTATION,
     BATCH,
     Channel,
-    Message,
     Sent,
     send,
 )
-from fencewatch.workitems.features.alerting.notifications.descriptions import EVERYWHERE, UNREACHABLE
+from fencewatch.workitems.features.alerting.notifications.composing import ORDER
+from fencewatch.workitems.features.alerting.notifications.descriptions import UNREACHABLE
 from fencewatch.workitems.features.alerting.notifications.hand_overs import notify_assignees
 from fencewatch.workitems.features.alerting.notifications.health import HealthProblem, problems_to_notify
 from fencewatch.workitems.features.alerting.notifications.lines import (
-    WORDS,
     AlarmLine,
     AnyLine,
-    AttestationsLine,
     BatchLine,
     ContradictionLine,
     DoubleLine,
     Line,
     ProblemLine,
 )
-from fencewatch.workitems.features.alerting.notifications.plain_text import plain_cause, plain_url
+from fencewatch.workitems.features.alerting.notifications.origin import read_origin
+from fencewatch.workitems.features.alerting.notifications.plain_text import plain_cause
+from fencewatch.workitems.features.alerting.notifications.rounds import close_round, open_round
 from fencewatch.workitems.features.alerting.runbooks import for_waiting, runbook_url
 from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.queries.common.cause_labels import went_wrong
@@ -46,29 +43,14 @@ from fencewatch.workitems.queries.work.double_effects import open_doubles
 from fencewatch.workitems.states import LEGACY, State, Target, next_owner
 from fencewatch.workitems.text.error_kinds import without_text
 
-log = logging.getLogger(__name__)
-
 ANSWER_SECONDS = 10.0
-LINES = 20
-PROBLEMS_IN_SUBJECT = 2
-_ORDER = (
-    "unknown",
-    "stalled",
-    "second_person",
-    "quarantined",
-    "first_run",
-    "key_record",
-    ATTESTATION,
-    "failed_terminal",
-)
 _NO_OWNER = "On-call: this job type is not registered"
 
 
 def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Callable[..., list[Sent]] = send) -> int:
-    """Send each channel its due notifications in one message, then announce hand-overs. Count the messages delivered.
+    """Send each channel its due notifications, then announce hand-overs. Count the recipients that got a message.
 
-    A message counts as delivered if at least one of its channel's URLs accepted it. A failed delivery is recorded, and
-    retried by a later run. Database errors propagate.
+    A failed delivery is recorded, and a later run retries it for that URL alone. Database errors propagate.
     """
     names = [channel.name for channel in channels]
     _, at = fetch_row("SELECT fencewatch.keep_channels(%s::text[]), clock_timestamp()", [names], using=using)
@@ -94,16 +76,13 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
             *waiting_work(states, tenants),
         ]
 
-    taken = [
-        (fence, lines, message_of(channel, lines))
-        for channel in channels
-        for fence, lines in [_open(channel, waiting(channel.tenants), at=at, solved=back, using=using)]
-        if lines
-    ]
-    results = sending([message for _, _, message in taken]) if taken else []
-    for (fence, lines, message), sent in zip(taken, results, strict=True):
-        _close(message.channel, fence, lines, sent, using=using)
-    return sum(bool(sent.took) for sent in results) + notify_assignees(channels, using=using, sending=sending)
+    origin = read_origin(using=using)
+    opened = [open_round(one, waiting(one.tenants), origin=origin, at=at, back=back, using=using) for one in channels]
+    rounds = [one for one in opened if one]
+    messages = [part.message for one in rounds for _, part in one.parts]
+    results = iter(sending(messages) if messages else [])
+    reached = sum(close_round(one, [next(results) for _ in one.parts], using=using) for one in rounds)
+    return reached + notify_assignees(channels, using=using, sending=sending)
 
 
 def _unreachable_shards() -> tuple[list[HealthProblem], list[str]]:
@@ -144,7 +123,7 @@ def waiting_work(states: Sequence[str], tenants: Sequence[bytes] = (), *, using:
         )
         for state, name, waiting, is_cut, oldest_at, newest_at, oldest, causes, target, runbook, *owners, at in rows
     ]
-    return sorted(lines, key=lambda line: (_ORDER.index(line.state), -line.waiting, line.job_type))
+    return sorted(lines, key=lambda line: (ORDER.index(line.state), -line.waiting, line.job_type))
 
 
 def ended_batches(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[BatchLine]:
@@ -182,70 +161,6 @@ def _causes(state: str, stored: str | None, *, target: str | None) -> tuple[tupl
         (plain_cause(went_wrong(state, without_text(code), fault, target=target or "")), count)
         for code, fault, count in json.loads(stored or "[]")
     )
-
-
-def message_of(channel: Channel, lines: Sequence[AnyLine]) -> Message:
-    """Compose a channel's message, with news before reminders, and health problems before waiting work."""
-    first = sorted(lines, key=lambda line: (line.is_reminder, isinstance(line, Line)))
-    work = [line for line in lines if isinstance(line, Line)]
-    sums = {state: sum(line.waiting for line in work if line.state == state) for state in _ORDER}
-    counted = [f"{min(n, CAP):,}{'+' * (n > CAP)} {WORDS[state]}" for state, n in sums.items() if n]
-    wrong = [line.title for line in first if not isinstance(line, Line)]
-    named = [
-        *wrong[:PROBLEMS_IN_SUBJECT],
-        *([f"{len(wrong) - PROBLEMS_IN_SUBJECT} more problems"] if len(wrong) > PROBLEMS_IN_SUBJECT else []),
-        *counted,
-    ]
-    origin = f" from {shards.current_shard()}" if shards.is_sharded() else ""
-    title = f"Fencewatch{' reminder' if all(line.is_reminder for line in lines) else ''}{origin}: {', '.join(named)}"
-    shown = _together(first)
-    texts = ["\n".join(_texts(line)) for line in shown[:LINES]]
-    more = [f"and {len(shown) - LINES} more job types and states"] if len(shown) > LINES else []
-    return Message(channel=channel, title=title, body="\n".join([*texts, *more]))
-
-
-def _together(lines: Sequence[AnyLine]) -> list[AnyLine | AttestationsLine]:
-    """Return the notification lines, with those about expiring attestations merged into one line at the end."""
-    attestations = tuple(line for line in lines if isinstance(line, Line) and line.state == ATTESTATION)
-    return [
-        *(line for line in lines if line not in attestations),
-        *([AttestationsLine(lines=attestations)] if attestations else []),
-    ]
-
-
-def _texts(line: AnyLine | AttestationsLine) -> Iterator[str]:
-    yield line.text
-    if line.link:
-        yield plain_url(line.link)
-    if line.runbook:
-        yield f"What to do: {plain_url(line.runbook)}"
-
-
-def _open(
-    channel: Channel, waiting: Sequence[AnyLine], *, at: datetime, solved: list[str], using: str
-) -> tuple[int, list[AnyLine]]:
-    """Return a fencing token, and the notification lines that are due to be sent to `channel`.
-
-    If any are due, this takes a lease on the channel, so that no other notifier sends them too.
-    """
-    covered = {line.key: line for line in waiting if channel.covers(state=line.key[1], job_type=line.job_type)}
-    # While one problem affects all work, it is not known whether the others are solved.
-    is_well = channel.trouble and not any(name in EVERYWHERE for name, _ in covered)
-    facts = json.dumps([line.facts for line in covered.values()])
-    ends = [*(EVERYWHERE if is_well else ()), *solved]
-    sql = "SELECT * FROM fencewatch.open_notice(%s, %s::jsonb, %s, %s, %s, %s::text[])"
-    rows = fetch_all(sql, [channel.name, facts, at, channel.remind_hours, channel.quiet_minutes, ends], using=using)
-    due = {(job_type, state): (fence, reminder) for fence, job_type, state, reminder in rows}
-    lines: list[AnyLine] = [replace(covered[key], is_reminder=due[key][1]) for key in covered if key in due]
-    lines += [ProblemLine(name=name, problem=None) for name, state in due if (name, state) not in covered]
-    return next(iter(due.values()))[0] if due else 0, lines
-
-
-def _close(channel: Channel, fence: int, lines: Sequence[AnyLine], sent: Sent, *, using: str) -> None:
-    if sent.failure is not None:
-        log.warning("notifications to %s did not reach every URL (%s)", channel.name, sent.failure)
-    result = [channel.name, fence, sent.took > 0, sent.failure, json.dumps([line.facts for line in lines])]
-    execute("SELECT fencewatch.close_notice(%s, %s, %s, %s, %s::jsonb)", result, using=using)
 
 
 def _owner(

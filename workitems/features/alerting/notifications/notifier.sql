@@ -352,6 +352,48 @@ BEGIN
     RETURN FOUND;
 END $$;
 
+-- Return a channel's state, with the backlog of each URL (backlog.py) and the keys of the lines that it was told.
+-- `all_failed`: a release before schema 25 reached no URL, and so did not record its news as told.
+CREATE OR REPLACE FUNCTION fencewatch.notice_backlog(of_channel text)
+RETURNS TABLE (fence bigint, tried_at timestamptz, all_failed boolean, failure text, urls jsonb, told text[],
+               is_suspended boolean)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT c.fence, c.tried_at, c.failures > 0, c.failure, c.urls,
+           ARRAY(SELECT ARRAY[n.job_type, n.state] FROM fencewatch.notice n WHERE n.channel = c.channel),
+           fencewatch.suspension() IS NOT NULL
+      FROM fencewatch.notice_channel c
+     WHERE c.channel = of_channel
+$$;
+
+-- Lease a channel that has no news, for its backlog, and return the new fence. Null: another notifier holds the
+-- channel, has held it since the backlog was read, or has newer data than those of `at`.
+CREATE OR REPLACE FUNCTION fencewatch.open_backlog(of_channel text, seen_fence bigint, at timestamptz) RETURNS bigint
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    UPDATE fencewatch.notice_channel c
+       SET fence = c.fence + 1, tried_at = clock_timestamp(), leased_until = clock_timestamp() + interval '2 minutes'
+     WHERE c.channel = of_channel
+       AND c.fence = seen_fence
+       AND (c.leased_until > clock_timestamp() OR c.tried_at > at) IS NOT TRUE
+    RETURNING c.fence
+$$;
+
+-- Record a round under the channel's fence. Its `lines` count as told in any case, because the `backlogs` keep them for
+-- each URL that has not accepted them. The fence rises, which voids a backlog that was read during the round.
+CREATE OR REPLACE FUNCTION fencewatch.close_backlog(
+    of_channel text, of_fence bigint, got_through boolean, kind text, lines jsonb, backlogs jsonb)
+RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    last_sent_at timestamptz := (SELECT c.sent_at FROM fencewatch.notice_channel c WHERE c.channel = of_channel);
+BEGIN
+    IF fencewatch.close_notice(of_channel, of_fence, true, kind, lines) THEN
+        UPDATE fencewatch.notice_channel c
+           SET urls = backlogs, fence = c.fence + 1,
+               sent_at = CASE WHEN got_through THEN c.sent_at ELSE last_sent_at END
+         WHERE c.channel = of_channel;
+    END IF;
+END $$;
+
 -- Record the channels that the configuration file lists (null: the file is invalid, so no channel works). An unlisted
 -- channel stops counting as failed, but is deleted only after an hour. Otherwise notifiers with different files, during
 -- a rollout, would make each other report everything again.
@@ -399,7 +441,7 @@ GRANT EXECUTE ON FUNCTION
     fencewatch.waiting_work(text[], bytea[]), fencewatch.ended_batches(bytea[]),
     fencewatch.open_notice(text, jsonb, timestamptz, int, int, text[]),
     fencewatch.close_notice(text, bigint, boolean, text, jsonb), fencewatch.keep_channels(text[]),
-    fencewatch.notice_channels()
+    fencewatch.notice_channels(), fencewatch.notice_backlog, fencewatch.open_backlog, fencewatch.close_backlog
     TO fencewatch_keeper;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_keeping;
 ALTER FUNCTION fencewatch.waiting_work(text[], bytea[]) OWNER TO fencewatch_keeping;
@@ -408,4 +450,7 @@ ALTER FUNCTION fencewatch.open_notice(text, jsonb, timestamptz, int, int, text[]
 ALTER FUNCTION fencewatch.close_notice(text, bigint, boolean, text, jsonb) OWNER TO fencewatch_keeping;
 ALTER FUNCTION fencewatch.keep_channels(text[]) OWNER TO fencewatch_keeping;
 ALTER FUNCTION fencewatch.notice_channels() OWNER TO fencewatch_keeping;
+ALTER FUNCTION fencewatch.notice_backlog(text) OWNER TO fencewatch_keeping;
+ALTER FUNCTION fencewatch.open_backlog(text, bigint, timestamptz) OWNER TO fencewatch_keeping;
+ALTER FUNCTION fencewatch.close_backlog(text, bigint, boolean, text, jsonb, jsonb) OWNER TO fencewatch_keeping;
 REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_keeping;
