@@ -31,6 +31,14 @@ def on_starting(server: Any) -> None:
     require_safe_roles(databases.DASHBOARD, "accounts")
 
 
+def post_worker_init(worker: Any) -> None:
+    """Keep checking that this server's actions can reach the attached table, if there is one."""
+    if settings.ATTACHED_URL:
+        from fencewatch.workitems.features.mirror.access import start_in_web_worker
+
+        start_in_web_worker()
+
+
 def post_request(worker: Any, request: Any, environ: Any, response: Any) -> None:
     """End a worker's start-up, because its first request has imported the pages."""
     start_up.end()

@@ -56,13 +56,14 @@ groups:
           runbook_url: https://fencewatch.example/runbooks/move-broken-off/
 
       - alert: FencewatchTableNotRead
-        expr: max by (job, kind) (fencewatch_trouble{kind=~"table_unreadable|mirror_stale|change_unconfirmed"}) > 0
+        expr: max by (job, kind) (fencewatch_trouble{kind=~"table_unreadable|mirror_stale|change_unconfirmed|cannot_act"}) > 0
         for: 5m
         labels: {severity: page}
         annotations:
           summary: Fencewatch has lost touch with the attached table
           description: >-
-            {{ if eq $labels.kind "change_unconfirmed" }}A change was sent to it, and may have been applied{{ else }}The
+            {{ if eq $labels.kind "change_unconfirmed" }}A change was sent to it, and may have been applied{{ else if
+            eq $labels.kind "cannot_act" }}It is still read, but actions on it fail{{ else }}The
             dashboard shows it as it was, and misses work that has got stuck since{{ end }}. Run fencewatch doctor.
           runbook_url: https://fencewatch.example/runbooks/table-not-read/
 

@@ -297,8 +297,7 @@ BEGIN
         press.because := coalesce(press.because, 'changed_meanwhile');
     END IF;
     IF press.outcome = 'refused' THEN   -- for a mirrored item, fencewatch.refusal also says what its row has met
-        press.outcome := CASE WHEN press.because IN ('locked', 'unconfirmed') THEN 'busy'
-                              WHEN fencewatch.is_unreachable(press.because) THEN 'busy'
+        press.outcome := CASE WHEN press.because IN ('locked', 'unreachable', 'unconfirmed') THEN 'busy'
                               WHEN press.because = 'changed_meanwhile' THEN 'changed'
                               ELSE 'refused' END;
     END IF;

@@ -3,7 +3,6 @@
 from collections.abc import Sequence
 
 from fencewatch.workitems.operations.same_person import ONE_PERSON
-from fencewatch.workitems.text.access_faults import OF_CONNECTIONS
 from fencewatch.workitems.verbs import VERBS
 
 _FAULTS_SHOWN = 5
@@ -71,7 +70,6 @@ _BECAUSE = {
     " still needed, enqueue it with your own program.",
     "gone": "Its row is no longer seen in the table.",
     "unreachable": "The table could not be reached, so nothing was done. Try again in a few seconds.",
-    **{code: f"{one.cause} Nothing was done. {one.next_step}" for code, one in OF_CONNECTIONS.items()},
     "table_refused": "The table refused the change by a constraint, trigger or policy, so nothing was done. The"
     " dashboard's log names it.",
     "unsafe_for_row": "The table's profile rules this out for this row. The item's page says why.",

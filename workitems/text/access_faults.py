@@ -11,9 +11,8 @@ class Reason(NamedTuple):
     signs: tuple[str, ...] = ()
 
 
-# These are also refusal codes, as in fencewatch.is_unreachable. The first that fits counts: libpq may try with and
-# without TLS, and pg_hba.conf often rejects one of the two.
-OF_CONNECTIONS = {
+# The first that fits counts: libpq may try with and without TLS, and pg_hba.conf often rejects one of the two.
+REASONS = {
     "password_refused": Reason(
         "The table's server refuses the password: it has changed or expired, or its role is gone.",
         "Restart Fencewatch with the current password, or extend the role's VALID UNTIL.",
@@ -39,8 +38,6 @@ OF_CONNECTIONS = {
         "Allow each host of Fencewatch there, and reload the server.",
         ("pg_hba.conf",),
     ),
-}
-REASONS = OF_CONNECTIONS | {
     "unreachable": Reason(
         "A new connection to the table's database fails.",
         "Check the server, the network and the URL. `fencewatch doctor` has the error.",
@@ -54,7 +51,6 @@ REASONS = OF_CONNECTIONS | {
         "Give each host the same FENCEWATCH_ATTACHED_DATABASE_URL, and restart it.",
     ),
 }
-UNREACHABLE = ("unreachable", *OF_CONNECTIONS)
 
 
 class Fault(NamedTuple):
@@ -72,5 +68,5 @@ class Fault(NamedTuple):
 
 def code_of(error: Exception) -> str:
     """Return the code for a failed connection. It goes by the English message, because libpq gives no SQLSTATE."""
-    found = (code for code, reason in OF_CONNECTIONS.items() if any(sign in str(error) for sign in reason.signs))
+    found = (code for code, reason in REASONS.items() if any(sign in str(error) for sign in reason.signs))
     return next(found, "unreachable")

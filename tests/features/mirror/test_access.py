@@ -78,7 +78,7 @@ def test_each_fault_is_told_everywhere_and_clears_by_itself(pair: OwnServers, at
         if code == "read_only":
             assert (answer.status_code, "Fencewatch cannot write to this table" in words(answer)) == (422, True)
         else:
-            assert (answer.status_code, f"{cause} Nothing was done. {next_step}" in words(answer)) == (503, True)
+            assert (answer.status_code, f"{cause} {next_step}" in words(answer)) == (503, True)
         team.run(undo or status(using="owner").grant)
         scan_later(attached)
         assert (health(), wrong(), "All clear" in attached.text()) == ("OK", "", True), change

@@ -161,12 +161,6 @@ BEGIN
                         o (code));
 END $$;
 
--- True for the refusal codes of a failed connection to an attached table (text/access_faults.py).
-CREATE OR REPLACE FUNCTION fencewatch.is_unreachable(code text) RETURNS boolean
-LANGUAGE sql IMMUTABLE
-RETURN code IN ('unreachable', 'password_refused', 'login_disabled', 'connect_denied', 'connection_limit',
-                'host_refused');
-
 -- True if an attached table takes this action for no row: it is read-only, or its profile lacks the SET list.
 CREATE OR REPLACE FUNCTION fencewatch.table_bars(of_verb text) RETURNS boolean
 LANGUAGE sql STABLE
@@ -226,7 +220,6 @@ GRANT EXECUTE ON FUNCTION fencewatch.is_adopted() TO fencewatch_worker, fencewat
 GRANT EXECUTE ON FUNCTION fencewatch.is_attached TO fencewatch_web, fencewatch_worker, fencewatch_keeper,
     fencewatch_keeping, fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.mirror_refusal, fencewatch.mirror_allows_schedule TO fencewatch_reconciling;
-GRANT EXECUTE ON FUNCTION fencewatch.is_unreachable TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.table_bars TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.outside_id TO fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.cause_code TO fencewatch_keeping;

@@ -140,9 +140,12 @@ BEGIN
     PERFORM FROM fencewatch.work_item w
       WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(awaited)) FOR UPDATE;
     new_rows := fencewatch.without_item(given, a);
-    PERFORM FROM fencewatch.tenant t   -- so that its erasure does not end without seeing the new items
-      WHERE t.tenant_id IN (SELECT r.tenant_id FROM unnest(new_rows) r) AND t.erased_since IS NOT NULL FOR KEY SHARE;
-    PERFORM fencewatch.admit_mirrored_tenants(array_agg(DISTINCT r.tenant_id)) FROM unnest(new_rows) r;
+    IF cardinality(new_rows) > 0 THEN
+        PERFORM FROM fencewatch.tenant t   -- so that its erasure does not end without seeing the new items
+          WHERE t.tenant_id IN (SELECT r.tenant_id FROM unnest(new_rows) r) AND t.erased_since IS NOT NULL
+            FOR KEY SHARE;
+        PERFORM fencewatch.admit_mirrored_tenants(array_agg(DISTINCT r.tenant_id)) FROM unnest(new_rows) r;
+    END IF;
     PERFORM fencewatch.admit_mirrored_types(array_agg(DISTINCT r.job_type)) FROM unnest(given) r;
     PERFORM set_config('fencewatch.syncs', 'on', true);
     FOR found IN SELECT r, w.item AS was
@@ -153,8 +156,10 @@ BEGIN
         PERFORM fencewatch.take_known_row(found.r, found.was, read_at, a);
         PERFORM fencewatch.take_labels(found.r, (found.was).item_id);
     END LOOP;
-    PERFORM fencewatch.take_new_rows(new_rows, read_at, a);
-    PERFORM fencewatch.inherit_from_tombstones(new_rows, a);
+    IF cardinality(new_rows) > 0 THEN
+        PERFORM fencewatch.take_new_rows(new_rows, read_at, a);
+        PERFORM fencewatch.inherit_from_tombstones(new_rows, a);
+    END IF;
     PERFORM fencewatch.note_repeated_ids(given);
     PERFORM set_config('fencewatch.syncs', '', true);
 END $$;

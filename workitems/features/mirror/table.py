@@ -96,6 +96,8 @@ class Table:
                 f"the role {role} may not update {self.name}. To act, it needs:"
                 f" GRANT UPDATE ({', '.join(lacking)}) ON {self.name} TO {role};"
             )
+        if self.written and (policy := self.relation.lacking_policy):
+            return f"row security lets the role {self.relation.role} update no row. To act, it needs: {policy}"
         return ""
 
     @property

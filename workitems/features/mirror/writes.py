@@ -227,6 +227,8 @@ def _obstacle(error: Exception) -> tuple[str, str]:
         return error.because if isinstance(error, TableRefused) else "read_only", cause_of(error)
     if isinstance(error, BUSY):
         return "locked", "its row is locked"
+    if isinstance(error, psycopg.errors.ReadOnlySqlTransaction):
+        return "read_only", cause_of(error)
     if error.sqlstate is None or error.diag.severity_nonlocalized != "ERROR":  # it is about the connection
         return "unreachable", cause_of(error)
     if isinstance(error, psycopg.ProgrammingError) and error.diag.source_function != "exec_stmt_raise":

@@ -70,6 +70,12 @@ EVERYWHERE = {
         next_step="See that `fencewatch attach` or the keeper runs, and read its log.",
         runbook="table-not-read",
     ),
+    "cannot_act": Description(
+        title="Actions on the attached table fail",
+        meanwhile="The table is still read, and your workers go on.",
+        next_step="Run `fencewatch doctor`.",
+        runbook="table-not-read",
+    ),
     "change_unconfirmed": Description(
         title="A change of the attached table is unconfirmed",
         meanwhile="It may have been applied, and has no audit entry yet. Its item is blocked; other items are not.",
@@ -77,7 +83,7 @@ EVERYWHERE = {
         runbook="table-not-read",
     ),
 }
-OF_SCANS = ("table_unreadable", "first_scan", "mirror_stale")  # the banner of a mirror shows these in more detail
+OF_SCANS = ("table_unreadable", "first_scan", "mirror_stale", "cannot_act")  # a mirror's banner shows these in detail
 OF_MIRRORS = (*OF_SCANS, "change_unconfirmed")
 MIRROR_SUSPENDED = Description(
     title="All actions are suspended",

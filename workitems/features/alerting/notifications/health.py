@@ -23,6 +23,7 @@ from fencewatch.workitems.features.alerting.notifications.descriptions import (
 )
 from fencewatch.workitems.queries.common.scope import CAP, Scope
 from fencewatch.workitems.queries.common.type_labels import type_label
+from fencewatch.workitems.text.access_faults import REASONS
 
 _OVERVIEW_ONLY = {
     "old_snapshot": descriptions.OLD_SNAPSHOT,
@@ -42,7 +43,9 @@ SELECT t.*, CASE WHEN t.kind = 'late' AND fencewatch.is_foreign(t.job_type)
 _COMMON = """
 SELECT 'suspended' AS kind, NULL AS since, because FROM fencewatch.suspension() because WHERE because IS NOT NULL
  UNION ALL
-SELECT *, '' FROM fencewatch.common_troubles() WHERE fencewatch.suspension() IS NULL"""
+SELECT t.*, coalesce((SELECT f.code FROM fencewatch.access_fault() f
+                       WHERE t.kind = 'cannot_act' OR t.kind = 'table_unreadable' AND f.code <> 'read_only'), '')
+  FROM fencewatch.common_troubles() t WHERE fencewatch.suspension() IS NULL"""
 
 NAMED = 5  # the most job types listed in one title
 
@@ -60,7 +63,7 @@ class HealthProblem:
     waiting: int = 0
     held_until: datetime.datetime | None = None  # the end of a hold, of a pause, or of the resend period
     held_reason: str = ""
-    because: str = ""  # the cause of a suspension
+    because: str = ""  # the cause of a suspension, or why an attached table is out of reach
     holder: str = ""  # a paused tenant, or who has an old snapshot (empty unless the user sees all tenants)
     foreign_workers: int | None = None  # the number of active foreign workers; None unless only they run the job type
 
@@ -106,13 +109,15 @@ class HealthProblem:
 
     @property
     def cause(self) -> str:
-        """The reason why the database is suspended, or "" if this problem is not a suspension."""
+        """The reason why the database is suspended or an attached table is out of reach, or else ""."""
+        if self.because in REASONS:
+            return REASONS[self.because].cause
         return explain(self.because) if self.because else ""
 
     @property
     def next_step(self) -> str:
         """The recommended next step for the operator."""
-        return self._description.next_step
+        return REASONS.get(self.because, self._description).next_step
 
     @property
     def runbook(self) -> str:

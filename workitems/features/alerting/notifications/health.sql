@@ -94,7 +94,10 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN a.fault <> '' THEN 'table_unreadable' WHEN NOT a.is_complete THEN 'first_scan'
                 ELSE 'mirror_stale' END, a.scanned_at
       FROM fencewatch.attachment a
-     WHERE a.fault <> '' OR NOT a.is_complete OR a.scanned_at < clock_timestamp() - interval '120 seconds'
+     WHERE a.fault <> '' OR NOT a.is_complete
+        OR a.scanned_at < clock_timestamp() - make_interval(secs => 120 + a.interval_seconds)
+    UNION ALL
+    SELECT 'cannot_act', f.since FROM fencewatch.attachment a, fencewatch.access_fault() f WHERE a.fault = ''
     UNION ALL
     SELECT 'change_unconfirmed', min(i.at) FROM fencewatch.intent i
     HAVING min(i.at) < clock_timestamp() - interval '2 minutes'
