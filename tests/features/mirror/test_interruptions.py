@@ -159,7 +159,8 @@ def lose_answer(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., None]
 
         with monkeypatch.context() as patched:
             patched.setattr(Transaction, "commit", unanswered)
-            patched.setattr(Transaction, "close", lambda _: None)
+            for ending in ("roll_back", "close"):
+                patched.setattr(Transaction, ending, lambda _: None)
             assert attached.send(form, client, **given).status_code == 503
 
     lose_answer.transactions = open_ones
