@@ -74,12 +74,19 @@ def restore(dump: Path, at: Mapping[str, str], *, variables: Mapping[str, str], 
 def _load(connection: psycopg.Connection[Any], dump: Path, contents: list[str], at: Mapping[str, str]) -> None:
     is_superuser = connection.info.parameter_status("is_superuser") == "on"
     contents = [line for line in contents if not (_ALWAYS_OMITTED if is_superuser else _OMITTED).search(line)]
-    with _as_owners(connection, contents), _our_schema(connection), NamedTemporaryFile("w") as chosen:
+    with loading(connection, contents), NamedTemporaryFile("w") as chosen:
         chosen.write("".join(f"{line}\n" for line in contents))
         chosen.flush()
         address = make_conninfo(**{name: value for name, value in at.items() if name != "password"})
         options = ("--single-transaction", f"--use-list={chosen.name}", f"--dbname={address}")
         _pg_restore(*options, dump.resolve(), password=at.get("password"))
+
+
+@contextmanager
+def loading(connection: psycopg.Connection[Any], contents: Sequence[str]) -> Iterator[None]:
+    """Let the block load a dump, and then add what dumps lack. Each line of `contents` ends with an object's owner."""
+    with _as_owners(connection, contents), _our_schema(connection):
+        yield
         for (worker,) in connection.execute(role_names.apply(_WORKERS).encode()).fetchall():
             grant = f"GRANT {role_names.of('worker')} TO {quoted(worker)} WITH INHERIT TRUE, SET FALSE"
             connection.execute(grant.encode())

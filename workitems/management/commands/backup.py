@@ -1,4 +1,4 @@
-"""`fencewatch backup`: create a role for pg_dump, or restore a dump."""
+"""`fencewatch backup`: back up an attached installation, create a role for pg_dump, or restore either kind of backup."""
 
 import os
 import re
@@ -17,8 +17,10 @@ from fencewatch.workitems.features.project import backup, database_setup, instal
 from fencewatch.workitems.features.readiness.doctor import backups
 from fencewatch.workitems.features.readiness.doctor.findings import PLACE, ask
 from fencewatch.workitems.features.setup.setup_steps import place_of
+from fencewatch.workitems.management import embedded
 from fencewatch.workitems.management.terminal import PlainCommand
 
+ZIP, GZIP = b"PK", b"\x1f\x8b"  # how such files begin
 AFTER_RESTORE = """
 Restored. Point the URLs in fencewatch.env and in your programs to this database. Then:
 
@@ -36,12 +38,22 @@ To let this one take them over, point its URLs to this database. Then:
 
 
 class Command(PlainCommand):
-    help = "Let a role dump the whole database with pg_dump, or restore such a dump. Neither needs a superuser."
+    help = (
+        "Back up the installation of `fencewatch attach`, let a role dump any installation with pg_dump, or restore"
+        " either kind of backup. None of them needs a superuser."
+    )
     requires_system_checks: list[str] = []
     expected_errors = (FencewatchError,)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         verbs = parser.add_subparsers(dest="what", required=True)
+        create = verbs.add_parser(
+            "create", help="write the database, keys and files of `fencewatch attach` to one file, also while it runs"
+        )
+        create.add_argument("file", type=Path, help="a new file, or an earlier backup of this installation to replace")
+        create.add_argument(
+            "--admin-url", metavar="URL", help="unless the database is embedded: a superuser, or the role of `allow`"
+        )
         allow = verbs.add_parser(
             "allow",
             help="let a role read everything, also Fencewatch's keys and audit log, and print its pg_dump command",
@@ -50,23 +62,48 @@ class Command(PlainCommand):
         how = allow.add_mutually_exclusive_group()
         how.add_argument("--admin-url", metavar="URL", help="an administrator's URL")
         how.add_argument("--print", action="store_true", help="print the SQL script for a DBA, and change nothing")
-        restore = verbs.add_parser("restore", help="create the roles, and run pg_restore into an empty database")
-        restore.add_argument("file", type=Path, help="a dump in pg_dump's format custom, directory or tar")
+        restore = verbs.add_parser("restore", help="create the roles, and load a backup into an empty database")
         restore.add_argument(
-            "--admin-url", metavar="URL", required=True, help="URL of the empty database, as an administrator"
+            "file", type=Path, help="a file of `create`, or a dump in pg_dump's format custom, directory or tar"
+        )
+        restore.add_argument(
+            "--admin-url",
+            metavar="URL",
+            help="URL of the empty database, as an administrator (default for a file of `create`: an embedded one)",
         )
 
     def handle(self, *args: Any, **options: Any) -> None:
         try:
             if options["what"] == "allow":
                 self._allow(options["role"], options)
-                return
-            ours = connections.settings.get("owner", {}).get("NAME")
-            at = place_of(options["admin_url"], takes_postgres=ours == "postgres")
-            is_own = restoring.restore(options["file"], at, variables=os.environ, say=self.stdout.write)
-            self.stdout.write(AFTER_RESTORE if is_own else AFTER_RESTORE_OF_ANOTHER)
+            elif options["what"] == "create":
+                create = embedded.function("backups.creating.create")
+                create(options["file"], admin_url=options["admin_url"], say=self._say)
+            else:
+                self._restore(options["file"], options["admin_url"])
         except psycopg.Error as error:
             raise CommandError(f"PostgreSQL refused: {error}") from None
+
+    def _say(self, text: str) -> None:
+        self.stdout.write(text)
+        self.stdout.flush()
+
+    def _restore(self, file: Path, admin_url: str | None) -> None:
+        start = _first_bytes(file)
+        if start == ZIP:
+            embedded.function("backups.restoring.restore")(file, admin_url=admin_url, say=self._say)
+            return
+        if start == GZIP:
+            raise CommandError(
+                f"{file} is compressed. Unpack it first. An archive of fencewatch.env and fencewatch-data needs only"
+                " `tar -xzf`, and then `fencewatch attach`."
+            )
+        if admin_url is None:
+            raise CommandError(f"{file} is not a file of `fencewatch backup create`. A dump needs --admin-url.")
+        ours = connections.settings.get("owner", {}).get("NAME")
+        at = place_of(admin_url, takes_postgres=ours == "postgres")
+        is_own = restoring.restore(file, at, variables=os.environ, say=self.stdout.write)
+        self.stdout.write(AFTER_RESTORE if is_own else AFTER_RESTORE_OF_ANOTHER)
 
     def _allow(self, role: str, options: dict[str, Any]) -> None:
         if not re.fullmatch(r"(?!pg_|fencewatch\d*_|beside_fencewatch\d*$)[\w .@-]+", role) or len(role.encode()) > 63:
@@ -102,3 +139,15 @@ class Command(PlainCommand):
                 raise CommandError("--admin-url leads to another server than FENCEWATCH_OWNER_DATABASE_URL.")
             if backup.make_role(administrator, role, password=password):
                 self.stdout.write(f"Made the role {role} with the password {password}\nIt is shown only now.")
+
+
+def _first_bytes(file: Path) -> bytes:
+    try:
+        if file.is_dir():
+            return b""
+        if file.exists() and not file.is_file():
+            raise CommandError(f"{file} is a pipe or a device, but a backup is read twice. Save it as a file.")
+        with file.open("rb") as opened:
+            return opened.read(2)
+    except OSError as error:
+        raise CommandError(f"nothing was restored. {file} cannot be read: {error.strerror}.") from None

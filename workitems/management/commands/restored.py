@@ -14,6 +14,7 @@ from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.restores import epochs
 from fencewatch.workitems.features.restores.resuming import resume
 from fencewatch.workitems.maintenance.per_shard import served
+from fencewatch.workitems.management import embedded
 from fencewatch.workitems.management.terminal import PlainCommand
 from fencewatch.workitems.text.times import duration_in, parse_time
 
@@ -69,6 +70,10 @@ class Command(PlainCommand):
             raise CommandError(f"name the database that was restored, as in `fencewatch --in {served()[-1]} restored`.")
         if len(options["reason"]) > MAX_REASON:
             raise CommandError(f"the reason has more than {MAX_REASON:,} characters.")
+        with embedded.database():
+            self._run(options)
+
+    def _run(self, options: dict[str, Any]) -> None:
         if why_not := versions.why_not_run("owner"):
             raise CommandError(why_not)
         if options["suspend"]:

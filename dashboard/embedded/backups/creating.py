@@ -1,0 +1,158 @@
+"""`fencewatch backup create`, which writes an attached installation to one file, whether or not it runs."""
+
+import contextlib
+import os
+import shlex
+import zipfile
+from collections.abc import Iterator, Mapping
+from datetime import UTC
+from pathlib import Path
+
+from fencewatch.dashboard.embedded import LASTING_DATABASE, lasting_database
+from fencewatch.dashboard.embedded.backups import archive, dumping, durable
+from fencewatch.dashboard.embedded.backups.named_files import JOB_TYPES, PUBLISH, NamedFiles
+from fencewatch.dashboard.embedded.serving import Say
+from fencewatch.version import __version__
+from fencewatch.workitems.conf import role_names
+from fencewatch.workitems.conf.private_file import read_private
+from fencewatch.workitems.db.guards import versions
+from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.project import database_setup, environment_file, unknown_settings, urls
+from fencewatch.workitems.features.project.environment_lines import (
+    HEADING,
+    PREFIX,
+    is_earlier_heading,
+    lines_of,
+    spelled,
+)
+from fencewatch.workitems.features.project.urls import OWNER
+from fencewatch.workitems.features.setup.setup import CONTEXT_KEY, SECRET_KEY
+from fencewatch.workitems.features.setup.setup_steps import ATTACHED, place_of
+
+# These belong to this host, this shell or this database server. A copy must not reach the original through them.
+_LEFT_OUT = {
+    *database_setup.VARIABLES.values(),
+    *(PREFIX + name for name in ("ENV_FILE", "MARK_FILE", "STATIC_ROOT", "PYTHON", "RELEASE", "IN", "TOKEN")),
+    *(PREFIX + name for name in ("SUPERUSER_URL", "REPLICAS", "OTHER_DATABASES", "PROJECT", "PEOPLE_TABLE")),
+    "FENCEWATCH_ATTACH_OPTIONS",  # the installation has stored their effect, and they may name its former server
+}
+_FACTS = """
+SELECT (SELECT coalesce(installation::text, '') FROM fencewatch.epoch ORDER BY number DESC LIMIT 1), now(),
+       coalesce(a.names ->> 'source', ''), (SELECT coalesce(max(seal_id), 0) FROM fencewatch.audit_seal),
+       EXISTS (SELECT FROM fencewatch.audit_publication),
+       EXISTS (SELECT FROM fencewatch.job_type WHERE operation_prefix IS NOT NULL)
+  FROM fencewatch.attachment a
+"""
+
+
+def create(file: Path, *, admin_url: str | None, say: Say) -> None:
+    """Write the backup. An earlier one stays until the new one is whole. Raises FencewatchError or psycopg.Error."""
+    folder = environment_file.path().absolute().parent
+    lasting_database.require_whole(folder)
+    variables = _variables()
+    files = NamedFiles(folder, {name: value for name, value in variables.items() if name not in _LEFT_OUT})
+    with lasting_database.explained("no backup was made"):
+        if not file.absolute().parent.is_dir():
+            raise FencewatchError(f"the folder {file.parent} does not exist.")
+        seals = files.seals()
+        with _reader(variables, admin_url) as at, dumping.snapshot(at) as snapshot:
+            manifest = _manifest(snapshot, files, seals=seals, prefix=role_names.prefix(variables))
+            _require_replaceable(file, manifest)
+            _write(file, manifest, snapshot, files)
+    held = ", ".join(["the database", "the settings and keys", *manifest.places.values()])
+    say(f"Wrote {file} ({file.stat().st_size / 1e6:,.1f} MB) as of {manifest.made_at}, with {held}.")
+    for note in manifest.notes:
+        say(f"  note: {note}")
+    say(f"Keep it private. To restore it, in an empty folder: fencewatch backup restore {shlex.quote(file.name)}")
+
+
+def _variables() -> dict[str, str]:
+    """Return the installation's variables as `fencewatch attach` would take them. Raises FencewatchError."""
+    known = environment_file.read()
+    ours = {*known, *(PREFIX + name for name in unknown_settings.KNOWN)}
+    variables = known | {name: value for name, value in os.environ.items() if name in ours}
+    if urls.names(known.get(OWNER), LASTING_DATABASE):  # exported ones would be another installation's
+        variables |= {name: known[name] for name in (OWNER, SECRET_KEY, CONTEXT_KEY) if name in known}
+    if missing := [name for name in (ATTACHED, OWNER, SECRET_KEY, CONTEXT_KEY) if not variables.get(name)]:
+        raise FencewatchError(
+            f"{missing[0]} is not set. Run this in the folder of `fencewatch attach`, with the variables that it gets."
+            " Any other installation is backed up with pg_dump: see `fencewatch backup allow --help`."
+        )
+    if unfit := [name for name, value in variables.items() if not environment_file.can_hold(value)]:
+        raise FencewatchError(f"a backup cannot hold {unfit[0]}, which is not one line of text.")
+    return variables
+
+
+@contextlib.contextmanager
+def _reader(variables: Mapping[str, str], admin_url: str | None) -> Iterator[dict[str, str]]:
+    """Yield the libpq parameters of the role that dumps."""
+    owner = urls.parts(variables[OWNER])
+    if owner.get("dbname") == LASTING_DATABASE:
+        if admin_url:
+            raise FencewatchError("this installation's database is embedded. Leave out --admin-url.")
+        with lasting_database.reachable() as superuser:
+            yield superuser
+        return
+    if not admin_url:
+        raise FencewatchError(f"this installation's database is on a server. {dumping.WHO_MAY}")
+    at = place_of(admin_url, database=owner["dbname"])
+    with database_setup.administrator(at) as theirs, database_setup.connect(variables[OWNER]) as ours:
+        if len({one.execute("SELECT pg_postmaster_start_time()").fetchone() for one in (theirs, ours)}) > 1:
+            raise FencewatchError(f"--admin-url leads to another server than {OWNER}.")
+    yield at
+
+
+def _manifest(snapshot: dumping.Snapshot, files: NamedFiles, *, seals: set[Path], prefix: str) -> archive.Manifest:
+    version = versions.read(snapshot.connection.cursor())
+    if not version or not (facts := snapshot.connection.execute(_FACTS).fetchone()):
+        raise FencewatchError("no table is attached yet. Let `fencewatch attach` finish its first start.")
+    installation, at, profile, newest_seal, has_published, has_job_types = facts
+    files.add_configuration(profile=profile)
+    files.add_seals(earlier=seals, newest=newest_seal)
+    unset = [
+        f"The installation has used {name}, which was not set for the backup. Its files are left out."
+        for name, is_used in ((PUBLISH, has_published), (JOB_TYPES, has_job_types))
+        if is_used and not files.variables.get(name)
+    ]
+    return archive.Manifest(
+        format=archive.FORMAT,
+        release=__version__,
+        schema_version=version.schema,
+        installation=installation,
+        made_at=f"{at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC",
+        role_prefix=prefix,
+        files=list(files.paths),
+        places=files.places,
+        notes=files.notes + unset,
+    )
+
+
+def _require_replaceable(file: Path, manifest: archive.Manifest) -> None:
+    if not file.exists():
+        return
+    if not file.is_file() or (file.stat().st_size and archive.installation_in(file) != manifest.installation):
+        raise FencewatchError(f"{file} exists, and is not a backup of this installation. Name another file.")
+
+
+def _write(file: Path, manifest: archive.Manifest, snapshot: dumping.Snapshot, files: NamedFiles) -> None:
+    with durable.replacing(file.resolve()) as new:
+        with zipfile.ZipFile(new, "w", zipfile.ZIP_DEFLATED, compresslevel=3) as packed:
+            packed.writestr(archive.MANIFEST, manifest.model_dump_json(indent=1))
+            packed.writestr(archive.VARIABLES, _as_text(files.variables))
+            for name, path in files.paths.items():
+                packed.writestr(archive.FILES + name, path.read_bytes())
+            with packed.open(archive.DUMP, "w", force_zip64=True) as dump:
+                snapshot.dump(dump)
+        with archive.opened(new, name=file):
+            pass  # which has read it back
+
+
+def _as_text(variables: Mapping[str, str]) -> str:
+    """Return a fencewatch.env with `variables`, and with the comments and other programs' lines of the present one."""
+    file = environment_file.path()
+    kept = [
+        str(line)
+        for line in lines_of(read_private(file) if file.exists() else "")
+        if not (line.name.startswith(PREFIX) or line.before == HEADING or is_earlier_heading(line))
+    ]
+    return "".join([f"{HEADING}\n", *(f"{name}={spelled(value)}\n" for name, value in variables.items()), *kept])
