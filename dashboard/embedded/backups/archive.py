@@ -45,7 +45,7 @@ class Manifest(_Header):
     schema_version: int
     installation: str
     made_at: str
-    role_prefix: str = Field(pattern=r"^fencewatch[0-9]*$")
+    role_prefix: str = Field(pattern=r"^fencewatch\d*$")
     files: list[Name]
     places: dict[str, Name]  # for each setting that names a file or folder, where a restore puts that
     notes: list[str]  # about what the backup lacks

@@ -13,7 +13,7 @@ from fencewatch.dashboard.embedded.backups import archive, dumping, durable
 from fencewatch.dashboard.embedded.backups.named_files import JOB_TYPES, PUBLISH, NamedFiles
 from fencewatch.dashboard.embedded.serving import Say
 from fencewatch.version import __version__
-from fencewatch.workitems.conf import role_names
+from fencewatch.workitems.conf import environment, role_names
 from fencewatch.workitems.conf.private_file import read_private
 from fencewatch.workitems.db.guards import versions
 from fencewatch.workitems.errors import FencewatchError
@@ -70,8 +70,10 @@ def _variables() -> dict[str, str]:
     """Return the installation's variables as `fencewatch attach` would take them. Raises FencewatchError."""
     known = environment_file.read()
     ours = {*known, *(PREFIX + name for name in unknown_settings.KNOWN)}
-    variables = known | {name: value for name, value in os.environ.items() if name in ours}
-    if urls.names(known.get(OWNER), LASTING_DATABASE):  # exported ones would be another installation's
+    exported = {name: value for name, value in os.environ.items() if name in ours and name in environment.EXPORTED}
+    variables = known | exported
+    replaces_file = {OWNER, ATTACHED} <= exported.keys() and not urls.names(exported[OWNER], LASTING_DATABASE)
+    if urls.names(known.get(OWNER), LASTING_DATABASE) and not replaces_file:  # exported keys are another installation's
         variables |= {name: known[name] for name in (OWNER, SECRET_KEY, CONTEXT_KEY) if name in known}
     if missing := [name for name in (ATTACHED, OWNER, SECRET_KEY, CONTEXT_KEY) if not variables.get(name)]:
         raise FencewatchError(

@@ -4,7 +4,6 @@ import contextlib
 import os
 import re
 import shutil
-import signal
 import subprocess
 import tempfile
 from collections.abc import Iterator, Mapping
@@ -14,7 +13,7 @@ from typing import IO, Any
 import psycopg
 from psycopg.conninfo import make_conninfo
 
-from fencewatch.dashboard.embedded.processes import tied_to_parent, wheel
+from fencewatch.dashboard.embedded.processes import wheel
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.project import backup, database_setup
 
@@ -44,7 +43,6 @@ class Snapshot:
                 env={**os.environ, "PGPASSWORD": self.connection.info.password},
                 stdout=subprocess.PIPE,
                 stderr=errors,
-                preexec_fn=tied_to_parent(signal.SIGKILL),
             ) as process,
         ):
             assert process.stdout is not None

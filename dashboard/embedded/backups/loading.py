@@ -17,10 +17,12 @@ from fencewatch.workitems.features.project import restoring
 _COPY = re.compile(rb"COPY fencewatch\.\S+ .*FROM stdin;\n")
 _END_OF_COPY = b"\\.\n"
 # Commands of psql, and the schema, which is made beforehand.
-_OMITTED = re.compile(r"^(\\(un)?restrict \w+|CREATE SCHEMA fencewatch;|ALTER SCHEMA fencewatch OWNER TO \w+;)$", re.M)
-_SETTING = re.compile(r"^SET (\w+) = .*;$", re.M)
+_OMITTED = re.compile(
+    r"^(\\(un)?restrict \w+|CREATE SCHEMA fencewatch;|ALTER SCHEMA fencewatch OWNER TO \w+;)$", re.MULTILINE
+)
+_SETTING = re.compile(r"^SET (\w+) = .*;$", re.MULTILINE)
 # What the owner has kept on a table. PostgreSQL 17 added the privilege MAINTAIN, which was every owner's before.
-_OWN_GRANT = re.compile(r"^GRANT ([A-Z,]+)( ON TABLE \S+ TO fencewatch\d*_owner;)$", re.M)
+_OWN_GRANT = re.compile(r"^GRANT ([A-Z,]+)( ON TABLE \S+ TO fencewatch\d*_owner;)$", re.MULTILINE)
 _OWNERS = ("owner", "actions", "keeping", "reconciling")
 
 
@@ -49,7 +51,6 @@ def load(connection: psycopg.Connection[Any], lines: Iterator[bytes], *, former:
             else:
                 statements.append(line)
         run(statements)
-        connection.execute("RESET row_security")
         if profile:
             moved = "UPDATE fencewatch.attachment SET names = names || jsonb_build_object('source', %s::text)"
             connection.execute(moved, [profile])

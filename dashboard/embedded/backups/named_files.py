@@ -112,8 +112,8 @@ def _texts(value: object, keys: tuple[str, ...] = ()) -> Iterator[tuple[tuple[st
 
 def relocated(variables: Mapping[str, str], places: Mapping[str, str], *, folder: Path) -> dict[str, str]:
     """Return `variables` with the paths that their files have in the restored `folder`."""
-    base = Path() if folder == Path.cwd() else folder  # relative paths keep the folder movable
-    paths = {setting: str(base / name) for setting, name in places.items()}
+    base = Path() if folder == Path.cwd() else folder  # relative paths keep the folder movable. PUBLISH takes none
+    paths = {setting: str((folder if setting == PUBLISH else base) / name) for setting, name in places.items()}
     changed = {name: paths.get(name, value) for name, value in variables.items()}
     if of_url := {name: paths[name] for name in _OF_URL if name in paths}:
         changed[ATTACHED] = make_conninfo(variables[ATTACHED], **of_url)

@@ -7,7 +7,6 @@ The roles and all data are one transaction, and fencewatch.env is written last. 
 import contextlib
 import json
 import os
-import signal
 import subprocess
 import zipfile
 from collections.abc import Iterator, Mapping
@@ -22,7 +21,6 @@ from fencewatch.dashboard.embedded.backups import archive, durable, loading, nam
 from fencewatch.dashboard.embedded.backups.named_files import OUTSIDE, PROFILE, PUBLISH
 from fencewatch.dashboard.embedded.installation import FENCEWATCH, locked
 from fencewatch.dashboard.embedded.lasting_database import UNFINISHED
-from fencewatch.dashboard.embedded.processes import tied_to_parent
 from fencewatch.dashboard.embedded.serving import Say
 from fencewatch.workitems.conf import role_names
 from fencewatch.workitems.db.guards.versions import SCHEMA
@@ -175,7 +173,6 @@ class _Restore:
             capture_output=True,
             text=True,
             check=False,
-            preexec_fn=tied_to_parent(signal.SIGKILL),
         )
         if done.returncode:
             raise FencewatchError(f"the restored tables could not be upgraded: {done.stderr.strip()[-1000:]}")

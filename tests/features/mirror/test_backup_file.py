@@ -1,0 +1,103 @@
+"""The file of `fencewatch backup create`: what it takes in, and what becomes of a damaged one."""
+
+import contextlib
+import io
+import json
+import zipfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+from django.core.management import CommandError, call_command
+
+from fencewatch.dashboard.embedded.backups import archive, durable
+from fencewatch.dashboard.embedded.backups.named_files import JOB_TYPES, NOTICES, PUBLISH, NamedFiles, relocated
+from fencewatch.workitems.db.guards.versions import SCHEMA
+from fencewatch.workitems.features.project import urls
+from fencewatch.workitems.features.setup.setup_steps import ATTACHED
+
+MEMBERS = {"database.sql": b"SELECT 1;\n", "fencewatch.env": b"FENCEWATCH_URL=x\n", "files/profile.toml": b"a = 1\n"}
+
+
+def packed(**changes: Any) -> bytes:
+    """Format 1, spelled out, because every later release must read it."""
+    manifest = {"format": 1, "release": "1", "schema_version": 25, "installation": "i", "made_at": "then"}
+    manifest |= {"role_prefix": "fencewatch", "files": ["profile.toml"], "places": {}, "notes": []}
+    with zipfile.ZipFile(file := io.BytesIO(), "w", zipfile.ZIP_DEFLATED) as made:
+        for name, content in {"fencewatch-backup.json": json.dumps(manifest | changes).encode(), **MEMBERS}.items():
+            made.writestr(zipfile.ZipInfo(name), content, zipfile.ZIP_DEFLATED)
+    return file.getvalue()
+
+
+def members(content: bytes) -> dict[str, bytes] | None:
+    with contextlib.suppress(archive.BadBackup), archive.opened(io.BytesIO(content), name=Path("b")) as (opened, _):
+        return {name: opened.read(name) for name in MEMBERS}
+    return None
+
+
+def test_no_cut_and_no_flipped_bit_passes_with_other_content() -> None:
+    whole = packed()
+    assert members(whole) == MEMBERS
+    for at, byte in enumerate(whole):
+        assert members(whole[:at]) is None
+        for bit in range(8):
+            assert members(whole[:at] + bytes([byte ^ 1 << bit]) + whole[at + 1 :]) in (None, MEMBERS)
+
+
+REFUSED = {
+    "cut off or damaged": packed()[:-30],
+    "a newer release": packed(format=2),
+    "with a newer one": packed(schema_version=SCHEMA + 1),
+    "is not valid": packed(files=["../profile.toml"]),
+    "profile.toml differs": packed(),
+    "tar -xzf": b"\x1f\x8b\x08",
+    "needs --admin-url": b"PGDMP",
+}
+
+
+@pytest.mark.parametrize("says", REFUSED)
+def test_a_refused_restore_changes_nothing(says: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("FENCEWATCH_ENV_FILE", str(tmp_path / "fencewatch.env"))
+    before = {tmp_path / "backup": REFUSED[says], tmp_path / "profile.toml": b"mine"}
+    for path, content in before.items():
+        path.write_bytes(content)
+    with pytest.raises(CommandError, match=says):
+        call_command("backup", "restore", str(tmp_path / "backup"))
+    assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
+
+
+def test_a_failed_write_leaves_the_former_file_and_two_writers_do_not_mix(tmp_path: Path) -> None:
+    with durable.replacing(file := tmp_path / "b[1]") as slow:
+        slow.write(b"slow")
+        durable.write(file, b"quick")
+    with contextlib.suppress(OSError), durable.replacing(file) as failing:
+        failing.write(b"half")
+        raise OSError
+    assert [path.read_bytes() for path in tmp_path.iterdir()] == [b"slow"]
+
+
+def test_files_outside_the_folder_are_found_by_the_restored_settings(tmp_path: Path) -> None:
+    durable.write(tmp_path / "old/jobs.toml", b'[job_types.a.payloads]\nschema = "../a.json"\ndatabase = "${SHOP}"')
+    durable.write(tmp_path / "a.json", b"{}")
+    durable.write(tmp_path / "ca.pem", b"CA")
+    variables = {ATTACHED: f"postgresql://db/shop?sslrootcert={tmp_path}/ca.pem", JOB_TYPES: "jobs.toml", NOTICES: "no"}
+    files = NamedFiles(tmp_path / "old", variables)
+    files.add_configuration(profile="procrastinate")
+    for name, path in files.paths.items():
+        durable.write(tmp_path / "new" / name, path.read_bytes())
+        path.unlink()
+    moved = relocated(variables, files.places, folder=tmp_path / "new")
+    assert (Path(moved[JOB_TYPES]).parent / "../a.json").read_bytes() == b"{}"
+    assert Path(urls.parts(moved[ATTACHED])["sslrootcert"]).read_bytes() == b"CA"
+    missing, needed = files.notes
+    assert NOTICES in missing
+    assert "SHOP" in needed
+
+
+def test_a_seal_that_is_newer_than_the_dump_is_left_out(tmp_path: Path) -> None:
+    files = NamedFiles(tmp_path, {PUBLISH: str(tmp_path / "seals")})
+    names = [f"seals/2027-01-01/seal-{number:015d}.note" for number in (1, 2, 3)]
+    for name in names:
+        durable.write(tmp_path / name, b"")
+    files.add_seals(earlier={tmp_path / names[0]}, newest=2)
+    assert list(files.paths) == names[:2]
