@@ -5,11 +5,11 @@ from typing import Any
 
 from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS
-from django.db.backends.postgresql import base
 from django.db.utils import ConnectionHandler
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.pooled import base
 from fencewatch.workitems.db.guards import safe_roles, versions
 from fencewatch.workitems.features.project import pairing
 

@@ -174,6 +174,17 @@ def at(database: dict[str, Any], address: dict[str, Any]) -> dict[str, Any]:
     return database | place | {"OPTIONS": options | parts}
 
 
+def _pool_options(size: int) -> dict[str, Any]:
+    # By default the pauses between attempts to connect double for five minutes, and outlast the server's return.
+    return {"min_size": 0, "max_size": size, "timeout": 5, "reconnect_timeout": 3, "reconnect_failed": _retry_if_asked}
+
+
+def _retry_if_asked(pool: Any) -> None:
+    """Have a pool that has given up connecting start again, if a request has come to wait meanwhile."""
+    if pool.pop_stats().get("requests_queued"):
+        pool.check()
+
+
 def database(
     variable: str, about: str, *, application: str, session: dict[str, str] | None, pool: int = 0, **options: Any
 ) -> dict[str, Any]:
@@ -207,7 +218,7 @@ def database(
     if application == "keeper":
         pinned["TimeZone"] = "UTC"  # seals and notifications must not depend on a host project's TIME_ZONE or USE_TZ
     return {
-        "ENGINE": "django.db.backends.postgresql",
+        "ENGINE": "fencewatch.workitems.conf.pooled" if pool else "django.db.backends.postgresql",
         NAME_KEY: MAIN,
         sessions.SESSION_KEY: {} if session is None else pinned | session,
         sessions.MAY_SHARE_KEY: application == "intake",
@@ -235,7 +246,7 @@ def database(
             "server_side_binding": True,
             "isolation_level": IsolationLevel.READ_COMMITTED,
             # With our own pool there is no pooler in between, so prepared statements are safe.
-            **({"pool": {"min_size": 0, "max_size": pool, "timeout": 5}, "prepare_threshold": 2} if pool else {}),
+            **({"pool": _pool_options(pool), "prepare_threshold": 2} if pool else {}),
             **parts,
             **options,
         },
