@@ -23,16 +23,17 @@ from fencewatch.dashboard.embedded.processes import (
     free_port,
     last_lines,
     spawn,
-    tied_to_parent,
     wheel,
 )
+from fencewatch.workitems.maintenance.parent_death import tied_to_parent
 
 SUPERUSER = "postgres"
 OS_USER = "embedded_postgres"
 ROOT_STORE = Path("/var/lib/fencewatch")
 ORPHAN_SECONDS = 20
+# C.UTF-8 is PostgreSQL's own here. Not every macOS has a system locale of that name.
 INITDB_OPTIONS = (
-    "--auth=scram-sha-256", "--encoding=UTF8", "--locale-provider=builtin", "--locale=C.UTF-8",
+    "--auth=scram-sha-256", "--encoding=UTF8", "--locale-provider=builtin", "--builtin-locale=C.UTF-8", "--locale=C",
 )  # fmt: skip
 LOG = "postgres.log"
 UNFINISHED = "initdb-unfinished"  # a file beside the data, because initdb writes PG_VERSION first
@@ -107,9 +108,12 @@ def start_postgres(
     log = folder / LOG
     options: list[str | Path] = [part for name, value in all_settings.items() for part in ("-c", f"{name}={value}")]
     command = [binaries / "postgres", "-D", data, *options]
+    environment = os.environ | {"LC_ALL": "C"}  # on macOS, the server may not start without a valid locale
     deadline = time.monotonic() + ORPHAN_SECONDS
     while True:
-        process = spawn(command, log=log, folder=Path("/"), os_user=os_user, ending=signal.SIGINT)
+        process = spawn(
+            command, log=log, environment=environment, folder=Path("/"), os_user=os_user, ending=signal.SIGINT
+        )
         server = Postgres(folder=folder, port=port, password=password, process=process)
         try:
             await_answer(process, functools.partial(_accepts_connections, server), name="PostgreSQL", log=log)
@@ -166,17 +170,14 @@ def _unprivileged_user() -> str | None:
         return None
     with contextlib.suppress(KeyError):
         return pwd.getpwnam(OS_USER).pw_name
-    useradd = subprocess.run(
-        ["useradd", "--system", "--no-create-home", "--shell", "/usr/sbin/nologin", OS_USER],
-        capture_output=True,
-        check=False,
+    with contextlib.suppress(FileNotFoundError):  # macOS has no useradd
+        useradd = ["useradd", "--system", "--no-create-home", "--shell", "/usr/sbin/nologin", OS_USER]
+        # 9 means that the user exists: another process has added it meanwhile.
+        if subprocess.run(useradd, capture_output=True, check=False).returncode in {0, 9}:
+            return OS_USER
+    raise ServerFailed(
+        f"PostgreSQL does not run as root and the user {OS_USER} could not be added; run this as another user."
     )
-    # 9 means that the user exists: another process has added it meanwhile.
-    if useradd.returncode not in {0, 9}:
-        raise ServerFailed(
-            f"PostgreSQL does not run as root and the user {OS_USER} could not be added; run this as another user."
-        )
-    return OS_USER
 
 
 def _can_access(os_user: str, path: Path) -> bool:
@@ -299,18 +300,23 @@ def _free_stale_lock(data: Path) -> None:
         return
     except PermissionError:
         return  # The process belongs to another user. PostgreSQL itself ignores such a file.
-    if not _runs_on(pid, data):
+    if not _runs_on(pid, data, lock=lines):
         lock.write_text("\n".join([str(NO_SUCH_PID), *lines[1:], ""]))
         return
     raise ServerFailed(f"PostgreSQL (process {pid}) already runs on {data}; stop what started it, then try again.")
 
 
-def _runs_on(pid: int, data: Path) -> bool:
+def _runs_on(pid: int, data: Path, *, lock: list[str]) -> bool:
+    """Return whether the process `pid` is the server of `data`, whose postmaster.pid has the lines `lock`."""
+    with contextlib.suppress(OSError):
+        return Path(os.readlink(f"/proc/{pid}/cwd")) == data
     try:
-        return Path(f"/proc/{pid}/cwd").resolve() == data
-    except OSError:
-        listing = subprocess.run(["ps", "-o", "command=", "-p", str(pid)], capture_output=True, text=True, check=False)
-        return "postgres" in listing.stdout
+        _, directory, _, port, *_ = lock
+        listing = subprocess.run(["ps", "-ww", "-o", "command=", "-p", str(pid)], capture_output=True, check=False)
+    except (ValueError, FileNotFoundError):  # the file is cut short, or this is a container without ps
+        return False
+    is_copy = os.path.exists(directory) and not data.samefile(directory)
+    return f" -c port={port} ".encode() in listing.stdout and not is_copy
 
 
 def _accepts_connections(server: Postgres) -> bool:

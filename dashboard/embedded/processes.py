@@ -1,25 +1,22 @@
 """Helpers that start and stop child processes. They signal only processes that they started."""
 
 import contextlib
-import ctypes
 import importlib.util
 import os
 import random
 import signal
 import socket
 import subprocess
-import sys
 import time
-import urllib.error
-import urllib.request
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from fencewatch.workitems.maintenance.parent_death import tied_to_parent
+
 START_SECONDS = 60
-PR_SET_PDEATHSIG = 1
 
 
 class ServerFailed(Exception):
@@ -33,9 +30,16 @@ class InheritedChild:
     pid: int
     returncode: int | None = None
 
-    def wait(self, timeout: float) -> None:
-        if _ended(self.pid, seconds=timeout):
-            self.returncode = os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
+    def poll(self) -> int | None:
+        """Return the exit status, or None while the process runs."""
+        if self.returncode is None:
+            try:
+                has_ended, status = os.waitpid(self.pid, os.WNOHANG)
+            except ChildProcessError:  # the former program has reaped it
+                has_ended, status = True, 0
+            if has_ended:
+                self.returncode = os.waitstatus_to_exitcode(status)
+        return self.returncode
 
 
 type Child = subprocess.Popen[bytes] | InheritedChild
@@ -65,6 +69,9 @@ def free_port() -> int:
 
 def answers_http(url: str) -> bool:
     """Return whether a web server responds at this URL, with any status."""
+    import urllib.error
+    import urllib.request  # it loads OpenSSL, which the supervisor does not need
+
     try:
         urllib.request.urlopen(url, timeout=5).close()  # noqa: S310  # loopback http
     except urllib.error.HTTPError:
@@ -115,24 +122,10 @@ def answers_at(bind: str) -> bool:
     with probe, contextlib.suppress(OSError):
         probe.settimeout(5)
         probe.connect(address)
-        probe.sendall(b"GET /static/ HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n")
+        # A file that exists, so that the pages are not imported before somebody asks for one.
+        probe.sendall(b"HEAD /static/logo.svg HTTP/1.0\r\nHost: 127.0.0.1\r\n\r\n")
         return bool(probe.recv(1))
     return False
-
-
-def tied_to_parent(ending: signal.Signals) -> Callable[[], None] | None:
-    """Return a `preexec_fn` by which a child receives the signal `ending` when this process exits (Linux only)."""
-    if not sys.platform.startswith("linux"):
-        return None
-    parent = os.getpid()
-    prctl = ctypes.CDLL(None).prctl
-
-    def tie() -> None:
-        prctl(PR_SET_PDEATHSIG, int(ending), 0, 0, 0)
-        if os.getppid() != parent:  # the parent ended between fork and prctl
-            os._exit(1)
-
-    return tie
 
 
 def spawn(
@@ -167,22 +160,20 @@ def end(process: Child, *, how: signal.Signals = signal.SIGTERM, seconds: float 
     """
     if process.returncode is not None:
         return
-    # Popen's methods would reap the process. As long as it is not reaped, its pid, which is also the group's, stays
-    # reserved.
     os.kill(process.pid, how)
     # A paused process handles no signal but SIGKILL until it is continued.
     os.kill(process.pid, signal.SIGCONT)
-    if not _ended(process.pid, seconds=seconds):
+    if not _ended(process, seconds=seconds):
         os.kill(process.pid, signal.SIGKILL)
-        _ended(process.pid, seconds=5)
+        _ended(process, seconds=5)
+    # The process is reaped by now, but its id is not given out again while its group has a member.
     with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(process.pid, signal.SIGKILL)
-    process.wait(5)
 
 
-def _ended(pid: int, *, seconds: float) -> bool:
+def _ended(process: Child, *, seconds: float) -> bool:
     deadline = time.monotonic() + seconds
-    while os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None:
+    while process.poll() is None:
         if time.monotonic() > deadline:
             return False
         time.sleep(0.02)

@@ -37,22 +37,24 @@ def until_signal() -> Iterator[None]:
 @contextlib.contextmanager
 def supervised(postgres: Child, *, log: Path) -> Iterator[None]:
     """Stop PostgreSQL after the block. If it exits before, end the block as SIGTERM does, and raise ServerFailed."""
-    is_over, has_failed = Event(), Event()
+    is_over = Event()
 
     def watch() -> None:
-        with contextlib.suppress(ChildProcessError):
-            os.waitid(os.P_PID, postgres.pid, os.WEXITED | os.WNOWAIT)
-        if not is_over.is_set():
-            has_failed.set()
-            os.kill(os.getpid(), signal.SIGTERM)
+        while not is_over.wait(0.1):
+            if postgres.poll() is not None:
+                os.kill(os.getpid(), signal.SIGTERM)
+                return
 
-    Thread(target=watch, daemon=True).start()
+    watcher = Thread(target=watch, daemon=True)
+    watcher.start()
     try:
         yield
     finally:
         is_over.set()
+        watcher.join()
+        has_failed = postgres.poll() is not None
         end(postgres, how=signal.SIGINT, seconds=60)  # its fast shutdown
-        if has_failed.is_set():
+        if has_failed:
             raise ServerFailed(f"the embedded PostgreSQL has ended. {log} may say why.")
 
 
@@ -81,6 +83,7 @@ def become_supervisor(
     plan = {
         "programs": {name: dataclasses.asdict(program) for name, program in programs.items()},
         "bind": bind,
+        "lock": lock,
         "welcome": welcome,
         "postgres": postgres and [postgres[0], str(postgres[1])],
     }
@@ -102,6 +105,7 @@ def _say(text: str) -> None:
 def _supervise(descriptor: int) -> None:
     with os.fdopen(descriptor) as file:
         plan = json.load(file)
+    os.set_inheritable(plan["lock"], False)  # the lock must end with this process
     with until_signal(), contextlib.ExitStack() as stack:
         if plan["postgres"]:
             pid, log = plan["postgres"]

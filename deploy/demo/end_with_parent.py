@@ -14,8 +14,7 @@ PR_SET_PDEATHSIG = 1
 @worker_process_init.connect
 def tie_to_parent(**_: Any) -> None:
     """Have the kernel kill this child when its parent exits for any reason (Linux only)."""
-    if not sys.platform.startswith("linux"):
-        return
-    ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0)
+    if sys.platform == "linux":
+        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0)
     if os.getppid() == 1:  # the parent ended before the call of prctl
         os._exit(1)

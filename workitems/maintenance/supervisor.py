@@ -1,6 +1,5 @@
 """A process supervisor: runs child programs concurrently and restarts those that crash."""
 
-import ctypes
 import signal
 import subprocess
 import sys
@@ -8,10 +7,13 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-PR_SET_PDEATHSIG = 1
+from fencewatch.workitems.maintenance.parent_death import tied_to_parent
+
 RESTART_SECONDS = 2.0
 PAUSE_SECONDS = 5.0  # the least time between two starts of a program, with `is_patient`
 END_SECONDS = 30.0
+# macOS may abort a forked process, such as gunicorn's worker, at its first use of a system framework.
+_FORK_SAFETY = {"OBJC_DISABLE_INITIALIZE_FORK_SAFETY": "YES"} if sys.platform == "darwin" else {}
 
 
 @dataclass(frozen=True)
@@ -69,14 +71,11 @@ def _pass_on(signals: list[int], processes: Sequence[subprocess.Popen[bytes]]) -
 def _start(program: Program) -> subprocess.Popen[bytes]:
     # In its own session, so that Ctrl-C reaches the child only once, through this process.
     return subprocess.Popen(
-        program.command, env=program.environment, start_new_session=True, preexec_fn=_end_with_parent
+        program.command,
+        env={**_FORK_SAFETY, **program.environment},
+        start_new_session=True,
+        preexec_fn=tied_to_parent(signal.SIGTERM),
     )
-
-
-def _end_with_parent() -> None:
-    """Have the kernel send SIGTERM to this child when its parent dies (Linux only)."""
-    if sys.platform.startswith("linux"):
-        ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, int(signal.SIGTERM), 0, 0, 0)
 
 
 def _end(processes: Sequence[subprocess.Popen[bytes]]) -> None:
