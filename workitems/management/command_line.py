@@ -18,7 +18,7 @@ from fencewatch.workitems.db import poolers
 from fencewatch.workitems.db.guards.versions import SCHEMA
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.project import environment_file, host, unknown_settings
-from fencewatch.workitems.management import extras
+from fencewatch.workitems.management import extras, windows
 from fencewatch.workitems.management.arguments import hidden_characters
 from fencewatch.workitems.management.cross_shard import decided
 
@@ -86,7 +86,8 @@ def main(arguments: Sequence[str] | None = None) -> None:
     if arguments is None and words[1] not in ("shell", "runserver"):
         start_up.begin()
     try:
-        _run(words)
+        with windows.refused_if_unix_only(words[1]):
+            _run(words)
     except (ImproperlyConfigured, FencewatchError, ConnectionDoesNotExist, OperationalError) as error:
         message = _error_message(error)
         if message is None or "--traceback" in words:
