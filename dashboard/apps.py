@@ -1,4 +1,5 @@
 from django.apps import AppConfig
+from django.conf import settings
 
 
 class DashboardConfig(AppConfig):
@@ -9,7 +10,8 @@ class DashboardConfig(AppConfig):
 
     def ready(self) -> None:
         # Importing `celery` binds the shared tasks to this project's broker, so that every process can send wake-ups.
-        from fencewatch.dashboard import celery  # noqa: F401
+        if settings.CELERY_BROKER_URL:
+            from fencewatch.dashboard import celery  # noqa: F401
         from fencewatch.dashboard.processes import checks, oidc_checks  # noqa: F401
         from fencewatch.workitems.db.guards import safe_roles
 

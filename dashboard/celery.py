@@ -25,6 +25,9 @@ os.environ.setdefault("DJANGO_SETTINGS_MODULE", "fencewatch.dashboard.settings")
 
 with environment.exit_if_misconfigured():  # the `celery` command first reads the settings here
     _intervals = {"wake": settings.WAKE_EVERY_SECONDS} | {task.name: task.interval() for task in TASKS}
+    from fencewatch.dashboard.celery_settings import queue_of
+
+_queue = queue_of(environment.text("FENCEWATCH_IN") or databases.MAIN)
 
 # A flag in shared memory, because only the parent process gets the stop signal. It has no lock, which a killed child
 # could leave held.
@@ -35,6 +38,8 @@ _ended = RawArray("Q", 1024)
 app = Celery("fencewatch", amqp=AMQP)
 app.config_from_object("django.conf:settings", namespace="CELERY")
 app.conf.update(
+    task_queues=[_queue],
+    task_default_queue=_queue.name,
     imports=["fencewatch.dashboard.processes.tasks"],
     beat_scheduler="fencewatch.dashboard.processes.celery_beat:LeaderScheduler",
     # After a restart of RabbitMQ, only a retry makes beat connect again.
@@ -51,8 +56,6 @@ if settings.CELERY_BROKER_URL and not (_command and _command.find_root().params.
 
 def send_wake_up(task: str) -> None:
     """Send the Celery task `fencewatch.<task>` to wake the current shard's workers. Broker errors propagate."""
-    from fencewatch.dashboard.celery_settings import queue_of  # after the settings were checked above
-
     app.send_task(
         f"fencewatch.{task}",
         queue=queue_of(shards.current_shard()),  # type: ignore[arg-type]  # it also takes a queue with its arguments

@@ -4,10 +4,13 @@ A Celery message only wakes a worker, and carries no data. A lost one delays wor
 no effect.
 """
 
-from kombu import Exchange, Queue
+from typing import TYPE_CHECKING
 
 from fencewatch.workitems.conf import environment
 from fencewatch.workitems.conf.databases import MAIN
+
+if TYPE_CHECKING:
+    from kombu import Queue
 
 # Older wake-ups expire, because beat has sent newer ones by then.
 WAKE_EXPIRES_SECONDS = 30
@@ -58,8 +61,10 @@ CELERY_TIMEZONE = "UTC"
 CELERY_DB_REUSE_MAX = 1000
 
 
-def queue_of(database: str) -> Queue:
+def queue_of(database: str) -> "Queue":
     """Return the queue that carries wake-ups to the workers of a shard."""
+    from kombu import Exchange, Queue  # only a process that uses Celery needs it
+
     is_rabbitmq = CELERY_BROKER_URL.startswith("amqp")
     name = ("fencewatch.wake" if is_rabbitmq else "fencewatch") + ("" if database == MAIN else f".{database}")
     # RabbitMQ refuses to declare an existing queue with other arguments, and the worker exits. So when you change the
@@ -73,7 +78,3 @@ def queue_of(database: str) -> Queue:
         "x-overflow": "drop-head",
     }
     return Queue(name, Exchange(name), routing_key=name, queue_arguments=arguments if is_rabbitmq else None)
-
-
-CELERY_TASK_QUEUES = [queue_of(environment.text("FENCEWATCH_IN") or MAIN)]
-CELERY_TASK_DEFAULT_QUEUE = CELERY_TASK_QUEUES[0].name

@@ -19,7 +19,8 @@ from fencewatch.dashboard.embedded.processes import ServerFailed, port_is_taken
 from fencewatch.dashboard.embedded.serving import Say, supervised
 
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
-PAGES = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.embedded.gunicorn_pages")
+_GUNICORN = (sys.executable, "-P", "-m", "fencewatch.dashboard.embedded.gunicorn_alone")
+PAGES = (*_GUNICORN, "--config", "python:fencewatch.dashboard.embedded.gunicorn_pages")
 DATABASE = "fencewatch"
 PERSON = "operator"
 

@@ -8,11 +8,12 @@ from fencewatch.workitems.features.project.pages_environment import of_pages
 from fencewatch.workitems.maintenance.supervisor import Program
 
 POSTGRES = {
-    "shared_buffers": "24MB",
+    "shared_buffers": "16MB",
     "maintenance_work_mem": "16MB",
     "autovacuum_max_workers": "1",
     "default_statistics_target": "10",  # as in fencewatch.analyze_mirror. A busy mirror is analyzed each minute
     "max_connections": "60",
+    "max_logical_replication_workers": "0",  # saves their launcher
     "max_wal_size": "256MB",
     "min_wal_size": "32MB",
     "jit": "off",

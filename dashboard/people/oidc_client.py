@@ -3,9 +3,12 @@
 Authlib checks state, nonce, signature, issuer, audience, `azp` and expiry. This module adds what it leaves to its caller:
 timeouts, https for the discovered endpoints, public-key signatures only, and that there is an ID token at all. Authlib
 would keep a provider's metadata and keys for good, so each step gets a new client. A withdrawn key then stops at once.
+
+Authlib's client and `requests` take 10 MB, so they are imported at the first use.
 """
 
 import contextlib
+import functools
 import math
 import re
 import threading
@@ -15,13 +18,11 @@ from dataclasses import dataclass
 from typing import Any, cast
 
 from authlib.common.errors import AuthlibBaseError
-from authlib.integrations.django_client import DjangoIntegration, DjangoOAuth2App
 from django.conf import settings
 from django.http import HttpRequest
 from django.utils import timezone
 from django.views.decorators.debug import sensitive_variables
 from joserfc.errors import JoseError
-from requests import HTTPError
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.oidc import Provider, is_safe_url
@@ -30,7 +31,6 @@ from fencewatch.workitems.errors import FencewatchError
 SECONDS = 5  # to connect, and for each read
 LEEWAY_SECONDS = 60  # for the provider's clock
 ALGORITHMS = ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA", "Ed25519")
-_STATES: Any = DjangoIntegration("oidc")  # keeps each attempt's state, nonce and code verifier in the session
 # A provider that hangs must leave threads for the other pages.
 _slots = threading.BoundedSemaphore(max(1, getattr(settings, "WEB_THREADS", 8) // 2))
 _CLAIM_FAULTS = {
@@ -90,7 +90,7 @@ def begin(request: HttpRequest, *, callback: str, attempt: Mapping[str, Any], is
 
 def attempt_of(request: HttpRequest) -> dict[str, Any]:
     """Return the attempt that this callback belongs to. Raises Refused if this browser did not begin it."""
-    found = _STATES.get_state_data(request.session, request.GET.get("state"))
+    found = _states().get_state_data(request.session, request.GET.get("state"))
     if not found:
         raise Refused("state")
     return dict(found["attempt"])
@@ -109,7 +109,7 @@ def finish(request: HttpRequest) -> Claims:
                 more = _userinfo(client, token)
             return _claims(client.server_metadata["issuer"], verified, more)
     finally:
-        _STATES.clear_state_data(request.session, request.GET.get("state"))
+        _states().clear_state_data(request.session, request.GET.get("state"))
 
 
 def probe() -> dict[str, Any]:
@@ -144,6 +144,8 @@ def _userinfo(client: Any, token: Mapping[str, Any]) -> Mapping[str, Any] | None
     AD FS and Entra ID reject a token that was issued for another resource. An outage is no such answer and raises,
     since a sign-in without groups takes rights away.
     """
+    from requests import HTTPError
+
     with _refusing(unreadable="userinfo"):
         try:
             return dict(client.userinfo(token=token))
@@ -183,11 +185,21 @@ def _refusing(*, unreadable: str) -> Iterator[None]:
         raise Refused(unreadable, type(error).__name__) from None
 
 
+@functools.cache
+def _states() -> Any:
+    """Return the store that keeps each attempt's state, nonce and code verifier in the session."""
+    from authlib.integrations.django_client import DjangoIntegration
+
+    return DjangoIntegration("oidc")
+
+
 def _discover() -> Any:
+    from authlib.integrations.django_client import DjangoOAuth2App
+
     chosen = provider()
     client = DjangoOAuth2App(
-        _STATES,
-        _STATES.name,
+        _states(),
+        _states().name,
         client_id=chosen.client_id,
         client_secret=chosen.client_secret,
         server_metadata_url=chosen.metadata_url or f"{chosen.issuer.rstrip('/')}/.well-known/openid-configuration",

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from typing import Any
 
-import jsonschema_rs
 import referencing
 from jsonschema import Draft202012Validator, FormatChecker
 from jsonschema.exceptions import ValidationError
@@ -91,6 +90,8 @@ def surely_follows(value: Any, schema: Mapping[str, Any]) -> bool:
     """Return True if a fast check (jsonschema_rs) shows that `value` fits `schema`. After False, validate it fully."""
     known = _quick.get(id(schema))
     if known is None:
+        import jsonschema_rs  # 4 MB, which most dashboards and keepers never need
+
         is_valid = jsonschema_rs.Draft202012Validator(dict(schema)).is_valid if _is_plain(schema) else _never
         known = _quick[id(schema)] = (schema, is_valid)  # keep the schema alive, so that its id is not reused
     return known[1](value)
