@@ -13,8 +13,8 @@ import psycopg
 
 from fencewatch.dashboard.embedded.processes import wheel
 from fencewatch.demo import servers
+from tests.factories.tcp_proxy import Proxy
 from tests.soak.clock import Failed
-from tests.soak.network import Proxy
 
 NAME = "shop"
 SETTINGS = {"max_connections": "400", "max_wal_size": "128MB", "wal_keep_size": "128MB"}

@@ -12,9 +12,9 @@ from threading import RLock
 import httpx
 
 from fencewatch.demo import servers
+from tests.factories.tcp_proxy import Proxy
 from tests.soak.clock import Failed
 from tests.soak.database import NAME, Database
-from tests.soak.network import Proxy
 from tests.soak.targets import Targets
 
 ROOT = Path(__file__).parents[2]

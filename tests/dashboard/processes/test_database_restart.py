@@ -16,9 +16,9 @@ from fencewatch.workitems.conf import databases
 from tests.factories.http_producers import add_sender, count_rows, message
 from tests.factories.items import add_job_type
 from tests.factories.people import add_person, signed_in
+from tests.factories.tcp_proxy import Proxy
 from tests.fixtures.cluster import ADDRESS
 from tests.fixtures.processes import WAIT_SECONDS
-from tests.soak.network import Proxy
 
 PORT, SIZE = int(ADDRESS.rpartition(":")[2]), 8
 
