@@ -29,5 +29,10 @@ class OneAtATime(Argon2PasswordHasher):
 
     def must_update(self, encoded: str) -> bool:
         """Return whether the password hash `encoded` is outdated."""
-        # Ignore a changed thread count, because a new hash would revoke the user's access tokens.
-        return super().must_update(re.sub(r",p=\d+\$", f",p={self.parallelism}$", encoded))
+        # A new hash ends the user's sessions and revokes their tokens. So one that took as much work stays, however that
+        # was divided among memory, passes and threads.
+        made = self.decode(encoded)
+        if made["memory_cost"] * made["time_cost"] < self.memory_cost * self.time_cost:
+            return True
+        costs = f"$m={self.memory_cost},t={self.time_cost},p={self.parallelism}$"
+        return super().must_update(re.sub(r"\$m=\d+,t=\d+,p=\d+\$", costs, encoded))
