@@ -3,7 +3,6 @@
 import os
 import sys
 from abc import ABC, abstractmethod
-from getpass import getpass
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +12,7 @@ from django.utils import timezone
 
 from fencewatch.dashboard.people import tokens
 from fencewatch.dashboard.people.access import ReadOnlyToken
+from fencewatch.dashboard.people.prompts import ask_secret
 from fencewatch.dashboard.people.sign_in import by_password
 from fencewatch.dashboard.services.caller import Caller, NotAdmitted, ShardsMissing
 from fencewatch.dashboard.services.fan_out import ShardState
@@ -98,7 +98,7 @@ def _authenticated(token_file: Path | None, *, sign_in: str | None) -> Caller:
         if sign_in is None:
             token = _valid_token(token_file)
             return Caller(user_id=token.user_id, username=token.username, token=token, **where)
-        user = by_password(username=sign_in, password=getpass(f"Password of {sign_in}: "))
+        user = by_password(username=sign_in, password=ask_secret(f"Password of {sign_in}: "))
     return Caller(user_id=user.pk, username=user.get_username(), signed_in_at=timezone.now().timestamp(), **where)
 
 

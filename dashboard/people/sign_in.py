@@ -15,7 +15,6 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import timedelta
-from getpass import getpass
 from ipaddress import ip_address, ip_network
 from typing import Any
 
@@ -28,6 +27,7 @@ from django.http import HttpRequest, HttpResponse
 from django.views.decorators.debug import sensitive_variables
 
 from fencewatch.dashboard.people import identities, second_factor, sign_in_limits
+from fencewatch.dashboard.people.prompts import ask_secret
 from fencewatch.dashboard.people.sign_in_limits import Limit
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_row
@@ -117,7 +117,7 @@ def by_password(*, username: str, password: str) -> Any:
         raise CommandError("wrong name or password, or the account is closed.")
     if second_factor.factor_of(user.pk):
         try:
-            second_factor.use_code(user.pk, getpass("Code from your app, or a recovery code: "))
+            second_factor.use_code(user.pk, ask_secret("Code from your app, or a recovery code: "))
         except second_factor.Refused as error:
             raise CommandError(str(error)) from None
     elif second_factor.is_required(user.pk):

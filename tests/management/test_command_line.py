@@ -222,7 +222,7 @@ def test_a_token_of_a_deleted_account_is_nobodys(ada: Any, claim: Claim) -> None
 def test_the_token_command_asks_for_the_password(ada: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     def told(*arguments: str, password: str = PASSWORD) -> str:
         out = io.StringIO()
-        monkeypatch.setattr("fencewatch.dashboard.management.commands.token.getpass", lambda prompt: password)
+        monkeypatch.setattr("fencewatch.dashboard.management.commands.token.ask_secret", lambda prompt: password)
         call_command("token", *arguments, stdout=out)
         return out.getvalue().strip()
 

@@ -195,7 +195,7 @@ def test_a_decision_is_about_one_proposal_among_several(
 def test_two_persons_can_confirm_a_failover_on_the_command_line(
     people: tuple[Any, Any], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("fencewatch.dashboard.management.commands.failover.getpass", lambda prompt: PASSWORD)
+    monkeypatch.setattr("fencewatch.dashboard.management.commands.failover.ask_secret", lambda prompt: PASSWORD)
     why = "--reason=looked at both logs"
     call_command("failover", "propose", "ada", "1", "2", why, f"--evidence={EVIDENCE}")
     number = capsys.readouterr().out.split("Record ")[1].split(" ")[0]
@@ -205,6 +205,6 @@ def test_two_persons_can_confirm_a_failover_on_the_command_line(
     assert capsys.readouterr().out.startswith(f"Done.\n{number}  timeline 1 to 2  confirmed")
     call_command("failover", "list", "ben")
     assert "timeline 1 to 2  confirmed" in capsys.readouterr().out
-    monkeypatch.setattr("fencewatch.dashboard.management.commands.failover.getpass", lambda prompt: "wrong")
+    monkeypatch.setattr("fencewatch.dashboard.management.commands.failover.ask_secret", lambda prompt: "wrong")
     with pytest.raises(CommandError, match="wrong name or password"):
         call_command("failover", "list", "ben")

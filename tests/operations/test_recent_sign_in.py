@@ -185,8 +185,8 @@ def test_the_command_line_passes_with_password_and_code_but_not_with_a_token(
     with pytest.raises(SystemExit, match="4"):
         call_command(*abandon, stdout=out, stderr=out)
     assert "--sign-in" in out.getvalue()
-    monkeypatch.setattr(caller, "getpass", lambda prompt: PASSWORD)
-    monkeypatch.setattr(sign_in, "getpass", lambda prompt: app.code(1))
+    monkeypatch.setattr(caller, "ask_secret", lambda prompt: PASSWORD)
+    monkeypatch.setattr(sign_in, "ask_secret", lambda prompt: app.code(1))
     call_command(*abandon, "--sign-in", "ada", stdout=out)
     assert row(tenants[0])["state"] == "failed_terminal"
 

@@ -1,11 +1,11 @@
 """`fencewatch failover`: record that a database failover lost no claims, so older items need no reconcile."""
 
 from argparse import ArgumentParser
-from getpass import getpass
 from typing import Any
 
 from django.core.management.base import CommandError
 
+from fencewatch.dashboard.people.prompts import ask_secret
 from fencewatch.dashboard.people.sign_in import by_password
 from fencewatch.dashboard.services.caller import Caller, NotAdmitted
 from fencewatch.workitems.management.terminal import PlainCommand
@@ -36,7 +36,7 @@ class Command(PlainCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         username = options["username"]
-        user = by_password(username=username, password=getpass(f"Password of {username}: "))
+        user = by_password(username=username, password=ask_secret(f"Password of {username}: "))
         verb = options["verb"]
         with Caller(user_id=user.pk, username=user.get_username()).context(writes=verb != "list"):
             match verb:

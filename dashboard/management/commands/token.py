@@ -1,12 +1,12 @@
 """`fencewatch token`: manage personal access tokens for the command line."""
 
 from argparse import ArgumentParser
-from getpass import getpass
 from typing import Any
 
 from django.core.management.base import CommandError
 
 from fencewatch.dashboard.people import tokens
+from fencewatch.dashboard.people.prompts import ask_secret
 from fencewatch.dashboard.people.sign_in import by_password
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 from fencewatch.workitems.text.times import duration_in
@@ -37,7 +37,7 @@ class Command(MainShardCommand):
 
     def handle(self, *args: Any, **options: Any) -> None:
         username = options["username"]
-        user = by_password(username=username, password=getpass(f"Password of {username}: "))
+        user = by_password(username=username, password=ask_secret(f"Password of {username}: "))
         match options["verb"]:
             case "add":
                 try:

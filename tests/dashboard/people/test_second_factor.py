@@ -189,7 +189,7 @@ def test_neither_role_of_the_dashboard_can_read_or_remove_a_factor_alone(ada: An
 
 
 def test_a_command_asks_for_the_code_too(app: App, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sign_in, "getpass", lambda prompt: app.code(1))
+    monkeypatch.setattr(sign_in, "ask_secret", lambda prompt: app.code(1))
     assert sign_in.by_password(username="ada", password=PASSWORD).username == "ada"
     with pytest.raises(CommandError, match="already used"):
         sign_in.by_password(username="ada", password=PASSWORD)

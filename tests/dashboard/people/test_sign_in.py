@@ -245,7 +245,7 @@ def test_commands_that_ask_for_a_password_have_their_own_limit(database: Any, mo
     add_person("noor")
     use_up_the_tries_of_strangers()
     given = ["wrong"]
-    monkeypatch.setattr("fencewatch.dashboard.management.commands.token.getpass", lambda prompt: given[0])
+    monkeypatch.setattr("fencewatch.dashboard.management.commands.token.ask_secret", lambda prompt: given[0])
     with pytest.raises(CommandError, match="wrong name or password"):
         call_command("token", "list", "noor")
     given[0] = PASSWORD

@@ -167,7 +167,7 @@ def test_the_last_use_is_written_rarely(ada: Any, superuser: Any) -> None:
 
 
 def test_the_command_makes_a_read_only_token(ada: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("fencewatch.dashboard.management.commands.token.getpass", lambda prompt: PASSWORD)
+    monkeypatch.setattr("fencewatch.dashboard.management.commands.token.ask_secret", lambda prompt: PASSWORD)
     out = io.StringIO()
     call_command("token", "add", "ada", "--scope", "read", stdout=out)
     token = tokens.authenticate(out.getvalue())
