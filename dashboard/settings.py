@@ -9,6 +9,7 @@ A missing or invalid variable stops the process at start-up. Give each process o
 - migrations and administration: FENCEWATCH_OWNER_DATABASE_URL
 """
 
+import re
 import secrets
 import sys
 from pathlib import Path
@@ -71,6 +72,7 @@ INSTALLED_APPS = [
     *(["fencewatch.demo"] if DEMO else []),
 ]
 MIDDLEWARE = [
+    "fencewatch.dashboard.middleware.proxy.ProxyHeaders",
     "django.middleware.security.SecurityMiddleware",
     "django.middleware.csp.ContentSecurityPolicyMiddleware",
     "whitenoise.middleware.WhiteNoiseMiddleware",
@@ -176,6 +178,9 @@ X_FRAME_OPTIONS = "DENY"
 # gunicorn trusts the proxy's scheme header only from FENCEWATCH_PROXY_ADDRESSES. SECURE_PROXY_SSL_HEADER stays unset,
 # because Django would trust this header from everybody.
 SECURE_SSL_REDIRECT = not INSECURE_HTTP
+# Probes come without the proxy. ProxyHeaders also lets these paths be asked for by IP address.
+_PREFIX = re.escape(f"{FORCE_SCRIPT_NAME or ''}/".lstrip("/"))
+SECURE_REDIRECT_EXEMPT = [rf"^{_PREFIX}(in/[\w-]+/)?(health/?|alive/?|metrics)\Z"]
 SECURE_HSTS_SECONDS = 0 if INSECURE_HTTP else 365 * 24 * 60 * 60
 SECURE_HSTS_INCLUDE_SUBDOMAINS = SECURE_HSTS_PRELOAD = not INSECURE_HTTP
 SESSION_COOKIE_SECURE = CSRF_COOKIE_SECURE = not INSECURE_HTTP

@@ -4,6 +4,7 @@ import sys
 
 from django.http import HttpRequest, HttpResponse, HttpResponseBase
 
+from fencewatch.dashboard.middleware.proxy import origin_fault
 from fencewatch.dashboard.pages.reports.views import is_too_large, refuse_large
 from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.services.database_errors import FAULT_HEADER, RELOAD_SECONDS, database_problem
@@ -27,8 +28,8 @@ def csrf_failure(request: HttpRequest, reason: str = "") -> HttpResponseBase:
     """Respond to an invalid CSRF token with 403, or with 413 if it is missing because an upload was too large."""
     if is_too_large(request):
         return refuse_large(request)
+    fault = origin_fault(request) if reason.startswith(("Origin checking", "Referer checking")) else ""
     if is_poll(request):
-        return HttpResponse(
-            "Nothing was done. This page is out of date. Reload it.\n", status=403, content_type="text/plain"
-        )
-    return render(request, "dashboard/status/unproven.html", {"version": __version__}, status=403)
+        why = fault or "This page is out of date. Reload it."
+        return HttpResponse(f"Nothing was done. {why}\n", status=403, content_type="text/plain")
+    return render(request, "dashboard/status/unproven.html", {"version": __version__, "why": fault}, status=403)
