@@ -1,12 +1,13 @@
 """`fencewatch attach`, which mirrors an existing work table into a lasting installation, and serves its dashboard.
 
 The installation is described by fencewatch.env. Its database is embedded, in the folder beside that file, or is the
-one that --admin-url named.
+one that --admin-url named. Exported variables override the file, and with a database on a server they can replace it.
 """
 
 import contextlib
 import os
 import re
+import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -15,30 +16,39 @@ from urllib.parse import urlsplit
 
 from django.conf import settings
 from django.db import connections
-from psycopg.conninfo import make_conninfo
 
 from fencewatch.compat.variables import without_old
-from fencewatch.dashboard.embedded import LASTING_DATABASE, LITTLE_HASHERS, lasting_database, postgres, their_table
+from fencewatch.dashboard.embedded import (
+    LASTING_DATABASE,
+    LITTLE_HASHERS,
+    lasting_database,
+    own_urls,
+    postgres,
+    second_table,
+    their_table,
+)
 from fencewatch.dashboard.embedded.installation import locked, require_port
 from fencewatch.dashboard.embedded.processes import ServerFailed, why_not_bound
 from fencewatch.dashboard.embedded.programs import DEFAULTS, programs
 from fencewatch.dashboard.embedded.serving import Say, become_supervisor, until_signal
 from fencewatch.dashboard.embedded.their_table import Checked, Given, Unreadable
+from fencewatch.dashboard.embedded.their_url import TheirUrl
+from fencewatch.workitems.conf import environment
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.foreign import job_types
 from fencewatch.workitems.features.foreign.attached_rows import columns_of
 from fencewatch.workitems.features.mirror import attachment, identities
 from fencewatch.workitems.features.mirror.names import Names
 from fencewatch.workitems.features.mirror.profile import Description
-from fencewatch.workitems.features.mirror.source import parse_url
-from fencewatch.workitems.features.project import database_setup, environment_file, setup_checks, urls
+from fencewatch.workitems.features.project import database_setup, environment_file, urls
 from fencewatch.workitems.features.project.urls import OWNER
 from fencewatch.workitems.features.retention.announcements import of_defaults
-from fencewatch.workitems.features.setup.setup_mirror import DATA, MirrorSetup, require_empty, user_names
+from fencewatch.workitems.features.setup.setup_mirror import DATA, MirrorSetup, is_mirror, require_empty, user_names
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED, ON_THIS_MACHINE, place_of
 from fencewatch.workitems.maintenance.config_files import bad_files, warn_of_names
 
 BIND, URL, JOB_TYPES = "FENCEWATCH_BIND", "FENCEWATCH_URL", "FENCEWATCH_JOB_TYPES"
+OPTIONS = "FENCEWATCH_ATTACH_OPTIONS"
 _LONGEST_CLAIM = "SELECT progress_seconds FROM fencewatch.job_type WHERE name = 'legacy'"
 ORPHAN_SECONDS = 10  # for the dashboard of a killed command to give up its port
 
@@ -58,42 +68,54 @@ class Attach:
     def run(self) -> None:
         """Create or upgrade the installation, and serve it until Ctrl-C. Raises FencewatchError or ServerFailed."""
         users, libpq = user_names(self.users), their_table.take_libpq_variables()
-        with until_signal(), self._folder() as (folder, lock), contextlib.ExitStack() as stack:
-            known = environment_file.read()
-            is_embedded = self._is_embedded(known, folder / DATA)
-            changes = self._changes(known, libpq)
-            if is_embedded or OWNER not in known:
-                _forget_other_installation()
-            inherited = without_old(os.environ)
+        exported = own_urls.take(environment_file.read(), say=self.say)
+        has_file = not exported.replaces_file
+        _require_temporary_folder()
+        with until_signal(), self._folder(has_file=has_file) as (folder, lock), contextlib.ExitStack() as stack:
+            in_file = environment_file.read() if has_file else {}
+            known = {**in_file, **exported.variables}
+            is_embedded = has_file and self._is_embedded(known, folder / DATA)
+            theirs = TheirUrl.choose(
+                flag=self.url, exported=environment.text(ATTACHED), stored=in_file.get(ATTACHED), libpq=libpq
+            )
+            changes, inherited = self._changes(known), without_old(os.environ)
             bind = ({**ON_THIS_MACHINE, **known, **inherited} | changes)[BIND]
             _require_free(bind, seconds=ORPHAN_SECONDS if ATTACHED in known else 0)
             # Without a stored mapping, nothing is created before the table is accepted.
-            is_new = ATTACHED not in known and not postgres.has_data(folder / DATA)
-            checked = self._check(changes, known, stored=None) if is_new else None
+            is_new = _is_new(known, in_file, folder / DATA)
+            checked = self._check(theirs, changes, stored=None) if is_new else None
             admin_url, child = self.admin_url, None
-            if checked and admin_url:
-                require_empty(admin_url, checked.table, owner_url=known.get(OWNER))
+            if checked and not is_embedded:
+                require_empty(admin_url or known[OWNER], checked.table, owner_url=known.get(OWNER))
             if is_embedded:
                 self.say("Starting the database and the dashboard, which can take half a minute ...")
                 server = stack.enter_context(lasting_database.running(folder / DATA, known))
                 admin_url, child = server.url(database=LASTING_DATABASE), (server.process.pid, server.log)
                 settings.PASSWORD_HASHERS = LITTLE_HASHERS
             setup = MirrorSetup.of(admin_url, is_embedded=is_embedded, say=self.say)
-            setup.run_with({} if ATTACHED in known else changes)
-            self._attach(checked, changes, known)
-            environment_file.write(_changed(environment_file.read(), changes))
+            setup = setup.under(exported.variables, replaces_file=exported.replaces_file)
+            setup.run_with({} if ATTACHED in known else {ATTACHED: theirs.url, **changes})
+            was_read = self._attach(checked, theirs, changes)
+            if has_file:
+                environment_file.write(_changed(environment_file.read(), changes))
+                if was_read:  # so that a wrong password never replaces a right one
+                    self._store(theirs)
             setup.add_users(users)
-            if ATTACHED in known:  # before its first scan, a mirror knows no names
+            if ATTACHED in known and not is_new:  # before its first scan, a mirror knows no names
                 warn_of_names(attaches=True)
             connections.close_all()
-            variables = _changed({**DEFAULTS, **environment_file.read(), **inherited}, changes)
+            variables = _of_programs(inherited, changes | {ATTACHED: theirs.url, BIND: bind})
             url = variables.get(URL) or f"http://{bind}"
             welcome = f"\nThe dashboard is at {url if urlsplit(url).path else f'{url}/'}\nCtrl-C stops it."
             become_supervisor(programs(variables), bind=bind, welcome=welcome, lock=lock, postgres=child)
 
     @contextlib.contextmanager
-    def _folder(self) -> Iterator[tuple[Path, int]]:
+    def _folder(self, *, has_file: bool) -> Iterator[tuple[Path, int]]:
         """Yield the folder of fencewatch.env, and the descriptor that locks it against a second run."""
+        if not has_file:  # then several runs share nothing in the folder
+            with open(os.devnull) as nothing:
+                yield Path.cwd(), nothing.fileno()
+            return
         if not environment_file.path().exists():
             environment_file.require_writable()
         folder = environment_file.path().absolute().parent
@@ -109,7 +131,6 @@ class Attach:
     def _is_embedded(self, known: Mapping[str, str], data: Path) -> bool:
         """Return whether the database is embedded. Refuse a fencewatch.env, `known`, of another installation."""
         file, has_data = environment_file.path(), postgres.has_data(data)
-        setup_checks.require_valid(known)
         database = urls.parts(known.get(OWNER, "")).get("dbname")
         named = place_of(self.admin_url)["dbname"] if self.admin_url else None
         is_set_up = any(name in known for name in database_setup.VARIABLES.values())
@@ -129,38 +150,40 @@ class Attach:
             )
         return not named and database in (None, LASTING_DATABASE)
 
-    def _changes(self, known: Mapping[str, str], libpq: Mapping[str, str]) -> dict[str, str]:
-        """Return the variables that the flags set. An empty one is to be removed."""
-        if self.url is None and ATTACHED not in known:
-            raise FencewatchError("name the database of your work table: --url postgresql://role@host/shop")
-        url = known[ATTACHED] if self.url is None else self.url
-        # A stored URL is complete, and PGHOST or PGPORT of another day must not redirect it.
-        more = libpq if self.url else {name: value for name, value in libpq.items() if name == "password"}
-        address = {**more, **parse_url(url)}
-        changes = {ATTACHED: url if address == parse_url(url) else make_conninfo(**address)}
+    def _changes(self, known: Mapping[str, str]) -> dict[str, str]:
+        """Return the variables that --port and --job-types set. An empty one is to be removed."""
+        changes = {}
         if self.port is not None:
             require_port(self.port)
-            former = {**ON_THIS_MACHINE, **known}
+            former = {**ON_THIS_MACHINE, **known, **os.environ}
             host, _, port = former[BIND].rpartition(":")
             changes[BIND] = f"{host if port.isdecimal() else '127.0.0.1'}:{self.port}"
-            if former[URL].startswith("http://"):  # with https, it is a proxy's
+            is_plain = URL in os.environ or OWNER not in known or environment.flag("FENCEWATCH_INSECURE_HTTP")
+            if is_plain and former[URL].startswith("http://"):  # with https, it is a proxy's
                 changes[URL] = re.sub(r":\d+(?=/|$)", f":{self.port}", former[URL], count=1)
         if self.job_types is not None:
             is_beside = environment_file.path().absolute().parent == Path.cwd()  # then the folder stays movable
             changes[JOB_TYPES] = self.job_types if is_beside or not self.job_types else os.path.abspath(self.job_types)
         return changes
 
-    def _check(
-        self, changes: Mapping[str, str], known: Mapping[str, str], *, stored: Description | None
-    ) -> Checked | None:
+    def _store(self, theirs: TheirUrl) -> None:
+        """Keep the URL for later starts and other commands. One from the environment can do without that."""
+        try:
+            environment_file.write(environment_file.read() | {ATTACHED: theirs.url})
+        except FencewatchError as error:
+            if self.url:
+                raise
+            self.say(f"{error} So other commands and later starts need the same variables.")
+
+    def _check(self, theirs: TheirUrl, changes: Mapping[str, str], *, stored: Description | None) -> Checked | None:
         """Check the team's table and the configured files. Return None if a table that is attached is out of reach."""
         checked, folder = None, environment_file.path().absolute().parent
         try:
-            checked = self.given.check(parse_url(changes[ATTACHED]), stored=stored, folder=folder, acts=True)
+            checked = self.given.check(theirs.address, stored=stored, folder=folder, acts=True)
         except Unreadable as error:
-            if stored is None or changes[ATTACHED] != known.get(ATTACHED) or self.given.changes(stored, folder=folder):
-                raise
-            self.say(f"For now, {error} The pages show what was read last.")
+            if stored is None or theirs.needs_proof or self.given.changes(stored, folder=folder):
+                raise Unreadable(f"{error} {theirs.origin}") from None
+            self.say(f"For now, {error} {theirs.origin} The pages show what was read last.")
         described = checked.table.resolved if checked else stored
         if file := changes.get(JOB_TYPES, os.environ.get(JOB_TYPES)):
             by_name = bool(described and described.stored["columns"].get("job_type"))
@@ -172,38 +195,70 @@ class Attach:
             raise FencewatchError(why)
         return checked
 
-    def _attach(self, checked: Checked | None, changes: Mapping[str, str], known: Mapping[str, str]) -> None:
-        """Store how the table is read. Unless it is `checked`, check what is stored, as changed by the flags."""
+    def _attach(self, checked: Checked | None, theirs: TheirUrl, changes: Mapping[str, str]) -> bool:
+        """Store how the table is read, and return whether it could be reached.
+
+        Unless it is `checked`, check what is stored, as changed by the flags.
+        """
         connections["owner"].ensure_connection()
         connection = connections["owner"].connection
         stored, seconds = attachment.stored_names(connection), self.given.longest_claim_seconds
+        if stored and self.given.names.table:  # before the check advises on how to map a second table
+            with contextlib.suppress(Unreadable):
+                second_table.refuse(connection, theirs, self.given.names.table)
         if checked is None or stored:
-            checked = self._check(changes, known, stored=stored)
+            checked = self._check(theirs, changes, stored=stored)
         if checked is None:
             attachment.set_longest_claim(connection, seconds=seconds)
-            return
+            return False
         table, notes = checked
+        if stored:
+            second_table.refuse(connection, theirs, table.name)
         has_default = connection.execute(_LONGEST_CLAIM).fetchone() == (their_table.LONGEST_CLAIM_SECONDS,)
         if stored is None or (isinstance(stored, Names) and not table.mapped and has_default):
             seconds = self.given.claim_seconds(table)
-        with their_table.reading(parse_url(changes[ATTACHED])) as source, connection.transaction():
+        with their_table.reading(theirs.address) as source, connection.transaction():
             identities.follow(connection, source, table)
             attachment.attach(connection, table, longest_claim_seconds=seconds)
         self.say("\n".join((f"Attached to {table.name}.", *notes)))
         if stored is None:
             self.say(of_defaults())
+        return True
 
 
 def _changed(variables: Mapping[str, str], changes: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in {**variables, **changes}.items() if value or name not in changes}
 
 
-def _forget_other_installation() -> None:
-    """Remove the variables by which the caller's environment names the database, keys or users of an installation."""
-    names = (*database_setup.VARIABLES.values(), "FENCEWATCH_SECRET_KEY", "FENCEWATCH_CONTEXT_KEY")
-    others = ("OTHER_DATABASES", "REPLICAS", "PROJECT", "PEOPLE_TABLE", "PEOPLE_COLUMNS")
-    for name in (*names, *(f"FENCEWATCH_{other}" for other in others)):
-        os.environ.pop(name, None)
+def _is_new(known: Mapping[str, str], in_file: Mapping[str, str], data: Path) -> bool:
+    """Return whether this is the first start. Refuse an exported URL that leads a later one to no mirror."""
+    if known.get(OWNER) == in_file.get(OWNER):
+        return ATTACHED not in known and not postgres.has_data(data)
+    is_new = not is_mirror(known[OWNER])
+    if is_new and ATTACHED in environment_file.read():
+        raise FencewatchError(
+            f"the exported {OWNER} overrides {environment_file.path()}, but its database mirrors no table. Unset the"
+            " variables of that installation, or run this in another folder."
+        )
+    return is_new
+
+
+def _of_programs(inherited: Mapping[str, str], changes: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables for the dashboard and the keeper: fencewatch.env, under the environment, under `changes`."""
+    stored = environment_file.read()
+    # The options may hold an administrator's URL.
+    variables = _changed({**DEFAULTS, **stored, **inherited}, {**changes, OPTIONS: ""})
+    is_default_url = URL not in environment.EXPORTED and variables.get(URL) == f"http://{stored.get(BIND)}"
+    if is_default_url and (port := variables[BIND].rpartition(":")[2]).isdecimal():  # it follows an exported port
+        variables[URL] = f"{variables[URL].rpartition(':')[0]}:{port}"
+    return variables
+
+
+def _require_temporary_folder() -> None:
+    try:
+        tempfile.gettempdir()
+    except FileNotFoundError:
+        raise FencewatchError("no folder takes temporary files. Name one in TMPDIR, such as /dev/shm.") from None
 
 
 def _require_free(bind: str, *, seconds: float) -> None:

@@ -1,9 +1,11 @@
 """`fencewatch attach`: serve a dashboard that acts on a team's own work table."""
 
+import os
+import shlex
 from argparse import ArgumentParser
 from typing import Any
 
-from fencewatch.dashboard.embedded.attaching import Attach
+from fencewatch.dashboard.embedded.attaching import OPTIONS, Attach
 from fencewatch.dashboard.embedded.processes import ServerFailed
 from fencewatch.dashboard.embedded.their_table import Given, add_mapping_options
 from fencewatch.workitems.errors import FencewatchError
@@ -19,6 +21,14 @@ class Command(PlainCommand):
     )
     requires_system_checks: list[str] = []
     expected_errors = (FencewatchError, ServerFailed, BadFile)
+
+    def run_from_argv(self, argv: list[str]) -> None:
+        """Read the options in FENCEWATCH_ATTACH_OPTIONS first, so that the command line overrides them."""
+        try:
+            options = shlex.split(os.environ.get(OPTIONS, ""))
+        except ValueError as error:
+            raise FencewatchError(f"{OPTIONS} cannot be split into words: {str(error).lower()}.") from None
+        super().run_from_argv([*argv[:2], *options, *argv[2:]])
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         add = parser.add_argument

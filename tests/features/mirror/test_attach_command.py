@@ -19,6 +19,8 @@ import pytest
 from fencewatch.dashboard.embedded.postgres import Postgres, erase_postgres, start_postgres
 from fencewatch.demo import servers
 from fencewatch.demo.descendants import all_processes, descendants
+from fencewatch.workitems.features.project.urls import OWNER
+from fencewatch.workitems.features.setup.setup_steps import ATTACHED
 from tests.features.mirror.attached import FENCED
 from tests.features.mirror.kinds import ROWS
 from tests.features.mirror.team import Team
@@ -118,6 +120,8 @@ def test_an_empty_folder_leads_to_a_redrive_and_a_restart_keeps_everything(shop:
     assert "already" in folder.refusal("attach", "--port", str(servers.free_port()))
     folder.run("member", "add", "--all-tenants", "--reason=on call", "ben", "viewer")
     folder.run("audit", "verify")
+    assert "standard input" in folder.refusal("token", "add", "ada")
+    folder.token("ada", first.passwords["ada"])
     for command in (["worker"], ["intake", "list"], ["adopt", "--worker", "app"]):
         assert "mirrors a table" in folder.refusal(*command)
     started = descendants(first.process.pid)
@@ -126,7 +130,9 @@ def test_an_empty_folder_leads_to_a_redrive_and_a_restart_keeps_everything(shop:
 
     (folder.path / "types.toml").write_text(FENCED)
     folder.file.write_text(f"{folder.file.read_text()}FENCEWATCH_JOB_TYPES=types.toml\n")
-    second = folder.attach("--user", "ben", "--user", "cy")
+    folder.file.write_text(folder.file.read_text().replace("sesame-open", "sesame-outdated"))
+    second = folder.attach("--user", "ben", "--user", "cy", PGPASSWORD="sesame-open", PGHOSTADDR="127.0.0.2")
+    assert "sesame-open" in folder.variables[ATTACHED]
     assert (second.url, list(second.passwords), folder.page("unknown")) == (first.url, ["cy"], page)
     assert "Queued" in ada.text(page), "her session lasts"
     second.user("ben", first.passwords["ben"])
@@ -141,6 +147,8 @@ def test_an_empty_folder_leads_to_a_redrive_and_a_restart_keeps_everything(shop:
     assert folder.ask("SELECT tenant_id FROM tenant ORDER BY 1") == [("1",), ("2",)]
     second.stop(signal.SIGTERM)
 
+    shop.run("CREATE TABLE other (LIKE work_item INCLUDING ALL)")
+    assert "in another folder" in folder.refusal("attach", "--table", "other")
     shop.run("ALTER TABLE work_item DROP tries")
     assert "has no column tries" in folder.refusal("attach")
     assert "no column for attempts" in folder.attach("--column", "attempts=").said
@@ -249,7 +257,12 @@ def test_two_dashboards_of_an_ordinary_installation_change_a_row_once(
     assert folder.names == [".dockerignore", "fencewatch.env", "fencewatch.mark"]
     assert password not in running.said + folder.file.read_text()
     assert "Set FENCEWATCH_ATTACHED" in folder.refusal("web", "--alone", FENCEWATCH_ATTACHED_DATABASE_URL="")
-    folder.attach().stop()
+    owner = folder.variables[OWNER]
+    folder.file.write_text(outdated := folder.file.read_text().replace(owner, owner.replace("@", "-outdated@")))
+    again = folder.attach(**{OWNER: owner}, PGPASSWORD="sesame-shut")
+    again.stop()
+    assert ("with the password in PGPASSWORD" in again.said, folder.file.read_text()) == (True, outdated)
+    folder.file.write_text(outdated.replace("-outdated@", "@"))
 
     url = f"http://127.0.0.1:{servers.free_port()}"
     other = {"FENCEWATCH_BIND": url.removeprefix("http://"), "FENCEWATCH_URL": url}
@@ -285,6 +298,24 @@ def test_a_database_that_setup_has_prepared_is_taken_only_if_it_has_no_work(
         superuser.execute("DELETE FROM fencewatch.job_type WHERE name = 'payout'")
     assert folder.attach(*words, "--admin-url", admin_url).passwords == {}
     folder.page("stalled")
+
+
+def test_it_starts_from_variables_alone_and_writes_no_file(other_server: Postgres, shop: Team, folder: Folder) -> None:
+    other_server.make_database("ops")
+    printed = folder.run("setup", "--print-env", "--admin-url", other_server.url(database="ops"), "--user", "ada")
+    shop.run("CREATE TABLE jobs (LIKE work_item INCLUDING ALL)")
+    variables = dict(re.findall(r"^(FENCEWATCH_\w+)=(.*)$", printed, re.MULTILINE)) | {
+        ATTACHED: shop.url,
+        "FENCEWATCH_ATTACH_OPTIONS": "--table jobs --user ben",
+        "FENCEWATCH_BIND": f"127.0.0.1:{servers.free_port()}",
+        "FENCEWATCH_INSECURE_HTTP": "1",
+    }
+    assert "lacks FENCEWATCH_SECRET_KEY" in folder.refusal("attach", **variables | {"FENCEWATCH_SECRET_KEY": ""})
+    running = folder.start("attach", **variables).ready()
+    assert "public.jobs" in running.user("ben").text()
+    running.stop()
+    assert "mirrors public.jobs" in folder.refusal("attach", "--table", "work_item", **variables)
+    assert folder.names == []
 
 
 def test_it_acts_through_a_pooler_and_starts_while_that_is_down(shop: Team, folder: Folder) -> None:

@@ -11,6 +11,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 from fencewatch.workitems.conf.private_file import BadFile, read_private
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.project.attached_url import under_environment
 from fencewatch.workitems.features.project.environment_lines import (
     HEADING,
     MAX_BYTES,
@@ -72,7 +73,7 @@ def load(*, process: str = "") -> None:
     if process == "setup":
         return
     for name, value in needed_by(process, read()).items():
-        os.environ.setdefault(name, value)
+        os.environ.setdefault(name, under_environment(value) if name == _ATTACHED else value)
 
 
 def keeper_process(arguments: Sequence[str] = ()) -> str:

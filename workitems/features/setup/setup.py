@@ -97,7 +97,7 @@ class Setup(SetupSteps):
         if (self.print_only or self.print_env) and self.say != self.warn:  # standard output is for the script alone
             return replace(self, say=self.warn).run()
         self._check_flags()
-        known = environment_file.read()
+        known = self._known()
         module = self._project_module(known)
         project = description.read(module) if module else None
         environment = former.of_environment(in_project=project is not None)
@@ -128,6 +128,10 @@ class Setup(SetupSteps):
         replace(self, print_variables=cache(lambda: self._print_variables(plan)))._run(plan, environment)
         self.say("Ready.")
         return None
+
+    def _known(self) -> dict[str, str]:
+        """Return the installation's variables from before this run."""
+        return environment_file.read()
 
     def _takes_environment(self, exported: Mapping[str, str], plan: Plan) -> bool:
         """Return whether the environment holds the installation in this database, in place of a file."""

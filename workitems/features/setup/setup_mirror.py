@@ -47,19 +47,31 @@ def user_names(given: Sequence[str]) -> list[str]:
     return names
 
 
+def is_mirror(owner_url: str) -> bool:
+    """Return whether the database of an exported `owner_url` mirrors a table already. Raises FencewatchError."""
+    try:
+        with database_setup.connect(owner_url) as connection, database_setup.as_owner(connection):
+            return connection.execute("SELECT fencewatch.is_attached()").fetchall() == [(True,)]
+    except (psycopg.errors.UndefinedFunction, psycopg.errors.InvalidSchemaName):
+        return False
+    except psycopg.Error as error:
+        raise FencewatchError(f"the exported {OWNER} cannot be used: {cause_of(error)}.") from None
+
+
 def require_empty(admin_url: str, table: Table, *, owner_url: str | None) -> None:
     """Raise FencewatchError unless the database of `admin_url` can become the mirror of `table`.
 
     `owner_url` is the one in fencewatch.env, if `fencewatch setup` has prepared the database.
     """
+    given = OWNER if admin_url == owner_url else "--admin-url"
     with database_setup.administrator(place_of(admin_url)) as connection:
         tables = connection.execute(_TABLES).fetchall()
     if (table.name, table.relation.oid) in tables:
         raise FencewatchError(
-            f"--admin-url names the database of {table.name}, in which nothing is installed. Name an empty database."
+            f"{given} names the database of {table.name}, in which nothing is installed. Name an empty database."
         )
     if tables:
-        raise FencewatchError(f"--admin-url must name an empty database, but this one has {tables[0][0]}.")
+        raise FencewatchError(f"{given} must name an empty database, but this one has {tables[0][0]}.")
     if owner_url:
         try:
             with database_setup.connect(owner_url) as connection, database_setup.as_owner(connection):
@@ -75,6 +87,8 @@ class MirrorSetup(Setup):
     tell: Callable[[str], None]
     is_embedded: bool
     added: Mapping[str, str] = field(default_factory=dict)  # to fencewatch.env
+    exported: Mapping[str, str] = field(default_factory=dict)  # they override fencewatch.env, and stay out of it
+    writes_files: bool = True
 
     @classmethod
     def of(cls, admin_url: str | None, *, is_embedded: bool, say: Callable[[str], None]) -> "MirrorSetup":
@@ -95,6 +109,11 @@ class MirrorSetup(Setup):
             tables="no",
         )
 
+    def under(self, exported: Mapping[str, str], *, replaces_file: bool) -> "MirrorSetup":
+        """Return this set-up with `exported` URLs and keys, which override fencewatch.env or replace it."""
+        say = (lambda _: None) if replaces_file else self.say
+        return replace(self, exported=exported, writes_files=not replaces_file, say=say)
+
     def run_with(self, added: Mapping[str, str]) -> None:
         """Run set-up. The variables `added` go into fencewatch.env together with the URLs. Raises FencewatchError."""
         replace(self, added={name: value for name, value in added.items() if value}).run()
@@ -108,6 +127,16 @@ class MirrorSetup(Setup):
             steps._add_person(name, roles=roles if "administrator" in roles else _ACTING)
         if people.count() == 1:
             self.tell(f"There is only one user. {TWO_PEOPLE}")
+
+    def _known(self) -> dict[str, str]:
+        return {**super()._known(), **self.exported}
+
+    def _store(self, variables: dict[str, str]) -> Callable[[], None]:
+        if not self.writes_files:
+            return lambda: None
+        overridden = {name: value for name, value in environment_file.read().items() if name in self.exported}
+        own = {name: value for name, value in variables.items() if self.exported.get(name) != value}
+        return super()._store(overridden | own)
 
     def _project_module(self, known: Mapping[str, str]) -> None:
         return None
@@ -126,5 +155,7 @@ class MirrorSetup(Setup):
         """Add nobody: `add_users` does, once the table is attached."""
 
     def _keep_out_of_git(self, names: Mapping[str, str] = NOT_FOR_GIT) -> None:
+        if not self.writes_files:
+            return
         data = {DATA: "it holds the database"} if self.is_embedded else {}
         SetupSteps(say=self.tell, warn=self.warn)._keep_out_of_git({**names, **data})

@@ -1,0 +1,21 @@
+"""What libpq's variables, such as PGPASSWORD and PGHOST, change about the attached table's URL in fencewatch.env."""
+
+import os
+
+import psycopg
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+
+# The parameters that say where a connection leads, with their variables. A service can set each of them.
+PLACE = {"host": "PGHOST", "hostaddr": "PGHOSTADDR", "port": "PGPORT", "dbname": "PGDATABASE", "user": "PGUSER"}
+
+
+def under_environment(stored: str) -> str:
+    """Return the `stored` URL with the password in PGPASSWORD, and so that no other variable leads it elsewhere."""
+    try:
+        parts = conninfo_to_dict(stored)
+    except psycopg.ProgrammingError:  # whoever connects reports it
+        return stored
+    changes = {"password": password} if (password := os.environ.get("PGPASSWORD")) else {}
+    if "service" not in parts and os.environ.keys() & {*PLACE.values(), "PGSERVICE"}:
+        changes |= {name: "" for name in PLACE if name not in parts}  # libpq then takes its built-in default
+    return make_conninfo(stored, **changes) if parts else stored
