@@ -124,8 +124,9 @@ class Attach:
                 lock = held.enter_context(locked(folder, waits=False))
             except BlockingIOError:
                 raise FencewatchError(
-                    f"`fencewatch attach` runs in {folder} already. Stop it first, or use another folder."
+                    f"`fencewatch attach` or `backup` runs in {folder} already. Let it end, or use another folder."
                 ) from None
+            lasting_database.require_whole(folder)
             yield folder, lock
 
     def _is_embedded(self, known: Mapping[str, str], data: Path) -> bool:
@@ -141,12 +142,14 @@ class Attach:
         if named and (has_data or database not in (None, named)):
             raise FencewatchError(
                 f"this folder has an installation already, in {data.name if has_data else f'the database {database}'}."
-                " Leave out --admin-url, or run this in an empty folder."
+                " Leave out --admin-url. To move it with its users and its audit log, run `fencewatch backup create FILE`"
+                " here, and `fencewatch backup restore FILE --admin-url URL` in an empty folder."
             )
         if database == LASTING_DATABASE and not has_data:
             raise FencewatchError(
-                f"the data of {file} is missing from {data}. Restore it from a backup. To start anew, with other digests"
-                f" and an empty audit log, delete {file} and {data.name}."
+                f"the data of {file} is missing from {data}. Restore it from a backup, by `fencewatch backup restore FILE`"
+                f" in an empty folder. To start anew, with other digests and an empty audit log, delete {file} and"
+                f" {data.name}."
             )
         return not named and database in (None, LASTING_DATABASE)
 

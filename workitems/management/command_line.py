@@ -43,7 +43,7 @@ HELP = f"""Fencewatch {__version__} runs background work that must not happen tw
   fencewatch web       serve the dashboard
   fencewatch doctor    check the installation, and suggest fixes
   fencewatch restored  resume after a restore or a move of the database
-  fencewatch backup    create a role for pg_dump, or restore a dump
+  fencewatch backup    back up what `attach` keeps, create a role for pg_dump, or restore
   fencewatch tenant, member, team, permission (or right)
                        manage tenants, users' roles, teams and permissions
   fencewatch user      let a user in when no other way works
