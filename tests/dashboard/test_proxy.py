@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 from django.test import Client, override_settings
 
-from fencewatch.dashboard.middleware.proxy import NO_CLIENT
+from fencewatch.dashboard.routing.proxy_faults import NO_CLIENT
 
 pytestmark = pytest.mark.usefixtures("database")
 NAMED = {"Host": "ops.example"}

@@ -4,9 +4,9 @@ import sys
 
 from django.http import HttpRequest, HttpResponse, HttpResponseBase
 
-from fencewatch.dashboard.middleware.proxy import origin_fault
 from fencewatch.dashboard.pages.reports.views import is_too_large, refuse_large
 from fencewatch.dashboard.people.signed_out import is_poll
+from fencewatch.dashboard.routing.proxy_faults import origin_fault
 from fencewatch.dashboard.services.database_errors import FAULT_HEADER, RELOAD_SECONDS, database_problem
 from fencewatch.dashboard.templating import render
 from fencewatch.version import __version__
