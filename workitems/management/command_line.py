@@ -196,7 +196,10 @@ def _change_account(words: list[str]) -> None:
     command = load_command_class("django.contrib.auth", words[1])
     command.requires_migrations_checks = False  # the check would use the dashboard's role, which cannot read migrations
     with decided(command.stderr.write, role="accounts"):
-        command.run_from_argv([*words[:2], "--database=accounts", *words[2:]])
+        try:
+            command.run_from_argv([*words[:2], "--database=accounts", *words[2:]])
+        except EOFError:
+            sys.exit(f"`fencewatch {words[1]}` got no answer, and changed nothing. Run it at a terminal.")
 
 
 def _is_attached() -> bool:
