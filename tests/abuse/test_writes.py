@@ -269,6 +269,8 @@ MAY_CALL: dict[str, set[str]] = {
         *("archive", "keep_publication", "is_publication_awaited", "retire", "seal", "seal_numbered", "sweep"),
         *("close_notice", "keep_channels", "notice_channels", "open_notice", "waiting_work", "forget"),
         "run_batch",
+        "run_turn",
+        "next_turns",
         "next_batch_item",
         *("take_turn", "idle_tasks", "report_task", "take_hand_overs", "close_hand_over"),
         "ended_batches",

@@ -71,10 +71,7 @@ BEGIN
                    holds_until = NULL
              WHERE q.batch_id = b.batch_id;
         ELSE
-            -- Eight outcomes for each item that the step may process: 25, or one while a batch goes through a mirror.
-            PERFORM fencewatch.follow_outcomes(
-                b, CASE WHEN b.stage = 'running' AND b.at_place > 0 AND b.ended_well + b.ended_badly >= b.first_items
-                             AND EXISTS (SELECT FROM fencewatch.attachment) THEN 8 ELSE 200 END);
+            PERFORM fencewatch.follow_outcomes(b);
             acted := 0;
             -- While an attached table is read-only, a running batch waits. It would refuse one item after the other.
             IF b.stage <> 'running' OR NOT EXISTS (SELECT FROM fencewatch.attachment a WHERE a.read_only <> '') THEN
@@ -87,6 +84,69 @@ BEGIN
     END IF;
     pause := (SELECT extract(epoch FROM min(q.due_at) - clock_timestamp()) FROM fencewatch.batch q
                WHERE q.due_at IS NOT NULL);
+END $$;
+
+CREATE OR REPLACE FUNCTION fencewatch.is_past_first(b fencewatch.batch) RETURNS boolean
+LANGUAGE sql IMMUTABLE
+RETURN b.stage = 'running' AND b.ended_well + b.ended_badly >= b.first_items;
+
+-- The turns for which a due batch on a mirror has room, once its first items have ended. The keeper gives each to
+-- run_turn (mirror/catching_up.py). A batch that awaits answers has none, because an answer must not wait for its write.
+CREATE OR REPLACE FUNCTION fencewatch.next_turns() RETURNS TABLE (batch_id uuid, place int, op_digest bytea)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    due uuid[] := fencewatch.due_batches();
+    b fencewatch.batch;
+BEGIN
+    SELECT * INTO b FROM fencewatch.batch q WHERE q.batch_id = due[1] AND fencewatch.is_past_first(q);
+    IF FOUND AND NOT EXISTS (SELECT FROM fencewatch.batch_item i
+                              WHERE i.batch_id = b.batch_id AND i.result = 'asking') THEN
+        RETURN QUERY SELECT i.batch_id, i.place, i.op_digest FROM fencewatch.batch_item i
+                      WHERE i.batch_id = b.batch_id AND i.result = 'waiting' AND i.place > b.at_place
+                      ORDER BY i.place
+                      LIMIT fencewatch.room_for_turns(b);
+    END IF;
+END $$;
+
+-- Process one item of a batch. Returns 1, or 0 if the item is locked or has had its turn, or null if the batch may not
+-- go on. Two calls can overlap, because each locks the batch only at its end. Their writes to the attached table come
+-- after that, and so one after the other.
+CREATE OR REPLACE FUNCTION fencewatch.run_turn(software text, of_batch uuid, of_place int) RETURNS int
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    b fencewatch.batch;
+    i fencewatch.batch_item;
+    acted int;
+BEGIN
+    SELECT * INTO b
+      FROM fencewatch.batch q
+     WHERE q.batch_id = of_batch AND fencewatch.is_past_first(q)
+       AND EXISTS (SELECT FROM fencewatch.attachment a WHERE a.read_only = '')
+       FOR KEY SHARE SKIP LOCKED;   -- it excludes another keeper's run_batch
+    IF NOT FOUND OR fencewatch.rights_expired() OR fencewatch.suspension() IS NOT NULL THEN
+        RETURN NULL;
+    END IF;
+    SELECT * INTO i FROM fencewatch.batch_item n
+     WHERE n.batch_id = of_batch AND n.place = of_place FOR UPDATE SKIP LOCKED;
+    IF i.result IS DISTINCT FROM 'waiting' THEN
+        RETURN 0;
+    END IF;
+    PERFORM set_config('fencewatch.software_version', software, true);
+    PERFORM fencewatch.stand_in(b.made_by);
+    PERFORM fencewatch.stand_in_signed_in();
+    IF fencewatch.batch_trouble(b) IS NULL THEN
+        acted := fencewatch.take_turn(b, i)::int;
+        UPDATE fencewatch.batch q
+           SET at_place = greatest(q.at_place, of_place), due_at = q.due_at + interval '1 second' / q.per_second
+         WHERE q.batch_id = of_batch AND q.stage = 'running' AND q.resumed_at IS NOT DISTINCT FROM b.resumed_at
+        RETURNING * INTO STRICT b;
+    END IF;
+    PERFORM set_config('fencewatch.context', '', true);
+    RETURN acted;
+EXCEPTION WHEN no_data_found THEN   -- it was paused or cancelled meanwhile, so the turn is rolled back
+    RETURN NULL;
 END $$;
 
 -- Impersonate a user in this transaction: set a signed context for the user's current tenants. Only the owner's
@@ -319,7 +379,7 @@ $$;
 -- Record the outcomes of the items that the batch requeued, and return how many ended. A canary item that has not ended
 -- within five minutes (counted again after a resume) is a failure. If its job type has limits, the time for which it
 -- waits for them does not count. Later items do not fail by waiting.
-CREATE OR REPLACE FUNCTION fencewatch.follow_outcomes(b fencewatch.batch, most int) RETURNS int
+CREATE OR REPLACE FUNCTION fencewatch.follow_outcomes(b fencewatch.batch) RETURNS int
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH looked AS MATERIALIZED (
         SELECT i.ctid AS tid, i.place, coalesce(w.state, (SELECT t.state FROM fencewatch.tombstone t
@@ -331,7 +391,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
           FROM (SELECT n.ctid, n.* FROM fencewatch.batch_item n
                  WHERE n.batch_id = b.batch_id AND n.result = 'running' AND n.place > b.looked_at
                  ORDER BY n.place
-                 LIMIT most) i
+                 LIMIT 200) i
           LEFT JOIN LATERAL (SELECT n.state, n.place FROM fencewatch.key_of(i.op_digest) k
                                JOIN fencewatch.items() n USING (tenant_id, operation_id)
                               LIMIT 1) w ON true),
@@ -350,7 +410,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
         RETURNING i.result),
     counted AS (
         UPDATE fencewatch.batch q
-           SET looked_at = coalesce((SELECT max(l.place) FROM looked l HAVING count(*) = most), 0),
+           SET looked_at = coalesce((SELECT max(l.place) FROM looked l HAVING count(*) = 200), 0),
                ended_well = q.ended_well + (SELECT count(*) FROM ended e WHERE e.result = 'done'),
                ended_badly = q.ended_badly + (SELECT count(*) FROM ended e WHERE e.result = 'failed')
          WHERE q.batch_id = b.batch_id)
@@ -394,4 +454,5 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE b.batch_id = d.batch_id
 $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.run_batch, fencewatch.next_batch_item TO fencewatch_keeper;
+GRANT EXECUTE ON FUNCTION fencewatch.run_batch, fencewatch.next_batch_item, fencewatch.next_turns, fencewatch.run_turn
+    TO fencewatch_keeper;

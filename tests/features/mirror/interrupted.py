@@ -13,6 +13,7 @@ import os
 import signal
 import socket
 import sys
+import threading
 from typing import Any
 from uuid import uuid4
 
@@ -31,7 +32,7 @@ def cut(connection: psycopg.Connection[Any]) -> None:
 
 class Saboteur:
     def __init__(self, fault: str, step: int) -> None:
-        self.fault, self.left = fault, step
+        self.fault, self.left, self.lock = fault, step, threading.Lock()
         self.connections: dict[str, psycopg.Connection[Any]] = {}
 
     def wrap(self, owner: type, name: str) -> None:
@@ -40,8 +41,9 @@ class Saboteur:
         def sending(sender: Any, *arguments: Any, **more: Any) -> Any:
             connection = getattr(sender, "connection", sender)
             self.note(connection)
-            self.left -= 1
-            if self.left != -1:
+            with self.lock:
+                left = self.left = self.left - 1
+            if left != -1:
                 return send(sender, *arguments, **more)
             if self.fault == "killed":
                 os.kill(os.getpid(), signal.SIGKILL)
@@ -58,7 +60,9 @@ class Saboteur:
     def note(self, connection: psycopg.Connection[Any]) -> None:
         if not connection.info.user.startswith("fencewatch_"):
             self.connections["theirs cut"] = connection
-        elif self.connections.setdefault("ours cut", connection) is not connection:
+        elif any(one.connection is connection for one in django.db.connections.all(initialized_only=True)):
+            self.connections["ours cut"] = connection
+        else:
             self.connections["the intent's cut"] = connection
 
 
@@ -84,10 +88,10 @@ def work(order: dict[str, Any]) -> None:
             django.db.connections["keeper"].ensure_connection()
             steps = itertools.count(1)
 
-            def stop() -> bool:
-                if (step := next(steps)) == order["place"]:
+            def stop() -> bool:  # it is asked before each item
+                if next(steps) == order["place"]:
                     sabotage()
-                return step > order["place"] and saboteur.left >= 0  # after a fault, it goes on if it can
+                return order["place"] == 1 and saboteur.left >= 0 and bool(saboteur.connections)
 
             tasks.carry_out(seconds=60, stop=stop)
     finally:

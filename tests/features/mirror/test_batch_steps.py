@@ -1,44 +1,61 @@
 """A batch on an attached table does each thing once, and still notices what changes between two of its items."""
 
 from collections.abc import Callable
-from contextlib import suppress
-from unittest.mock import Mock
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from functools import cache
+from threading import Barrier
+from unittest.mock import DEFAULT, Mock
 
+import psycopg
 import pytest
-from django.db import transaction
+from django.db import connections, transaction
 
 from fencewatch.workitems.db.statements import execute, fetch_value
-from fencewatch.workitems.features.mirror import session, their_row
+from fencewatch.workitems.features.mirror import catching_up, session, their_row
 from fencewatch.workitems.features.mirror.store import Mirror
 from fencewatch.workitems.features.mirror.writes import Unreachable
 from fencewatch.workitems.maintenance import batch_task
 from tests.factories import batches
 from tests.features.mirror.attached import Attached
 from tests.features.mirror.team import Team
+from tests.fixtures.processes import WAIT_SECONDS, wait_until
 
 SAFE = '[job_types.pay]\ntarget = "safe to repeat"\noperation_prefix = ""\n'
+TWO_AT_MOST = """
+table = "work_item"
+key = ["tenant_id", "operation_id"]
+write = { requeue = "state = 'queued'" }
+[read]
+state = "state"
+claimable = "state = 'queued'"
+why_not_requeue = "SELECT 'Two are queued.' FROM work_item o WHERE o.state = 'queued' HAVING count(*) > 1"
+"""
 
 
-def started(attached: Attached, verb: str, digests: list[bytes] | None = None):
+def started(attached: Attached, verb: str, digests: list[bytes] | None = None, *, first: int = 3, speed: int = 10_000):
     assert attached.ada
     digests = digests or [digest for (digest,) in attached.ours.execute("SELECT op_digest FROM work_item")]
     batch = batches.preview(attached.people["ada"], verb, digests)
     attached.run_batches(len(digests) // 500)
-    batches.start(attached.people["ada"], batch, speed=10_000)
+    batches.start(attached.people["ada"], batch, first=first, speed=speed)
     return batch
 
 
-def run_with(*between: Callable[[], object]) -> None:
-    """One run of the keeper, which calls one of these after each step, and ends after one more."""
-    calls = [lambda: None, *between]
+def run_with(attached: Attached, between: Callable[[], object]) -> None:
+    """One run of the keeper, which calls `between` whenever it is between two items."""
+    ours = "SELECT FROM batch_item WHERE result <> 'waiting'"
 
     def stop() -> bool:
-        if not calls:
-            return True
-        calls.pop(0)()
+        if attached.ours.execute(ours).rowcount:
+            between()
         return False
 
     batch_task.carry_out(seconds=600, stop=stop)
+
+
+def results(attached: Attached, batch) -> list[str]:
+    return [one for one, _ in batches.results(attached.ours, batch)]
 
 
 def spy(monkeypatch, owner, name: str) -> Mock:
@@ -49,11 +66,11 @@ def spy(monkeypatch, owner, name: str) -> Mock:
 def test_items_share_connections_and_the_inspection_but_no_transaction(team: Team, attach, monkeypatch) -> None:
     team.add("quarantined", 5)
     attached, states = attach(), set()
-    started(attached, "reject")
+    started(attached, "reject", first=5)
     once = [spy(monkeypatch, *one) for one in ((their_row, "connect"), (Mirror, "connected"), (session, "inspect"))]
     steps = spy(monkeypatch, batch_task, "fetch_row")
     theirs = f"SELECT state FROM pg_stat_activity WHERE usename = '{team.role}'"
-    run_with(*[lambda: states.update(team.run(theirs))] * 4)
+    run_with(attached, lambda: states.update(team.run(theirs)))
     assert ([one.call_count for one in once], steps.call_count, states) == ([1, 1, 1], 5, {("idle",)})
     assert team.run("SELECT DISTINCT xmin::text FROM work_item WHERE fence = 2").rowcount == 5
     assert attached.ours.execute("SELECT DISTINCT xid FROM audit_entry WHERE verb = 'reject'").rowcount == 5
@@ -80,8 +97,8 @@ def test_a_change_between_two_items_is_noticed_before_the_write(team: Team, atta
     attached = attach()
     batch = started(attached, "reject")
     with suppress(Unreachable):
-        run_with(lambda: team.run(change.format(role=team.role)))
-    assert [one for one, _ in batches.results(attached.ours, batch)] == ["done", result]
+        run_with(attached, cache(lambda: team.run(change.format(role=team.role))))
+    assert results(attached, batch) == ["done", result]
     assert team.run("SELECT FROM work_item WHERE state = 'quarantined'").rowcount == (result != "done")
 
 
@@ -96,7 +113,84 @@ def test_a_batch_waits_while_the_table_is_read_only_and_says_so(team: Team, atta
     assert "The table takes no change" in attached.text(f"/batches/{batch}/")
     attached.scan()
     attached.run_batches(2)
-    assert [one for one, _ in batches.results(attached.ours, batch)] == ["done", "done"]
+    assert results(attached, batch) == ["done", "done"]
+
+
+def overlap(monkeypatch, action: Callable[[], object] | None = None) -> Mock:
+    """Make two turns wait for each other, when both have read their rows. Returns the calls of all turns."""
+    both, calls = Barrier(2, action, timeout=WAIT_SECONDS), iter(range(2))
+
+    def turn(*arguments, **more):
+        if next(calls, None) is not None:
+            both.wait()
+        return fetch_value(*arguments, **more)
+
+    monkeypatch.setattr(catching_up, "fetch_value", counted := Mock(wraps=turn))
+    return counted
+
+
+def test_after_its_first_items_a_batch_takes_two_at_a_time_and_each_once(team: Team, attach, monkeypatch) -> None:
+    team.add("quarantined", 20)
+    attached = attach()
+    batch, turns = started(attached, "reject"), overlap(monkeypatch)
+    batch_task.carry_out(seconds=600)
+    assert (results(attached, batch), turns.call_count) == (["done"] * 20, 17)
+    assert team.run("SELECT DISTINCT xmin::text FROM work_item WHERE fence = 2").rowcount == 20
+    entries = "SELECT count(*), count(DISTINCT xid) FROM audit_entry WHERE verb = 'reject'"
+    assert attached.ours.execute(entries).fetchone() == (20, 20)
+    assert attached.ours.execute("SELECT stage, ended_well FROM batch").fetchone() == ("ended", 20)
+
+
+def test_each_turn_counts_towards_the_pace(team: Team, attach) -> None:
+    team.add("quarantined", 8)
+    attached = attach()
+    started(attached, "reject", speed=4)
+    attached.ours.execute("UPDATE batch SET ended_well = 3, due_at = made_at")
+    with closing(session.Session()) as own, catching_up.CatchUp(own, using="keeper") as catch_up:
+        assert catch_up.run(stop=lambda: False) == 4
+    assert attached.ours.execute("SELECT (due_at - made_at)::text FROM batch").fetchone() == ("00:00:01",)
+
+
+def test_a_pause_takes_back_the_turns_that_have_begun(team: Team, attach, monkeypatch) -> None:
+    team.add("quarantined", 6)
+    attached = attach()
+    batch = started(attached, "reject", first=1)
+    overlap(monkeypatch, lambda: attached.ours.execute("BEGIN; UPDATE batch SET stage = 'paused'"))
+    waiting = f"SELECT FROM pg_stat_activity WHERE datname = '{attached.ours.info.dbname}' AND wait_event_type = 'Lock'"
+    with ThreadPoolExecutor(1) as keeper:
+        run = keeper.submit(batch_task.carry_out, seconds=600)
+        keeper.submit(connections.close_all)
+        try:
+            wait_until(lambda: team.run(waiting).rowcount == 2, what="both have acted on the mirror")
+        finally:
+            attached.ours.execute("COMMIT")
+    assert (run.result(), results(attached, batch)) == (1, ["done", *["waiting"] * 5])
+    assert team.run("SELECT FROM work_item WHERE fence = 2").rowcount == 1
+
+
+def test_a_reason_that_one_turn_gives_the_other_stops_its_write(team: Team, attach, monkeypatch) -> None:
+    team.add("unknown", 3)
+    attached = attach(profile=TWO_AT_MOST)
+    attached.declare(SAFE)
+    attached.let_settle()
+    batch = started(attached, "redrive")
+    attached.ours.execute("UPDATE batch SET ended_well = 3")
+    overlap(monkeypatch)
+    batch_task.carry_out(seconds=600, stop=lambda: "waiting" not in results(attached, batch))
+    assert sorted(batches.results(attached.ours, batch)) == [
+        ("refused", "unsafe_for_row"),
+        *[("running", "queued")] * 2,
+    ]
+
+
+def test_a_role_without_a_second_connection_takes_one_at_a_time(team: Team, attach, monkeypatch) -> None:
+    team.add("quarantined", 8)
+    attached = attach()
+    batch, full = started(attached, "reject"), psycopg.OperationalError("too many connections")
+    connect = spy(monkeypatch, their_row, "connect")
+    connect.side_effect = [DEFAULT, full]
+    batch_task.carry_out(seconds=600)
+    assert (results(attached, batch), connect.call_count) == (["done"] * 8, 2)
 
 
 def rows_read_by_a_step() -> dict[str, int]:
@@ -135,7 +229,7 @@ def test_a_step_reads_few_rows_whatever_the_statistics_say(team: Team, attach, a
     analyze("at the start")
     attached.ours.execute("UPDATE batch SET at_place = 450, ended_well = 200 WHERE batch_id = %s", [batch])
     attached.ours.execute(
-        "UPDATE batch_item SET result = CASE WHEN place <= 200 THEN 'done' ELSE 'running' END WHERE place <= 450"
+        "UPDATE batch_item SET result = CASE WHEN place <= 430 THEN 'done' ELSE 'running' END WHERE place <= 450"
     )
     rows_read_by_a_step()  # it passes the dead rows of that UPDATE
     assert rows_read_by_a_step() == {}

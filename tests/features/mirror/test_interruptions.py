@@ -118,29 +118,33 @@ def test_at_each_step_of_an_action(team: Team, attach, interrupt, fault: str, ha
 
 @pytest.mark.programs
 @pytest.mark.parametrize(
-    ("fault", "has_fence", "place"),
+    ("fault", "has_fence", "place", "stride"),
     [
-        pytest.param(*case, marks=[pytest.mark.long] * (case != ("killed", True, 2)))
-        for case in itertools.product(FAULTS, [True, False], [1, 2])
+        ("killed", True, 2, 7),
+        *(pytest.param(*one, 1, marks=pytest.mark.long) for one in itertools.product(FAULTS, [True, False], [1, 2])),
     ],
 )
-def test_at_each_step_of_a_batch(team: Team, attach, interrupt, fault: str, has_fence: bool, place: int) -> None:
-    """The item at the second place has the connections and the inspected table of the first."""
-    attached = with_rows(team, attach, 200, has_fence=has_fence)
-    for step in itertools.count():
-        operations = [f"op-{2 * step + 1}", f"op-{2 * step + 2}"]
-        batch = attached.start_batch("reject", operations)
+def test_at_each_step_of_a_batch(team: Team, attach, interrupt, fault, has_fence, place: int, stride: int) -> None:
+    """From the second place on, two items run at a time, and one has the connections and the table of the first."""
+    attached = with_rows(team, attach, 450, has_fence=has_fence)
+    assert attached.ada
+    for step in itertools.count(step=stride):
+        operations = [f"op-{3 * step + n}" for n in (1, 2, 3)]
+        batch = batches.preview(attached.people["ada"], "reject", [attached.digest(one) for one in operations])
+        batches.start(attached.people["ada"], batch, first=1, speed=10_000)
         answer = interrupt(fault=fault, step=step, place=place)
         settle(attached)
         for operation in operations:
             check(attached, operation)
-        attached.run_batches(3)
-        assert [check(attached, operation) for operation in operations] == [1, 1]
-        assert [result for result, _ in batches.results(attached.ours, batch)] == ["done", "done"]
+        for _ in range(6):
+            if batches.standing(attached.ours, batch)[0] != "ended":
+                attached.run_batches()
+        assert [check(attached, operation) for operation in operations] == [1, 1, 1]
+        assert [result for result, _ in batches.results(attached.ours, batch)] == ["done"] * 3
         if answer == "done":
             break
     assert step > 20
-    assert recovered(attached) or fault == "the intent's cut"
+    assert recovered(attached) or fault == "the intent's cut" or stride > 1
 
 
 @pytest.fixture

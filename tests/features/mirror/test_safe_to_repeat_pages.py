@@ -13,7 +13,7 @@ from tests.fixtures.processes import wait_until
 
 
 @pytest.mark.browser
-@pytest.mark.parametrize("jobs", [30, pytest.param(1000, marks=pytest.mark.endurance)])
+@pytest.mark.parametrize("jobs", [30, pytest.param(1000, marks=pytest.mark.long)])
 def test_three_clicks_run_a_whole_cause_again(team, cluster, tmp_path, new_page, jobs: int) -> None:
     (ops := tmp_path / "ops").mkdir()
     (ops / "job-types.toml").write_text('[job_types.pay]\ntarget = "safe to repeat"\n')

@@ -1,7 +1,6 @@
 """The connections and the inspected table that consecutive writes share, as those of a batch do."""
 
 import contextlib
-from typing import Any
 
 import psycopg
 
@@ -19,7 +18,7 @@ BUSY = (psycopg.errors.LockNotAvailable, psycopg.errors.DeadlockDetected, psycop
 MOST_INSPECTIONS = 2  # for one lock, which may have waited for a migration
 
 
-class Session(contextlib.AbstractContextManager["Session"]):
+class Session:
     """A connection to the team's database, and one to Fencewatch's outside the action. Each opens at its first use."""
 
     def __init__(self) -> None:
@@ -28,7 +27,8 @@ class Session(contextlib.AbstractContextManager["Session"]):
         self._theirs: Transaction | None = None
         self._inspected: tuple[Description, Table] | None = None
 
-    def __exit__(self, *_: Any) -> None:
+    def close(self) -> None:
+        """End both connections."""
         self._disconnect()
         self._stack.close()
 

@@ -1,7 +1,7 @@
 """An action's short transaction in the team's database: it locks one row, updates it conditionally, and commits."""
 
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import lru_cache
 from typing import Any
@@ -13,6 +13,7 @@ from psycopg.pq import TransactionStatus
 from fencewatch.workitems.features.mirror import changes
 from fencewatch.workitems.features.mirror.catalog import Column
 from fencewatch.workitems.features.mirror.changes import TableRefused
+from fencewatch.workitems.features.mirror.profile import WHY_NOT
 from fencewatch.workitems.features.mirror.rows import Key, Row, look_up
 from fencewatch.workitems.features.mirror.source import SETTINGS, CannotWatch, connect
 from fencewatch.workitems.features.mirror.table import NO_TENANT, Table, has_known_schema
@@ -73,10 +74,11 @@ class Transaction:
 
         Raises TableRefused or psycopg.Error.
         """
-        for name, set_list in changes.lists_for(table, row, item).items():
+        lists = changes.lists_for(table, row, item)
+        for n, (name, set_list) in enumerate(lists.items()):
             if name == "requeue":
                 self._require_no_twin(table, row)
-            before, row = row, self._set(table, row, set_list)
+            before, row = row, self._set(table, row, set_list, safe_for=() if n else lists)
             changes.check(table, name, before, self._a_moment_later(table, row), item)
         ((xid,),) = self._connection.execute("SELECT pg_current_xact_id()::text").fetchall()
         return xid, row
@@ -89,14 +91,19 @@ class Transaction:
                 self.update(table, row, item)
                 return
 
-    def _set(self, table: Table, row: Row, set_list: str) -> Row:
-        """Run one UPDATE, on the condition that the row is as it was read. The lock does not hold other tables."""
+    def _set(self, table: Table, row: Row, set_list: str, *, safe_for: Collection[str]) -> Row:
+        """Run one UPDATE, if the row is as it was read, and no reason has arisen against the lists in `safe_for`.
+
+        The lock does not hold the other rows and tables that a profile may read.
+        """
         names = ["state", "fence", "attempts", "payload_hash", "payload"]
         names.append("claim" if row.state == State.CLAIMED and table.profile.tells_claims else "version")
         conditions = [_equal(table.key)]
         conditions += [
             f"{table.values[one]} IS NOT DISTINCT FROM ${n}" for n, one in enumerate(names, len(row.key) + 1)
         ]
+        barred = [name for name in safe_for if WHY_NOT.get(name) in table.profile.read]
+        conditions += [f"NOT {table.values['why_not']} ? '{name}'" for name in barred]
         seen = [getattr(row, name) for name in names]
         statement = f"UPDATE {table.name} t SET {set_list} WHERE {' AND '.join(conditions)}"
         changed = self._connection.execute(statement.encode(), [*row.key, *seen]).rowcount
@@ -104,6 +111,8 @@ class Transaction:
         after = look_up(self, table, [tuple(row.key[: len(table.found_by)])])
         if len(after) == 1 and not changed and seen != [getattr(after[0], name) for name in names]:
             raise TableRefused("the row's claim has changed", because="changed_meanwhile")
+        if len(after) == 1 and not changed and after[0].why_not.keys() & barred:
+            raise TableRefused("the profile now gives a reason against it", because="unsafe_for_row")
         if changed != 1 or len(after) != 1:
             raise TableRefused(changes.UNDONE)
         return after[0]

@@ -71,7 +71,7 @@ def write_through[Result](
     if not options.ATTACHED_URL:
         return step()
     with transaction.atomic(using=using), contextlib.ExitStack() as stack:
-        write = _Write(session or stack.enter_context(Session()), can_wait=can_wait)
+        write = _Write(session or stack.enter_context(contextlib.closing(Session())), can_wait=can_wait)
         stack.callback(write.release)
         if digest := item() if callable(item) else item:
             write.lock(digest, revision=revision)
