@@ -36,7 +36,7 @@ def post_worker_init(worker: Any) -> None:
     if settings.ATTACHED_URL:
         from fencewatch.workitems.features.mirror.access import start_in_web_worker
 
-        start_in_web_worker()
+        start_in_web_worker(settings.BIND)
 
 
 def post_request(worker: Any, request: Any, environ: Any, response: Any) -> None:

@@ -46,6 +46,8 @@ def carry_out(*, seconds: float, stop: Callable[[], bool] = never, using: str = 
                 # Most actions start with a reconcile or a payload check, so wake those processes too.
                 for wake in (tasks.publish, tasks.publish_reconcile, tasks.publish_check):
                     wake()
+            elif acted == 0 and pause is not None and pause > 0:  # the batches only await answers or outcomes
+                catch_up.disconnect()
             if pause is None or time.monotonic() + max(pause, 0) > ends_at:
                 break
             is_held = acted is None and pause <= 0  # by another keeper

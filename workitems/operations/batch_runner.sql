@@ -18,28 +18,6 @@ BEGIN
          ORDER BY sha256(uuid_send(q.batch_id) || timestamptz_send(transaction_timestamp())));
 END $$;
 
--- The item that run_batch will probably change in this transaction, or null. The keeper locks its row in an attached
--- table first. A wrong guess costs only a second run of the step.
-CREATE OR REPLACE FUNCTION fencewatch.next_batch_item() RETURNS bytea
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
-SET enable_bitmapscan = off SET jit = off AS $$
-DECLARE
-    due uuid[] := fencewatch.due_batches();
-    b fencewatch.batch;
-BEGIN
-    SELECT * INTO b FROM fencewatch.batch q WHERE q.batch_id = due[1] AND q.stage = 'running' AND q.verb <> 'check';
-    IF NOT FOUND OR fencewatch.suspension() IS NOT NULL THEN
-        RETURN NULL;
-    END IF;
-    RETURN coalesce(
-        (SELECT i.op_digest FROM fencewatch.batch_item i
-          WHERE i.batch_id = b.batch_id AND i.result = 'asking' AND b.verb <> 'reconcile'
-            AND fencewatch.answer_about(i) IN ('did_not_happen', 'checked')
-          ORDER BY i.place
-          LIMIT 1),
-        CASE WHEN fencewatch.room_for_turns(b) > 0 THEN fencewatch.next_waiting(b) END);
-END $$;
-
 -- Run one step of one batch. `acted` is the number of items processed. `pause` is the seconds until a batch is next
 -- due: negative if one is due now, null if there is none.
 CREATE OR REPLACE FUNCTION fencewatch.run_batch(
@@ -86,68 +64,10 @@ BEGIN
                WHERE q.due_at IS NOT NULL);
 END $$;
 
-CREATE OR REPLACE FUNCTION fencewatch.is_past_first(b fencewatch.batch) RETURNS boolean
-LANGUAGE sql IMMUTABLE
-RETURN b.stage = 'running' AND b.ended_well + b.ended_badly >= b.first_items;
-
--- The turns for which a due batch on a mirror has room, once its first items have ended. The keeper gives each to
--- run_turn (mirror/catching_up.py). A batch that awaits answers has none, because an answer must not wait for its write.
-CREATE OR REPLACE FUNCTION fencewatch.next_turns() RETURNS TABLE (batch_id uuid, place int, op_digest bytea)
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
-SET enable_bitmapscan = off SET jit = off AS $$
-DECLARE
-    due uuid[] := fencewatch.due_batches();
-    b fencewatch.batch;
-BEGIN
-    SELECT * INTO b FROM fencewatch.batch q WHERE q.batch_id = due[1] AND fencewatch.is_past_first(q);
-    IF FOUND AND NOT EXISTS (SELECT FROM fencewatch.batch_item i
-                              WHERE i.batch_id = b.batch_id AND i.result = 'asking') THEN
-        RETURN QUERY SELECT i.batch_id, i.place, i.op_digest FROM fencewatch.batch_item i
-                      WHERE i.batch_id = b.batch_id AND i.result = 'waiting' AND i.place > b.at_place
-                      ORDER BY i.place
-                      LIMIT fencewatch.room_for_turns(b);
-    END IF;
-END $$;
-
--- Process one item of a batch. Returns 1, or 0 if the item is locked or has had its turn, or null if the batch may not
--- go on. Two calls can overlap, because each locks the batch only at its end. Their writes to the attached table come
--- after that, and so one after the other.
-CREATE OR REPLACE FUNCTION fencewatch.run_turn(software text, of_batch uuid, of_place int) RETURNS int
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
-SET enable_bitmapscan = off SET jit = off AS $$
-DECLARE
-    b fencewatch.batch;
-    i fencewatch.batch_item;
-    acted int;
-BEGIN
-    SELECT * INTO b
-      FROM fencewatch.batch q
-     WHERE q.batch_id = of_batch AND fencewatch.is_past_first(q)
-       AND EXISTS (SELECT FROM fencewatch.attachment a WHERE a.read_only = '')
-       FOR KEY SHARE SKIP LOCKED;   -- it excludes another keeper's run_batch
-    IF NOT FOUND OR fencewatch.rights_expired() OR fencewatch.suspension() IS NOT NULL THEN
-        RETURN NULL;
-    END IF;
-    SELECT * INTO i FROM fencewatch.batch_item n
-     WHERE n.batch_id = of_batch AND n.place = of_place FOR UPDATE SKIP LOCKED;
-    IF i.result IS DISTINCT FROM 'waiting' THEN
-        RETURN 0;
-    END IF;
-    PERFORM set_config('fencewatch.software_version', software, true);
-    PERFORM fencewatch.stand_in(b.made_by);
-    PERFORM fencewatch.stand_in_signed_in();
-    IF fencewatch.batch_trouble(b) IS NULL THEN
-        acted := fencewatch.take_turn(b, i)::int;
-        UPDATE fencewatch.batch q
-           SET at_place = greatest(q.at_place, of_place), due_at = q.due_at + interval '1 second' / q.per_second
-         WHERE q.batch_id = of_batch AND q.stage = 'running' AND q.resumed_at IS NOT DISTINCT FROM b.resumed_at
-        RETURNING * INTO STRICT b;
-    END IF;
-    PERFORM set_config('fencewatch.context', '', true);
-    RETURN acted;
-EXCEPTION WHEN no_data_found THEN   -- it was paused or cancelled meanwhile, so the turn is rolled back
-    RETURN NULL;
-END $$;
+-- When a batch is due after so many turns. Their own time counts towards the pace, but a longer delay earns no credit.
+CREATE OR REPLACE FUNCTION fencewatch.due_after(b fencewatch.batch, turns int) RETURNS timestamptz
+LANGUAGE sql VOLATILE
+RETURN greatest(b.due_at, clock_timestamp() - interval '100 ms') + interval '1 second' * turns / b.per_second;
 
 -- Impersonate a user in this transaction: set a signed context for the user's current tenants. Only the owner's
 -- functions can call this.
@@ -446,13 +366,10 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
            holds_until = CASE d.next_stage WHEN 'running' THEN clock_timestamp() + interval '1 hour'
                                            WHEN 'paused' THEN b.holds_until END,
            due_at = CASE WHEN d.next_stage = 'running' OR d.next_stage <> 'ended' AND d.is_under_way
-                         -- From the step's start, so that its own time counts towards the pace.
-                         THEN CASE WHEN acted > 0
-                                   THEN transaction_timestamp() + interval '1 second' * acted / b.per_second
+                         THEN CASE WHEN acted > 0 THEN fencewatch.due_after(b, acted)
                                    ELSE clock_timestamp() + interval '500 milliseconds' END END
       FROM decided d
      WHERE b.batch_id = d.batch_id
 $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.run_batch, fencewatch.next_batch_item, fencewatch.next_turns, fencewatch.run_turn
-    TO fencewatch_keeper;
+GRANT EXECUTE ON FUNCTION fencewatch.run_batch TO fencewatch_keeper;

@@ -30,8 +30,14 @@ REASONS = {
     ),
     "connection_limit": Reason(
         "The table's server has no free connection for an action.",
-        "Raise the connection limit of the role, the database or the server.",
-        ("too many connections", "too many clients", "connection slots are reserved", "no more connections allowed"),
+        "Raise the connection limit of the role, the database, the server or its pooler.",
+        (
+            "too many connections",
+            "too many clients",
+            "connection slots are reserved",
+            "no more connections allowed",
+            "a pooler that is full",
+        ),
     ),
     "host_refused": Reason(
         "The table's server rejects this host by its pg_hba.conf.",
@@ -46,7 +52,7 @@ REASONS = {
         "Fencewatch may not write to the table.",
         "Run `fencewatch doctor`, which names the privilege, policy or setting that is missing.",
     ),
-    "other_database": Reason(
+    "other_url": Reason(
         "A process's URL leads to another database than the keeper's.",
         "Give each host the same FENCEWATCH_ATTACHED_DATABASE_URL, and restart it.",
     ),

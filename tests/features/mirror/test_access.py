@@ -5,10 +5,11 @@ from dataclasses import replace
 import pytest
 from django.test import Client, override_settings
 
+from fencewatch.workitems.db.restore import status as suspensions
 from fencewatch.workitems.features.alerting.metrics.exposition import exposition
-from fencewatch.workitems.features.alerting.notifications.health import problems_to_notify
+from fencewatch.workitems.features.alerting.notifications.health import HealthProblem, problems_to_notify
 from fencewatch.workitems.features.alerting.notifications.lines import ProblemLine
-from fencewatch.workitems.features.mirror import access
+from fencewatch.workitems.features.mirror import access, their_row
 from fencewatch.workitems.features.mirror.reader import Reader
 from fencewatch.workitems.features.mirror.status import status
 from fencewatch.workitems.features.readiness.doctor.mirror import attached_table
@@ -44,6 +45,11 @@ def scan_later(attached: Attached) -> None:
     attached.scan()
 
 
+def back_date(attached: Attached, *path: str) -> None:
+    statement = "UPDATE attachment SET access_checks = jsonb_set(access_checks, %s, to_jsonb(now() - interval '1 h'))"
+    attached.ours.execute(statement, [list(path)])
+
+
 def health() -> str:
     response = Client().get("/health/")
     assert response.status_code == (200 if response.text == "OK\n" else 503)
@@ -69,6 +75,9 @@ def test_each_fault_is_told_everywhere_and_clears_by_itself(pair: OwnServers, at
         team.run(change)
         scan_later(attached)
         assert health() == f"Actions on the attached table fail. {cause} {next_step}", change
+        assert problems_to_notify((), using="keeper") == (), "one failed check may be a glitch"
+        assert attached.mirror.call("SELECT kind FROM fencewatch.common_troubles()") == [], "as schema 24 asks"
+        back_date(attached, "the keeper", "since")
         (problem,) = problems_to_notify((), using="keeper")
         notice, overview = ProblemLine(name=problem.kind, problem=problem).text, attached.text()
         assert (cause in notice, next_step in notice, "All clear" in overview) == (True, True, False)
@@ -105,12 +114,34 @@ def test_a_role_that_could_never_write_is_healthy(team: Team, attach) -> None:
     assert (health(), wrong()) == ("OK", "")
 
 
+def test_a_web_host_repeats_a_failed_check_without_the_keeper(team: Team, attach) -> None:
+    attached = attach()
+    with override_settings(ATTACHED_URL=team.url.replace("sesame-open", "sesame-old")):
+        access.follow_keeper(attached.mirror, "web-1")
+    assert "refuses the password" in health()
+    access.follow_keeper(attached.mirror, "web-1")
+    assert health() == "OK"
+
+
+def test_a_connection_whose_first_statement_waits_counts_as_a_full_pooler(attach, monkeypatch) -> None:
+    attached = attach()
+    monkeypatch.setattr(their_row, "_DURABLE", "SELECT pg_sleep(3)")
+    fault = access.find_fault({**attached.source.address, "connect_timeout": "1"}, attached.mirror)
+    assert (fault.code, "pooler" in fault.detail) == ("connection_limit", True)
+
+
+def test_a_restored_copy_keeps_the_advice_for_its_suspension() -> None:
+    problem = HealthProblem(kind="suspended", since=None, because="other_database")
+    assert problem.cause == suspensions.explain("other_database")
+
+
 def test_a_web_host_and_the_doctor_try_their_own_url(team: Team, attach) -> None:
     team.add("unknown")
     attached = attach()
     with override_settings(ATTACHED_URL=team.url.replace("sesame-open", "sesame-old")):
         assert ("actions fail for this command" in wrong(), health()) == (True, "OK")
         access.follow_keeper(attached.mirror, "web-1")
+    back_date(attached, "web-1", "since")
     access.follow_keeper(attached.mirror, "web-1")  # not due before the keeper has checked
     scan_later(attached)
     access.follow_keeper(attached.mirror, "web-2")

@@ -108,6 +108,7 @@ def test_a_batch_waits_while_the_table_is_read_only_and_says_so(team: Team, atta
     batch = started(attached, "reject")
     team.run(f"REVOKE UPDATE (fence) ON work_item FROM {team.role}")
     attached.scan()
+    attached.run_batches()
     team.run(f"GRANT UPDATE (fence) ON work_item TO {team.role}")
     attached.run_batches(2)
     assert "The table takes no change" in attached.text(f"/batches/{batch}/")
@@ -141,14 +142,14 @@ def test_after_its_first_items_a_batch_takes_two_at_a_time_and_each_once(team: T
     assert attached.ours.execute("SELECT stage, ended_well FROM batch").fetchone() == ("ended", 20)
 
 
-def test_each_turn_counts_towards_the_pace(team: Team, attach) -> None:
+def test_each_turn_counts_towards_the_pace_and_an_outage_does_not(team: Team, attach) -> None:
     team.add("quarantined", 8)
     attached = attach()
     started(attached, "reject", speed=4)
-    attached.ours.execute("UPDATE batch SET ended_well = 3, due_at = made_at")
+    attached.ours.execute("UPDATE batch SET ended_well = 3, due_at = made_at - interval '1 hour'")
     with closing(session.Session()) as own, catching_up.CatchUp(own, using="keeper") as catch_up:
         assert catch_up.run(stop=lambda: False) == 4
-    assert attached.ours.execute("SELECT (due_at - made_at)::text FROM batch").fetchone() == ("00:00:01",)
+    assert attached.ours.execute("SELECT due_at >= made_at + interval '0.9 s' FROM batch").fetchone() == (True,)
 
 
 def test_a_pause_takes_back_the_turns_that_have_begun(team: Team, attach, monkeypatch) -> None:
@@ -183,14 +184,47 @@ def test_a_reason_that_one_turn_gives_the_other_stops_its_write(team: Team, atta
     ]
 
 
+def test_turns_that_wait_for_each_others_rows_go_on_one_at_a_time(team: Team, attach, monkeypatch) -> None:
+    team.add("quarantined", 10)
+    team.run(
+        "CREATE FUNCTION siblings() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = '200ms'"
+        " AS $$ BEGIN PERFORM FROM work_item FOR UPDATE; RETURN NULL; END $$;"
+        " CREATE TRIGGER siblings AFTER UPDATE ON work_item FOR EACH ROW EXECUTE FUNCTION siblings()"
+    )
+    attached = attach()
+    batch = started(attached, "reject", first=1)
+    overlap(monkeypatch)
+    batch_task.carry_out(seconds=600)
+    assert results(attached, batch) == ["done"] * 10
+    assert attached.ours.execute("SELECT FROM audit_entry WHERE outcome = 'busy'").rowcount in (1, 2)
+
+
+def test_a_batch_that_only_awaits_outcomes_keeps_no_connection(team: Team, attach) -> None:
+    team.add("unknown", 4)
+    attached = attach()
+    attached.declare(SAFE)
+    attached.let_settle()
+    attached.source.close()
+    batch, theirs = started(attached, "redrive"), f"SELECT FROM pg_stat_activity WHERE usename = '{team.role}'"
+    attached.ours.execute("UPDATE batch SET ended_well = 3")
+    seen = []
+
+    def stop() -> bool:
+        seen.append((results(attached, batch), team.run(theirs).rowcount))
+        return seen[-1] == (["running"] * 4, 0)
+
+    batch_task.carry_out(seconds=WAIT_SECONDS, stop=stop)
+    assert seen[-1] == (["running"] * 4, 0)
+
+
 def test_a_role_without_a_second_connection_takes_one_at_a_time(team: Team, attach, monkeypatch) -> None:
     team.add("quarantined", 8)
     attached = attach()
     batch, full = started(attached, "reject"), psycopg.OperationalError("too many connections")
     connect = spy(monkeypatch, their_row, "connect")
-    connect.side_effect = [DEFAULT, full]
+    connect.side_effect = [DEFAULT, full, DEFAULT]  # the last is for the item of the second thread
     batch_task.carry_out(seconds=600)
-    assert (results(attached, batch), connect.call_count) == (["done"] * 8, 2)
+    assert (results(attached, batch), connect.call_count > 1) == (["done"] * 8, True)
 
 
 def rows_read_by_a_step() -> dict[str, int]:

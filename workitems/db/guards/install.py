@@ -111,6 +111,7 @@ FILES = (
     "operations/second_person.sql",
     "operations/batches.sql",
     "operations/batch_runner.sql",
+    "features/mirror/batch_turns.sql",
     "queries/batches/batch_status.sql",
     "queries/common/denials.sql",
     "operations/open_requests.sql",

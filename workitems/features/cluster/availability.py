@@ -6,9 +6,7 @@ on a new connection fails or times out.
 
 import contextlib
 import logging
-import os
 import selectors
-import socket
 import threading
 import time
 from collections.abc import Iterator
@@ -18,6 +16,7 @@ import psycopg
 from django.db import connections
 
 from fencewatch.workitems.conf.databases import NAME_KEY
+from fencewatch.workitems.db.interrupting import interrupt
 from fencewatch.workitems.db.own_connections import for_thread, handler
 
 log = logging.getLogger(__name__)
@@ -115,5 +114,4 @@ def _interrupt(name: str) -> None:
     for of_database, used in list(_in_use.values()):
         for session in [one.connection for one in used if of_database == name]:
             if session is not None:
-                with contextlib.suppress(psycopg.Error, OSError), socket.socket(fileno=os.dup(session.fileno())) as end:
-                    end.shutdown(socket.SHUT_RDWR)
+                interrupt(session)

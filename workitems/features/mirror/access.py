@@ -8,7 +8,6 @@ import contextlib
 import json
 import logging
 import math
-import os
 import socket
 import threading
 import time
@@ -48,7 +47,7 @@ def find_fault(address: Mapping[str, str], mirror: Mirror, *, is_keeper: bool = 
             if not is_keeper:  # for the keeper, another server is a restore
                 identity = {part: one for part, one in zip(("server", "database"), scanned, strict=True) if one}
                 if not identify(theirs, table, our_clock=mirror.clock).is_same_as(identity):
-                    return Fault("other_database", f"its URL names {name_of(address)}")
+                    return Fault("other_url", f"its URL names {name_of(address)}")
             if table.read_only:
                 return Fault("read_only", table.read_only)
             if table.written and theirs.read("SHOW default_transaction_read_only") == [("on",)]:
@@ -111,9 +110,9 @@ def _store(mirror: Mirror, process: str, address: Mapping[str, str], fault: Faul
     mirror.call(statement, process, _writer(address), fault and fault.code, fault and fault.detail)
 
 
-def start_in_web_worker() -> None:
+def start_in_web_worker(bind: str) -> None:
     """Follow the keeper in a thread, until the process ends. The workers of one server share their checks."""
-    process = f"the dashboard on {socket.gethostname()} (process {os.getppid()})"
+    process = f"the dashboard on {socket.gethostname()} ({bind})"  # so that a restarted server replaces its own result
 
     def follow() -> None:
         while True:

@@ -16,14 +16,17 @@ RETURN (SELECT coalesce(jsonb_object_agg(c.key, c.value), '{}') FROM jsonb_each(
          WHERE c.key = 'the keeper'
             OR (c.value ->> 'seen_at')::timestamptz > clock_timestamp() - interval '1 minute');
 
--- Note that a web server runs. Return true at first, and then once after each check of the keeper's.
+-- Note that a web server runs. Return true at first, once after each check of the keeper's, and during a fault after
+-- pauses that double.
 CREATE OR REPLACE FUNCTION fencewatch.claim_access_check(process text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' AS $$
 DECLARE
     checks jsonb := (SELECT a.access_checks FROM fencewatch.attachment a FOR NO KEY UPDATE);
     own jsonb := coalesce(checks -> process, '{}') || jsonb_build_object('seen_at', clock_timestamp());
-    is_due boolean := NOT own ? 'checked_at'
-                      OR (own ->> 'checked_at')::timestamptz < (checks -> 'the keeper' ->> 'checked_at')::timestamptz;
+    checked_at timestamptz := own ->> 'checked_at';
+    is_due boolean := checked_at IS NULL
+                      OR checked_at < (checks -> 'the keeper' ->> 'checked_at')::timestamptz
+                      OR clock_timestamp() - checked_at > checked_at - (own ->> 'since')::timestamptz;
 BEGIN
     IF is_due THEN
         own := own || jsonb_build_object('checked_at', clock_timestamp());
@@ -56,6 +59,14 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      LIMIT 1
 $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.access_fault TO fencewatch_web, fencewatch_keeper;
+-- Since when actions fail although the table is read. Zero rows: they do not, or a suspension explains it. This is
+-- separate from common_troubles, because earlier releases have no description for it.
+CREATE OR REPLACE FUNCTION fencewatch.cannot_act_since() RETURNS SETOF timestamptz
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT f.since FROM fencewatch.attachment a, fencewatch.access_fault() f
+     WHERE a.fault = '' AND fencewatch.suspension() IS NULL
+$$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.access_fault, fencewatch.cannot_act_since TO fencewatch_web, fencewatch_keeper;
 GRANT EXECUTE ON FUNCTION fencewatch.expected_access, fencewatch.claim_access_check, fencewatch.take_access
     TO fencewatch_keeper;

@@ -25,10 +25,16 @@ class CatchUp(contextlib.AbstractContextManager["CatchUp"]):
         self._is_alone = False
 
     def __exit__(self, *_: Any) -> None:
+        self.disconnect()
+        self._thread.shutdown()
+
+    def disconnect(self) -> None:
+        """End both sessions and the second thread's own connection, until they are needed again."""
+        self._session.close()
         if self._second:
             self._thread.submit(self._second.close)
-            self._thread.submit(connections.close_all)
-        self._thread.shutdown()
+            self._thread.submit(connections.close_all).result()
+        self._second = None
 
     def run(self, *, stop: Callable[[], bool]) -> int:
         """Take the turns for which a due batch has room, and return their number. Raises what `write_through` does."""
@@ -55,6 +61,9 @@ class CatchUp(contextlib.AbstractContextManager["CatchUp"]):
                 step = partial(fetch_value, statement, [__version__, batch, place], using=self._using)
                 acted = write_through(step, using=self._using, item=item, can_wait=True, session=session)
                 if acted is None:
+                    break
+                if not acted and not self._is_alone:  # a trigger of the team's may need the other thread's row
+                    self._is_alone = True
                     break
                 taken += acted
         finally:

@@ -28,9 +28,10 @@ class Session:
         self._inspected: tuple[Description, Table] | None = None
 
     def close(self) -> None:
-        """End both connections."""
+        """End both connections. Another use opens them again."""
         self._disconnect()
         self._stack.close()
+        self._ours = None
 
     @property
     def mirror(self) -> Mirror:

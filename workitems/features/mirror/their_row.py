@@ -1,6 +1,8 @@
 """An action's short transaction in the team's database: it locks one row, updates it conditionally, and commits."""
 
 import contextlib
+import threading
+import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import lru_cache
@@ -10,6 +12,7 @@ import psycopg
 from psycopg import sql
 from psycopg.pq import TransactionStatus
 
+from fencewatch.workitems.db.interrupting import interrupt
 from fencewatch.workitems.features.mirror import changes
 from fencewatch.workitems.features.mirror.catalog import Column
 from fencewatch.workitems.features.mirror.changes import TableRefused
@@ -32,11 +35,20 @@ class Transaction:
         self._connection = connect(address)
         self.server_version = self._connection.info.server_version
         self._missed_lock = False
+        # A full pooler accepts the connection, and then holds its first statement for minutes.
+        seconds = max(0, float(self._connection.info.get_parameters().get("connect_timeout") or 0))
+        deadline, began = threading.Timer(seconds, interrupt, [self._connection]), time.monotonic()
         try:
+            if seconds:
+                deadline.start()
             self.begin()
         except psycopg.Error:
             self.close()
+            if 0 < seconds <= time.monotonic() - began:
+                raise psycopg.OperationalError(f"no answer in {seconds:g} s, as from a pooler that is full") from None
             raise
+        finally:
+            deadline.cancel()
 
     def begin(self) -> None:
         """Begin the next transaction on this connection, after `commit` or `roll_back`. Raises psycopg.Error."""

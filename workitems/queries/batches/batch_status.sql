@@ -136,7 +136,8 @@ BEGIN
             because := 'read_only';
         ELSIF b.due_at < fencewatch.page_clock() - interval '30 seconds' THEN
             since := b.due_at;
-            because := CASE WHEN EXISTS (SELECT FROM fencewatch.access_fault() f WHERE f.process = 'the keeper')
+            because := CASE WHEN EXISTS (SELECT FROM fencewatch.attachment a
+                                          WHERE a.access_checks -> 'the keeper' ->> 'code' IS NOT NULL)
                             THEN 'read_only' ELSE 'no_keeper' END;
         ELSIF b.stage = 'asked' THEN
             since := b.started_at;

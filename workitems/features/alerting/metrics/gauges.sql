@@ -150,6 +150,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
     -- A suspension explains every other trouble.
     SELECT 'trouble', NULL, 'suspended', 1 WHERE fencewatch.suspension() IS NOT NULL
     UNION ALL
+    SELECT 'trouble', NULL, 'cannot_act', 1 FROM fencewatch.cannot_act_since()
+    UNION ALL
     SELECT 'trouble', NULL, t.kind, 1 FROM fencewatch.common_troubles() t WHERE (SELECT fencewatch.suspension()) IS NULL
     UNION ALL
     SELECT 'job_trouble', t.name, p.problem, 1

@@ -43,10 +43,14 @@ SELECT t.*, CASE WHEN t.kind = 'late' AND fencewatch.is_foreign(t.job_type)
 _COMMON = """
 SELECT 'suspended' AS kind, NULL AS since, because FROM fencewatch.suspension() because WHERE because IS NOT NULL
  UNION ALL
+SELECT 'cannot_act', since, (SELECT code FROM fencewatch.access_fault()) FROM fencewatch.cannot_act_since() since
+ WHERE since <= clock_timestamp() - make_interval(secs => %s)
+ UNION ALL
 SELECT t.*, coalesce((SELECT f.code FROM fencewatch.access_fault() f
-                       WHERE t.kind = 'cannot_act' OR t.kind = 'table_unreadable' AND f.code <> 'read_only'), '')
+                       WHERE t.kind = 'table_unreadable' AND f.code <> 'read_only'), '')
   FROM fencewatch.common_troubles() t WHERE fencewatch.suspension() IS NULL"""
 
+ACCESS_GRACE_SECONDS = 30  # a single failed check of an attached table's actions notifies nobody
 NAMED = 5  # the most job types listed in one title
 
 
@@ -191,7 +195,8 @@ def problems_to_notify(tenants: Sequence[bytes], *, using: str) -> tuple[HealthP
         " WHERE problem = 'tenant_needed' AND job_type = job"
     )
     found = _merged(
-        common_problems(using=using), _read(_WITH_FOREIGN.format(sql), [list(tenants) or None], using=using)
+        _read(_COMMON, [ACCESS_GRACE_SECONDS], using=using),
+        _read(_WITH_FOREIGN.format(sql), [list(tenants) or None], using=using),
     )
     return tuple(problem for problem in found if problem.stops_work)
 
@@ -202,7 +207,7 @@ def common_problems(*, using: str = DASHBOARD) -> tuple[HealthProblem, ...]:
     If the database is suspended, that is the only problem returned. Otherwise the result has any problems with workers,
     the broker, Celery beat, a mirror and the sealing of the audit log.
     """
-    return _read(_COMMON, [], using=using)
+    return _read(_COMMON, [0], using=using)
 
 
 def is_suspended(found: Sequence[HealthProblem]) -> bool:

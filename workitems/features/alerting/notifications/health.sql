@@ -97,8 +97,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      WHERE a.fault <> '' OR NOT a.is_complete
         OR a.scanned_at < clock_timestamp() - make_interval(secs => 120 + a.interval_seconds)
     UNION ALL
-    SELECT 'cannot_act', f.since FROM fencewatch.attachment a, fencewatch.access_fault() f WHERE a.fault = ''
-    UNION ALL
     SELECT 'change_unconfirmed', min(i.at) FROM fencewatch.intent i
     HAVING min(i.at) < clock_timestamp() - interval '2 minutes'
 $$;

@@ -3,18 +3,16 @@
 import contextlib
 import datetime
 import enum
-import os
-import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any
 
-import psycopg
 from django.db.backends.base.base import BaseDatabaseWrapper as Connection
 
 from fencewatch.workitems.conf.databases import REPLICA
+from fencewatch.workitems.db.interrupting import interrupt
 from fencewatch.workitems.db.own_connections import handler
 
 SILENT_SECONDS = 2.0  # the timeout for a query that normally takes a millisecond
@@ -129,8 +127,7 @@ def limited(connection: Connection, seconds: float, *, or_until: Callable[[], bo
     def guard() -> None:
         while not done.wait(0.1):
             if (time.monotonic() > until or or_until()) and (session := connection.connection):
-                with contextlib.suppress(psycopg.Error, OSError), socket.socket(fileno=os.dup(session.fileno())) as end:
-                    end.shutdown(socket.SHUT_RDWR)
+                interrupt(session)
 
     thread = threading.Thread(target=guard, name="limits a connection", daemon=True)
     thread.start()

@@ -1,0 +1,90 @@
+-- A batch on a mirror, where each item needs a transaction of its own, and its row's lock first. The runner itself is
+-- in operations/batch_runner.sql.
+
+-- The item that run_batch will probably change in this transaction, or null. The keeper locks its row in an attached
+-- table first. A wrong guess costs only a second run of the step.
+CREATE OR REPLACE FUNCTION fencewatch.next_batch_item() RETURNS bytea
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    due uuid[] := fencewatch.due_batches();
+    b fencewatch.batch;
+BEGIN
+    SELECT * INTO b FROM fencewatch.batch q WHERE q.batch_id = due[1] AND q.stage = 'running' AND q.verb <> 'check';
+    IF NOT FOUND OR fencewatch.suspension() IS NOT NULL
+       OR EXISTS (SELECT FROM fencewatch.attachment a WHERE a.read_only <> '') THEN
+        RETURN NULL;
+    END IF;
+    RETURN coalesce(
+        (SELECT i.op_digest FROM fencewatch.batch_item i
+          WHERE i.batch_id = b.batch_id AND i.result = 'asking' AND b.verb <> 'reconcile'
+            AND fencewatch.answer_about(i) IN ('did_not_happen', 'checked')
+          ORDER BY i.place
+          LIMIT 1),
+        CASE WHEN fencewatch.room_for_turns(b) > 0 THEN fencewatch.next_waiting(b) END);
+END $$;
+
+CREATE OR REPLACE FUNCTION fencewatch.is_past_first(b fencewatch.batch) RETURNS boolean
+LANGUAGE sql IMMUTABLE
+RETURN b.stage = 'running' AND b.ended_well + b.ended_badly >= b.first_items;
+
+-- The turns for which a due batch on a mirror has room, once its first items have ended. The keeper gives each to
+-- run_turn (catching_up.py). A batch that awaits answers has none: an answer must not wait for its write.
+CREATE OR REPLACE FUNCTION fencewatch.next_turns() RETURNS TABLE (batch_id uuid, place int, op_digest bytea)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    due uuid[] := fencewatch.due_batches();
+    b fencewatch.batch;
+BEGIN
+    SELECT * INTO b FROM fencewatch.batch q WHERE q.batch_id = due[1] AND fencewatch.is_past_first(q);
+    IF FOUND AND NOT EXISTS (SELECT FROM fencewatch.batch_item i
+                              WHERE i.batch_id = b.batch_id AND i.result = 'asking') THEN
+        RETURN QUERY SELECT i.batch_id, i.place, i.op_digest FROM fencewatch.batch_item i
+                      WHERE i.batch_id = b.batch_id AND i.result = 'waiting' AND i.place > b.at_place
+                      ORDER BY i.place
+                      LIMIT fencewatch.room_for_turns(b);
+    END IF;
+END $$;
+
+-- Process one item of a batch. Returns 1, or 0 if the item is locked or has had its turn, or null if the batch may not
+-- go on. Two calls can overlap, because each locks the batch only at its end. Their writes to the attached table come
+-- after that, and so one after the other.
+CREATE OR REPLACE FUNCTION fencewatch.run_turn(software text, of_batch uuid, of_place int) RETURNS int
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off SET jit = off AS $$
+DECLARE
+    b fencewatch.batch;
+    i fencewatch.batch_item;
+    acted int;
+BEGIN
+    SELECT * INTO b
+      FROM fencewatch.batch q
+     WHERE q.batch_id = of_batch AND fencewatch.is_past_first(q)
+       AND EXISTS (SELECT FROM fencewatch.attachment a WHERE a.read_only = '')
+       FOR KEY SHARE SKIP LOCKED;   -- it excludes another keeper's run_batch
+    IF NOT FOUND OR fencewatch.rights_expired() OR fencewatch.suspension() IS NOT NULL THEN
+        RETURN NULL;
+    END IF;
+    SELECT * INTO i FROM fencewatch.batch_item n
+     WHERE n.batch_id = of_batch AND n.place = of_place FOR UPDATE SKIP LOCKED;
+    IF i.result IS DISTINCT FROM 'waiting' THEN
+        RETURN 0;
+    END IF;
+    PERFORM set_config('fencewatch.software_version', software, true);
+    PERFORM fencewatch.stand_in(b.made_by);
+    PERFORM fencewatch.stand_in_signed_in();
+    IF fencewatch.batch_trouble(b) IS NULL THEN
+        acted := fencewatch.take_turn(b, i)::int;
+        UPDATE fencewatch.batch q
+           SET at_place = greatest(q.at_place, of_place), due_at = fencewatch.due_after(q, 1)
+         WHERE q.batch_id = of_batch AND q.stage = 'running' AND q.resumed_at IS NOT DISTINCT FROM b.resumed_at
+        RETURNING * INTO STRICT b;
+    END IF;
+    PERFORM set_config('fencewatch.context', '', true);
+    RETURN acted;
+EXCEPTION WHEN no_data_found THEN   -- it was paused or cancelled meanwhile, so the turn is rolled back
+    RETURN NULL;
+END $$;
+
+GRANT EXECUTE ON FUNCTION fencewatch.next_batch_item, fencewatch.next_turns, fencewatch.run_turn TO fencewatch_keeper;
