@@ -8,7 +8,3 @@ class InLittleMemory(OneAtATime):
 
     memory_cost = 20 * 1024
     time_cost = 10
-
-    def must_update(self, encoded: str) -> bool:
-        """Keep the hash that a command has made with the usual hasher. A new one would revoke the user's tokens."""
-        return False

@@ -20,6 +20,12 @@ class ProxyHeaders(Middleware):
     _has_warned = False
 
     def __call__(self, request: HttpRequest) -> HttpResponseBase:
+        response = self._answer(request)
+        if request.method == "HEAD" and isinstance(response, HttpResponse):
+            response.content = b""  # gunicorn would drop it with a warning
+        return response
+
+    def _answer(self, request: HttpRequest) -> HttpResponseBase:
         is_probe = any(re.search(path, request.path.lstrip("/")) for path in settings.SECURE_REDIRECT_EXEMPT)
         if is_probe and _is_by_address(request):
             request.META["HTTP_HOST"] = settings.ALLOWED_HOSTS[0].lstrip(".")

@@ -3,8 +3,10 @@
 from collections.abc import Iterator
 
 import pytest
-from django.test import Client, override_settings
+from django.http import HttpResponse
+from django.test import Client, RequestFactory, override_settings
 
+from fencewatch.dashboard.middleware.proxy import ProxyHeaders
 from fencewatch.dashboard.routing.proxy_faults import NO_CLIENT
 
 pytestmark = pytest.mark.usefixtures("database")
@@ -69,3 +71,11 @@ def test_the_log_names_a_missing_client_address_once(caplog: pytest.LogCaptureFi
     for headers, warnings in (({"X-Forwarded-For": "192.0.2.7"}, 0), ({}, 1), ({}, 1)):
         assert client.get("/sign-in/", secure=True, headers=headers).status_code == 200
         assert caplog.messages.count(NO_CLIENT) == warnings
+
+
+@pytest.mark.parametrize(("path", "status"), [("/static/logo.svg", 400), ("/alive/", 200)])
+def test_the_answer_to_head_has_no_body(path: str, status: int) -> None:
+    request = RequestFactory().head(path, headers={"Host": "127.0.0.1"})  # Client would drop the body itself
+    answer = ProxyHeaders(lambda _: HttpResponse("alive"))(request)
+    assert isinstance(answer, HttpResponse)
+    assert (answer.status_code, answer.content) == (status, b"")

@@ -1,9 +1,13 @@
 """`fencewatch attach`: serve a dashboard that acts on a team's own work table."""
 
 import os
+import re
 import shlex
 from argparse import ArgumentParser
+from collections.abc import Sequence
 from typing import Any
+
+from django.core.management.base import CommandError
 
 from fencewatch.dashboard.embedded.attaching import OPTIONS, Attach
 from fencewatch.dashboard.embedded.processes import ServerFailed
@@ -28,7 +32,23 @@ class Command(PlainCommand):
             options = shlex.split(os.environ.get(OPTIONS, ""))
         except ValueError as error:
             raise FencewatchError(f"{OPTIONS} cannot be split into words: {str(error).lower()}.") from None
+        self._require_parsable(argv[0], [*options, *argv[2:]], is_exported=bool(options))
         super().run_from_argv([*argv[:2], *options, *argv[2:]])
+
+    def _require_parsable(self, program: str, words: Sequence[str], *, is_exported: bool) -> None:
+        """Exit as the parser would, but quote no value that may hold a password."""
+        parser = self.create_parser(program, "attach")
+        try:
+            if not (unknown := parser.parse_known_args(words)[1]):
+                return
+            flags = (flag[0] if (flag := re.match(r"--[\w-]+", word)) else "..." for word in unknown)
+            why = f"unrecognized arguments: {' '.join(flags)}"
+        except CommandError as error:
+            why = str(error).removeprefix("Error: ")
+            for value in sorted((re.sub(r"^-(-[\w-]*=|\w=?)", "", word) for word in words), key=len, reverse=True):
+                if re.search("://|@|password", value):
+                    why = why.replace(repr(value), "...").replace(value, "...")
+        ArgumentParser.error(parser, f"{why} (with the options in {OPTIONS})" if is_exported else why)
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         add = parser.add_argument

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from fencewatch.dashboard.management.commands.attach import Command
 from tests.features.mirror.queues import RUNS, SALES, STEPS
 from tests.features.mirror.starting import given, refusal, start
 from tests.features.mirror.team import Team
@@ -98,3 +99,15 @@ def test_flags_are_proposed_only_where_a_mapping_serves(
         is_mapped,
         not is_mapped,
     )
+
+
+@pytest.mark.parametrize("flag", ["--adminurl ", "--adminurl=", "--u=", "--port ", "--port=", ""])
+def test_a_mistyped_option_shows_no_password(
+    flag: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for value in ("postgresql://admin:sesame@db/own", r"host=db password='open\\ sesame'"):
+        monkeypatch.setenv("FENCEWATCH_ATTACH_OPTIONS", flag + shlex.quote(value))
+        with pytest.raises(SystemExit, match="2"):
+            Command().run_from_argv(["fencewatch", "attach"])
+        said = capsys.readouterr().err.partition("error:")[2]
+        assert ("sesame" in said, flag[:-1] in said, "ATTACH_OPTIONS" in said) == (False, True, True)
