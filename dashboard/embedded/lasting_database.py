@@ -25,9 +25,8 @@ UNFINISHED = "fencewatch.restoring"  # a file beside the data, while `fencewatch
 def is_unfinished(folder: Path) -> bool:
     """Return whether a restore into `folder` has begun, and has not got as far as to write fencewatch.env."""
     if environment_file.path().exists():
-        with contextlib.suppress(
-            OSError
-        ):  # if it stayed, the loss of fencewatch.env would let a restore erase the data
+        # If it stayed, the loss of fencewatch.env would let a restore erase the data.
+        with contextlib.suppress(OSError):
             (folder / UNFINISHED).unlink()
         return False
     return (folder / UNFINISHED).exists()
@@ -67,6 +66,7 @@ def reachable() -> Iterator[dict[str, str]]:
     with contextlib.ExitStack() as stack:
         if OWNER not in environment_file.read() or not postgres.has_data(data):
             raise FencewatchError(f"{data.parent} has no embedded database. Run this where `fencewatch attach` runs.")
+        stack.enter_context(locked(data, waits=True))  # or another command would stop its server under this one
         try:
             stack.enter_context(locked(data.parent, waits=False))
         except BlockingIOError:

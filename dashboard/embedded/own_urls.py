@@ -4,12 +4,16 @@ import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from fencewatch.dashboard.embedded import LASTING_DATABASE
+import psycopg
+
+from fencewatch.dashboard.embedded import LASTING_DATABASE, lasting_database, postgres
 from fencewatch.dashboard.embedded.serving import Say
+from fencewatch.dashboard.embedded.their_url import place
 from fencewatch.workitems.conf import environment
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.features.project import database_setup, setup_checks, urls
+from fencewatch.workitems.features.project import database_setup, environment_file, setup_checks, urls
 from fencewatch.workitems.features.project.urls import OWNER
+from fencewatch.workitems.features.setup.setup_mirror import DATA
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED
 
 _SECRETS = (*database_setup.VARIABLES.values(), "FENCEWATCH_SECRET_KEY", "FENCEWATCH_CONTEXT_KEY")
@@ -28,6 +32,7 @@ def take(known: Mapping[str, str], *, say: Say) -> Exported:
     """Return what applies beside `known`, the content of fencewatch.env, and unset the rest. Raises FencewatchError."""
     setup_checks.require_valid(known)
     exported = {name: value for name in _SECRETS if (value := environment.text(name))}
+    require_same_installation(known, exported | {ATTACHED: environment.text(ATTACHED)})
     if _is_on_server(known):
         return Exported(exported)
     if _is_on_server(exported) and (attached := environment.text(ATTACHED)):
@@ -44,6 +49,37 @@ def take(known: Mapping[str, str], *, say: Say) -> Exported:
     for name in (*_SECRETS, *(f"FENCEWATCH_{other}" for other in _OF_OTHERS)):
         os.environ.pop(name, None)
     return Exported()
+
+
+def require_same_installation(known: Mapping[str, str], exported: Mapping[str, str]) -> None:
+    """Raise FencewatchError if `exported` URLs lead away from this folder's data, as from a copy to its original."""
+    file = environment_file.path()
+    if _is_on_server(known):
+        for name in database_setup.VARIABLES.values():
+            if name in known and name in exported and not _is_one_database(known[name], exported[name]):
+                raise FencewatchError(
+                    f"the exported {name} leads to another database than the one in {file}, or one of them is out of"
+                    " reach. Unset the exported URLs of Fencewatch's own database. If it has moved, correct the file."
+                )
+    elif _is_on_server(exported) and exported.get(ATTACHED):
+        folder = file.absolute().parent
+        lasting_database.require_whole(folder)
+        if OWNER in known or postgres.has_data(folder / DATA):
+            raise FencewatchError(
+                f"this folder has an embedded database, but exported URLs such as {OWNER} lead to one on a server."
+                " Unset them, or run this in another folder."
+            )
+
+
+def _is_one_database(first: str, second: str) -> bool:
+    if place(first) == place(second):
+        return True
+    identity = "SELECT extract(epoch FROM pg_postmaster_start_time()), current_database()"
+    try:
+        with database_setup.connect(first) as one, database_setup.connect(second) as other:
+            return one.execute(identity).fetchone() == other.execute(identity).fetchone()
+    except psycopg.Error:
+        return False
 
 
 def _is_on_server(variables: Mapping[str, str]) -> bool:

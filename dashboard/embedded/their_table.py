@@ -211,10 +211,19 @@ def _without_password(url: str) -> str:
     return make_conninfo(**kept)
 
 
+def libpq_variables() -> dict[str, str]:
+    """Return the connection parameters that libpq's variables, such as PGPASSWORD, give."""
+    return {keyword: os.environ[variable] for keyword, variable in _libpq_names().items() if variable in os.environ}
+
+
 def take_libpq_variables() -> dict[str, str]:
-    """Remove and return libpq's variables, such as PGPASSWORD, so that they apply only to the team's database."""
-    for variable in _SESSION_VARIABLES:
+    """Remove and return libpq's variables, so that they apply only to the team's database."""
+    taken = libpq_variables()
+    for variable in (*_SESSION_VARIABLES, *_libpq_names().values()):
         os.environ.pop(variable, None)
-    options = psycopg.pq.Conninfo.get_defaults()
-    named = {option.keyword.decode(): option.envvar.decode() for option in options if option.envvar}
-    return {keyword: os.environ.pop(variable) for keyword, variable in named.items() if variable in os.environ}
+    return taken
+
+
+def _libpq_names() -> dict[str, str]:
+    named = {one.keyword.decode(): one.envvar.decode() for one in psycopg.pq.Conninfo.get_defaults() if one.envvar}
+    return {keyword: variable for keyword, variable in named.items() if variable not in _SESSION_VARIABLES}

@@ -44,6 +44,8 @@ class Manifest(_Header):
     release: str
     schema_version: int
     installation: str
+    epoch: int
+    newest_entry: int  # of the audit log
     made_at: str
     role_prefix: str = Field(pattern=r"^fencewatch\d*$")
     files: list[Name]
@@ -69,10 +71,10 @@ def opened(file: Path | IO[bytes], *, name: Path) -> Iterator[tuple[zipfile.ZipF
         yield archive, manifest
 
 
-def installation_in(path: Path) -> str | None:
-    """Return the id of the installation whose backup this is, or None for any other file."""
+def manifest_of(path: Path) -> Manifest | None:
+    """Return the manifest of a backup, or None for any other file."""
     with contextlib.suppress(BadBackup, *_DAMAGE), zipfile.ZipFile(path) as archive:
-        return _manifest(archive, path).installation
+        return _manifest(archive, path)
     return None
 
 

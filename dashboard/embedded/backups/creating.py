@@ -8,10 +8,11 @@ from collections.abc import Iterator, Mapping
 from datetime import UTC
 from pathlib import Path
 
-from fencewatch.dashboard.embedded import LASTING_DATABASE, lasting_database
+from fencewatch.dashboard.embedded import LASTING_DATABASE, lasting_database, own_urls, their_table
 from fencewatch.dashboard.embedded.backups import archive, dumping, durable
 from fencewatch.dashboard.embedded.backups.named_files import JOB_TYPES, PUBLISH, NamedFiles
 from fencewatch.dashboard.embedded.serving import Say
+from fencewatch.dashboard.embedded.their_url import TheirUrl, place
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import environment, role_names
 from fencewatch.workitems.conf.private_file import read_private
@@ -37,11 +38,16 @@ _LEFT_OUT = {
     "FENCEWATCH_ATTACH_OPTIONS",  # the installation has stored their effect, and they may name its former server
 }
 _FACTS = """
-SELECT (SELECT coalesce(installation::text, '') FROM fencewatch.epoch ORDER BY number DESC LIMIT 1), now(),
-       coalesce(a.names ->> 'source', ''), (SELECT coalesce(max(seal_id), 0) FROM fencewatch.audit_seal),
+SELECT coalesce(e.installation::text, ''), e.number, (SELECT coalesce(max(entry_id), 0) FROM fencewatch.audit_entry),
+       now(), coalesce(a.names ->> 'source', ''), (SELECT coalesce(max(seal_id), 0) FROM fencewatch.audit_seal),
        EXISTS (SELECT FROM fencewatch.audit_publication),
        EXISTS (SELECT FROM fencewatch.job_type WHERE operation_prefix IS NOT NULL)
-  FROM fencewatch.attachment a
+  FROM fencewatch.attachment a, fencewatch.epoch e ORDER BY e.number DESC LIMIT 1
+"""
+# A restore of the team's table suspends too, but casts no doubt on this database.
+_IS_SUSPENDED = """
+SELECT FROM (SELECT identity FROM fencewatch.epoch ORDER BY number DESC LIMIT 1) e
+ WHERE e.identity <> fencewatch.database_identity() OR fencewatch.suspension() <> 'table_restored'
 """
 
 
@@ -50,14 +56,16 @@ def create(file: Path, *, admin_url: str | None, say: Say) -> None:
     folder = environment_file.path().absolute().parent
     lasting_database.require_whole(folder)
     variables = _variables()
+    variables[ATTACHED], notes = their_url(admin_url, database=urls.parts(variables[OWNER]).get("dbname"))
     files = NamedFiles(folder, {name: value for name, value in variables.items() if name not in _LEFT_OUT})
+    files.notes += notes
     with lasting_database.explained("no backup was made"):
         if not file.absolute().parent.is_dir():
             raise FencewatchError(f"the folder {file.parent} does not exist.")
         seals = files.seals()
         with _reader(variables, admin_url) as at, dumping.snapshot(at) as snapshot:
             manifest = _manifest(snapshot, files, seals=seals, prefix=role_names.prefix(variables))
-            _require_replaceable(file, manifest)
+            _require_replaceable(file, manifest, owner_url=_variables()[OWNER])  # an embedded port may have changed
             _write(file, manifest, snapshot, files)
     held = ", ".join(["the database", "the settings and keys", *manifest.places.values()])
     say(f"Wrote {file} ({file.stat().st_size / 1e6:,.1f} MB) as of {manifest.made_at}, with {held}.")
@@ -72,8 +80,8 @@ def _variables() -> dict[str, str]:
     ours = {*known, *(PREFIX + name for name in unknown_settings.KNOWN)}
     exported = {name: value for name, value in os.environ.items() if name in ours and name in environment.EXPORTED}
     variables = known | exported
-    replaces_file = {OWNER, ATTACHED} <= exported.keys() and not urls.names(exported[OWNER], LASTING_DATABASE)
-    if urls.names(known.get(OWNER), LASTING_DATABASE) and not replaces_file:  # exported keys are another installation's
+    own_urls.require_same_installation(known, exported)
+    if urls.names(known.get(OWNER), LASTING_DATABASE):  # exported keys are another installation's
         variables |= {name: known[name] for name in (OWNER, SECRET_KEY, CONTEXT_KEY) if name in known}
     if missing := [name for name in (ATTACHED, OWNER, SECRET_KEY, CONTEXT_KEY) if not variables.get(name)]:
         raise FencewatchError(
@@ -83,6 +91,23 @@ def _variables() -> dict[str, str]:
     if unfit := [name for name, value in variables.items() if not environment_file.can_hold(value)]:
         raise FencewatchError(f"a backup cannot hold {unfit[0]}, which is not one line of text.")
     return variables
+
+
+def their_url(admin_url: str | None, *, database: str | None) -> tuple[str, list[str]]:
+    """Return the table's URL for the backup, and notes on it. A stored one comes first: a start has proved it."""
+    stored = environment_file.read().get(ATTACHED)
+    exported = environment.text(ATTACHED) if ATTACHED in environment.EXPORTED else None
+    if stored:
+        ignored = f"The backup has the {ATTACHED} of {environment_file.path()}. The exported one leads elsewhere."
+        return stored, [ignored] if exported and place(exported) != place(stored) else []
+    libpq = their_table.libpq_variables()
+    if admin_url and "password" not in place_of(admin_url, database=database):
+        libpq.pop("password", None)  # it is that role's
+    chosen = TheirUrl.choose(flag=None, exported=exported, stored=None, libpq=libpq)
+    if not environment_file.can_hold(chosen.url):
+        raise FencewatchError("a backup cannot hold PGPASSWORD or a similar variable that is not one line of text.")
+    lacking = "The backup has no password for your table. PGPASSWORD counts as that only if --admin-url has its own."
+    return chosen.url, [] if "password" in chosen.address else [lacking]
 
 
 @contextlib.contextmanager
@@ -108,7 +133,7 @@ def _manifest(snapshot: dumping.Snapshot, files: NamedFiles, *, seals: set[Path]
     version = versions.read(snapshot.connection.cursor())
     if not version or not (facts := snapshot.connection.execute(_FACTS).fetchone()):
         raise FencewatchError("no table is attached yet. Let `fencewatch attach` finish its first start.")
-    installation, at, profile, newest_seal, has_published, has_job_types = facts
+    installation, epoch, newest_entry, at, profile, newest_seal, has_published, has_job_types = facts
     files.add_configuration(profile=profile)
     files.add_seals(earlier=seals, newest=newest_seal)
     unset = [
@@ -121,6 +146,8 @@ def _manifest(snapshot: dumping.Snapshot, files: NamedFiles, *, seals: set[Path]
         release=__version__,
         schema_version=version.schema,
         installation=installation,
+        epoch=epoch,
+        newest_entry=newest_entry,
         made_at=f"{at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC",
         role_prefix=prefix,
         files=list(files.paths),
@@ -129,11 +156,23 @@ def _manifest(snapshot: dumping.Snapshot, files: NamedFiles, *, seals: set[Path]
     )
 
 
-def _require_replaceable(file: Path, manifest: archive.Manifest) -> None:
-    if not file.exists():
+def _require_replaceable(file: Path, manifest: archive.Manifest, *, owner_url: str) -> None:
+    if not file.exists() or (file.is_file() and not file.stat().st_size):
         return
-    if not file.is_file() or (file.stat().st_size and archive.installation_in(file) != manifest.installation):
+    former = archive.manifest_of(file) if file.is_file() else None
+    if not former or former.installation != manifest.installation:
         raise FencewatchError(f"{file} exists, and is not a backup of this installation. Name another file.")
+    if (former.epoch, former.newest_entry) > (manifest.epoch, manifest.newest_entry):
+        raise FencewatchError(
+            f"{file} has newer data (epoch {former.epoch}, audit entry {former.newest_entry}) than this installation"
+            f" (epoch {manifest.epoch}, audit entry {manifest.newest_entry}). Name another file."
+        )
+    with database_setup.connect(owner_url) as connection, database_setup.as_owner(connection):
+        if connection.execute(_IS_SUSPENDED).rowcount:  # the role for dumps may not ask that
+            raise FencewatchError(
+                f"this installation is suspended, as a restored copy is, so it does not replace {file}."
+                " Name another file."
+            )
 
 
 def _write(file: Path, manifest: archive.Manifest, snapshot: dumping.Snapshot, files: NamedFiles) -> None:

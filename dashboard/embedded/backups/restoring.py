@@ -17,7 +17,7 @@ from typing import Any
 import psycopg
 
 from fencewatch.dashboard.embedded import LASTING_DATABASE, lasting_database, postgres
-from fencewatch.dashboard.embedded.backups import archive, durable, loading, named_files
+from fencewatch.dashboard.embedded.backups import archive, durable, loading, named_files, trial
 from fencewatch.dashboard.embedded.backups.named_files import OUTSIDE, PROFILE, PUBLISH
 from fencewatch.dashboard.embedded.installation import FENCEWATCH, locked
 from fencewatch.dashboard.embedded.lasting_database import UNFINISHED
@@ -32,7 +32,11 @@ from fencewatch.workitems.features.setup.setup_mirror import DATA
 from fencewatch.workitems.features.setup.setup_steps import place_of
 
 NEXT = """
-This copy changes no row until you let it. Stop the original for good first, or the two keep separate audit logs.
+This copy changes no row until you let it. To try it beside the original, on its own port and without notifications:
+
+  {trial}
+
+To replace the original, stop that for good first, or the two keep separate audit logs.
 
   fencewatch attach                  serves it
   fencewatch restored --reason WHY   lets it act, whether or not it is served"""
@@ -68,7 +72,7 @@ def restore(file: Path, *, admin_url: str | None, say: Say) -> None:
         say(f"  note: {note}")
     if stale := [name for name, value in environment_file.read().items() if os.environ.get(name, value) != value]:
         say(f"  note: remove these from the environment, which beats {environment_file.path()}: {', '.join(stale)}")
-    say(NEXT)
+    say(NEXT.format(trial=trial.command(environment_file.read(), folder=folder)))
 
 
 @dataclass(frozen=True)
@@ -182,7 +186,7 @@ class _Restore:
         if store := self._surviving_store():
             names = [name for name in names if not self._is_seal(name)]
             places[PUBLISH] = str(store)
-            self.say(f"  note: seals stay published to {store}. A copy for a trial needs its own {PUBLISH}.")
+            self.say(f"  note: seals stay published to {store}.")
         elif PUBLISH in places:
             (self.folder / places[PUBLISH]).mkdir(mode=0o700, parents=True, exist_ok=True)
             self.say(f"  note: seals are published to {places[PUBLISH]}. Copy later ones there, if any have survived.")

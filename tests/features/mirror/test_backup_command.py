@@ -21,7 +21,9 @@ import pyotp
 import pytest
 
 from fencewatch.dashboard.embedded.postgres import Postgres, erase_postgres, start_postgres
+from fencewatch.demo.servers import free_port
 from fencewatch.workitems.features.audit.signing_keys import make_key, write_key
+from fencewatch.workitems.features.setup.setup_steps import ATTACHED
 from tests.factories.plain_table import KEY, TABLE
 from tests.factories.second_factor import CODE, SET_UP, key_on
 from tests.features.mirror.kinds import ROWS
@@ -47,6 +49,13 @@ KEPT = """
 SELECT ARRAY(SELECT (username, password)::text FROM auth_user ORDER BY 1),
        ARRAY(SELECT op_digest FROM work_item ORDER BY 1), (SELECT chained FROM audit_seal WHERE seal_id = 1)
 """
+OF_SERVICE = {
+    "FENCEWATCH_URL": "https://ops.example",
+    "FENCEWATCH_ALLOWED_HOSTS": "ops.example",
+    "FENCEWATCH_INSECURE_HTTP": "0",
+    "FENCEWATCH_SCRIPT_NAME": "/ops",
+    "FENCEWATCH_NOTICES": "absent.toml",  # a program that reads it does not start
+}
 type NewFolder = Callable[[], Folder]
 
 
@@ -100,7 +109,9 @@ def original(server: Postgres, new_folder: NewFolder) -> Original:
     with ThreadPoolExecutor() as pool, commits_wait(server):
         action = pool.submit(ada.act, page, "revoke")
         wait_until(lambda: action.done() or folder.ask("SELECT 1 FROM intent"), what="the action is under way")
-        folder.run("backup", "create", backup := f"{folder.path}.zip", PGSSLMODE="require", **exported)
+        stray = {"PGSSLMODE": "require", ATTACHED: server.url(database="staging")}
+        said = folder.run("backup", "create", backup := f"{folder.path}.zip", **exported | stray)
+        assert "leads elsewhere" in said
         assert folder.ask("SELECT 1 FROM intent"), action.result()
     kept = folder.ask(KEPT)
     running.stop()
@@ -149,16 +160,26 @@ def test_a_move_to_a_server_and_back_keeps_everything_and_acts_only_when_told(
     assert Path(original.backup).stat().st_mode & 0o777 == 0o600
     assert is_killed(moved, "backup", "restore", original.backup, target, at_sync=3)  # after the commit
     assert "is not finished" in moved.refusal("attach")
+    on_server = dict.fromkeys((ATTACHED, "FENCEWATCH_OWNER_DATABASE_URL"), server.url(database="shop"))
+    assert "is not finished" in moved.refusal("attach", **on_server)
     moved.run("backup", "restore", original.backup, target, PATH="")
     assert "has a schema fencewatch" in back.refusal("backup", "restore", original.backup, target)
 
-    variables = moved.variables | {"FENCEWATCH_ENV_FILE": "none.env"}
+    variables = moved.variables | OF_SERVICE | {"FENCEWATCH_ENV_FILE": "none.env"}
     assert "may not read" in moved.refusal("backup", "create", "b.zip", target)
     (password,) = re.findall(r"with the password (\S+)", moved.run("backup", "allow", "nightly", target))
-    moved.run("backup", "create", "b.zip", target.replace("admin:admin", "nightly"), PGPASSWORD=password, **variables)
-    back.run("backup", "restore", str(moved.path / "b.zip"))
+    nightly = ("backup", "create", "b.zip", target.replace("admin:admin", "nightly"))
+    moved.run(*nightly, PGPASSWORD=password, **variables)
+    assert "is suspended" in moved.refusal(*nightly, PGPASSWORD=password)
+    (trial,) = re.findall(r"(.*=.*) fencewatch attach", back.run("backup", "restore", str(moved.path / "b.zip")))
+    assert "has an embedded database" in back.refusal("attach", **moved.variables)
+    elsewhere = {"FENCEWATCH_WEB_DATABASE_URL": server.url(database="shop")}
+    assert "leads to another database" in moved.refusal("attach", **elsewhere)
 
+    restored = back.variables
+    back.exported = dict(word.split("=") for word in re.sub(r":\d+", f":{free_port()}", trial).split())
     running = back.attach()
+    assert all(back.variables[name] == restored[name] for name in back.exported)
     assert "missing" not in running.said
     ada, ben = (running.user(*one) for one in original.passwords.items())
     assert send_code(ben, CODE, original.second_factor.at(back.ask("SELECT now()")[0][0], counter_offset=1)).is_redirect
@@ -177,7 +198,9 @@ def test_a_move_to_a_server_and_back_keeps_everything_and_acts_only_when_told(
     unsealed = "SELECT entry_id FROM audit_entry EXCEPT SELECT entry_id FROM audit_leaf"
     wait_until(lambda: not back.ask(unsealed), what="every entry is sealed")
     back.run("audit", "verify", "--published=seals")
+    back.run("backup", "create", str(moved.path / "b.zip"))
     running.stop()
+    assert "has newer data" in original.folder.refusal("backup", "create", str(moved.path / "b.zip"))
 
 
 def test_neither_command_destroys_what_is_there(original: Original) -> None:
@@ -186,7 +209,9 @@ def test_neither_command_destroys_what_is_there(original: Original) -> None:
     names = folder.names
     assert is_killed(folder, "backup", "create", "nightly.zip", at_sync=1)
     assert earlier.read_bytes() == Path(original.backup).read_bytes()
+    simultaneous = folder.start("backup", "create", "nightly.zip")
     assert "has used FENCEWATCH_AUDIT_PUBLISH" in folder.run("backup", "create", "nightly.zip")
+    assert simultaneous.process.wait(WAIT_SECONDS) == 0, simultaneous.said
     assert "is not a backup" in folder.refusal("backup", "create", "fencewatch.env")
     assert "has an installation already" in folder.refusal("backup", "restore", original.backup)
     assert folder.names == names

@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 from django.core.management import CommandError, call_command
 
-from fencewatch.dashboard.embedded.backups import archive, durable
+from fencewatch.dashboard.embedded.backups import archive, creating, durable, trial
 from fencewatch.dashboard.embedded.backups.named_files import JOB_TYPES, NOTICES, PUBLISH, NamedFiles, relocated
+from fencewatch.workitems.conf import environment
 from fencewatch.workitems.db.guards.versions import SCHEMA
 from fencewatch.workitems.features.project import urls
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED
@@ -22,6 +23,7 @@ MEMBERS = {"database.sql": b"SELECT 1;\n", "fencewatch.env": b"FENCEWATCH_URL=x\
 def packed(**changes: Any) -> bytes:
     """Format 1, spelled out, because every later release must read it."""
     manifest = {"format": 1, "release": "1", "schema_version": 25, "installation": "i", "made_at": "then"}
+    manifest |= {"epoch": 1, "newest_entry": 7}
     manifest |= {"role_prefix": "fencewatch", "files": ["profile.toml"], "places": {}, "notes": []}
     with zipfile.ZipFile(file := io.BytesIO(), "w", zipfile.ZIP_DEFLATED) as made:
         for name, content in {"fencewatch-backup.json": json.dumps(manifest | changes).encode(), **MEMBERS}.items():
@@ -101,3 +103,21 @@ def test_a_seal_that_is_newer_than_the_dump_is_left_out(tmp_path: Path) -> None:
         durable.write(tmp_path / name, b"")
     files.add_seals(earlier={tmp_path / names[0]}, newest=2)
     assert list(files.paths) == names[:2]
+
+
+@pytest.mark.parametrize(("admin", "password"), [("nightly:own", "sesame"), ("nightly", None)])
+def test_an_exported_url_gets_pgpassword_unless_that_is_the_administrators(
+    admin: str, password: str | None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("FENCEWATCH_ENV_FILE", str(tmp_path / "none.env"))
+    monkeypatch.setenv(ATTACHED, "postgresql://ops@db/shop")
+    monkeypatch.setenv("PGPASSWORD", "sesame")
+    monkeypatch.setattr(environment, "EXPORTED", {ATTACHED})
+    url, notes = creating.their_url(f"postgresql://{admin}@db/own", database="own")
+    assert (urls.parts(url).get("password"), bool(notes)) == (password, not password)
+
+
+def test_a_trial_publishes_seals_only_into_its_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(trial, "port_is_taken", lambda port: False)
+    stores = ("s3://seals/ops", "/srv/seals", f"{tmp_path}/seals")
+    assert [f"{PUBLISH}= " in trial.command({PUBLISH: one}, folder=tmp_path) for one in stores] == [True, True, False]
