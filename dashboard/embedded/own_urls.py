@@ -56,10 +56,10 @@ def require_same_installation(known: Mapping[str, str], exported: Mapping[str, s
     file = environment_file.path()
     if _is_on_server(known):
         for name in database_setup.VARIABLES.values():
-            if name in known and name in exported and not _is_one_database(known[name], exported[name]):
+            if name in known and name in exported and _are_two_databases(known[name], exported[name]):
                 raise FencewatchError(
-                    f"the exported {name} leads to another database than the one in {file}, or one of them is out of"
-                    " reach. Unset the exported URLs of Fencewatch's own database. If it has moved, correct the file."
+                    f"the exported {name} leads to another database than the one in {file}, which still answers."
+                    " Unset the exported URLs of Fencewatch's own database. If it has moved, correct the file."
                 )
     elif _is_on_server(exported) and exported.get(ATTACHED):
         folder = file.absolute().parent
@@ -71,13 +71,14 @@ def require_same_installation(known: Mapping[str, str], exported: Mapping[str, s
             )
 
 
-def _is_one_database(first: str, second: str) -> bool:
+def _are_two_databases(first: str, second: str) -> bool:
+    """Return whether both answer, and differ. A URL that replaces one out of reach may follow a failover."""
     if place(first) == place(second):
-        return True
+        return False
     identity = "SELECT extract(epoch FROM pg_postmaster_start_time()), current_database()"
     try:
         with database_setup.connect(first) as one, database_setup.connect(second) as other:
-            return one.execute(identity).fetchone() == other.execute(identity).fetchone()
+            return one.execute(identity).fetchone() != other.execute(identity).fetchone()
     except psycopg.Error:
         return False
 

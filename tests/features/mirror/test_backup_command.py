@@ -20,6 +20,7 @@ import psycopg
 import pyotp
 import pytest
 
+from fencewatch.dashboard.embedded import own_urls
 from fencewatch.dashboard.embedded.postgres import Postgres, erase_postgres, start_postgres
 from fencewatch.demo.servers import free_port
 from fencewatch.workitems.features.audit.signing_keys import make_key, write_key
@@ -175,6 +176,7 @@ def test_a_move_to_a_server_and_back_keeps_everything_and_acts_only_when_told(
     assert "has an embedded database" in back.refusal("attach", **moved.variables)
     elsewhere = {"FENCEWATCH_WEB_DATABASE_URL": server.url(database="shop")}
     assert "leads to another database" in moved.refusal("attach", **elsewhere)
+    own_urls.require_same_installation(dict.fromkeys(elsewhere, server.url(database="lost")), elsewhere)  # then it wins
 
     restored = back.variables
     back.exported = dict(word.split("=") for word in re.sub(r":\d+", f":{free_port()}", trial).split())

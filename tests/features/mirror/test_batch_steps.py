@@ -85,8 +85,10 @@ def test_items_share_connections_and_the_inspection_but_no_transaction(team: Tea
         ("ALTER TABLE work_item RENAME fence TO epoch", "waiting"),
         ("ALTER TABLE work_item RENAME operation_id TO id", "waiting"),
         (
-            "ALTER TABLE work_item RENAME TO former; CREATE TABLE work_item (LIKE former INCLUDING ALL);"
-            " INSERT INTO work_item TABLE former; GRANT UPDATE ON work_item TO {role}",
+            (
+                "ALTER TABLE work_item RENAME TO former; CREATE TABLE work_item (LIKE former INCLUDING ALL);"
+                " INSERT INTO work_item TABLE former; GRANT UPDATE ON work_item TO {role}"
+            ),
             "changed",
         ),
     ],

@@ -90,7 +90,9 @@ def through_nginx(host: Host, site: str) -> httpx.Client:
 
 def test_digests_users_and_the_log_last_from_a_laptop_to_a_server_behind_nginx(shop: Team, host: Host) -> None:
     host.install(command("pip install"))
-    laptop, trial, service = (Folder(host.folder(f"var/lib/{name}")) for name in ("laptop", "trial", "fencewatch"))
+    laptop, trial, service = (
+        Folder(host.folder(f"var/lib/{name}")) for name in ("laptop", "trial", "fencewatch-attach")
+    )
     bind = host.typed("127.0.0.1:8100")
     first = host.start(command("attach --url"), laptop.path, FENCEWATCH_BIND=bind).ready()
     assert laptop.file.stat().st_uid != 0
