@@ -1,4 +1,4 @@
-"""What a request gets that lacks a proxy's header. The test of attach-service.md has the real proxy."""
+"""The answer to a request that lacks a proxy's header. The test of attach-service.md has the real proxy."""
 
 from collections.abc import Iterator
 

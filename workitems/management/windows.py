@@ -1,4 +1,4 @@
-"""What the command line says on Windows, where most commands cannot work."""
+"""The message of the command line on Windows, where most commands cannot work."""
 
 import os
 import select

@@ -39,7 +39,7 @@ class _Header(BaseModel):
 
 
 class Manifest(_Header):
-    """What a backup holds."""
+    """The table of contents of a backup."""
 
     release: str
     schema_version: int

@@ -1,4 +1,4 @@
-"""What keeps the dashboard of `fencewatch attach` small: one process, and no unused packages."""
+"""The dashboard of `fencewatch attach` stays small: one process, and no unused packages."""
 
 import signal
 

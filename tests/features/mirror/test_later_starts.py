@@ -1,4 +1,4 @@
-"""Which URL a later start of `attach` takes, and which tables it refuses as a second one."""
+"""The URL of a later start of `attach`, and its refusal of a second table."""
 
 import os
 from collections.abc import Callable, Iterator

@@ -1,4 +1,4 @@
-"""What libpq's variables, such as PGPASSWORD and PGHOST, change about the attached table's URL in fencewatch.env."""
+"""The effect of variables such as PGPASSWORD and PGHOST on the attached table's URL in fencewatch.env."""
 
 import os
 

@@ -1,4 +1,4 @@
-"""What each URL of a channel has yet to get. `notice_channel.urls` stores it, under the channel's lease.
+"""The backlog of each URL of a channel. `notice_channel.urls` stores it, under the channel's lease.
 
 The channel decides what is news (notifier.sql). Each of its URLs then owes those lines until it has accepted them.
 Only their keys are stored, so a retry has the present numbers.

@@ -30,7 +30,7 @@ class Round:
 
 @dataclass(frozen=True, kw_only=True)
 class _Present:
-    """What a channel has to report now, whether it is news or not."""
+    """The present problems of a channel, whether they are news or not."""
 
     lines: Mapping[Key, AnyLine]
     told: set[Key]  # those that have ended stay here for the quiet time
