@@ -119,7 +119,8 @@ def reconcile_with(
 ) -> str | None:
     """Let this person start a reconcile, and answer it with this verdict. Returns the item's new state."""
     seen_item = seen(claim.tenant_id, claim.operation_id)
-    assert act(person, "reconcile", claim.op_digest, seen_item).outcome == "applied"
+    result = act(person, "reconcile", claim.op_digest, seen_item)
+    assert result.outcome == "applied", result
     return answer_waiting_run(verdict, code=code, evidence=evidence)
 
 
