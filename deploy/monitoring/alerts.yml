@@ -28,13 +28,14 @@ groups:
         for: 1m
         labels: {severity: page}
         annotations:
-          summary: The database is suspended, and no work runs
+          summary: The database is suspended
           description: >-
             {{ if eq $labels.why "other_database" }}It is a copy, or was restored or upgraded{{ else if eq $labels.why
             "by_hand" }}Somebody has suspended it{{ else if eq $labels.why "awaits_confirmation" }}Two users have to
             record that nothing was lost{{ else if eq $labels.why "table_restored" }}The attached table was restored, or
-            has failed over{{ else }}It went back in time, as after a restore{{ end }}. Enqueues are
-            accepted and wait. Run fencewatch doctor, which names the next step.
+            has failed over{{ else }}It went back in time, as after a restore{{ end }}. Fencewatch runs no work and
+            changes no item. Enqueues are accepted and wait. The workers of an attached table are not stopped. Run
+            fencewatch doctor, which names the next step.
           runbook_url: https://fencewatch.example/runbooks/database-restored/
 
       - alert: FencewatchNoWorker

@@ -216,30 +216,34 @@ tests:
         exp_alerts:
           - exp_labels: {job: other_database, why: other_database, severity: page}
             exp_annotations:
-              summary: The database is suspended, and no work runs
+              summary: The database is suspended
               description: >-
-                It is a copy, or was restored or upgraded. Enqueues are accepted and wait. Run fencewatch doctor,
+                It is a copy, or was restored or upgraded. Fencewatch runs no work and changes no item.
+                Enqueues are accepted and wait. The workers of an attached table are not stopped. Run fencewatch doctor,
                 which names the next step.
               runbook_url: https://fencewatch.example/runbooks/database-restored/
           - exp_labels: {job: went_back, why: went_back, severity: page}
             exp_annotations:
-              summary: The database is suspended, and no work runs
+              summary: The database is suspended
               description: >-
-                It went back in time, as after a restore. Enqueues are accepted and wait. Run fencewatch doctor,
+                It went back in time, as after a restore. Fencewatch runs no work and changes no item.
+                Enqueues are accepted and wait. The workers of an attached table are not stopped. Run fencewatch doctor,
                 which names the next step.
               runbook_url: https://fencewatch.example/runbooks/database-restored/
           - exp_labels: {job: by_hand, why: by_hand, severity: page}
             exp_annotations:
-              summary: The database is suspended, and no work runs
+              summary: The database is suspended
               description: >-
-                Somebody has suspended it. Enqueues are accepted and wait. Run fencewatch doctor,
+                Somebody has suspended it. Fencewatch runs no work and changes no item.
+                Enqueues are accepted and wait. The workers of an attached table are not stopped. Run fencewatch doctor,
                 which names the next step.
               runbook_url: https://fencewatch.example/runbooks/database-restored/
           - exp_labels: {job: awaits_confirmation, why: awaits_confirmation, severity: page}
             exp_annotations:
-              summary: The database is suspended, and no work runs
+              summary: The database is suspended
               description: >-
-                Two users have to record that nothing was lost. Enqueues are accepted and wait. Run fencewatch doctor,
+                Two users have to record that nothing was lost. Fencewatch runs no work and changes no item.
+                Enqueues are accepted and wait. The workers of an attached table are not stopped. Run fencewatch doctor,
                 which names the next step.
               runbook_url: https://fencewatch.example/runbooks/database-restored/
 

@@ -122,7 +122,7 @@ METRICS = (
     ),
     _of_all(
         "suspended",
-        "1 while the database is suspended for this reason, so that no work runs.",
+        "1 while the database is suspended for this reason, so that Fencewatch runs no work.",
         "why",
         ("other_database", "went_back", "published_seal", "by_hand", "awaits_confirmation", "table_restored"),
     ),
