@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.features.mirror import server, session, sync, their_row
 from fencewatch.workitems.features.mirror.rows import look_up
 from fencewatch.workitems.features.mirror.writes import Unreachable
@@ -302,6 +303,22 @@ def test_while_their_database_is_away_a_form_is_busy_and_a_batch_waits(team: Tea
     assert batches.results(attached.ours, batch) == [("waiting", None)]
     attached.run_batches()
     assert [outcome for _, outcome in attached.entries("unknown-1")] == ["applied", "busy", "applied"]
+
+
+@pytest.mark.parametrize(("step", "is_applied"), [("lock", False), ("update", True), ("commit", True)])
+def test_row_and_log_agree_if_the_signed_context_ends_during_an_action(team, attached, monkeypatch, step, is_applied):
+    """A context ends early if the machine sleeps, or if its clock is set forward."""
+    form, real = attached.form("unknown-1", "verdict"), getattr(their_row.Transaction, step)
+
+    def without_context(*arguments):
+        execute("SET LOCAL fencewatch.context = ''", using="default")
+        return real(*arguments)
+
+    monkeypatch.setattr(their_row.Transaction, step, without_context)
+    assert (attached.send(form, **DENIAL).status_code == 303) is is_applied
+    applied = "SELECT actor IS NOT NULL FROM audit_entry WHERE verb = 'verdict' AND outcome = 'applied'"
+    assert attached.ours.execute(applied).fetchall() == [(True,)] * is_applied
+    assert row(team) == ("unknown", 1 + is_applied)
 
 
 def test_a_move_that_a_scan_stores_during_an_action_makes_its_form_stale(team: Team, attached, monkeypatch) -> None:
