@@ -11,6 +11,7 @@ from fencewatch.dashboard.embedded.serving import Say
 from fencewatch.dashboard.embedded.their_url import place
 from fencewatch.workitems.conf import environment
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.features.mirror.database_name import name_of
 from fencewatch.workitems.features.project import database_setup, environment_file, setup_checks, urls
 from fencewatch.workitems.features.project.urls import OWNER
 from fencewatch.workitems.features.setup.setup_mirror import DATA
@@ -32,7 +33,7 @@ def take(known: Mapping[str, str], *, say: Say) -> Exported:
     """Return what applies beside `known`, the content of fencewatch.env, and unset the rest. Raises FencewatchError."""
     setup_checks.require_valid(known)
     exported = {name: value for name in _SECRETS if (value := environment.text(name))}
-    require_same_installation(known, exported | {ATTACHED: environment.text(ATTACHED)})
+    require_same_installation(known, exported | {ATTACHED: environment.text(ATTACHED)}, say=say)
     if _is_on_server(known):
         return Exported(exported)
     if _is_on_server(exported) and (attached := environment.text(ATTACHED)):
@@ -51,16 +52,26 @@ def take(known: Mapping[str, str], *, say: Say) -> Exported:
     return Exported()
 
 
-def require_same_installation(known: Mapping[str, str], exported: Mapping[str, str]) -> None:
+def require_same_installation(known: Mapping[str, str], exported: Mapping[str, str], *, say: Say) -> None:
     """Raise FencewatchError if `exported` URLs lead away from this folder's data, as from a copy to its original."""
     file = environment_file.path()
     if _is_on_server(known):
-        for name in database_setup.VARIABLES.values():
-            if name in known and name in exported and _are_two_databases(known[name], exported[name]):
-                raise FencewatchError(
-                    f"the exported {name} leads to another database than the one in {file}, which still answers."
-                    " Unset the exported URLs of Fencewatch's own database. If it has moved, correct the file."
-                )
+        both = [name for name in database_setup.VARIABLES.values() if name in known and name in exported]
+        unchecked = set()
+        for name in both:
+            try:
+                if _are_two_databases(known[name], exported[name]):
+                    raise FencewatchError(
+                        f"the exported {name} leads to another database than the one in {file}, which still answers."
+                        " Unset the exported URLs of Fencewatch's own database. If it has moved, correct the file."
+                    )
+            except psycopg.Error:  # a URL that replaces one out of reach may follow a failover
+                unchecked.add(name_of(place(exported[name])))
+        if unchecked:
+            say(
+                f"Exported URLs put Fencewatch's own data in {', '.join(sorted(unchecked))}, and override {file}."
+                " One of the two refuses a connection, so it is unknown whether both are the same installation."
+            )
     elif _is_on_server(exported) and exported.get(ATTACHED):
         folder = file.absolute().parent
         lasting_database.require_whole(folder)
@@ -72,15 +83,12 @@ def require_same_installation(known: Mapping[str, str], exported: Mapping[str, s
 
 
 def _are_two_databases(first: str, second: str) -> bool:
-    """Return whether both answer, and differ. A URL that replaces one out of reach may follow a failover."""
+    """Return whether the URLs lead to different databases. Raises psycopg.Error."""
     if place(first) == place(second):
         return False
     identity = "SELECT extract(epoch FROM pg_postmaster_start_time()), current_database()"
-    try:
-        with database_setup.connect(first) as one, database_setup.connect(second) as other:
-            return one.execute(identity).fetchone() != other.execute(identity).fetchone()
-    except psycopg.Error:
-        return False
+    with database_setup.connect(first) as one, database_setup.connect(second) as other:
+        return one.execute(identity).fetchone() != other.execute(identity).fetchone()
 
 
 def _is_on_server(variables: Mapping[str, str]) -> bool:

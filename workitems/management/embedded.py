@@ -1,5 +1,7 @@
 """The parts of `backup` and `restored` that serve `fencewatch attach`. They need its extra, so they are loaded by name."""
 
+import os
+from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
@@ -17,6 +19,13 @@ def function(name: str) -> Any:
     if not extras.has("attach"):
         raise FencewatchError(f"this needs the extra `attach`. {extras.instructions(install_source.find(), 'attach')}")
     return import_string(f"fencewatch.dashboard.embedded.{name}")
+
+
+def require_own_database(*, say: Callable[[str], None]) -> None:
+    """Raise FencewatchError if this folder has an attached installation, and exported URLs lead to another one."""
+    known = environment_file.read()
+    if extras.has("attach") and "FENCEWATCH_ATTACHED_DATABASE_URL" in known:
+        function("own_urls.require_same_installation")(known, os.environ, say=say)
 
 
 def database() -> AbstractContextManager[None]:

@@ -55,10 +55,11 @@ def create(file: Path, *, admin_url: str | None, say: Say) -> None:
     """Write the backup. An earlier one stays until the new one is whole. Raises FencewatchError or psycopg.Error."""
     folder = environment_file.path().absolute().parent
     lasting_database.require_whole(folder)
+    own_urls.require_same_installation(environment_file.read(), _exported(), say=say)
     variables = _variables()
     variables[ATTACHED], notes = their_url(admin_url, database=urls.parts(variables[OWNER]).get("dbname"))
     files = NamedFiles(folder, {name: value for name, value in variables.items() if name not in _LEFT_OUT})
-    files.notes += notes
+    files.notes += [*notes, *_about_environment(variables)]
     with lasting_database.explained("no backup was made"):
         if not file.absolute().parent.is_dir():
             raise FencewatchError(f"the folder {file.parent} does not exist.")
@@ -74,13 +75,32 @@ def create(file: Path, *, admin_url: str | None, say: Say) -> None:
     say(f"Keep it private. To restore it, in an empty folder: fencewatch backup restore {shlex.quote(file.name)}")
 
 
+def _exported() -> dict[str, str]:
+    ours = {*environment_file.read(), *(PREFIX + name for name in unknown_settings.KNOWN)}
+    return {name: value for name, value in os.environ.items() if name in ours and name in environment.EXPORTED}
+
+
+def _overridden_keys(variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the keys of fencewatch.env that `variables` replace. Stored data may be encrypted under either."""
+    known = environment_file.read()
+    return {name: known[name] for name in (SECRET_KEY, CONTEXT_KEY) if name in known and known[name] != variables[name]}
+
+
+def _about_environment(variables: Mapping[str, str]) -> Iterator[str]:
+    """Yield notes on what was exported, because this shell need not have the variables of the running service."""
+    taken = {name for name, value in _exported().items() if variables.get(name) == value} - _LEFT_OUT
+    yield (
+        f"Of the environment, the backup has {', '.join(sorted(taken)) or 'no setting'}. If `fencewatch attach` is"
+        " started with other variables, keep them and the files that they name."
+    )
+    for name in _overridden_keys(variables):
+        yield f"The exported {name} differs from the stored one, which the backup's fencewatch.env has as a comment."
+
+
 def _variables() -> dict[str, str]:
     """Return the installation's variables as `fencewatch attach` would take them. Raises FencewatchError."""
     known = environment_file.read()
-    ours = {*known, *(PREFIX + name for name in unknown_settings.KNOWN)}
-    exported = {name: value for name, value in os.environ.items() if name in ours and name in environment.EXPORTED}
-    variables = known | exported
-    own_urls.require_same_installation(known, exported)
+    variables = known | _exported()
     if urls.names(known.get(OWNER), LASTING_DATABASE):  # exported keys are another installation's
         variables |= {name: known[name] for name in (OWNER, SECRET_KEY, CONTEXT_KEY) if name in known}
     if missing := [name for name in (ATTACHED, OWNER, SECRET_KEY, CONTEXT_KEY) if not variables.get(name)]:
@@ -196,4 +216,5 @@ def _as_text(variables: Mapping[str, str]) -> str:
         for line in lines_of(read_private(file) if file.exists() else "")
         if not (line.name.startswith(PREFIX) or line.before == HEADING or is_earlier_heading(line))
     ]
+    kept = [f"# {name}={spelled(value)}\n" for name, value in _overridden_keys(variables).items()] + kept
     return "".join([f"{HEADING}\n", *(f"{name}={spelled(value)}\n" for name, value in variables.items()), *kept])

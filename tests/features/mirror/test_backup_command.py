@@ -113,6 +113,7 @@ def original(server: Postgres, new_folder: NewFolder) -> Original:
         stray = {"PGSSLMODE": "require", ATTACHED: server.url(database="staging")}
         said = folder.run("backup", "create", backup := f"{folder.path}.zip", **exported | stray)
         assert "leads elsewhere" in said
+        assert "Of the environment, the backup has FENCEWATCH_AUDIT_KEY_FILE, " in said
         assert folder.ask("SELECT 1 FROM intent"), action.result()
     kept = folder.ask(KEPT)
     running.stop()
@@ -176,7 +177,9 @@ def test_a_move_to_a_server_and_back_keeps_everything_and_acts_only_when_told(
     assert "has an embedded database" in back.refusal("attach", **moved.variables)
     elsewhere = {"FENCEWATCH_WEB_DATABASE_URL": server.url(database="shop")}
     assert "leads to another database" in moved.refusal("attach", **elsewhere)
-    own_urls.require_same_installation(dict.fromkeys(elsewhere, server.url(database="lost")), elsewhere)  # then it wins
+    assert "leads to another database" in moved.refusal("restored", **elsewhere)
+    assert "has an embedded database" in back.refusal("restored", **moved.variables, FENCEWATCH_NOTICES="")
+    assert moved.ask("SELECT count(*) FROM epoch") == [(1,)]
 
     restored = back.variables
     back.exported = dict(word.split("=") for word in re.sub(r":\d+", f":{free_port()}", trial).split())
@@ -205,6 +208,17 @@ def test_a_move_to_a_server_and_back_keeps_everything_and_acts_only_when_told(
     assert "has newer data" in original.folder.refusal("backup", "create", str(moved.path / "b.zip"))
 
 
+def test_an_exported_url_that_replaces_one_out_of_reach_is_announced(server: Postgres) -> None:
+    lost, shop = ({"FENCEWATCH_WEB_DATABASE_URL": server.url(database=name)} for name in ("lost", "shop"))
+    said: list[str] = []
+    own_urls.require_same_installation(shop, shop, say=said.append)
+    assert not said
+    own_urls.require_same_installation(lost, shop, say=said.append)
+    (line,) = said
+    assert "shop" in line
+    assert server.password not in line
+
+
 def test_neither_command_destroys_what_is_there(original: Original) -> None:
     folder, earlier = original.folder, original.folder.path / "nightly.zip"
     shutil.copy(original.backup, earlier)
@@ -212,7 +226,9 @@ def test_neither_command_destroys_what_is_there(original: Original) -> None:
     assert is_killed(folder, "backup", "create", "nightly.zip", at_sync=1)
     assert earlier.read_bytes() == Path(original.backup).read_bytes()
     simultaneous = folder.start("backup", "create", "nightly.zip")
-    assert "has used FENCEWATCH_AUDIT_PUBLISH" in folder.run("backup", "create", "nightly.zip")
+    said = folder.run("backup", "create", "nightly.zip")
+    assert "has used FENCEWATCH_AUDIT_PUBLISH" in said
+    assert "Of the environment, the backup has no setting" in said
     assert simultaneous.process.wait(WAIT_SECONDS) == 0, simultaneous.said
     assert "is not a backup" in folder.refusal("backup", "create", "fencewatch.env")
     assert "has an installation already" in folder.refusal("backup", "restore", original.backup)

@@ -14,7 +14,8 @@ from fencewatch.dashboard.embedded.backups import archive, creating, durable, tr
 from fencewatch.dashboard.embedded.backups.named_files import JOB_TYPES, NOTICES, PUBLISH, NamedFiles, relocated
 from fencewatch.workitems.conf import environment
 from fencewatch.workitems.db.guards.versions import SCHEMA
-from fencewatch.workitems.features.project import urls
+from fencewatch.workitems.features.project import environment_file, urls
+from fencewatch.workitems.features.project.environment_lines import variables_of
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED
 
 MEMBERS = {"database.sql": b"SELECT 1;\n", "fencewatch.env": b"FENCEWATCH_URL=x\n", "files/profile.toml": b"a = 1\n"}
@@ -66,6 +67,16 @@ def test_a_refused_restore_changes_nothing(says: str, tmp_path: Path, monkeypatc
     with pytest.raises(CommandError, match=says):
         call_command("backup", "restore", str(tmp_path / "backup"))
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
+
+
+def test_a_stored_key_that_an_exported_one_overrides_is_not_lost(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setenv("FENCEWATCH_ENV_FILE", str(tmp_path / "fencewatch.env"))
+    environment_file.write(stored := {"FENCEWATCH_SECRET_KEY": "stored", "FENCEWATCH_CONTEXT_KEY": "same"})
+    variables = stored | {"FENCEWATCH_SECRET_KEY": "stray"}
+    assert "The exported FENCEWATCH_SECRET_KEY differs" in " ".join(creating._about_environment(variables))
+    text = creating._as_text(variables)
+    assert variables_of(text) == variables
+    assert [line for line in text.splitlines() if line.startswith("# FENCEWATCH")] == ["# FENCEWATCH_SECRET_KEY=stored"]
 
 
 def test_a_failed_write_leaves_the_former_file_and_two_writers_do_not_mix(tmp_path: Path) -> None:

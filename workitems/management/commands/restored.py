@@ -70,6 +70,7 @@ class Command(PlainCommand):
             raise CommandError(f"name the database that was restored, as in `fencewatch --in {served()[-1]} restored`.")
         if len(options["reason"]) > MAX_REASON:
             raise CommandError(f"the reason has more than {MAX_REASON:,} characters.")
+        embedded.require_own_database(say=self.stdout.write)
         with embedded.database():
             self._run(options)
 
