@@ -120,6 +120,15 @@ def test_the_charts_follow_the_theme_and_the_window(page: Page, enter: Enter, pa
     assert_fits_and_is_readable(page, impacts=ANY)
 
 
+def test_a_narrowed_chart_fits_before_it_is_redrawn(page: Page, enter: Enter, pages: Pages) -> None:
+    page.set_viewport_size({"width": 1440, "height": 900})
+    enter(page)
+    page.goto(f"{pages.url}/trends/")
+    expect(page.locator("#stalled .flag")).to_be_visible()
+    narrow = "chart => (chart.style.width = '350px', chart.scrollWidth - chart.clientWidth)"
+    assert page.locator("#stalled").evaluate(narrow) == 0
+
+
 def test_without_script_the_table_leads_to_the_items(new_page: Callable[..., Page], pages: Pages) -> None:
     page = new_page(java_script_enabled=False)
     give_session(page, pages, "noor")
