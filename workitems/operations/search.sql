@@ -123,10 +123,11 @@ SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off AS $$
           LIMIT 21) r
 $$;
 
--- The number of a user's audit entries with this action and outcome in the last minute.
+-- The number of a user's audit entries with this action and outcome in the last minute. VOLATILE gives the count a
+-- snapshot of its own: that of the calling expression may be older than the lock that it has just taken.
 CREATE OR REPLACE FUNCTION fencewatch.entered_in_a_minute(of_person bigint, of_verb text, of_outcome text)
 RETURNS bigint
-LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT count(DISTINCT e.xid)
       FROM fencewatch.audit_entry e
      WHERE e.actor = of_person
