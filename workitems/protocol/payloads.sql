@@ -1,5 +1,21 @@
 -- Whether a payload is stored, may be stored, or is still needed.
 
+-- Return whether a producer has reserved this payload beyond the given time from now.
+CREATE OR REPLACE FUNCTION fencewatch.payload_is_reserved(of_tenant text, of_ref text, beyond interval DEFAULT '0')
+RETURNS boolean
+LANGUAGE sql STABLE
+RETURN EXISTS (SELECT FROM fencewatch.payload_reservation r
+                WHERE r.tenant_id = of_tenant AND r.payload_ref = of_ref AND r.ends_at > clock_timestamp() + beyond);
+
+-- Keep a payload from retention for a day. This is for a producer that cannot renew the payload's date, because another
+-- one has locked that row and may still roll back. The extra hour lets later producers share the reservation.
+CREATE OR REPLACE FUNCTION fencewatch.reserve_payload(of_tenant text, of_ref text) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+    INSERT INTO fencewatch.payload_reservation (tenant_id, payload_ref, ends_at)
+    SELECT of_tenant, of_ref, clock_timestamp() + interval '25 hours'
+     WHERE NOT fencewatch.payload_is_reserved(of_tenant, of_ref, '24 hours')
+$$;
+
 -- Return whether a tenant's payload has these bytes, or null if there is none. The payload counts as stored now, and is
 -- safe from retention until the caller's transaction ends, which may enqueue an item with it. Producers do not block
 -- each other. SECURITY DEFINER, because workers may not update payloads.
@@ -12,6 +28,10 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                                   AND o.stored_at < clock_timestamp() - interval '1 hour'
                                   AND fencewatch.worker_may(of_tenant)
                                   FOR NO KEY UPDATE SKIP LOCKED));
+    SELECT fencewatch.reserve_payload(of_tenant, of_ref)
+      FROM fencewatch.payload p
+     WHERE p.tenant_id = of_tenant AND p.payload_ref = of_ref AND fencewatch.worker_may(of_tenant)
+       AND p.stored_at < clock_timestamp() - interval '1 hour';
     SELECT p.body = with_body
       FROM fencewatch.payload p
      WHERE p.tenant_id = of_tenant AND p.payload_ref = of_ref AND fencewatch.worker_may(of_tenant)
@@ -47,14 +67,22 @@ BEGIN
         PERFORM FROM fencewatch.payload_leftover l
           WHERE l.tenant_id = of_tenant AND l.payload_ref = of_ref
             FOR KEY SHARE;
-        UPDATE fencewatch.payload_leftover l SET due_at = clock_timestamp() + interval '1 day'
-         WHERE l.ctid = ANY (ARRAY(SELECT o.ctid FROM fencewatch.payload_leftover o
-                                    WHERE o.tenant_id = of_tenant AND o.payload_ref = of_ref
-                                      FOR NO KEY UPDATE SKIP LOCKED));
+        IF FOUND THEN
+            UPDATE fencewatch.payload_leftover l SET due_at = clock_timestamp() + interval '1 day'
+             WHERE l.ctid = ANY (ARRAY(SELECT o.ctid FROM fencewatch.payload_leftover o
+                                        WHERE o.tenant_id = of_tenant AND o.payload_ref = of_ref
+                                          FOR NO KEY UPDATE SKIP LOCKED));
+            PERFORM fencewatch.reserve_payload(of_tenant, of_ref) WHERE NOT FOUND;
+        END IF;
     END IF;
     RETURN fencewatch.takes_work(of_tenant);
 END $$;
 
+ALTER TABLE payload_reservation ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY owner_all ON payload_reservation TO fencewatch_owner USING (true) WITH CHECK (true);
+CREATE POLICY keeping_all ON payload_reservation TO fencewatch_keeping USING (true) WITH CHECK (false);
+GRANT SELECT, DELETE ON payload_reservation TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.payload_is_reserved TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.holds_payload(text, text, bytea) TO fencewatch_worker;
 GRANT EXECUTE ON FUNCTION fencewatch.payload_is_shared(text, text, text) TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.needs_payload(text, text) TO fencewatch_worker, fencewatch_intake,

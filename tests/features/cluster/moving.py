@@ -123,6 +123,7 @@ def fill_every_table(superuser: Any) -> None:
             " SELECT item_id, fence, 'worker', '[1.0]' FROM items() WHERE tenant_id = %s AND state = 'succeeded'",
             [tenant],
         )
+        superuser.execute("SELECT reserve_payload(%s, 'left over')", [tenant])
         rotate(tenant)
 
 

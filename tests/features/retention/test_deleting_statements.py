@@ -18,7 +18,7 @@ NOT_USERS_DATA = {
     " waiting_count mirror_count retention_count payload_seen twin control_check shadow_finding former_digest",
     "work lists of our own processes": "audit_unsealed notice notice_channel intake_delivery intent owed_erasure"
     " erasure_item payload_leftover deleted_key held_snapshot turn limit_start limit_cursor rate_limit early_webhook"
-    " worker_presence worker_release job_type_presence fencewatch_test_queue",
+    " worker_presence worker_release job_type_presence payload_reservation fencewatch_test_queue",
     "of no tenant, and kept by their periods": "django_session action_token",
 }
 # A user has named these data, so they have no period. The first function of each pair looks at holds for the second.

@@ -403,6 +403,7 @@ BEGIN
                                        LIMIT most));
     GET DIAGNOSTICS messages = ROW_COUNT;
     DELETE FROM fencewatch.payload_leftover l WHERE l.tenant_id = named;
+    DELETE FROM fencewatch.payload_reservation r WHERE r.tenant_id = named;
     WITH reports AS (DELETE FROM fencewatch.report r WHERE r.tenant_digest = e.tenant_digest RETURNING r.report_id)
     DELETE FROM fencewatch.report_part p USING reports r WHERE p.report_id = r.report_id;
     DELETE FROM fencewatch.payload_seen s WHERE s.tenant_digest = e.tenant_digest;

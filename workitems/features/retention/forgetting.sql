@@ -49,6 +49,7 @@ BEGIN
      WHERE t.taken_at < (SELECT clock_timestamp()) - interval '7 days'
        AND (t.note = ''
             OR fencewatch.may_delete() AND NOT fencewatch.has_legal_hold(coalesce(t.note_tenants, t.tenants)));
+    DELETE FROM fencewatch.payload_reservation r WHERE r.ends_at < (SELECT clock_timestamp());
     DELETE FROM fencewatch.tenant_hold h WHERE h.held_until < (SELECT clock_timestamp());
     DELETE FROM fencewatch.shadow_finding f WHERE f.found_at < (SELECT clock_timestamp()) - interval '90 days';
     RETURN greatest(sessions, tokens, items);

@@ -35,7 +35,8 @@ DECLARE
     fault text := fencewatch.reason_fault(why, ARRAY[of_item]);
     held bigint;
 BEGIN
-    -- Both the keeper's erasures and its retention hold one of these locks during a step.
+    -- The keeper holds one of these locks while it erases or removes items. It holds neither while it calls the bucket,
+    -- so that a bucket that hangs cannot keep a hold from being placed.
     PERFORM FROM fencewatch.tenant t WHERE t.tenant_digest = of_tenant FOR SHARE;
     PERFORM FROM fencewatch.retention_round FOR SHARE;
     of_item := coalesce((SELECT f.op_digest FROM fencewatch.former_digest f WHERE f.former = of_item), of_item);

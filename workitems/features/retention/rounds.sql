@@ -40,6 +40,7 @@ BEGIN
      WHERE p.ctid = ANY (locked)
        AND p.tenant_id = u.tenant_id
        AND p.payload_ref = u.payload_ref
+       AND NOT fencewatch.payload_is_reserved(u.tenant_id, u.payload_ref)
        AND NOT fencewatch.payload_is_shared(u.tenant_id, u.payload_ref, u.operation_id);
     GET DIAGNOSTICS gone = ROW_COUNT;
     WITH left_over AS MATERIALIZED (
@@ -223,8 +224,23 @@ $$;
 -- bucket. Payloads that a new item uses, or that a longer rule keeps now, are taken off the list. Those on legal hold
 -- stay on it until the hold is lifted.
 CREATE OR REPLACE FUNCTION fencewatch.payload_leftovers(most int) RETURNS TABLE (tenant_id text, payload_ref text)
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_hashjoin = off SET enable_mergejoin = off AS $$
+DECLARE
+    -- Locked in a statement of its own, so that the next one sees all that the rows' last holders have committed.
+    locked fencewatch.payload_leftover[] := ARRAY(
+        SELECT l
+          FROM fencewatch.payload_leftover l
+          LEFT JOIN fencewatch.tenant t USING (tenant_id)
+          LEFT JOIN fencewatch.items() w USING (tenant_id, operation_id)
+         WHERE l.due_at < (SELECT clock_timestamp())
+           AND (SELECT fencewatch.may_delete())
+           AND NOT fencewatch.is_on_legal_hold(t.tenant_digest, w.item_id)
+         ORDER BY l.due_at
+         LIMIT most
+           FOR UPDATE OF l SKIP LOCKED);
+BEGIN
+    RETURN QUERY
     WITH oldest AS MATERIALIZED (
         SELECT l.tenant_id, l.payload_ref,
                fencewatch.payload_is_shared(l.tenant_id, l.payload_ref, l.operation_id)
@@ -234,15 +250,8 @@ SET enable_hashjoin = off SET enable_mergejoin = off AS $$
                                      AND d.updated_at < fencewatch.kept_since('payload', w.job_type, w.state))
                   AND NOT EXISTS (SELECT FROM fencewatch.erasure_item i
                                    WHERE i.item_id = w.item_id AND i.result = 'cleared') AS is_needed
-          FROM fencewatch.payload_leftover l
-          LEFT JOIN fencewatch.tenant t USING (tenant_id)
-          LEFT JOIN fencewatch.items() w USING (tenant_id, operation_id)
-         WHERE l.due_at < (SELECT clock_timestamp())
-           AND (SELECT fencewatch.may_delete())
-           AND NOT fencewatch.is_on_legal_hold(t.tenant_digest, w.item_id)
-         ORDER BY l.due_at
-         LIMIT most
-           FOR UPDATE OF l SKIP LOCKED),
+          FROM unnest(locked) l
+          LEFT JOIN fencewatch.items() w USING (tenant_id, operation_id)),
     later AS (   -- if one cannot be deleted, the others have their turn before the next try
         UPDATE fencewatch.payload_leftover l SET due_at = clock_timestamp() + interval '1 hour'
           FROM oldest o
@@ -251,8 +260,9 @@ SET enable_hashjoin = off SET enable_mergejoin = off AS $$
         DELETE FROM fencewatch.payload_leftover l
          USING oldest o
          WHERE (l.tenant_id, l.payload_ref) = (o.tenant_id, o.payload_ref) AND o.is_needed)
-    SELECT o.tenant_id, o.payload_ref FROM oldest o WHERE NOT o.is_needed
-$$;
+    SELECT o.tenant_id, o.payload_ref FROM oldest o
+     WHERE NOT o.is_needed AND NOT fencewatch.payload_is_reserved(o.tenant_id, o.payload_ref);
+END $$;
 
 -- Delete these payloads from the database. If they are in a bucket, the caller has already deleted them there.
 CREATE OR REPLACE FUNCTION fencewatch.leftovers_deleted(of_tenants text[], of_refs text[]) RETURNS void

@@ -53,6 +53,7 @@ MOVED = (
     ),
     Table("payload", ("tenant_id", "payload_ref"), BY_ID),
     Table("payload_leftover", ("tenant_id", "payload_ref"), BY_ID, acts="true"),
+    Table("payload_reservation", ("reservation_id",), BY_ID, number="reservation_id"),
     Table("former_digest", ("former",)),
     Table("replacement", ("replaced_digest",)),
     Table("enqueue_conflict", ("op_digest", "offered_hash")),
