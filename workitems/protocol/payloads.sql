@@ -8,17 +8,17 @@ RETURN EXISTS (SELECT FROM fencewatch.payload_reservation r
                 WHERE r.tenant_id = of_tenant AND r.payload_ref = of_ref AND r.ends_at > clock_timestamp() + beyond);
 
 -- Keep a payload from retention for a day. This is for a producer that cannot renew the payload's date, because another
--- one has locked that row and may still roll back. The extra hour lets later producers share the reservation.
+-- transaction has locked that row and may still roll back. The extra hour lets later producers share the reservation.
 CREATE OR REPLACE FUNCTION fencewatch.reserve_payload(of_tenant text, of_ref text) RETURNS void
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
     INSERT INTO fencewatch.payload_reservation (tenant_id, payload_ref, ends_at)
     SELECT of_tenant, of_ref, clock_timestamp() + interval '25 hours'
      WHERE NOT fencewatch.payload_is_reserved(of_tenant, of_ref, '24 hours')
 $$;
 
 -- Return whether a tenant's payload has these bytes, or null if there is none. The payload counts as stored now, and is
--- safe from retention until the caller's transaction ends, which may enqueue an item with it. Producers do not block
--- each other. SECURITY DEFINER, because workers may not update payloads.
+-- safe from retention until the caller's transaction ends, which may enqueue an item with it. This waits for no other
+-- producer. SECURITY DEFINER, because workers may not update payloads.
 CREATE OR REPLACE FUNCTION fencewatch.holds_payload(of_tenant text, of_ref text, with_body bytea) RETURNS boolean
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.payload p SET stored_at = clock_timestamp()

@@ -96,3 +96,22 @@ def test_it_stays_if_its_item_commits_between_the_keepers_snapshot_and_its_lock(
         superuser.execute("SELECT pg_advisory_unlock(1)")
     assert keeper.result() == 3
     assert stored(store, tenants) == {(tenants[0], "prices")}
+
+
+def test_plans_that_were_made_for_empty_lists_read_few_rows(tenants, superuser):
+    calls = "SELECT count(*), reserve_payload('t', 'r') FROM payload_leftovers(10)"
+    rows_read = "SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class WHERE relname ~ '^payload_(left|res)'"
+    superuser.execute("VACUUM payload_leftover, payload_reservation")
+    with superuser.transaction(force_rollback=True):
+        superuser.execute("SET LOCAL plan_cache_mode = force_generic_plan")
+        superuser.execute(calls)
+        superuser.execute("DELETE FROM payload_reservation")
+        for table, date in (("payload_leftover", "due_at"), ("payload_reservation", "ends_at")):
+            superuser.execute(
+                f"INSERT INTO {table} (tenant_id, payload_ref, {date})"
+                " SELECT %s, n, now() FROM generate_series(1, 2000) n",
+                [tenants[0]],
+            )
+        (before,) = superuser.execute(rows_read).fetchone()
+        assert superuser.execute(calls).fetchone()[0] == 10
+        assert superuser.execute(rows_read).fetchone()[0] - before < 100

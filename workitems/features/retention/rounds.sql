@@ -228,8 +228,8 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enab
 SET enable_hashjoin = off SET enable_mergejoin = off AS $$
 DECLARE
     -- Locked in a statement of its own, so that the next one sees all that the rows' last holders have committed.
-    locked fencewatch.payload_leftover[] := ARRAY(
-        SELECT l
+    locked tid[] := ARRAY(
+        SELECT l.ctid
           FROM fencewatch.payload_leftover l
           LEFT JOIN fencewatch.tenant t USING (tenant_id)
           LEFT JOIN fencewatch.items() w USING (tenant_id, operation_id)
@@ -241,8 +241,12 @@ DECLARE
            FOR UPDATE OF l SKIP LOCKED);
 BEGIN
     RETURN QUERY
-    WITH oldest AS MATERIALIZED (
-        SELECT l.tenant_id, l.payload_ref,
+    WITH listed AS MATERIALIZED (   -- joined directly, they may be read through the whole primary key
+        SELECT l.ctid AS place, l.tenant_id, l.payload_ref, l.operation_id
+          FROM fencewatch.payload_leftover l
+         WHERE l.ctid = ANY (locked)),
+    oldest AS MATERIALIZED (
+        SELECT l.place, l.tenant_id, l.payload_ref,
                fencewatch.payload_is_shared(l.tenant_id, l.payload_ref, l.operation_id)
                OR w.item_id IS NOT NULL
                   AND NOT EXISTS (SELECT FROM fencewatch.ended_items() d
@@ -250,16 +254,14 @@ BEGIN
                                      AND d.updated_at < fencewatch.kept_since('payload', w.job_type, w.state))
                   AND NOT EXISTS (SELECT FROM fencewatch.erasure_item i
                                    WHERE i.item_id = w.item_id AND i.result = 'cleared') AS is_needed
-          FROM unnest(locked) l
+          FROM listed l
           LEFT JOIN fencewatch.items() w USING (tenant_id, operation_id)),
     later AS (   -- if one cannot be deleted, the others have their turn before the next try
         UPDATE fencewatch.payload_leftover l SET due_at = clock_timestamp() + interval '1 hour'
-          FROM oldest o
-         WHERE (l.tenant_id, l.payload_ref) = (o.tenant_id, o.payload_ref) AND NOT o.is_needed),
+         WHERE l.ctid = ANY (ARRAY(SELECT o.place FROM oldest o WHERE NOT o.is_needed))),
     off_the_list AS (
         DELETE FROM fencewatch.payload_leftover l
-         USING oldest o
-         WHERE (l.tenant_id, l.payload_ref) = (o.tenant_id, o.payload_ref) AND o.is_needed)
+         WHERE l.ctid = ANY (ARRAY(SELECT o.place FROM oldest o WHERE o.is_needed)))
     SELECT o.tenant_id, o.payload_ref FROM oldest o
      WHERE NOT o.is_needed AND NOT fencewatch.payload_is_reserved(o.tenant_id, o.payload_ref);
 END $$;
