@@ -4,7 +4,8 @@
 -- name: tallies
 -- One row per state, job type, outcome code and fault, with its state's total. Only the oldest and newest items are
 -- read, from the two ends of an index range. Zero rows: nothing waits. In a mirror, a fault alone names a cause, and
--- its outcome code is '' (fencewatch.cause_code).
+-- its outcome code is '' (fencewatch.cause_code). The test for a mirror stands outside its subqueries: beside a row
+-- security policy, PostgreSQL 16 keeps a scan in the plan even if its condition is constant false.
 WITH of_tenant AS (
     SELECT i.state, i.job_type, CASE WHEN {is_mirror} AND i.fault <> '' THEN '' ELSE i.because END AS because,
            i.fault, i.tenant_digest, sum(i.items) AS items,
@@ -46,12 +47,14 @@ SELECT c.state, c.job_type, c.because, c.fault, c.tenants, c.items, oldest.at, n
                               ORDER BY i.updated_at
                               LIMIT CASE c.state WHEN 'unknown' THEN %(few)s ELSE 1 END)
                              UNION ALL
+                             SELECT m.* FROM
                             (SELECT i.updated_at, i.op_digest FROM fencewatch.work_item i
                               WHERE i.state NOT IN ('queued', 'claimed', 'succeeded') AND NOT i.closed AND {within}
                                 AND i.state = c.state AND i.job_type = c.job_type AND i.fault = c.fault
-                                AND {is_mirror} AND i.fault <> ''
+                                AND i.fault <> ''
                               ORDER BY i.updated_at
-                              LIMIT CASE c.state WHEN 'unknown' THEN %(few)s ELSE 1 END)) f) oldest
+                              LIMIT CASE c.state WHEN 'unknown' THEN %(few)s ELSE 1 END) m
+                              WHERE {is_mirror}) f) oldest
  CROSS JOIN LATERAL (
        SELECT max(f.updated_at) AS at
          FROM {ranges}
@@ -62,11 +65,13 @@ SELECT c.state, c.job_type, c.because, c.fault, c.tenants, c.items, oldest.at, n
                               ORDER BY i.updated_at DESC
                               LIMIT 1)
                              UNION ALL
+                             SELECT m.* FROM
                             (SELECT i.updated_at FROM fencewatch.work_item i
                               WHERE i.state NOT IN ('queued', 'claimed', 'succeeded') AND NOT i.closed AND {within}
                                 AND i.state = c.state AND i.job_type = c.job_type AND i.fault = c.fault
-                                AND {is_mirror} AND i.fault <> ''
+                                AND i.fault <> ''
                               ORDER BY i.updated_at DESC
-                              LIMIT 1)) f) newest
+                              LIMIT 1) m
+                              WHERE {is_mirror}) f) newest
  WHERE c.rank <= %(most)s AND oldest.at IS NOT NULL
  ORDER BY oldest.at, c.state, c.job_type, c.because, c.fault;
