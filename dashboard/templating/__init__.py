@@ -15,6 +15,7 @@ from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.templating.partials import Engine
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.conf.mirror import is_mirror, is_watching
 
 
@@ -60,7 +61,8 @@ def render_to_string(
     name: str, context: Mapping[str, Any] | None = None, request: HttpRequest | None = None
 ) -> SafeString:
     """Render a template of the dashboard. Numbers are never localised, because forms send them back."""
-    return get_template(name).render(make_context(dict(context or {}), request, use_l10n=False, use_tz=True))
+    values: dict[str, Any] = {"can": abilities(), **(context or {})}
+    return get_template(name).render(make_context(values, request, use_l10n=False, use_tz=True))
 
 
 def render(
