@@ -1,4 +1,4 @@
-"""The command behind `make bench-attach`: first page, delay, memory, and the workers' loss. See docs/migrate/attach.md."""
+"""The command behind `make bench-attach`: first page, delay, memory, and the workers' loss. See docs/start/attach.md."""
 
 import argparse
 import contextlib

@@ -1,4 +1,4 @@
-"""The page `docs/migrate/attach.md`, followed word by word by a team whose Node.js workers are frozen and killed."""
+"""The page `docs/start/attach.md`, followed word by word by a team whose Node.js workers are frozen and killed."""
 
 import re
 import secrets
@@ -28,7 +28,7 @@ from tests.factories.node_team import Program, Team, killed, node_team, parked
 from tests.fixtures.processes import ROOT, wait_until
 from tests.fixtures.stripe_mock import StripeMock
 
-TEXT = (ROOT / "docs/migrate/attach.md").read_text()
+TEXT = (ROOT / "docs/start/attach.md").read_text()
 COMMANDS = "".join(blocks(TEXT, "sh")).splitlines()
 INSTALL, ATTACH, WITH_PROFILE, WITH_FILE, BACK_UP, RESTORE, LET_ACT, MOVE, ELSEWHERE, WEB, RESTORED = COMMANDS
 GRANT, INDEX = blocks(TEXT, "sql")

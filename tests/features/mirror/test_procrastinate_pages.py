@@ -20,7 +20,7 @@ from tests.fixtures.cluster import Cluster
 from tests.fixtures.processes import ROOT, wait_until
 from tests.fixtures.wheels import build_wheel, install
 
-GUIDE = (ROOT / "docs/migrate/attach.md").read_text()
+GUIDE = (ROOT / "docs/start/attach.md").read_text()
 LET_SETTLE = """
 SET LOCAL ROLE fencewatch_owner; SET LOCAL fencewatch.syncs = 'on';
 UPDATE fencewatch.work_item SET updated_at = updated_at - interval '1 hour' WHERE state = 'unknown';

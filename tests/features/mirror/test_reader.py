@@ -60,7 +60,7 @@ def test_it_finds_each_unfinished_row_once_and_no_succeeded_one(team: Team, sour
 
 
 def test_the_index_stands_in_the_documents_and_leaves_heartbeats_hot(team: Team) -> None:
-    assert INDEX in (Path(__file__).parents[3] / "docs/migrate/attach.md").read_text()
+    assert INDEX in (Path(__file__).parents[3] / "docs/start/attach.md").read_text()
     team.add("claimed")
     team.run(INDEX)
     with team.superuser.transaction():

@@ -25,7 +25,7 @@ from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
 from tests.fixtures.skips import require
 
 pytestmark = [pytest.mark.programs, pytest.mark.long]
-TEXT = "".join((ROOT / f"docs/migrate/{page}.md").read_text() for page in ("attach", "attach-service"))
+TEXT = "".join((ROOT / f"docs/start/{page}.md").read_text() for page in ("attach", "attach-service"))
 CERTIFY = (
     "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ops.example -addext subjectAltName=IP:127.0.0.1"
     " -keyout key.pem -out certificate.pem"
