@@ -33,6 +33,7 @@ SCHEMAS = {
     23: "73b093a6",
     24: "c7429739",
     25: "e3322b48",
+    26: "60b7cca9",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

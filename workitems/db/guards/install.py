@@ -147,6 +147,7 @@ FILES = (
     "features/cluster/sharding/permission_expiry.sql",
     "features/cluster/sharding/set_back.sql",
     "features/cluster/sharding/metadata_sync.sql",
+    "operations/next_steps.sql",
     "features/shadow/shadow.sql",
     "features/alerting/metrics/counting.sql",
     "features/alerting/metrics/waiting.sql",

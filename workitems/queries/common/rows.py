@@ -151,6 +151,11 @@ class Row:
         return self.lapsed or self.without_progress
 
     @property
+    def needs_taking(self) -> bool:
+        """True if the item is stalled, and a person should take it from its worker rather than wait for a takeover."""
+        return situations.needs_taking(self.stored, self.facts)
+
+    @property
     def waits_for_hold(self) -> bool:
         """True if a worker could claim this item, except that its job type is on hold (paused)."""
         return self.held and (self.lapsed or (self.state is State.QUEUED and not self.awaits_approval))
@@ -293,7 +298,7 @@ def _fields(item: Any, facts: JobFacts) -> dict[str, Any]:
 def _next_owner(item: Any, *, state: State | MirrorState, facts: JobFacts, lapsed: bool) -> str:
     if item.closed or state is MirrorState.GONE:
         return "Nobody"
-    if (lapsed or item.is_without_progress) and is_mirror():
+    if situations.needs_taking(item, facts):
         return "On-call"
     if item.start_when_approved is not None:
         return facts.next_owner(State.QUARANTINED)

@@ -6,6 +6,7 @@ from typing import Any
 
 from django.utils.timezone import get_current_timezone
 
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
 from fencewatch.workitems.protocol.lease import FOREIGN
@@ -17,6 +18,7 @@ from fencewatch.workitems.text.zones import abbreviation, in_zone
 from fencewatch.workitems.worker.provider_steps import REPEAT_PENDING_SECONDS
 
 LONG_DUE = 300  # seconds after which an unclaimed due item is shown as overdue
+TAKEOVER_SECONDS = 60  # most expired leases are taken over within this time
 _NEXT_CLAIM = 30  # seconds in which a worker is expected to fill a place that came free
 _TWIN = "It has the same payload as an earlier operation, so it was probably sent twice. It waits for approval."
 _GONE = (
@@ -49,6 +51,17 @@ def is_held(item: Any) -> bool:
     """Return whether an item's job type is paused, for all tenants or for the item's."""
     ends = (item.registered and item.registered.held_until, item.tenant_held_until)
     return any(until is not None and until > item.clock for until in ends)
+
+
+def needs_taking(item: Any, facts: JobFacts) -> bool:
+    """Return whether a person should take a stalled item from its worker, rather than wait for a takeover."""
+    if not item.is_lapsed:
+        return bool(item.is_without_progress)
+    if facts.is_foreign or not abilities().run_jobs:  # their takeover, if there is one, may repeat the call
+        return not is_held(item)
+    if is_held(item) or item.paused_until is not None or facts.key_is_over(item.clock):
+        return False
+    return bool(item.begun and -item.lease_left >= TAKEOVER_SECONDS)
 
 
 def waits_for_pause(item: Any) -> bool:

@@ -1,0 +1,209 @@
+"""The next step of each unresolved item: one operator action, or one named wait. Item, list and cause all show it.
+
+This module says which actions would bring an item further, best first. The database says which of them it accepts, by
+the function that the action itself asks. So a step does not depend on who looks, and is never one that is refused.
+"""
+
+import datetime
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+
+from fencewatch.workitems.conf.abilities import abilities
+from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.queries.common.payload_checks import CheckRun, newest_checks
+from fencewatch.workitems.queries.common.rows import Row
+from fencewatch.workitems.queries.inbox.diagnosis import diagnose
+from fencewatch.workitems.states import MirrorState, State
+from fencewatch.workitems.verbs import ACKNOWLEDGE, CLOSE_DOUBLE, VERBS, labels
+
+WAITS = {
+    "worker": "Wait for a worker",
+    "its_worker": "Wait for its worker",
+    "takeover": "Wait for a takeover",
+    "due": "Wait until it is due",
+    "limit": "Wait for the limit",
+    "pause": "Wait for the pause to end",
+    "provider_pause": "Wait for the provider’s pause",
+    "provider": "Wait for the provider",
+    "code": "Wait for its job’s code",
+    "key_record": "Wait for a new key record",
+    "second_approver": "Wait for a second approver",
+    "lookup": "Wait for the lookup",
+    "payload_check": "Wait for the payload check",
+    "settle_time": "Wait for the settle time",
+    "lease": "Wait for its lease to end",
+    "confirmation": "Wait for the table’s answer",
+    "resumption": "Wait for the database to resume",
+    "write_access": "Wait for write access",
+    "owner": "Left to its owner",
+    "elsewhere": "Left to your own tools",
+}
+"""The label of each named wait."""
+
+# These refusals end without a decision about the item, so it waits for that instead of taking the next best action.
+_WAIT_FOR = {
+    "reconcile_runs": "lookup",
+    "check_runs": "payload_check",
+    "not_settled": "settle_time",
+    "lease_not_expired": "lease",
+    "unconfirmed": "confirmation",
+    "suspended": "resumption",
+    "read_only": "write_access",
+}
+_MATTERS = "SELECT * FROM fencewatch.open_matters(%b::bytea[])"
+_REFUSALS = "SELECT * FROM fencewatch.first_refusals(%b::bytea[], %s::text[])"
+
+
+@dataclass(frozen=True, kw_only=True)
+class Step:
+    """An item's next step. `code` is that of an action, or a key of `WAITS`."""
+
+    code: str
+    owner: str
+    until: datetime.datetime | None = None  # when a wait ends, if that is known
+    barred: tuple[tuple[str, str], ...] = ()  # the better actions, each with the code of its refusal
+
+    @property
+    def verb(self) -> str:
+        """The action's code, or "" for a wait."""
+        return "" if self.code in WAITS else self.code
+
+    @property
+    def label(self) -> str:
+        """The step in a few words, such as `Reconcile` or `Wait for the lookup`."""
+        if self.code in (ACKNOWLEDGE.code, CLOSE_DOUBLE.code):  # their buttons do not name their object
+            return labels.ACTIONS[self.code]
+        return WAITS.get(self.code) or VERBS[self.code].button
+
+
+@dataclass(frozen=True)
+class _Matters:
+    """A row of `fencewatch.open_matters`."""
+
+    has_alarm: bool = False
+    has_double: bool = False
+    has_request: bool = False
+    was_asked_in_vain: bool = False
+    is_too_early: bool = False
+    settles_at: datetime.datetime | None = None
+
+
+_NO_MATTERS = _Matters()
+
+
+def next_steps(rows: Sequence[Row]) -> Mapping[bytes, Step]:
+    """Return the next step of each of these items that has one, by digest. Call this inside `operator_context`."""
+    if not rows:
+        return {}
+    found = fetch_all(_MATTERS, [[row.digest for row in rows]], using=DASHBOARD)
+    matters = {bytes(digest): _Matters(*rest) for digest, *rest in found}
+    checks = newest_checks([row.stored for row in rows if _has_checks(row)], at=rows[0].stored.clock)
+    wanted = {
+        row.digest: _wanted(row, matters.get(row.digest, _NO_MATTERS), checks.get(row.stored.item_id)) for row in rows
+    }
+    asked = {digest: " ".join(verbs) for digest, verbs in wanted.items() if isinstance(verbs, tuple)}
+    answers = fetch_all(_REFUSALS, [list(asked), list(asked.values())], using=DASHBOARD) if asked else []
+    refusals = {bytes(digest): because for digest, because in answers}
+    steps = {}
+    for row in rows:
+        step = wanted[row.digest]
+        if isinstance(step, tuple):
+            # An item is missing if it has just moved to the archive.
+            because = refusals.get(row.digest, ["archived"] * len(step))
+            step = _first_allowed(row, step, because, matters.get(row.digest, _NO_MATTERS))
+        if step:
+            steps[row.digest] = step
+    return steps
+
+
+def _has_checks(row: Row) -> bool:
+    return row.waits_for_producer and not row.facts.has_unread_payloads
+
+
+def _wanted(row: Row, matters: _Matters, check: CheckRun | None) -> Step | tuple[str, ...] | None:
+    """Return an item's step if no refusal can change it, or else the actions that would help, best first."""
+    can = abilities()
+    if matters.has_alarm:
+        return Step(code=ACKNOWLEDGE.code if can.act else "elsewhere", owner="On-call")
+    if matters.has_double:
+        return Step(code=CLOSE_DOUBLE.code, owner=row.facts.owner or "On-call")
+    if matters.has_request:
+        return Step(code="second_approver", owner="A second approver")
+    if row.closed or row.state in (State.SUCCEEDED, MirrorState.GONE) or row.stored.archived_at:
+        return None
+    wanted = _by_state(row, matters, check)
+    if isinstance(wanted, str):
+        return _wait(row, wanted, matters)
+    if not can.act:
+        return _wait(row, "elsewhere", matters)
+    return tuple(verb for verb in wanted if can.run_jobs or VERBS[verb].works_on_mirror)
+
+
+def _by_state(row: Row, matters: _Matters, check: CheckRun | None) -> str | Sequence[str]:
+    """Return the name of an unresolved item's wait, or the actions that would help, best first."""
+    if row.waits_for_producer:
+        useful = diagnose([check]).useful_actions(is_unread=row.facts.has_unread_payloads)
+        return list(dict.fromkeys([*useful, "replace", "reject"])) if useful else "payload_check"
+    if row.state is State.UNKNOWN:
+        return _for_unknown(row, matters)
+    if row.state is State.FAILED_TERMINAL:
+        return ["redrive"] * row.ran_out + ["abandon"] if abilities().run_jobs else "owner"
+    if row.needs_taking:
+        return ["revoke"]
+    return _wait_for_workers(row)
+
+
+def _for_unknown(row: Row, matters: _Matters) -> str | Sequence[str]:
+    asks = ["reconcile"] * row.facts.reconciles
+    if row.stored.is_denied or row.facts.is_safe_to_repeat:
+        return ["redrive", "abandon", *asks, "verdict"]
+    if matters.is_too_early:
+        return "settle_time" if _is_settling(row, matters) else [*asks, "verdict"]
+    # Fencewatch's own tries fail during an outage, and asking again is the safe way out of one.
+    return ["verdict", *asks] if matters.was_asked_in_vain else [*asks, "verdict"]
+
+
+def _wait_for_workers(row: Row) -> str:
+    """Return the name of the wait of a queued or claimed item that needs no decision."""
+    if row.state is State.CLAIMED and not row.lapsed:
+        return "provider" if row.is_pending else "its_worker"
+    waits = {
+        "code": not row.facts.registered,
+        "key_record": row.facts.key_is_over(row.stored.clock),
+        "provider": row.is_pending,
+        "pause": row.waits_for_hold,
+        "provider_pause": row.waits_for_pause or (row.lapsed and row.stored.paused_until is not None),
+        "takeover": row.lapsed,
+        "limit": row.waits_for_limit,
+        "due": row.due_in_seconds is not None,
+    }
+    return next((name for name, applies in waits.items() if applies), "worker")
+
+
+def _first_allowed(row: Row, verbs: Sequence[str], refusals: Sequence[str], matters: _Matters) -> Step:
+    """Return the step for `verbs`, given the code that bars each of them up to the first that is allowed."""
+    barred = tuple(zip(verbs, refusals, strict=False))
+    for place, because in enumerate(refusals):
+        if because == "looked_before_settled" and _is_settling(row, matters):
+            because = "not_settled"  # another lookup would be as early
+        if because in _WAIT_FOR:
+            return _wait(row, _WAIT_FOR[because], matters, barred=barred[:place])
+    if len(refusals) == len(verbs):
+        return _wait(row, "elsewhere", matters, barred=barred)
+    return Step(code=verbs[len(refusals)], owner=row.next_owner, barred=barred)
+
+
+def _is_settling(row: Row, matters: _Matters) -> bool:
+    return bool(matters.settles_at and matters.settles_at > row.stored.clock)
+
+
+def _wait(row: Row, name: str, matters: _Matters, *, barred: tuple[tuple[str, str], ...] = ()) -> Step:
+    ends = {
+        "settle_time": matters.settles_at,
+        "pause": row.facts.held_until,
+        "provider_pause": row.stored.paused_until,
+        "due": row.since,
+        "lease": row.lease_expires_at,
+    }
+    return Step(code=name, owner=row.next_owner, until=ends.get(name), barred=barred)
