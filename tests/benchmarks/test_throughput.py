@@ -13,12 +13,12 @@ from typing import Any
 import pytest
 from django.db import connections
 
-from fencewatch.workitems.protocol.lease import OLDEST, PROTOCOL
+from fencewatch.workitems.protocol.lease import OLDEST
 from tests.factories.items import JOB_TYPE, add_job_type
-
-STATEMENTS = PROTOCOL
+from tests.factories.statements import as_sent
 
 ORDINARY = {"alone": False, "overdue": False, "fingerprint": None, "with_payload": False, "since": None, **OLDEST}
+STATEMENTS = {name: as_sent(name, ORDINARY) for name in ("claim", "finish", "heartbeat")}
 BATCH = 200
 ROWS = 10_000  # per table and round
 ROUNDS = 7

@@ -3,8 +3,11 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from fencewatch.workitems import protocol
-from fencewatch.workitems.db.statements import statements
+from fencewatch.workitems.db.statements import filled, statements
+from fencewatch.workitems.protocol import writes
 from fencewatch.workitems.protocol.lease import PROTOCOL
 
 ROOT = Path(__file__).parents[2]
@@ -85,6 +88,18 @@ def test_every_security_definer_function_sets_its_search_path() -> None:
     definers = [found for found in heads if "SECURITY DEFINER" in found]
     assert len(definers) > 100
     assert [found.splitlines()[0] for found in definers if "SET search_path = pg_catalog, pg_temp" not in found] == []
+
+
+def test_a_placeholder_without_a_part_is_an_error() -> None:
+    assert filled("SELECT {first}, '{1,2}'", first="1") == "SELECT 1, '{1,2}'"
+    with pytest.raises(KeyError, match="second"):
+        filled("SELECT {first}, {second}", first="1")
+
+
+@pytest.mark.parametrize("only_in_a_batch", ["SKIP LOCKED", "w.ctid = ", "lock_timeout"])
+def test_a_write_that_waits_has_none_of_the_shortcuts_of_a_batch(only_in_a_batch: str) -> None:
+    assert any(only_in_a_batch in writes._text(name, waits=False) for name in writes._MORE)
+    assert [name for name in writes._MORE if only_in_a_batch in writes._text(name, waits=True)] == []
 
 
 def test_every_statement_of_the_protocol_has_a_function_of_the_same_name() -> None:

@@ -130,7 +130,7 @@ def test_the_documents_name_every_function_that_locks_an_item_before_it_writes()
         parts = re.split(r"(?:CREATE OR REPLACE FUNCTION fencewatch\.|-- name: )(\w+)", source.read_text())
         for name, text in zip(parts[1::2], parts[2::2], strict=True):
             locks = re.findall(r"work_item w\b[^;]*?FOR (?:UPDATE|SHARE)(?! TO)[^;\n]*", text)
-            found |= {name for lock in locks if "SKIP LOCKED" not in lock}
+            found |= {name for lock in locks if not re.search("SKIP LOCKED|{skip_locked}", lock)}
     page = " ".join((ROOT / "docs/internals/architecture.md").read_text().split())
     (names,) = re.findall(r"lock the row first and write later in the same transaction:(.*?)\.", page)
     assert found == set(re.findall(r"`(\w+)`", names))

@@ -61,7 +61,7 @@ def test_postgresql_accepts_every_definition_with_its_conditions_watched(databas
 
 def test_a_replaced_statement_is_the_one_that_the_product_runs() -> None:
     finish = next(found for found in definitions() if (found.file, found.name) == ("protocol/protocol.sql", "finish"))
-    original = writes._text("finish", waits=False)
+    original = PROTOCOL["finish"]
     try:
         put(finish, "SELECT 'mutant'")
         assert PROTOCOL["finish"] == writes._text("finish", waits=False) == "SELECT 'mutant'"

@@ -10,9 +10,10 @@ import pytest
 from django.db import connections, transaction
 
 from fencewatch.workitems import protocol
-from fencewatch.workitems.protocol.lease import OLDEST, PROTOCOL
+from fencewatch.workitems.protocol.lease import OLDEST
 from fencewatch.workitems.protocol.writes import keys_of
 from tests.factories.items import add_job_type, enqueue, guard_off
+from tests.factories.statements import as_sent
 from tests.fixtures.cluster import TENANTS, Cluster, Database, point_aliases_at
 
 pytestmark = pytest.mark.system
@@ -34,7 +35,7 @@ def explain(name: str, parameters: dict[str, Any], options: str = "COSTS OFF") -
             order.append(match[1])
         return f"${order.index(match[1]) + 1}"
 
-    text = re.sub(r"%\((\w+)\)[sb]", numbered, PROTOCOL[name])
+    text = re.sub(r"%\((\w+)\)[sb]", numbered, as_sent(name, parameters))
     connections["worker"].ensure_connection()
     connection = connections["worker"].connection
     with transaction.atomic(using="worker"), psycopg.ClientCursor(connection) as cursor:
@@ -148,10 +149,10 @@ def test_every_write_under_a_claim_uses_the_primary_key(
             assert_by_primary_key(explain(name, {**keys_of(busy[:size]), **extra(size)}), f"{name} of {size}")
 
 
-def test_claim_and_takeover_use_their_own_indexes(busy: list[protocol.Claim]) -> None:
-    plan = explain("claim", CLAIM)
-    assert "Index Scan using work_item_queued" in plan, plan
-    assert "Index Scan using work_item_in_flight" in plan, plan
+@pytest.mark.parametrize(("overdue", "index"), [(False, "work_item_queued"), (True, "work_item_in_flight")])
+def test_claim_and_takeover_use_their_own_indexes(busy: list[protocol.Claim], overdue: bool, index: str) -> None:
+    plan = explain("claim", {**CLAIM, "overdue": overdue})
+    assert f"Index Scan using {index}" in plan, plan
     assert "Seq Scan on work_item" not in plan, plan
     assert "Tid Scan on work_item" in plan, plan
 

@@ -14,6 +14,7 @@ from psycopg.errors import Diagnostic
 from psycopg.pq import Format
 
 _NAME = re.compile(r"^-- name: (\w+)$", re.MULTILINE)
+_PLACEHOLDER = re.compile(r"\{([a-z_]+)\}")
 _PADDING = re.compile(r"('[^']*')|(?:--.*|\s)+")  # the group skips strings
 _BROKEN_CONNECTION = ("08", "57P0")  # SQLSTATE prefixes; client-side errors have no SQLSTATE
 _UNREPLICATED = "01000"  # "canceling wait for synchronous replication": committed here, perhaps nowhere else
@@ -102,6 +103,14 @@ def statements(path: Path) -> Mapping[str, str]:
     """Return the statements of an .sql file by name. Each begins at a `-- name:` line."""
     parts = _NAME.split(path.read_text(encoding="utf-8"))
     return {name: body.strip().rstrip(";") for name, body in zip(parts[1::2], parts[2::2], strict=True)}
+
+
+def filled(statement: str, /, **parts: str) -> str:
+    """Return a statement with the SQL `parts[name]` for each `{name}`. Raises KeyError if one is not given.
+
+    The parts are not quoted, so pass values as parameters instead.
+    """
+    return _PLACEHOLDER.sub(lambda found: parts[found[1]], statement)
 
 
 def shortened(statement: str) -> str:

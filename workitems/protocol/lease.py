@@ -14,7 +14,14 @@ from typing import Any, NamedTuple
 from django.db import DatabaseError, connections
 
 from fencewatch.workitems.db.restore import marks
-from fencewatch.workitems.db.statements import ask_for_binary, fetch_all, shortened, statements, watch_replication
+from fencewatch.workitems.db.statements import (
+    ask_for_binary,
+    fetch_all,
+    filled,
+    shortened,
+    statements,
+    watch_replication,
+)
 from fencewatch.workitems.errors import BadJobType
 from fencewatch.workitems.protocol import limits
 from fencewatch.workitems.states import LEGACY, Target
@@ -305,9 +312,8 @@ def _claims_of(rows: Sequence[Sequence[Any]], *, before: float) -> list[Claim]:
 @cache
 def _claim_text(overdue: bool, by_partition: bool, limited: bool) -> str:
     """Return the claim statement with its choices as constants, so that the plan has only the branch that is used."""
-    text = PROTOCOL["claim"].replace("%(overdue)s", str(overdue)).replace("%(by_partition)s", str(by_partition))
-    text = text.replace("%(limited)s", str(limited))
-    return shortened(_LIMITED["claim_limited"].replace("{claim}", text) if limited else text)
+    text = filled(PROTOCOL["claim"], overdue=str(overdue), by_partition=str(by_partition), limited=str(limited))
+    return shortened(filled(_LIMITED["claim_limited"], claim=text) if limited else text)
 
 
 @contextmanager

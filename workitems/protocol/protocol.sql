@@ -10,10 +10,15 @@
 -- now() is the start of the transaction and would shorten leases.
 --
 -- Batch statements lock rows in the order of their arrays, which callers sort by key, and skip locked rows, so they
--- never wait for each other. If a row is missing from the result, the caller retries that item alone (writes.py):
--- without SKIP LOCKED, and joined by key instead of ctid, since the row may have a new version after the wait. Only
--- that result shows that a claim is lost. A new reference may have to wait for the transaction of a webhook's view. A
--- batch then gives up after a lock timeout, and its writes are retried alone, without one.
+-- never wait for each other. If a row is missing from the result, the caller retries that item alone, and waits for
+-- its lock. Only that result shows that a claim is lost. writes.py fills these placeholders for the two cases:
+--
+-- - {skip_locked} is SKIP LOCKED in a batch, and empty otherwise.
+-- - {same_row} joins by ctid in a batch, and otherwise by key, since the row may have a new version after the wait.
+-- - {set_lock_timeout} is always true. In a batch it sets a short timeout, because a new reference may have to wait for
+--   the transaction of a webhook's view. The batch then gives up, and its writes are retried alone, without one.
+--
+-- In `claim`, lease.py fills {overdue}, {by_partition} and {limited} with true or false.
 
 -- name: claim
 -- Claim items of one job type: `overdue` ones, whose lease has expired; or due ones. Those are a number of the oldest
@@ -38,7 +43,7 @@ WITH t AS MATERIALIZED (   -- or the table of job types would be searched again 
     SELECT t.target, least(t.lease_seconds, %(lease)s::int) AS lease_seconds, t.system, t AS type
       FROM fencewatch.job_type t
      WHERE t.name = %(job_type)s
-       AND (t.limits IS NOT NULL) = %(limited)s
+       AND (t.limits IS NOT NULL) = {limited}
        AND t.fingerprint = coalesce(%(fingerprint)s, t.fingerprint))   -- this worker has the current definition
 UPDATE fencewatch.work_item w
    SET state = 'claimed',
@@ -52,11 +57,11 @@ UPDATE fencewatch.work_item w
        runs_alone = %(alone)s OR t.target = 'D',
        outcome_code = 'knows_pending'   -- for the guard, which removes it
   FROM t
- WHERE w.ctid = ANY (CASE WHEN %(limited)s THEN
-                     (SELECT fencewatch.admit(%(job_type)s, %(overdue)s, %(digests)b::bytea[],
+ WHERE w.ctid = ANY (CASE WHEN {limited} THEN
+                     (SELECT fencewatch.admit(%(job_type)s, {overdue}, %(digests)b::bytea[],
                                               %(priorities)b::smallint[], %(heads)b::timestamptz[], %(shares)b::int[],
                                               %(limit)s::int, %(free_keys)b::bytea[]))::tid[]
-                     WHEN %(overdue)s THEN
+                     WHEN {overdue} THEN
                      ARRAY(SELECT q.ctid FROM fencewatch.work_item q
                             WHERE q.state = 'claimed'
                               AND q.attempts > 0
@@ -69,7 +74,7 @@ UPDATE fencewatch.work_item w
                             ORDER BY q.claimed_at
                             LIMIT %(limit)s::bigint
                               FOR UPDATE SKIP LOCKED)
-                     WHEN %(by_partition)s THEN
+                     WHEN {by_partition} THEN
                      ARRAY(SELECT mine.at
                              FROM unnest(%(digests)b::bytea[], %(priorities)b::smallint[], %(heads)b::timestamptz[],
                                          %(shares)b::int[]) AS p (tenant_digest, priority, head, share)
@@ -115,7 +120,7 @@ UPDATE fencewatch.work_item w
                               FOR UPDATE SKIP LOCKED)
                      END)
    AND (w.state || '' = 'queued' OR w.state || '' = 'claimed' AND w.lease_expires_at < (SELECT clock_timestamp()))
-   AND (NOT %(overdue)s OR %(alone)s OR fencewatch.is_first_takeover(w))   -- admission.sql does not check this
+   AND (NOT {overdue} OR %(alone)s OR fencewatch.is_first_takeover(w))   -- admission.sql does not check this
    AND %(job_type)s <> ALL ((SELECT fencewatch.held_types())::text[])   -- checked once, before any item is read
 RETURNING w.tenant_id, w.operation_id, w.job_type, t.target, w.fence, w.lease_owner AS worker, w.attempts,
           w.max_attempts, w.payload_ref, w.payload_hash, t.lease_seconds,
@@ -227,11 +232,11 @@ WITH mine AS MATERIALIZED (
             OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline()))
        AND (SELECT fencewatch.suspension()) IS NULL
      ORDER BY mine.place
-       FOR UPDATE OF w SKIP LOCKED)
+       FOR UPDATE OF w{skip_locked})
 UPDATE fencewatch.work_item w
    SET effect_fence = w.fence, effect_at = clock_timestamp(), effect_system = mine.system, waiting_in_worker = false
   FROM mine
- WHERE w.ctid = mine.at
+ WHERE {same_row}
    AND w.fence = mine.fence
    AND w.state = 'claimed'
 RETURNING mine.place, w.state, (pg_current_wal_insert_lsn() - '0/0')::bigint;
@@ -251,13 +256,13 @@ WITH mine AS MATERIALIZED (
        AND w.fence = mine.fence
        AND w.state = 'claimed'
        AND w.lease_owner = mine.lease_owner
-     WHERE (SELECT set_config('lock_timeout', '100ms', true)) IS NOT NULL
+     WHERE {set_lock_timeout}
      ORDER BY mine.place
-       FOR UPDATE OF w SKIP LOCKED)
+       FOR UPDATE OF w{skip_locked})
 UPDATE fencewatch.work_item w
    SET proceed_fence = w.fence
   FROM mine
- WHERE w.ctid = mine.at
+ WHERE {same_row}
    AND w.fence = mine.fence
    AND w.state = 'claimed'
    AND (NOT mine.if_webhook OR fencewatch.take_kept_success(w.tenant_id, w.operation_id, mine.fence, w.lease_owner))
@@ -305,13 +310,13 @@ WITH mine AS MATERIALIZED (
        AND (NOT w.waiting_in_worker OR (SELECT fencewatch.suspension()) IS NULL)
        AND w.progress < mine.progress
      ORDER BY mine.place
-       FOR UPDATE OF w SKIP LOCKED)
+       FOR UPDATE OF w{skip_locked})
 UPDATE fencewatch.work_item w
    SET lease_expires_at = clock_timestamp() + make_interval(secs => mine.lease_seconds),
        progress = mine.progress,
        waiting_in_worker = false
   FROM mine
- WHERE w.ctid = mine.at
+ WHERE {same_row}
    AND w.fence = mine.fence
    AND w.state = 'claimed'
 RETURNING mine.place, w.state, (pg_current_wal_insert_lsn() - '0/0')::bigint;
@@ -332,11 +337,11 @@ WITH mine AS MATERIALIZED (
        AND w.state = 'claimed'
        AND w.lease_owner = mine.lease_owner
      ORDER BY mine.place
-       FOR UPDATE OF w SKIP LOCKED)
+       FOR UPDATE OF w{skip_locked})
 UPDATE fencewatch.work_item w
    SET lease_expires_at = greatest(w.lease_expires_at, clock_timestamp() + make_interval(secs => mine.seconds))
   FROM mine
- WHERE w.ctid = mine.at
+ WHERE {same_row}
    AND w.fence = mine.fence
    AND w.state = 'claimed'
 RETURNING mine.place, w.state;
@@ -364,7 +369,7 @@ WITH mine AS MATERIALIZED (
        AND (mine.next_state <> 'failed_terminal' OR (SELECT fencewatch.suspension()) IS NULL)
        AND (mine.next_state <> 'quarantined' OR w.effect_fence IS DISTINCT FROM w.fence)
      ORDER BY mine.place
-       FOR UPDATE OF w SKIP LOCKED)
+       FOR UPDATE OF w{skip_locked})
 UPDATE fencewatch.work_item w
    SET state = mine.next_state,
        outcome_code = mine.outcome_code,
@@ -373,7 +378,7 @@ UPDATE fencewatch.work_item w
        lease_owner = NULL,
        lease_expires_at = NULL
   FROM mine
- WHERE w.ctid = mine.at
+ WHERE {same_row}
    AND w.fence = mine.fence
    AND w.state = 'claimed'
 RETURNING mine.place, w.state;
@@ -409,7 +414,7 @@ WITH mine AS MATERIALIZED (
       JOIN fencewatch.job_type t ON t.name = w.job_type
      CROSS JOIN LATERAL (SELECT (mine.waiting OR mine.away IS NOT NULL)::int AS unspent) d
      ORDER BY mine.place
-       FOR UPDATE OF w SKIP LOCKED)
+       FOR UPDATE OF w{skip_locked})
 UPDATE fencewatch.work_item w
    SET state = mine.next_state,
        outcome_code = CASE mine.next_state WHEN 'queued' THEN 'away:' || mine.away ELSE 'attempts_used_up' END,
@@ -425,7 +430,7 @@ UPDATE fencewatch.work_item w
        lease_owner = NULL,
        lease_expires_at = NULL
   FROM mine
- WHERE w.ctid = mine.at
+ WHERE {same_row}
    AND w.fence = mine.fence
    AND w.state = 'claimed'
 RETURNING mine.place, w.state;
@@ -439,7 +444,7 @@ SELECT mine.place, noted.state
        WITH ORDINALITY AS mine (tenant_id, operation_id, fence, lease_owner, reference, call, place)
  CROSS JOIN LATERAL fencewatch.refer_with_call(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner,
                                                mine.reference, mine.call::jsonb) AS noted (state)
- WHERE (SELECT set_config('lock_timeout', '100ms', true)) IS NOT NULL;
+ WHERE {set_lock_timeout};
 
 -- name: withdraw
 -- Withdraw the effect stamps of claims that certainly did nothing (providers.sql). Like the next two statements, this
@@ -457,7 +462,7 @@ WITH mine AS MATERIALIZED (
        AND w.state = 'claimed'
        AND w.lease_owner = mine.lease_owner
      ORDER BY mine.place
-       FOR UPDATE OF w SKIP LOCKED)
+       FOR UPDATE OF w{skip_locked})
 SELECT mine.place, done.state
   FROM mine
  CROSS JOIN LATERAL fencewatch.withdraw_stamp(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner,
@@ -478,7 +483,7 @@ WITH mine AS MATERIALIZED (
        AND w.state = 'claimed'
        AND w.lease_owner = mine.lease_owner
      ORDER BY mine.place
-       FOR UPDATE OF w SKIP LOCKED)
+       FOR UPDATE OF w{skip_locked})
 SELECT mine.place, done.state
   FROM mine
  CROSS JOIN LATERAL fencewatch.defer(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner, mine.code,
@@ -498,7 +503,7 @@ WITH mine AS MATERIALIZED (
        AND w.state = 'claimed'
        AND w.lease_owner = mine.lease_owner
      ORDER BY mine.place
-       FOR UPDATE OF w SKIP LOCKED)
+       FOR UPDATE OF w{skip_locked})
 SELECT mine.place, done.state
   FROM mine
  CROSS JOIN LATERAL fencewatch.retry(mine.tenant_id, mine.operation_id, mine.fence, mine.lease_owner) AS done (state);

@@ -11,7 +11,7 @@ from typing import Any
 from django.db import connections, transaction
 
 from fencewatch.workitems.db.restore import marks
-from fencewatch.workitems.db.statements import array_text, fetch_all, watch_replication
+from fencewatch.workitems.db.statements import array_text, fetch_all, filled, watch_replication
 from fencewatch.workitems.protocol.lease import FOREIGN, PROTOCOL, Claim
 from fencewatch.workitems.states import State
 
@@ -41,7 +41,17 @@ ENDS_IN = {
     Verb.QUARANTINE: State.QUARANTINED,
 }
 _NO_DETAIL: Mapping[str, Any] = MappingProxyType({})
-_BRIEFLY = "(SELECT set_config('lock_timeout', '100ms', true)) IS NOT NULL"  # in protocol.sql
+# What the placeholders of protocol.sql stand for. Its first comment gives the reasons.
+_SKIPPING = {
+    "skip_locked": " SKIP LOCKED",
+    "same_row": "w.ctid = mine.at",
+    "set_lock_timeout": "(SELECT set_config('lock_timeout', '100ms', true)) IS NOT NULL",
+}
+_WAITING = {
+    "skip_locked": "",
+    "same_row": "w.tenant_id = mine.tenant_id AND w.operation_id = mine.operation_id",
+    "set_lock_timeout": "true",
+}
 
 
 @dataclass(slots=True)
@@ -109,11 +119,8 @@ def _run(
 
 @cache
 def _text(name: str, *, waits: bool) -> str:
-    text = PROTOCOL[name]
-    if not waits:
-        return text
-    by_key = "w.tenant_id = mine.tenant_id AND w.operation_id = mine.operation_id"
-    return text.replace(" SKIP LOCKED", "").replace("w.ctid = mine.at", by_key).replace(_BRIEFLY, "true")
+    """Return the statement `name` in the form that waits for a locked row, or in the one that skips it."""
+    return filled(PROTOCOL[name], **(_WAITING if waits else _SKIPPING))
 
 
 def keys_of(claims: Sequence[Claim]) -> dict[str, list[Any]]:
