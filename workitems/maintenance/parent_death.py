@@ -18,13 +18,15 @@ done &
 """
 
 
-def tied_to_parent(ending: signal.Signals) -> Callable[[], None]:
-    """Return a `preexec_fn` by which a child receives the signal `ending` when this process exits.
+def tied_to_parent(ending: signal.Signals, *, parent: int | None = None) -> Callable[[], None]:
+    """Return a function after which a child receives the signal `ending` when this process exits.
+
+    Pass it as `preexec_fn`, or call it in the child after a fork. A child that a library has forked names its `parent`.
 
     Linux sends it, as soon as the thread that started the child exits. Elsewhere that takes one more process: a shell
     that looks once a second, and ends with the child.
     """
-    parent = os.getpid()
+    parent = parent or os.getpid()
     prctl = ctypes.CDLL(None).prctl if _HAS_PRCTL else None
 
     def tie() -> None:

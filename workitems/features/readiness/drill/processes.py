@@ -4,7 +4,6 @@ All code that calls the job's target system runs in a child. Otherwise the paren
 later children would inherit and share them.
 """
 
-import ctypes
 import logging
 import os
 import pickle
@@ -19,9 +18,9 @@ from typing import Any, Self
 from django.db import connections
 
 from fencewatch.workitems.errors import FencewatchError
+from fencewatch.workitems.maintenance.parent_death import tied_to_parent
 
 TIMEOUT_SECONDS = 60.0
-_PR_SET_PDEATHSIG = 1
 
 
 class CannotDrill(FencewatchError):
@@ -36,10 +35,10 @@ class Process:
         sys.stdout.flush()
         self._returned = TemporaryFile()  # noqa: SIM115  # `end` closes it
         self._wakes, self._wake = os.pipe()
-        command = os.getpid()
+        tie = tied_to_parent(signal.SIGKILL)  # a paused child would otherwise outlive a killed parent
         self.pid = os.fork()
         if self.pid == 0:
-            self._run(task, command=command, quiet=quiet)
+            self._run(task, tie=tie, quiet=quiet)
 
     def __enter__(self) -> Self:
         return self
@@ -47,15 +46,12 @@ class Process:
     def __exit__(self, *error: object) -> None:
         self.end()
 
-    def _run(self, task: Callable[["Process"], Any], *, command: int, quiet: bool) -> None:
-        """Run `task` in the forked child, save its result for the parent (whose pid is `command`), and exit."""
+    def _run(self, task: Callable[["Process"], Any], *, tie: Callable[[], None], quiet: bool) -> None:
+        """Call `tie` and run `task` in the forked child, save the result for the parent, and exit."""
         try:
             signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C stops the parent, which kills its children
             signal.signal(signal.SIGTERM, signal.SIG_DFL)
-            if sys.platform == "linux":  # a paused child would otherwise outlive a killed parent
-                ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0)
-            if os.getppid() != command:
-                os._exit(1)
+            tie()
             if quiet:
                 logging.disable()
             try:
