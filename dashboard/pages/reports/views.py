@@ -4,7 +4,7 @@ Files are parsed outside transactions. The results are written in one transactio
 """
 
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import contextmanager
 from tempfile import TemporaryFile
 from typing import Any
@@ -19,6 +19,7 @@ from fencewatch.dashboard.pages.common.context import PersonRequest, caller_of, 
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
 from fencewatch.dashboard.pages.reports.forms import ORDER_NEEDED, ColumnsForm, FileForm, sent_form
+from fencewatch.dashboard.pages.reports.offer import TARGETS
 from fencewatch.dashboard.pages.reports.tables import SampleTable, UnderstoodTable
 from fencewatch.dashboard.people.access import Person
 from fencewatch.dashboard.processes.request_buffer import MAX_FILE_BYTES
@@ -39,10 +40,7 @@ from fencewatch.workitems.features.reports.table import BadFile
 from fencewatch.workitems.models import Report, Tenant
 from fencewatch.workitems.queries.common.job_facts import all_job_facts
 from fencewatch.workitems.queries.common.reading import database_clock
-from fencewatch.workitems.queries.common.scope import Filters
-from fencewatch.workitems.states import State
 
-TARGETS = ("C", "D")  # only external providers issue reports
 WAIT_SECONDS = 20
 BUSY = "Another file is being read. Wait a moment, then send yours again."
 NOT_PERMITTED = "You may not record verdicts about this job type. This needs the permission “verdict”."
@@ -50,16 +48,6 @@ TOO_LARGE = "It is larger than 64 MB. Choose a shorter time at the provider, or 
 GONE = "This file is no longer kept. Send it again."
 
 _parse_lock = threading.Lock()  # one file at a time per process, because a large one takes seconds of CPU
-
-
-def file_for(filters: Filters, targets: Mapping[str, str]) -> str:
-    """Return the job type for which the work list should offer to upload a provider's report, or "".
-
-    The list must be filtered to the unknown items of a single job type, and its target type must support reports.
-    `targets` has each job type's target type.
-    """
-    named = filters.job_types if filters.wanted == (State.UNKNOWN,) else ()
-    return named[0] if len(named) == 1 and targets.get(named[0]) in TARGETS else ""
 
 
 def is_too_large(request: HttpRequest) -> bool:

@@ -12,7 +12,7 @@ from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.context import PersonRequest, fans_out, operator_view
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, mirror_status, missing, not_modified, page
-from fencewatch.dashboard.pages.reports.views import file_for
+from fencewatch.dashboard.pages.reports.offer import file_for
 from fencewatch.dashboard.pages.work.filters import FilterBar, changed, chips
 from fencewatch.dashboard.pages.work.item_page import item_context
 from fencewatch.dashboard.pages.work.table import WorkTable, hidden_columns
