@@ -122,7 +122,7 @@ def test_a_producer_opens_the_inbox_and_decides_and_a_second_person_agrees(
     assert row(tenants[0], "money")["state"] == "queued"
 
 
-def test_a_page_that_grew_old_decides_about_what_it_showed_only(
+def test_a_stale_page_acts_only_on_the_items_that_it_showed(
     page: Page, pages: Pages, waiting: None, tenants: tuple[str, str], superuser: Any
 ) -> None:
     give_session(page, pages, "pia")

@@ -130,12 +130,12 @@ class PeriodicJob:
         return True
 
     def _unscheduled(self, at: datetime, among: list[str] | None, *, only_moved: bool = False) -> list[str] | None:
-        """Return the tenants that lack a time, or None if this worker may no longer enqueue it."""
+        """Return the tenants for which this run is not enqueued yet, or None if this worker may no longer do that."""
         parameters = [self.job.name, self._fingerprints, among, at, key_of(at), only_moved]
         return ask(_UNSCHEDULED, parameters, using=self._using)[0][0]  # type: ignore[no-any-return]
 
     def _enqueue(self, at: datetime, *, only_moved: bool) -> bool:
-        """Enqueue a time for the tenants that lack it. Return False if this worker may no longer do that."""
+        """Enqueue the run at `at` for the tenants that lack it. Return False if this worker may no longer do that."""
         tenants = self._unscheduled(at, self._named, only_moved=only_moved)
         if tenants is None:
             return False
