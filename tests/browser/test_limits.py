@@ -26,7 +26,7 @@ def test_limits_fit_and_are_readable(page: Page, pages: Pages, tenants: tuple[st
     give_session(page, pages, "noor")
     for address, words in {
         "/": "the oldest wait for a limit",
-        "/work/": "waiting for a limit: 1 running at once for each tenant",
+        "/work/": "queued behind a limit: 1 running at once for each tenant",
         f"/work/{digest_of(tenants[0])}/": "The limit of 1 running at once for each tenant is full.",
         "/job-types/": "1,000 starts per 90 seconds for each “account”",
     }.items():

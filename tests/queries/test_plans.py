@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from django.utils import timezone
 
 from fencewatch.dashboard.pages.job_types.listing import listing
 from fencewatch.workitems.queries.common.scope import UNREGISTERED, Filters
@@ -12,6 +13,7 @@ from fencewatch.workitems.queries.overview.overview import overview
 from fencewatch.workitems.queries.status.workers import workers
 from fencewatch.workitems.queries.work.item import read_item
 from fencewatch.workitems.queries.work.lists import read_items
+from fencewatch.workitems.queries.work.state_counts import Count, state_counts
 from fencewatch.workitems.states import State
 from tests.factories.items import JOB_TYPE, add_job_type, guard_off
 from tests.factories.many_items import FILL
@@ -126,6 +128,18 @@ def test_every_filter_uses_an_index() -> None:
                 name,
                 read,
             )
+
+
+@pytest.mark.parametrize("user_id", [EVERYBODY, BOTH])
+def test_the_counts_of_the_states_stop_early_in_indexes(user_id: int) -> None:
+    found: list[dict[str, Any]] = []
+    with reading_as(user_id) as person, plans(found):
+        assert state_counts(person.scope, Filters(), at=timezone.now())["queued"] == Count(1_000, capped=True)
+        assert state_counts(person.scope, Filters(job_types=("other.job",)), at=timezone.now())["unknown"].items
+    assert indexes_of(found) == {IN_FLIGHT, PENDING, QUEUED if user_id == EVERYBODY else BACKLOG}
+    limits = [node for plan in found for node in nodes(plan) if node["Node Type"] == "Limit"]
+    assert len(limits) == 6
+    assert not [node for limit in limits for node in nodes(limit) if "Sort" in node["Node Type"]]
 
 
 @pytest.mark.parametrize("user_id", [EVERYBODY, BOTH])

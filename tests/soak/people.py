@@ -12,6 +12,7 @@ from typing import Any
 
 import httpx
 
+from tests.factories.work_list import rows_on
 from tests.soak.books import Identity
 from tests.soak.clock import Clock
 from tests.soak.installation import Site
@@ -19,7 +20,14 @@ from tests.soak.installation import Site
 REASON = "The record of the target says so"
 AT_ONCE = 200  # items of one batch
 DOUBLES = re.compile(r'data-double="open".*?</li>', re.DOTALL)
-ROW = re.compile(r'name="item" value="([^"]+)".*?"c-type">([^<]+)<.*?"c-tenant">(.+?)</td>')
+
+
+def _rows_of(page: str) -> list[tuple[str, str, str]]:
+    """The value of the checkbox, the job type and the tenant of each row of the work list."""
+    rows = [row for row in rows_on(page) if "pick" in row]
+    return [
+        (re.findall('value="([^"]+)"', row["pick"])[0], row["type"].partition(" <")[0], row["tenant"]) for row in rows
+    ]
 
 
 class Interrupted(Exception):
@@ -76,10 +84,10 @@ class People:
 
     def _decide_unknown_items(self) -> None:
         page = self.ada.visit("/work/?state=unknown&order=oldest")
-        rows, last = ROW.findall(page.text), page
+        rows, last = _rows_of(page.text), page
         while len(rows) < AT_ONCE and (onward := re.search(r'rel="next" href="([^"]+)"', last.text)):
             last = self.ada.visit(html.unescape(onward[1]))
-            rows += ROW.findall(last.text)
+            rows += _rows_of(last.text)
         if others := [tick for tick, job_type, _ in rows if job_type != "shop.d"]:
             with suppress(Interrupted):
                 self._start(self._preview(page, "redrive", others))  # it asks the targets first

@@ -15,12 +15,13 @@ class Abilities:
     act: bool = True  # users can change items, and an audit log records that
     run_jobs: bool = True  # Fencewatch's own workers claim the items
     pause: bool = True  # a job type can be paused
+    list_finished: bool = True  # the work list has succeeded and closed items
     see_claims: bool = True  # the history has every claim, and not only what scans found
 
 
 OWN = Abilities()
 ATTACHED = Abilities(run_jobs=False, pause=False, see_claims=False)
-WATCHED = replace(ATTACHED, act=False)
+WATCHED = replace(ATTACHED, act=False, list_finished=False)
 
 
 def abilities() -> Abilities:

@@ -1,5 +1,6 @@
 """The filter fields of the work list, and the links that toggle a filter."""
 
+from collections.abc import Collection, Mapping
 from html import escape
 from urllib.parse import urlencode
 
@@ -13,11 +14,13 @@ from fencewatch.dashboard.services.filters import FIELDS
 from fencewatch.dashboard.templatetags.durations import zone_field
 from fencewatch.dashboard.templatetags.states import state_mark, state_meaning, state_word
 from fencewatch.dashboard.templating.typed_times import PLACEHOLDER, named_time, shown_time, zoned
-from fencewatch.workitems.conf.mirror import is_mirror, is_watching
+from fencewatch.workitems.conf.abilities import abilities
+from fencewatch.workitems.features.foreign.job_types import TARGETS
 from fencewatch.workitems.queries.common.job_facts import registered_targets
 from fencewatch.workitems.queries.common.scope import FILTERS, WINDOWS
 from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.queries.work.lists import window_in_words
+from fencewatch.workitems.queries.work.state_counts import Count
 from fencewatch.workitems.states import State
 
 CAUSE = ("because", "fault")
@@ -30,7 +33,6 @@ CHIPS = (
     *("claimed", "queued", "pending", "succeeded", "closed"),
 )
 CONDITIONS = tuple(key for key in CHIPS if key in FIELDS)
-_NOT_WATCHED = ("pending", "succeeded", "closed")  # `fencewatch watch` does not list these
 
 
 class FilterBar:
@@ -39,8 +41,12 @@ class FilterBar:
     This class builds their HTML itself, because Django's widgets would render two templates for each option.
     """
 
-    def __init__(self, query: QueryDict, *, person: Person, cause: str = "") -> None:
-        """`cause` has the words for the cause that the filters select, if they select one."""
+    def __init__(self, query: QueryDict, *, person: Person, cause: str = "", absent: Collection[str] = ()) -> None:
+        """`cause` has the words for the cause that the filters select, if they select one.
+
+        `absent` names the columns that a mirrored table lacks.
+        """
+        can = abilities()
         self.query, self.targets, self._cause = query, registered_targets(), cause
         self.many_tenants = len(person.tenants) > 1
         hours = [(str(hours), window_in_words(hours)) for hours in WINDOWS]
@@ -50,10 +56,16 @@ class FilterBar:
             "tenant": [("", "All"), *((tenant.full, tenant.label) for tenant in person.tenants)],
             "hours": [("" if one == default and one[0] != query.get("hours") else one[0], one[1]) for one in hours],
         }
+        if not can.run_jobs:  # its job types come from a file
+            declarable = {*TARGETS.values(), query.get("target")}
+            options = _LABELLED["target"].options.items()
+            self._choices["target"] = [("", "Any"), *(option for option in options if option[0] in declarable)]
         shown = {
             **{name: len(query.getlist(name)) < 2 for name, one in _LABELLED.items() if one.several},
             "tenant": self.many_tenants,
-            "event": not is_mirror(),  # scans record none of the workers' events
+            "event": can.see_claims,
+            "worker": "lease_owner" not in absent or bool(query.get("worker")),
+            "attempts": "attempts" not in absent or bool(query.get("attempts")),
             "hours": State.SUCCEEDED.value in query.getlist("state") or bool(query.get("hours")),
         }
         self._names = [name for name in dict.fromkeys((*_FIRST, *_LABELLED)) if shown.get(name, True)]
@@ -108,7 +120,7 @@ class FilterBar:
         return f'<label class="f-{name}{" set" if chosen else ""}"><span>{label}</span>{control}</label>'
 
 
-def chips(data: QueryDict) -> SafeString:
+def chips(data: QueryDict, counts: Mapping[str, Count] = {}) -> SafeString:
     """Render the links that toggle the work list's filters: one per state, and per condition such as `stalled`.
 
     Several states can be selected together, whereas a condition replaces them. Every link clears the filter by failure
@@ -118,8 +130,9 @@ def chips(data: QueryDict) -> SafeString:
     others = {name: values for name, values in _first_page(data).items() if name not in (*CAUSE, *CONDITIONS)}
     pairs = {name: urlencode({name: values}, doseq=True) for name, values in others.items()}
     found, url = [], reverse("work")
-    hidden = _NOT_WATCHED if is_watching() else ("pending",) * is_mirror()
-    for key in [key for key in CHIPS if key not in hidden]:
+    can = abilities()
+    offered = {"pending": can.run_jobs, "succeeded": can.list_finished, "closed": can.list_finished}
+    for key in [key for key in CHIPS if offered.get(key, True)]:
         chosen = data.get(key) == "yes" if key in CONDITIONS else key in states
         if key in CONDITIONS:
             own = {"state": [], key: [] if chosen else ["yes"]}
@@ -127,15 +140,18 @@ def chips(data: QueryDict) -> SafeString:
             own = {"state": [state for state in states if state != key] if chosen else [*states, key]}
         merged = pairs | {name: urlencode({name: values}, doseq=True) for name, values in own.items()}
         query = "&".join(filter(None, merged.values()))
-        found.append(_chip(key, f"{url}?{query}" if query else url, chosen=chosen))
+        found.append(
+            _chip(key, f"{url}?{query}" if query else url, counts[key].text if key in counts else "", chosen=chosen)
+        )
     return SafeString("\n    ".join(found))
 
 
-def _chip(key: str, url: str, *, chosen: bool) -> str:
+def _chip(key: str, url: str, count: str, *, chosen: bool) -> str:
     current, said = (' aria-current="true"', '<span class="visually-hidden">, selected</span>') if chosen else ("", "")
+    number = f' <span class="figures{" none" * (count == "0")}">{count}</span>' if count else ""
     return (
         f'<a class="chip s-{key}" href="{escape(url)}"{current} id="chip-{key}" title="{escape(state_meaning(key))}">'
-        f"{state_mark(key)}{escape(state_word(key))}{said}</a>"
+        f"{state_mark(key)}{escape(state_word(key))}{number}{said}</a>"
     )
 
 

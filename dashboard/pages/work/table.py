@@ -3,7 +3,7 @@
 import copy
 import functools
 import re
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from html import escape
 from urllib.parse import quote_plus, urlencode
 
@@ -11,6 +11,7 @@ import django_tables2 as tables
 from django.urls import reverse
 from django.utils.html import conditional_escape
 from django.utils.safestring import SafeString
+from django_tables2.columns import BoundColumn
 from django_tables2.data import TableListData
 
 from fencewatch.dashboard.pages.common.tables import SORT, Table
@@ -21,17 +22,20 @@ from fencewatch.dashboard.templatetags.figures import shown_state
 from fencewatch.dashboard.templatetags.outcomes import current_outcome_text
 from fencewatch.dashboard.templatetags.people import on_hold
 from fencewatch.dashboard.templatetags.states import state_badge
-from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.features.mirror.status import Status
 from fencewatch.workitems.queries.common.rows import Row
 from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.queries.work.lists import Page
+from fencewatch.workitems.queries.work.next_step import Step
 from fencewatch.workitems.states import RATE_LIMITED, State
 
 _NO_ITEM = "0" * 64
 _MAY_BE_ABSENT = {"worker": "lease_owner", "attempts": "attempts", "fence": "fence"}
 _TARGETS = {"A": "database", "B": "store", "C": "API", "D": "external", "E": "harmless", "F": "Celery"}
 _LONG_WORD = 20  # characters
+_FEW = 3  # so many rows keep all their columns
+_IN_EVERY_ROW = ("pick", "state", "item")
 _quoted = functools.lru_cache(maxsize=256)(quote_plus)
 
 
@@ -62,6 +66,8 @@ class _Sorted(TableListData):
 class WorkTable(Table):
     """The work list's table. It joins its headers and 600 cells itself, which is faster than django-tables2.
 
+    A column whose cells are all the same leaves the table, and `alike` says it once.
+
     Nothing is escaped automatically, so each `render_<name>` method must do it: job types and outcomes are untrusted.
     """
 
@@ -73,7 +79,8 @@ class WorkTable(Table):
     type = _column("Job type", orderable=True)
     situation = _column("Situation", orderable=True)
     effect = _column("Effect", orderable=True)
-    owner = _column("Next step")
+    began = _column("Began")
+    step = _column("Next step")
     worker = _column("Worker", orderable=True)
     attempts = _column("Attempts", orderable=True)
     fence = _column("Fence", orderable=True)
@@ -85,50 +92,93 @@ class WorkTable(Table):
         attrs = {"class": "work items"}
 
     def __init__(
-        self, page: Page, *, many_tenants: bool, can_pick: bool = False, query: str = "", absent: Collection[str] = ()
+        self,
+        page: Page,
+        *,
+        many_tenants: bool,
+        steps: Mapping[bytes, Step] | None = None,
+        can_pick: bool = False,
+        query: str = "",
+        absent: Collection[str] = (),
     ) -> None:
         """`query` has the list's filters but `worker`, for the links that narrow it to one worker.
 
-        `absent` names the columns that a mirrored table lacks.
+        `absent` names the columns that a mirrored table lacks. Without `steps`, their column is left out.
         """
+        self._steps, self._can = steps or {}, abilities()
         self._has_limit = "max_attempts" not in absent
         self.at, self._workers, self._sorted_by = page.at, page.workers, page.filters.sorted_by
         self.names = names_of(row.facts.held_by for row in page.rows if row.held)
         self._fence_badge = functools.cache(fence_badge)  # most rows have the same fence
         self._url = reverse("item", args=[_NO_ITEM])
         self._of_worker = escape(f"{reverse('work')}?{query}{'&' if query else ''}worker=")
-        hidden = {"tenant": not many_tenants, "pick": not can_pick}
+        hidden = {"tenant": not many_tenants, "pick": not can_pick, "step": steps is None}
         hidden |= {name: column in absent for name, column in _MAY_BE_ABSENT.items()}
         exclude = [name for name, is_hidden in hidden.items() if is_hidden]
         super().__init__(_Sorted(page.rows), exclude=exclude, order_by=self._sorted_by)
 
+    def alike(self) -> SafeString:
+        """Render what all rows have in common as HTML. Each name still sorts, since other pages may differ."""
+        parts = []
+        for column in self.columns:
+            if column.name in self._alike and (self._alike[column.name] or column.orderable):
+                name = f'<span class="name">{self._header(column)}</span>'
+                parts.append(f'<span class="c-{column.name}">{name} {self._alike[column.name] or "none"}</span>')
+        return SafeString("\n".join(parts))
+
     def head(self) -> SafeString:
         """Render the header cells as HTML, like common/table.html."""
-        asked = self.context["request"].GET.lists()
-        kept = urlencode({name: values for name, values in asked if name not in (SORT, "cursor")}, doseq=True)
-        link = escape(f"?{kept}{'&' if kept else ''}{SORT}=")
         cells = []
         for column in self.columns:
-            name = column.name
-            text: str = conditional_escape(column.column.verbose_name)
-            way = {name: "ascending", f"-{name}": "descending"}.get(self._sorted_by)
-            if column.orderable:
-                text = f'<a class="sort" id="{SORT}-{name}" href="{link}{"-" * (way == "ascending")}{name}">{text}</a>'
-            order = f' aria-sort="{way}"' if way else ""
-            cells.append(f'<th scope="col" class="c-{name}"{order}>{text}</th>')
+            if (name := column.name) not in self._alike:
+                way = {name: "ascending", f"-{name}": "descending"}.get(self._sorted_by)
+                order = f' aria-sort="{way}"' if way else ""
+                cells.append(f'<th scope="col" class="c-{name}"{order}>{self._header(column)}</th>')
         return SafeString("".join(cells))
 
     def body(self) -> SafeString:
         """Render all rows as HTML."""
-        cells = [(f'<td class="c-{column.name}">', self._cell(column.name)) for column in self.columns]
-        return SafeString(
-            "".join(
-                f'\n    <tr id="w-{row.full[:20]}" class="s-{shown_state(row)}">'
-                + "".join([f"{begins}{cell(row)}</td>" for begins, cell in cells])
-                + "</tr>"
-                for row in self.data
-            )
-        )
+        columns = [
+            [f'<td class="c-{name}">{cell}</td>' for cell in cells]
+            for name, cells in self._cells.items()
+            if name not in self._alike
+        ]
+        rows = zip(map(self._row_tag, self.data), *columns, strict=True)
+        return SafeString("".join(f"\n    {''.join(row)}</tr>" for row in rows))
+
+    @functools.cached_property
+    def _cells(self) -> dict[str, list[str]]:
+        """The content of each column's cells as HTML, by the column's name."""
+        return {column.name: list(map(self._cell(column.name), self.data)) for column in self.columns}
+
+    @functools.cached_property
+    def _alike(self) -> dict[str, str]:
+        """The one content of each column that leaves the table, by its name."""
+        stay = (*_IN_EVERY_ROW, self._sorted_by.removeprefix("-"))
+        return {
+            name: cells[0]
+            for name, cells in self._cells.items()
+            if name not in stay and len(cells) > _FEW and len(set(cells)) == 1
+        }
+
+    @functools.cached_property
+    def _sort_link(self) -> str:
+        """The escaped address of this list's first page, up to the value of `sort`."""
+        asked = self.context["request"].GET.lists()
+        kept = urlencode({name: values for name, values in asked if name not in (SORT, "cursor")}, doseq=True)
+        return escape(f"?{kept}{'&' if kept else ''}{SORT}=")
+
+    def _header(self, column: BoundColumn) -> str:
+        name = column.name
+        text: str = conditional_escape(column.column.verbose_name)
+        if not column.orderable:
+            return text
+        order = f"-{name}" if self._sorted_by == name else name
+        return f'<a class="sort" id="{SORT}-{name}" href="{self._sort_link}{order}">{text}</a>'
+
+    def _row_tag(self, row: Row) -> str:
+        step = f' data-step="{self._steps[row.digest].code}"' if row.digest in self._steps else ""
+        return f'<tr id="w-{row.full[:20]}" class="s-{shown_state(row)}"{step}>'
 
     def _cell(self, name: str) -> Callable[[Row], str]:
         def stored(record: Row) -> str:
@@ -155,7 +205,7 @@ class WorkTable(Table):
             return _text(type_label(record.job_type))
         title = escape(f"Target: {record.facts.target_words}")
         name = _text(type_label(record.job_type))
-        return f'{name}<abbr class="target" title="{title}">{_TARGETS[record.facts.target]}</abbr>'
+        return f'{name} <abbr class="target" title="{title}">{_TARGETS[record.facts.target]}</abbr>'
 
     def render_situation(self, record: Row) -> str:
         if record.is_pending:
@@ -180,16 +230,16 @@ class WorkTable(Table):
 
     def _claimed(self, record: Row) -> str:
         if not record.facts.has_lease:
-            return "running for long" if record.stalled else "running"
+            return "claimed for long" if record.stalled else "with a worker"
         if record.has_no_lease:
             return "has no lease"
-        if record.without_progress and is_mirror():
+        if record.without_progress and not self._can.see_claims:
             return f"claimed for about {ago(record.since, self.at, '')}"
         if record.without_progress:
             return f"no progress for {ago(record.progress_at or record.since, self.at, '')}"
         if record.lapsed:
             return f"lease ran out {ago(record.lease_expires_at, self.at)}"
-        return "waiting in the worker" if record.waiting else f"lease {left(record.lease_expires_at, self.at)}"
+        return "not started yet" if record.waiting else f"lease {left(record.lease_expires_at, self.at)}"
 
     def _queued(self, record: Row) -> str:
         if not record.facts.registered:
@@ -203,14 +253,14 @@ class WorkTable(Table):
             return f"the provider has asked for a pause {ends}"
         if record.waits_for_limit:
             full = record.stored.limit_wait.full
-            return _text(f"waiting for a limit: {full}") if full else "waiting for a limit"
+            return _text(f"queued behind a limit: {full}") if full else "queued behind a limit"
         if record.outcome_code == RATE_LIMITED:
             return "runs again after the provider’s pause"
-        if is_mirror():  # when it is due, and whether it runs again, is for the team's workers to say
+        if not self._can.run_jobs:  # when it is due, and whether it runs again, is for the team's workers to say
             return "queued for your workers"
         if record.attempts:
             return f"<strong>tried {record.attempts} time{'' if record.attempts == 1 else 's'}</strong>, runs again"
-        return "waiting for a worker" if record.due_in_seconds is None else "not due yet"
+        return "queued for a worker" if record.due_in_seconds is None else "not due yet"
 
     def render_effect(self, record: Row) -> str:
         if record.state is State.SUCCEEDED:
@@ -219,14 +269,16 @@ class WorkTable(Table):
             return '<span class="quiet">Sent, not finished</span>'
         if record.stored.is_denied:
             return f'<span class="quiet">Did not happen{"" if record.stored.is_denial_final else " so far"}</span>'
-        if record.effect_at is not None:
-            return f'<span class="acted">May have acted</span> {moment(record.effect_at, self.at)}'
-        if record.begun:
+        if record.effect_at is not None or record.begun:
             return '<span class="acted">May have acted</span>'
         return f'<span class="quiet">{record.unbegun_words}</span>'
 
-    def render_owner(self, record: Row) -> str:
-        return _text(record.next_owner)
+    def render_began(self, record: Row) -> str:
+        return "" if record.state is State.SUCCEEDED else moment(record.effect_at, self.at)
+
+    def render_step(self, record: Row) -> str:
+        step = self._steps.get(record.digest)
+        return f'<span class="{"to-do" if step.verb else "quiet"}">{_text(step.label)}</span>' if step else ""
 
     def render_worker(self, record: Row) -> str:
         name = self._workers.get(record.digest)
@@ -235,7 +287,8 @@ class WorkTable(Table):
         return f'<a href="{self._of_worker}{_quoted(name)}" hx-boost="true">{_text(name)}</a>'
 
     def render_attempts(self, record: Row) -> str:
-        is_beyond = record.attempts > record.max_attempts and is_mirror()  # a redrive need not raise the row's limit
+        # A redrive need not raise the limit in an attached table's row.
+        is_beyond = record.attempts > record.max_attempts and not self._can.run_jobs
         limit = f'<span class="quiet">/{record.max_attempts}</span>' if self._has_limit and not is_beyond else ""
         return f"{record.attempts}{limit}"
 

@@ -1,6 +1,8 @@
 """Views for the work list and for a single item."""
 
 import functools
+from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from django.http import Http404, HttpResponse
@@ -15,23 +17,23 @@ from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, mirr
 from fencewatch.dashboard.pages.reports.offer import file_for
 from fencewatch.dashboard.pages.work.filters import FilterBar, changed, chips
 from fencewatch.dashboard.pages.work.item_page import item_context
+from fencewatch.dashboard.pages.work.listing import Listing, merged, read_listing
 from fencewatch.dashboard.pages.work.table import WorkTable, hidden_columns
 from fencewatch.dashboard.people.access import TooSlow
 from fencewatch.dashboard.people.signed_out import is_poll
-from fencewatch.dashboard.services import merging
 from fencewatch.dashboard.services.fan_out import Parts, shard_state_of
 from fencewatch.dashboard.services.filters import FIELDS, pairs_in, parse_filters
-from fencewatch.dashboard.services.items import page_in_time
 from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.queries.common.cursors import BadCursor
 from fencewatch.workitems.queries.common.scope import BadFilter
 from fencewatch.workitems.queries.overview.causes import cause_of
 from fencewatch.workitems.queries.work import find
 from fencewatch.workitems.queries.work.item import read_item
-from fencewatch.workitems.queries.work.lists import Page
+from fencewatch.workitems.queries.work.state_counts import Count
+from fencewatch.workitems.states import State
 
 
-def _read(request: PersonRequest) -> Page | Exception | None:
+def _read(request: PersonRequest) -> Listing | Exception | None:
     try:
         return cached(request, request.get_full_path(), lambda: _read_page(request))
     except (BadFilter, BadCursor) as error:
@@ -41,27 +43,30 @@ def _read(request: PersonRequest) -> Page | Exception | None:
 @require_safe
 @fans_out(_read)
 @accepts_filters(*FIELDS, "cursor")
-def work(request: PersonRequest, parts: Parts[Page | Exception | None]) -> HttpResponse:
+def work(request: PersonRequest, parts: Parts[Listing | Exception | None]) -> HttpResponse:
     """Show the work list, filtered by the query string."""
     for name, part in parts.items():
         if isinstance(part, Exception):
             return page(request, "work/work", _filter_bar(request) | {"refused": part}, status=400)
         if part is None and (sharding := shard_state_of(request)):
             sharding.missing[name] = "slow"
-    pages = [part for part in parts.values() if isinstance(part, Page)]
-    found = merging.pages(pages, request.GET.get("cursor") or None) if pages else None
-    if found is None and is_poll(request):
+    answers = [part for part in parts.values() if isinstance(part, Listing)]
+    if not answers and is_poll(request):
         raise TooSlow  # the browser keeps the old rows and marks them as stale
-    if found is None:
+    if not answers:
         return page(request, "work/work", _filter_bar(request) | {"too_slow": _how_to_narrow(request)}, status=503)
-    if is_unchanged(request, found.stamp):
-        return not_modified(request, found.stamp, at=found.at)
+    listing = merged(answers, request.GET.get("cursor") or None)
+    found = listing.page
+    if is_unchanged(request, listing.stamp):
+        return not_modified(request, listing.stamp, at=found.at)
     cause = cause_of(found.filters)
-    context = _filter_bar(request, cause=cause.words if cause else "")
+    context = _filter_bar(request, cause=cause.words if cause else "", counts=_as_far_as_known(request, listing.counts))
     form = context["form"]
     batch_choices, mirror = batch_actions(found.filters.wanted), mirror_status(request)
     context |= {
         "able": batch_choices,
+        "suggested": listing.commonest_verb([verb.code for verb in batch_choices]),
+        "left_out": listing.left_out,
         "chosen": pairs_in(request.GET),
         "page": found,
         "cause": None if found.filters.searches else cause,
@@ -70,6 +75,7 @@ def work(request: PersonRequest, parts: Parts[Page | Exception | None]) -> HttpR
         "file_for": file_for(found.filters, form.targets),
         "table": WorkTable(
             found,
+            steps=listing.steps,
             many_tenants=form.many_tenants,
             can_pick=bool(batch_choices),
             query=changed(request.GET, worker=""),
@@ -78,12 +84,23 @@ def work(request: PersonRequest, parts: Parts[Page | Exception | None]) -> HttpR
         "onward": changed(request.GET, cursor=found.next_cursor) if found.next_cursor else "",
         "backward": changed(request.GET, cursor=found.previous_cursor) if found.previous_cursor else "",
     }
-    return live(request, "work/work", context, stamp=found.stamp)
+    return live(request, "work/work", context, stamp=listing.stamp)
 
 
-def _read_page(request: PersonRequest) -> Page | None:
+def _read_page(request: PersonRequest) -> Listing | None:
     """Return the page of work items that the request's filters and cursor select, or None if the query times out."""
-    return page_in_time(request.person.scope, parse_filters(request.GET), request.GET.get("cursor") or None)
+    return read_listing(request.person.scope, parse_filters(request.GET), request.GET.get("cursor") or None)
+
+
+def _as_far_as_known(request: PersonRequest, counts: Mapping[str, Count]) -> dict[str, Count]:
+    """Mark counts as capped if a shard is missing, or if an attached table may have more such rows than are listed."""
+    sharding, mirror = shard_state_of(request), mirror_status(request)
+
+    def may_be_more(key: str) -> bool:
+        state = State.CLAIMED if key in ("stalled", "without_progress") else key
+        return bool((sharding and sharding.is_partial) or (mirror and mirror.misses(state)))
+
+    return {key: replace(count, capped=True) if may_be_more(key) else count for key, count in counts.items()}
 
 
 def _how_to_narrow(request: PersonRequest) -> dict[str, str]:
@@ -96,9 +113,9 @@ def _how_to_narrow(request: PersonRequest) -> dict[str, str]:
     }
 
 
-def _filter_bar(request: PersonRequest, *, cause: str = "") -> dict[str, Any]:
-    bar = FilterBar(request.GET, person=request.person, cause=cause)
-    return {"form": bar, "chips": chips(request.GET), "filtered": bool(pairs_in(request.GET))}
+def _filter_bar(request: PersonRequest, *, cause: str = "", counts: Mapping[str, Count] = {}) -> dict[str, Any]:
+    bar = FilterBar(request.GET, person=request.person, cause=cause, absent=hidden_columns(mirror_status(request)))
+    return {"form": bar, "chips": chips(request.GET, counts), "filtered": bool(pairs_in(request.GET))}
 
 
 @require_safe

@@ -28,7 +28,7 @@ BUDGETS = {
     "overview": ("/", 37, 12),
     "trends": ("/trends/?period=month", 16, 8),
     "cause": (f"/causes/?state=unknown&type={JOB_TYPE}", 39, 12),
-    "work": ("/work/", 24, 8),
+    "work": ("/work/", 29, 8),
     "item": ("/work/{item}/", 25, 6),
     "inbox": ("/inbox/", 23, 5),
     "group": (f"/inbox/items/?type={JOB_TYPE}&because=why", 18, 12),

@@ -158,7 +158,7 @@ def _ranges(scope: Scope, filters: Filters, *, at: datetime.datetime) -> tuple[l
         for found in ranges_of(state, scope, closed=closed, pending=filters.pending)
     ]
     if filters.job_types or filters.targets:
-        condition, params["types"] = _of_types(filters)
+        condition, params["types"] = of_types(filters)
         ranges = [found.where(condition) for found in ranges]
     if filters.error is not None:
         ranges = error_filter.narrow(ranges, params, scope, filters.error)
@@ -168,7 +168,7 @@ def _ranges(scope: Scope, filters: Filters, *, at: datetime.datetime) -> tuple[l
     return ranges, params
 
 
-def _of_types(filters: Filters) -> tuple[str, list[str]]:
+def of_types(filters: Filters) -> tuple[str, list[str]]:
     """Return an SQL condition on items for the job type and target filters, and the value of its parameter `types`."""
     if not filters.targets and len(filters.job_types) == 1:  # PostgreSQL 16 can use more indexes for `=` than ANY
         return "i.job_type = (%(types)s::text[])[1]", list(filters.job_types)

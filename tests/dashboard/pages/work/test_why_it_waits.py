@@ -63,8 +63,8 @@ def test_the_pages_name_the_limit_that_is_full(people: tuple[str, str], superuse
     assert "Priority 3" in page
     assert "Check that a worker" in text(client.get(f"/work/{digest_of(people[1])}/")), "its own limit has room"
     listed = text(client.get("/work/"))
-    assert listed.count("waiting for a limit: 1 running at once for each tenant") == 1
-    assert listed.count("waiting for a worker") == 1
+    assert listed.count("queued behind a limit: 1 running at once for each tenant") == 1
+    assert listed.count("queued for a worker") == 1
     types = text(client.get("/job-types/", {"type": "test.job"}))
     assert "Priority 3 Limits 5 running at once; 1 running at once for each tenant" in types
     assert [row_as_json(seen())[name] for name in ("condition", "priority")] == ["limited", 3]  # type: ignore[literal-required]

@@ -1,15 +1,21 @@
 """The list of work as a table."""
 
+import re
 from typing import Any
+
+import pytest
 
 from fencewatch.dashboard.pages.work.table import WorkTable, _column
 from fencewatch.dashboard.people.access import operator_context
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.db.tenancy import label_tenant
 from fencewatch.workitems.queries.common.scope import Filters
 from fencewatch.workitems.queries.work.lists import read_items
 from fencewatch.workitems.states import State
-from tests.factories.items import add_job_type, enqueue, guard_off, make_item
+from tests.factories.actions import act_on
+from tests.factories.items import JOB_TYPE, add_job_type, enqueue, guard_off, make_item
 from tests.factories.people import add_person, signed_in
+from tests.factories.work_list import alike_on, rows_on
 
 
 class WithStoredColumns(WorkTable):
@@ -43,3 +49,61 @@ def test_every_cell_escapes_the_texts_of_other_programs(tenants: tuple[str, str]
     assert page.count("<tr id=") == len(State) + 1
     assert "&quot;&gt;&lt;i&gt;" in page
     assert "<i>" not in page
+
+
+def headers(page: str) -> set[str]:
+    return set(re.findall(r'<th scope="col" class="c-(\w+)"', page))
+
+
+def suggested(page: str) -> str:
+    """The value of the option that a browser chooses for a batch."""
+    options = re.findall(r'<option value="(\w*)"( selected)?>', page.partition('id="many-verb"')[2])
+    return str(max(options, key=lambda option: option[1])[0])
+
+
+def test_what_all_rows_share_is_said_once_and_still_sorts(tenants: tuple[str, str]) -> None:
+    add_job_type()
+    client = signed_in(add_person("ada", None))
+    for number in range(3):
+        make_item(State.UNKNOWN, tenants[number % 2], f"op-{number}")
+    few = client.get("/work/").text
+    assert (alike_on(few), {"type", "step"} <= headers(few)) == ({}, True)
+
+    make_item(State.UNKNOWN, tenants[0], "op-3")
+    page = client.get("/work/").text
+    assert headers(page) - {"began"} == {"pick", "state", "item", "tenant", "age"}
+    assert set(alike_on(page)) >= {"type", "situation", "effect", "step", "worker", "attempts"}
+    assert ("All 4 shown" in page, page.count(alike_on(page)["effect"]), "On-call" in page) == (True, 1, False)
+    assert [row["type"].partition(" <")[0] for row in rows_on(page)] == [JOB_TYPE] * 4
+    assert page.count('data-step="reconcile"') == 4
+    assert 'id="sort-type" href="?sort=type"' in page
+
+    by_type = client.get("/work/?sort=-type").text
+    assert ("type" in headers(by_type), "type" in alike_on(by_type)) == (True, False)
+
+
+def test_a_poll_brings_a_new_step_and_the_batch_follows_the_steps(tenants: tuple[str, str]) -> None:
+    add_job_type()
+    claim, ada = make_item(State.UNKNOWN, tenants[0]), add_person("ada", None)
+    client = signed_in(ada)
+    before = client.get("/work/")
+    assert [row["step"] for row in rows_on(before.text)] == ['<span class="to-do">Reconcile</span>']
+    assert suggested(before.text) == "reconcile"
+    assert act_on(ada, "reconcile", claim).outcome == "applied"
+    after = client.get("/work/", headers={"HX-Request": "true", "If-None-Match": before["ETag"]}).text
+    assert [row["step"] for row in rows_on(after)] == ['<span class="quiet">Wait for the lookup</span>']
+    assert suggested(after) == ""
+
+
+def test_a_list_whose_steps_take_too_long_shows_its_items_and_says_so(
+    tenants: tuple[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    add_job_type()
+    make_item(State.UNKNOWN, tenants[0])
+    slow = "SET LOCAL statement_timeout = 1; SELECT pg_sleep(60)"
+    monkeypatch.setattr(
+        "fencewatch.dashboard.pages.work.listing.next_steps", lambda _: fetch_all(slow, using="default")
+    )
+    page = signed_in(add_person("ada", None)).get("/work/").text
+    assert "does not show <strong>the next steps</strong>" in page
+    assert [("step" in row, "item" in row) for row in rows_on(page)] == [(False, True)]
