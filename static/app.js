@@ -283,8 +283,8 @@ document.addEventListener("mouseover", (event) => {
 // Actions -----------------------------------------------------------------------------------------------------------
 // An open form is not updated, because it acts on the state that the user saw. The region around it is.
 function freeze() {
-  for (const part of document.querySelectorAll("#act, .request, .take")) {
-    part.toggleAttribute("hx-morph-skip", part.querySelector("details:is(.verb, .take *)[open]") !== null);
+  for (const part of document.querySelectorAll("#act, .request, .cause-form")) {
+    part.toggleAttribute("hx-morph-skip", part.querySelector("details.verb[open]") !== null);
   }
 }
 
@@ -582,6 +582,7 @@ document.addEventListener("fencewatch:page", () => {
   restoreSearch();
   readPause();
   for (const form of document.querySelectorAll("form[data-draft]")) restoreDraft(form);
+  byId(location.hash.slice(1))?.closest("details.verb")?.setAttribute("open", ""); // not every browser does
   freeze();
   showAge();
   showTheme();

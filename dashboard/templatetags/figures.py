@@ -53,6 +53,13 @@ def headline(cause: Waiting) -> str:
 
 
 @register.filter
+def cause_title(cause: Waiting) -> SafeString:
+    """Render a cause's title, for the overview and for its own page: its headline, and how many more errors it has."""
+    more = len(cause.kinds) - 1
+    return format_html('{} <span class="quiet">+{}</span>' if more else "{}", headline(cause), more)
+
+
+@register.filter
 def percent(share: float) -> str:
     """Format a fraction as `0.4 %` or `12 %`. Small values round up, so that only zero shows as 0."""
     hundredths = share * 100

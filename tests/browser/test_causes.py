@@ -1,14 +1,17 @@
 """An outage is one cause, handed over with a note and cleared by keyboard, also without script."""
 
 from collections.abc import Callable
+from typing import Any
 
 import pytest
 from playwright.sync_api import Page, expect
 
 from fencewatch.workitems import protocol
+from fencewatch.workitems.states import State
 from tests.browser.sign_in import give_session
-from tests.factories.items import add_job_type, claim_one, enqueue
+from tests.factories.items import add_job_type, claim_one, enqueue, make_item
 from tests.factories.people import add_person
+from tests.factories.rollups import MINUTE, add_sampled
 from tests.fixtures.processes import Pages
 from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 
@@ -56,7 +59,7 @@ def test_an_outage_is_handed_over_and_cleared_by_keyboard_alone(
     expect(colleague.locator(".causes q")).to_have_text("The desk answers at eight")
     colleague.locator(".causes a").last.focus()
     colleague.keyboard.press("Tab")
-    expect(colleague.locator("button:focus")).to_have_text("Reconcile and redrive")
+    expect(colleague.locator("button:focus")).to_have_text("Reconcile and run again")
     colleague.keyboard.press("Enter")
     expect(colleague.locator("h1")).to_have_text("Run again: 3 items")
 
@@ -64,7 +67,51 @@ def test_an_outage_is_handed_over_and_cleared_by_keyboard_alone(
 def test_a_cause_is_taken_and_put_off(page: Page, pages: Pages, outage: None) -> None:
     give_session(page, pages, "ada")
     page.goto(f"{pages.url}/causes/?state=unknown&type=payout.send")
-    page.click(".take summary")
-    page.select_option(".take [name=later]", "4")
-    page.click(".take button")
+    page.click("#take summary")
+    page.select_option("#take [name=later]", "4")
+    page.click("#take button")
     expect(page.locator(".causes .later .taken")).to_contain_text("You later, until")
+
+
+def test_the_keyboard_leads_from_the_overview_over_the_cause_to_a_preview(
+    page: Page, pages: Pages, outage: None, superuser: Any
+) -> None:
+    give_session(page, pages, "ada")
+    (minute,) = superuser.execute("SELECT date_trunc('minute', now()) - interval '1 minute'").fetchone()
+    superuser.execute("SELECT roll_up_causes(%s, now())", [minute])
+    add_sampled(superuser, minute, minute + MINUTE)
+    page.goto(f"{pages.url}/")
+    title = page.locator(".causes [data-row]").inner_text()
+    for key in ("j", "Enter"):
+        page.keyboard.press(key)
+    expect(page.locator("h1")).to_have_text(title)
+    expect(page.locator("main details[open]")).to_have_count(0)
+    expect(page.get_by_role("img", name="Items, last 2 hours")).to_be_visible()
+    button = page.locator("#next-step button")
+    for size in ({"width": 390, "height": 844}, {"width": 1440, "height": 900}):
+        page.set_viewport_size(size)
+        expect(button).to_be_in_viewport(ratio=1)
+    assert_fits_and_is_readable(page, impacts=ANY)
+    page.locator("main .trail a").focus()
+    for _ in range(4):  # the items, those that may have acted, the runbook, the button
+        page.keyboard.press("Tab")
+    expect(button).to_be_focused()
+    page.keyboard.press("Enter")
+    expect(page.locator("h1")).to_have_text("Run again: 3 items")
+
+
+def test_a_live_update_leaves_an_open_form_as_it_is(
+    page: Page, pages: Pages, outage: None, tenants: tuple[str, str]
+) -> None:
+    give_session(page, pages, "ada")
+    page.goto(f"{pages.url}/causes/?state=unknown&type=payout.send#assignee")
+    page.select_option("#colleague", label="otto")
+    page.fill("#note", "The desk answers at eight")
+    token = page.input_value("#assignee [name=token]")
+    make_item(State.UNKNOWN, tenants[0], "one more", job_type="payout.send")
+    page.evaluate("update()")
+    expect(page.locator("#first-items tbody tr")).to_have_count(4)
+    expect(page.locator("#note")).to_be_focused()
+    assert page.input_value("#assignee [name=token]") == token
+    page.keyboard.press("Enter")
+    expect(page.locator(".causes q")).to_have_text("The desk answers at eight")

@@ -34,5 +34,5 @@ def test_an_outage_takes_few_words_and_one_button_for_each_cause(
     assert page.inner_text("main").count("What to do") == 1
     assert_fits_and_is_readable(page, impacts=ANY)
     page.set_viewport_size({"width": 390, "height": 800})
-    page.get_by_role("button", name="Reconcile and redrive").click()
+    page.get_by_role("button", name="Reconcile and run again").click()
     expect(page.locator("h1")).to_have_text("Run again: 4 items")

@@ -39,16 +39,18 @@ def tab_to(page, control):
 
 
 @pytest.mark.parametrize("means", ["mouse", "keyboard", "no script"])
-def test_one_tenant_is_paused_in_three_clicks_while_the_other_goes_on(new_page, pages, omar, tenants, means):
+def test_one_tenant_is_paused_in_four_clicks_while_the_other_goes_on(new_page, pages, omar, tenants, means):
     north, south = tenants
     page = new_page(java_script_enabled=means != "no script")
     give_session(page, pages, "omar")
     page.goto(f"{pages.url}/")
-    cause = page.locator(".causes [data-row]")
+    cause, fold = page.locator(".causes [data-row]"), page.locator("#pause > details > summary")
     tenant = page.locator(f"#pauses input[type=radio][value='{digest_of_tenant(north).hex()}']")
     button = page.get_by_role("button", name=f"Pause {PAYOUTS}")
     if means == "keyboard":
         tab_to(page, cause)
+        page.keyboard.press("Enter")
+        tab_to(page, fold)
         page.keyboard.press("Enter")
         tab_to(page, page.get_by_label("All tenants", exact=True))
         while not tenant.is_checked():
@@ -56,11 +58,11 @@ def test_one_tenant_is_paused_in_three_clicks_while_the_other_goes_on(new_page, 
         tab_to(page, button)
         page.keyboard.press("Enter")
     else:
-        for control in (cause, tenant, button):
+        for control in (cause, fold, tenant, button):
             control.click()
     expect(page.locator("[data-applied]")).to_contain_text(f"Paused: {PAYOUTS}, for")
     expect(page.locator("h1")).to_contain_text("503")
-    expect(page.locator("#pauses .hold-line")).to_contain_text("by omar")
+    expect(page.locator("#next-step")).to_contain_text("by omar")
     for one in tenants:
         enqueue(one, "next", job_type=PAYOUTS)
     assert [claim.tenant_id for claim in protocol.claim(job_type=PAYOUTS, worker="host/1/aaaa", limit=9)] == [south]
@@ -68,6 +70,8 @@ def test_one_tenant_is_paused_in_three_clicks_while_the_other_goes_on(new_page, 
         for address in (page.url, f"{pages.url}/job-types/", f"{pages.url}/job-types/?type={PAYOUTS}"):
             page.goto(address)
             assert_fits_and_is_readable(page, impacts=ANY)
+    if means != "mouse":  # still on the cause's page
+        fold.click()
     page.click("#pauses summary")
     page.fill("#pauses details [name=reason]", "The provider is back")
     page.get_by_role("button", name=f"Resume {PAYOUTS}").click()

@@ -59,7 +59,7 @@ def follow_runbook(page: Page, address: str, demo: Demo) -> None:
     page.keyboard.press("Enter")
     expect(page.locator("h1")).to_have_text("Many outcomes are unknown")
     names = page.locator("#what-to-do + ol strong").all_inner_texts()
-    ask, run = "Reconcile and redrive", "Run again: … items"
+    ask, run = "Reconcile and run again", "Run again: … items"
     assert names == ["Pause", "Resume", ask, run, "Resume"]
 
     page.locator("#what-to-do + ol li", has_text=ask).locator("a", has_text="Overview").click()

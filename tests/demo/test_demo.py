@@ -168,7 +168,7 @@ def clear_outage(demo: Demo, page: Page) -> None:
     cause = page.locator(".causes tr.s-unknown", has_text="payout.send").first
     cause.locator("a").last.focus()
     page.keyboard.press("Tab")
-    expect(page.locator("button:focus")).to_have_text("Reconcile and redrive")
+    expect(page.locator("button:focus")).to_have_text("Reconcile and run again")
     page.keyboard.press("Enter")
     page.locator("[name=reason]").focus()
     page.keyboard.type("The payment API works again")

@@ -162,6 +162,7 @@ def test_on_call_traces_a_rise_to_a_release_exports_one_workers_keys_and_hands_o
     note = f"Began with {FAULTY_RELEASE}. Mouse: {user.has_mouse}"
     user.use(".main-nav a:text-is('Overview')")
     user.use(f"{cause} a[data-row]")
+    user.use("#hand-over summary")
     user.write("select#colleague", "omar")
     user.write("#note", note)
     user.use("button:text-is('Assign')")
@@ -170,7 +171,7 @@ def test_on_call_traces_a_rise_to_a_release_exports_one_workers_keys_and_hands_o
     user.sees(f"{cause}:has(.taken)", "You from otto")
     user.can_read_the_page()
     user.use(f"{cause}:has(.taken) a[data-row]")
-    user.sees("#assignee", note)
+    user.sees("#activity", note)
     user.can_read_the_page()
 
 

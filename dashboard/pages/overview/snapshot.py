@@ -23,11 +23,13 @@ from fencewatch.workitems.queries.batches.stuck_batches import stuck_batches
 from fencewatch.workitems.queries.common.reading import Parts, in_parts, select, stamp_of
 from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.queries.overview.cause_history import Key
+from fencewatch.workitems.queries.overview.cause_steps import oldest_steps
 from fencewatch.workitems.queries.overview.key_records import ending_keys
 from fencewatch.workitems.queries.overview.late_outcomes import with_open_doubles
 from fencewatch.workitems.queries.overview.overview import Overview, overview
 from fencewatch.workitems.queries.trends import trends
 from fencewatch.workitems.queries.work.double_effects import open_doubles
+from fencewatch.workitems.queries.work.next_step import Step
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,6 +40,7 @@ class Snapshot:
     warnings: list[dict[str, Any]]  # one entry per shard
     hour: Hour | None  # None if its query timed out
     charts: Mapping[tuple[str, Key], str]  # by shard and cause
+    steps: Mapping[tuple[str, Key], Step]  # of the oldest items, likewise
     delays: Mapping[str, str]  # why the `rates` or the `charts` are out of date, if they are
     names: dict[int, str]
     stamp: str
@@ -55,6 +58,7 @@ def snapshot(scope: Scope) -> Snapshot:
         runs = parts.read("late tasks", recorded_runs) or {}
         hour = parts.read("the charts", lambda: last_hour(scope, at=summary.at))
         charts = hour and parts.read("the causes' charts", lambda: cause_charts(scope, first_seen, hour))
+        steps = parts.read("the next steps", lambda: oldest_steps(scope, summary.causes, at=summary.at)) or {}
     warnings |= {
         "database": database,
         "tasks": late_tasks(runs, at=summary.at),
@@ -77,10 +81,11 @@ def snapshot(scope: Scope) -> Snapshot:
         warnings=[warnings],
         hour=hour,
         charts={(database, key): one for key, one in (charts or {}).items()},
+        steps={(database, key): one for key, one in steps.items()},
         delays=delays,
         names=dict(names_of(person for cause in summary.causes for person in cause.people)),
         stamp=stamp_of(
-            summary.at, summary.stamp, warnings, delays, rollups and rollups.recorded_until, bucket_seconds=60
+            summary.at, summary.stamp, warnings, delays, steps, rollups and rollups.recorded_until, bucket_seconds=60
         ),
     )
 
@@ -96,6 +101,7 @@ def merged(parts: Sequence[Snapshot]) -> Snapshot:
         warnings=[*parts[0].warnings, *(_shard_specific(one) for part in parts[1:] for one in part.warnings)],
         hour=Hour.of(trends.merged(hours)) if len(hours) == len(parts) else None,
         charts={key: one for part in parts for key, one in part.charts.items()},
+        steps={key: one for part in parts for key, one in part.steps.items()},
         delays={name: why for part in reversed(parts) for name, why in part.delays.items()},
         names={number: name for part in parts for number, name in part.names.items()},
         stamp=stamp_of(summary.at, [part.stamp for part in parts], bucket_seconds=60),

@@ -12,18 +12,18 @@ from django.utils.safestring import SafeString
 from django.utils.timezone import localtime
 
 from fencewatch.dashboard.pages.common.tables import Cell, Table
+from fencewatch.dashboard.pages.overview.cause_buttons import button_for, link
 from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.templatetags.databases import in_database
 from fencewatch.dashboard.templatetags.durations import exact
-from fencewatch.dashboard.templatetags.figures import headline, inbox_query
+from fencewatch.dashboard.templatetags.figures import cause_title
 from fencewatch.dashboard.templatetags.states import state_badge
 from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.queries.overview.cause_history import Key
 from fencewatch.workitems.queries.overview.causes import Waiting
-from fencewatch.workitems.verbs import VERBS
+from fencewatch.workitems.queries.work.next_step import Step
 
 TIME_ONLY = datetime.timedelta(hours=12)  # an older time is shown with its date
-_BUTTONS = {"redrive": "Reconcile and redrive", "verdict": "Record verdict", "revoke": VERBS["revoke"].button}
 _PERSON = (
     '<svg viewBox="0 0 16 16" aria-hidden="true"><circle cx="8" cy="5" r="2.8"/>'
     '<path d="M2.500 14.500a5.500 5 0 0 1 11 0"/></svg>'
@@ -40,7 +40,10 @@ def _row_class(record: Waiting, table: Any) -> str:
 
 
 class CausesTable(Table):
-    """The causes, each with one button. The simple cells are built here, because templates take longer."""
+    """The causes, each with one button. The simple cells are built here, because templates take longer.
+
+    The button follows the next step of the cause's oldest item, where `steps` has it, and is quiet if that is a wait.
+    """
 
     caption = "Causes"
     cells = "dashboard/overview/causes_cells.html"
@@ -68,10 +71,11 @@ class CausesTable(Table):
         *,
         at: datetime.datetime,
         charts: Mapping[tuple[str, Key], str] | None = None,
+        steps: Mapping[tuple[str, Key], Step] | None = None,
         reader: int | None = None,
     ) -> None:
         super().__init__(causes)
-        self.at, self.charts, self.reader = at, charts or {}, reader
+        self.at, self.charts, self.steps, self.reader = at, charts or {}, steps or {}, reader
 
     @cached_property
     def urls(self) -> dict[str, dict[str, str]]:
@@ -87,10 +91,9 @@ class CausesTable(Table):
 
     def render_cause(self, record: Waiting) -> str:
         url = f"{self.urls[record.database][self.page_route]}?{record.query}"
-        more = f' <span class="quiet">+{len(record.kinds) - 1}</span>' if len(record.kinds) > 1 else ""
         notes = "".join(f"<q>{escape(mark.note)}</q>" for mark in record.marks if mark.note and not mark.is_replaced)
-        link = f'<a id="n-{record.key}{record.database}" href="{escape(url)}" data-row>{escape(headline(record))}{more}</a>'
-        return SafeString(link + notes)
+        title = f'<a id="n-{record.key}{record.database}" href="{escape(url)}" data-row>{cause_title(record)}</a>'
+        return SafeString(title + notes)
 
     def render_items(self, record: Waiting) -> str:
         url = f"{self.urls[record.database]['work']}?{record.query}&order=oldest"
@@ -116,19 +119,22 @@ class CausesTable(Table):
 
     def render_assignee(self, record: Waiting, bound_column: Any) -> str:
         url = escape(f"{self.urls[record.database]['cause']}?{record.query}#assignee")
-        link = f'<a class="nobody" href="{url}" aria-label="Assign" title="Assign">{_PERSON}</a>'
-        nobody = SafeString(link if record.is_mine and not record.has_failed else "")
+        assign = f'<a class="nobody" href="{url}" aria-label="Assign" title="Assign">{_PERSON}</a>'
+        nobody = SafeString(assign if record.is_mine and not record.has_failed else "")
         if not record.marks and not record.open_batch:
             return nobody
         with self.context.push(nobody=nobody):
             return SafeString(bound_column.column.render(record, self, bound_column, None))
 
     def render_action(self, record: Waiting) -> str:
-        if not record.is_mine:
-            return _link(record, "button bare", f"{self.urls[record.database]['cause']}?{record.query}", "Open")
+        step = self.steps.get((record.database, record.identity))
+        verb = (step and step.verb) or record.verb
+        button = button_for(record, verb, [verb, record.verb]) if record.is_mine else None
+        if button is None:
+            return link(record, "button bare", f"{self.urls[record.database]['cause']}?{record.query}", "Open")
         if record.open_batch and record.open_batch.stage == "running":
-            return _link(record, "button", reverse("batch", args=[record.open_batch.batch_id]), "Batch runs")
-        return start_button(record, self.context["csrf"])
+            return link(record, "button", reverse("batch", args=[record.open_batch.batch_id]), "Batch runs")
+        return button.html(self.context["csrf"], is_primary=step is None or bool(step.verb))
 
 
 class WatchedCausesTable(CausesTable):
@@ -139,25 +145,24 @@ class WatchedCausesTable(CausesTable):
     trend = assignee = action = None  # type: ignore[assignment]
 
 
-def start_button(cause: Waiting, csrf: SafeString) -> SafeString:
-    """Render the button that starts the suggested action on a cause's items. `csrf` is the token's hidden field."""
-    if cause.verb == "approve":
-        return _link(cause, "button primary", f"{shard_url(cause.database, 'group')}?{inbox_query(cause)}", "Decide")
-    runs_at_once = cause.verb == "redrive" and (cause.facts.is_safe_to_repeat or cause.has_failed)
-    label = VERBS["redrive"].button if runs_at_once else _BUTTONS[cause.verb]
-    given = {"verb": cause.verb, **cause.filters}
-    fields = "".join(f'<input type="hidden" name="{name}" value="{escape(value)}">' for name, value in given.items())
-    return SafeString(
-        f'<form method="post" action="{escape(shard_url(cause.database, "batch-new"))}">{csrf}{fields}'
-        f'<button type="submit" class="primary" aria-describedby="n-{cause.key}{cause.database}">'
-        f"{label}</button></form>"
-    )
+class FirstItemsTable(Table):
+    """The oldest items of a cause."""
 
+    caption = "Oldest items"
+    cells = "dashboard/overview/cause_cells.html"
+    row_header = "item"
 
-def _link(cause: Waiting, css_class: str, url: str, label: str) -> SafeString:
-    return SafeString(
-        f'<a class="{css_class}" href="{escape(url)}" aria-describedby="n-{cause.key}{cause.database}">{label}</a>'
-    )
+    item = Cell("Item")
+    tenant = Cell("Tenant")
+    age = Cell("Age")
+    step = Cell("Next step")
+
+    class Meta(Table.Meta):
+        attrs = {"class": "first-items"}
+        row_attrs = {
+            "id": lambda record: f"i-{record.row.full}",
+            "data-step": lambda record: record.step and record.step.code,
+        }
 
 
 class AlarmsTable(Table):

@@ -64,6 +64,7 @@ def _figures(request: PersonRequest, found: Snapshot) -> SafeString:
 def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], shows: dict[str, Any]) -> str:
     overview, mirror = found.overview, mirror_status(request)  # the cache keeps a snapshot only for one status
     is_partial = any(one["left_out"] or one.get("is_suspended") for one in found.warnings)
+    table = CausesTable(causes, at=overview.at, charts=found.charts, steps=found.steps, reader=shows["reader"])
     context = {
         "request": request,  # only for the table's sort links
         "csrf": _CSRF,
@@ -81,7 +82,7 @@ def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], sh
         "has_ended_key": any(key.is_over for one in found.warnings for key in one["ending_keys"]),
         "signals": signals(overview, found.hour, found.delays),
         "charts_delay": found.delays.get("charts"),
-        "table": CausesTable(causes, at=overview.at, charts=found.charts, reader=shows["reader"]).sorted_for(request),
+        "table": table.sorted_for(request),
         "more": len(overview.causes) - len(causes),
     }
     return render_to_string("dashboard/overview/_figures.html", shows | context)

@@ -20,6 +20,7 @@ PAGES = {
     "overview": ("/", 2),
     "30 days of trends": ("/trends/?period=month", 5),
     "inbox": ("/inbox/", 2.5),
+    "cause": ("/causes/?state=unknown&type=payout.send", 2.5),
     "item": ("/work/{item}/", 2.5),
 }
 # Each filter and order of the list. `hour` is a period that ended two hours ago.
@@ -45,7 +46,7 @@ PAGES |= {f"filter: {name}": (f"/work/?{query}", 4) for name, query in FILTERS.i
 # Limits that also hold where nothing is shared.
 ALONE_AT_MOST = {"overview": 5, "30 days of trends": 5} | {f"filter: {name}": 4 for name in FILTERS}
 ALONE_AT_MOST["filter: worker, an hour"] = 5  # it reads the 7,600 items that finished in the minute after the hour
-POLLED = ("list", "overview", "inbox", "item")
+POLLED = ("list", "overview", "inbox", "cause", "item")
 POLL_AT_MOST = 0.7
 GROWTH_AT_MOST = {LARGE: 1.2, STUCK: 1.5}  # compared with the small database
 WARMING = 6  # rounds that only fill caches

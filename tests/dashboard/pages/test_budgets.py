@@ -25,7 +25,7 @@ PLAIN = "/work/find/"
 # take. That is about twice of what it takes when nothing is shared and no plan is kept. `make bench` measures closely.
 BUDGETS = {
     "find": (PLAIN, 10, 2),
-    "overview": ("/", 37, 12),
+    "overview": ("/", 42, 12),
     "trends": ("/trends/?period=month", 16, 8),
     "cause": (f"/causes/?state=unknown&type={JOB_TYPE}", 39, 12),
     "work": ("/work/", 29, 8),

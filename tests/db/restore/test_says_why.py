@@ -47,7 +47,7 @@ def test_every_page_has_the_banner_and_an_item_offers_no_action(ada: Client, ten
     assert f"{item}reconcile/" not in ada.get(item).text
     for address in ("/", item):
         assert not any(
-            words in ada.get(address).text for words in ("Reconcile and redrive", "Fencewatch asks the system")
+            words in ada.get(address).text for words in ("Reconcile and run again", "Fencewatch asks the system")
         )
 
 

@@ -275,6 +275,13 @@ def for_person(found: Sequence[Waiting], person: int | None = None) -> tuple[Wai
     return tuple(sorted(own, key=lambda one: (one.is_later, not one.is_assigned_to(person), not one.is_mine)))
 
 
+def verbs_open_to(cause: Waiting, verbs: Sequence[str]) -> set[str]:
+    """Return those of these actions that this user may take in some tenant of a cause, and that the table allows."""
+    params = {"verbs": list(verbs), "job_types": [cause.facts.name if VERBS[verb].by_team else "" for verb in verbs]}
+    found = _query("open_to", params)
+    return {verb for verb, _, tenants in found if tenants is None or not cause.of_tenants.isdisjoint(tenants)}
+
+
 def on_overview(found: Sequence[Waiting]) -> tuple[Waiting, ...]:
     """Return the first causes, and those of the newest failures, in the given order."""
     failed = [place for place, one in enumerate(found) if one.has_failed]

@@ -11,7 +11,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.begun import BEGUN
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, statements
-from fencewatch.workitems.queries.common.reading import in_parts, items_clock, stamp_of
+from fencewatch.workitems.queries.common.reading import Parts, in_parts, items_clock, stamp_of
 from fencewatch.workitems.queries.common.scope import (
     CAP,
     LAPSED,
@@ -23,7 +23,7 @@ from fencewatch.workitems.queries.common.scope import (
     range_of,
 )
 from fencewatch.workitems.queries.common.waiting import Tally, Total, tallies
-from fencewatch.workitems.queries.overview.causes import Waiting, causes
+from fencewatch.workitems.queries.overview.causes import Cause, Waiting, causes
 from fencewatch.workitems.queries.overview.rates import Rates, rates
 from fencewatch.workitems.queries.work.lists import capped_count_sql, open_job_types
 from fencewatch.workitems.states import State
@@ -142,6 +142,21 @@ def overview(scope: Scope) -> Overview:
     return Overview(at=at, tiles=in_order, causes=found, rates=of_hour, left_out=parts.left_out)
 
 
+def causes_like(scope: Scope, named: Cause, *, at: datetime.datetime, parts: Parts) -> tuple[Waiting, ...]:
+    """Return the causes of one job type and state as `overview` does, without reading its other figures."""
+    name = named.facts.name
+
+    def count() -> tuple[list[Tally], bool]:
+        if named.state not in WAITING:
+            found = _stalled(scope, scope.params | {"at": at, "kinds": [name]})
+            return found, sum(one.count for one in found) > CAP
+        found, totals = tallies(scope, [State(named.state)])
+        return found, totals.get(named.state, Total()).count > _sum(found, named.state)
+
+    found, is_cut = parts.read("its items", count) or ([], False)
+    return causes([one for one in found if one.job_type == name], cut=[named.state] * is_cut, at=at, parts=parts)
+
+
 def _waiting(scope: Scope, *, at: datetime.datetime) -> _Counted:
     found, totals = tallies(scope, WAITING)
     oldest = {one.condition: one.since for one in reversed(found)}
@@ -155,8 +170,8 @@ def _waiting(scope: Scope, *, at: datetime.datetime) -> _Counted:
     return [_tile(key, total.count, oldest.get(key), total.begun, at=at) for key, total in of_states.items()], found
 
 
-def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
-    """Return the overview's tiles for claimed and stalled items, and the stalled items' counts by job type."""
+def _stalled(scope: Scope, params: dict[str, Any]) -> list[Tally]:
+    """Count the oldest stalled claims by job type. If they are more than `CAP`, there may be others."""
     flight = range_of(State.CLAIMED, scope)
     columns = f"i.job_type, i.tenant_digest, {LAPSED} AS lapsed, {STALLED_SINCE} AS since, {BEGUN} AS begun"
     stalled = functools.partial(flight.each, columns, [STALLED])
@@ -165,9 +180,14 @@ def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
         first = stalled(f"ORDER BY i.claimed_at LIMIT {OF_EACH_TYPE}")
         more = stalled(f"ORDER BY i.claimed_at OFFSET {OF_EACH_TYPE} LIMIT (SELECT {CAP})")  # as count_arm
         sample = f"({first}) UNION ALL ({more} LIMIT {CAP})"
-    found = [
+    return [
         Tally(*row) for row in fetch_all(statements(_SQL)["stalled"].format(stalled=sample), params, using=DASHBOARD)
     ]
+
+
+def _claimed(scope: Scope, params: dict[str, Any]) -> _Counted:
+    """Return the overview's tiles for claimed and stalled items, and the stalled items' counts by job type."""
+    flight, found = range_of(State.CLAIMED, scope), _stalled(scope, params)
     is_cut = sum(one.count for one in found) > CAP
 
     def tile(key: str, of: Sequence[Tally]) -> Tile:

@@ -147,15 +147,15 @@ def test_the_second_person_reads_the_verdict_and_its_evidence(
 def test_the_overview_leads_to_a_batch_that_is_under_way(ada: Any, digests: list[bytes], superuser: Any) -> None:
     client = signed_in(ada)
     made = client.post("/batches/new/", {**UNKNOWN, "type": "test.job"})
-    assert "Reconcile and redrive" in text(client.get("/"))
+    assert "Reconcile and run again" in text(client.get("/"))
     start_batch(client, made)
     body = text(client.get("/"))
     assert "Batch runs" in body
-    assert "Reconcile and redrive" not in body
+    assert "Reconcile and run again" not in body
     superuser.execute("UPDATE batch SET stage = 'stopped'")
     body = text(client.get("/"))
     assert "Batch: stopped" in body
-    assert "Reconcile and redrive" in body, "it does not have the items of a newer outage"
+    assert "Reconcile and run again" in body, "it does not have the items of a newer outage"
 
 
 def test_it_can_be_paused_resumed_and_cancelled_on_its_page(ada: Any, digests: list[bytes], superuser: Any) -> None:

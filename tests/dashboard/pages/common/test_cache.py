@@ -106,11 +106,11 @@ def test_each_person_gets_forms_of_their_own_and_sees_at_once_what_they_did(
     ada, bob = (signed_in(person, enforce_csrf_checks=True) for person in people)
     assert form_to_take(ada)["token"] != form_to_take(ada)["token"]
     assert bob.post("/causes/take/", form_to_take(bob) | {"later": "0"}).status_code == 303
-    assert " You Reconcile and redrive" in text(bob.get("/"))
+    assert " You Reconcile and run again" in text(bob.get("/"))
     assert "bob" not in text(ada.get("/"))
     clock.now = 600
-    assert " You Reconcile and redrive" in text(signed_in(people[1]).get("/"))
-    assert " bob Reconcile and redrive" in text(ada.get("/"))
+    assert " You Reconcile and run again" in text(signed_in(people[1]).get("/"))
+    assert " bob Reconcile and run again" in text(ada.get("/"))
 
 
 def test_who_may_decide_a_request_is_not_shared(north: str) -> None:

@@ -9,6 +9,7 @@ from fencewatch.workitems.features.alerting.metrics.tasks import count
 from fencewatch.workitems.queries.overview.rates import Rate
 from tests.factories.actions import age_answers, reconcile_with
 from tests.factories.api_client import api_of
+from tests.factories.cause_pages import part as part_of
 from tests.factories.items import JOB_TYPE, add_job_type, claim_one, enqueue, guard_off, quarantine
 from tests.factories.page_forms import text
 from tests.factories.pauses import pause
@@ -44,11 +45,11 @@ def test_what_did_not_happen_is_not_counted_as_may_have_acted_while_the_answer_i
         protocol.park(claim, outcome_code="timeout")
         reconcile_with(omar, claim, verdict)
     browser = signed_in(omar)
-    assert re.search(r"1 may have acted +2 did not happen", text(browser.get(UNKNOWN)))
+    assert re.search(r"May have acted 1 +2 did not happen", text(browser.get(UNKNOWN)))
     assert text(browser.get("/work/?state=unknown")).count("Did not happen") == 2
     assert api_of(omar).get("causes").json()["causes"][0]["may_have_acted"] == 1
     age_answers(superuser, seconds=600)
-    assert "3 may have acted" in text(browser.get(UNKNOWN))
+    assert "May have acted 3 " in text(browser.get(UNKNOWN))
     assert "Did not happen" not in text(browser.get("/work/?state=unknown"))
 
 
@@ -66,7 +67,7 @@ def test_expired_claims_say_whether_a_pause_keeps_them(omar, tenants, superuser,
     is_kept, browser, api = paused not in ("nothing", "another tenant"), signed_in(omar), api_of(omar)
     assert ("lease expired while paused" if is_kept else "worker unresponsive") in text(browser.get("/"))
     owner = "Workers, after the pause" if is_kept else "Workers, automatically"
-    assert f"Next {owner}" in text(browser.get(STALLED))
+    assert f"<strong>{owner}</strong>" in part_of(browser.get(STALLED).text, "next-step")
     assert api.get("causes").json()["causes"][0]["next_owner"] == owner
     assert api.get(f"items/{claim.op_digest.hex()}").json()["next_owner"] == owner
 

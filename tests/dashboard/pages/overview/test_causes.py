@@ -54,11 +54,12 @@ def test_the_overview_says_what_went_wrong_and_leads_to_exactly_these_items(
     assert re.search(r"Unknown payout\.send call timed out \+1 3 3 \d\d:\d\d \d\d:\d\d Reconcile and", text(overview))
     assert f'href="{html.escape(CAUSE)}" data-row' in overview.text
     body = text(otto.get(CAUSE))
-    assert "3 may have acted Errors the call timed out (2) no answer about it (1)" in body
-    assert "Next On-call, with payments" in body
+    assert "May have acted 3 " in body
+    assert "By error the call timed out 2 no answer about it 1" in body
+    assert "Next step Reconcile On-call, with payments" in body
     assert "Fencewatch asks the system by itself" in body
     links = re.findall(r'href="(/work/\?state=unknown&amp;type=[^"]+)"', otto.get(CAUSE).content.decode())
-    everything, _, timed_out, _ = [html.unescape(link) for link in links]
+    everything, timed_out = (html.unescape(link) for link in (links[0], next(one for one in links if "because" in one)))
     whole = text(otto.get(everything))
     assert "3 items" in whole
     assert "no answer about it" in whole
@@ -74,7 +75,7 @@ def test_one_button_begins_with_all_items_of_the_cause(otto: Client) -> None:
     (form,) = forms(otto, "/batches/new/")
     assert form.items() >= {"verb": "redrive", "state": "unknown", "type": "payout.send"}.items()
     assert "because" not in form, "an outage has many faces, and one press is enough for all of them"
-    assert "Reconcile and redrive" in text(otto.get("/"))
+    assert "Reconcile and run again" in text(otto.get("/"))
 
 
 def test_only_who_may_act_gets_buttons(work: tuple[str, str]) -> None:
@@ -124,7 +125,7 @@ def test_a_poll_hears_that_a_colleague_took_a_cause(otto: Client, work: tuple[st
     otto.post("/causes/take/", {**forms(otto, "/causes/take/")[0], "note": "", "later": "0"})
     poll = ada.get("/", headers=POLL | {"If-None-Match": tag})
     assert poll.status_code == 200
-    assert "otto Reconcile and redrive" in text(poll)
+    assert "otto Reconcile and run again" in text(poll)
 
 
 def test_a_cause_for_later_stands_at_the_end_with_its_number(otto: Client, work: tuple[str, str]) -> None:
@@ -169,7 +170,7 @@ def test_a_colleague_sees_a_cause_that_was_handed_over_first_and_as_theirs(otto:
     assert "ada from you" in text(hand_over(otto, ada, HOSTILE))
     poll = hers.get("/", headers=POLL | {"If-None-Match": tag})
     assert "&lt;b&gt;x&lt;/b&gt;" in poll.text
-    assert re.search(r"Action Unknown payout.send .* You from otto Reconcile and redrive", text(poll))
+    assert re.search(r"Action Unknown payout.send .* You from otto Reconcile and run again", text(poll))
     assert "You have it from otto since" in text(hers.get(CAUSE))
     assert not re.search(r"\b(ada|otto)\b|x&lt;", text(signed_in(eve).get("/")) + text(signed_in(eve).get(CAUSE)))
 
