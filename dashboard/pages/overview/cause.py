@@ -23,7 +23,15 @@ from fencewatch.dashboard.pages.common.action_forms import (
 from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.context import PersonRequest, operator_view
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
-from fencewatch.dashboard.pages.common.rendering import SeeOther, is_unchanged, live, mirror_status, missing, not_modified, page
+from fencewatch.dashboard.pages.common.rendering import (
+    SeeOther,
+    is_unchanged,
+    live,
+    mirror_status,
+    missing,
+    not_modified,
+    page,
+)
 from fencewatch.dashboard.pages.job_types.pauses import Pauses, pauses_of
 from fencewatch.dashboard.pages.overview.cause_buttons import button_for
 from fencewatch.dashboard.pages.overview.cause_chart import chart_of

@@ -49,7 +49,9 @@ class Button:
             url = f"{shard_url(cause.database, 'group')}?{inbox_query(cause)}"
             return link(cause, f"button {css_class}", url, self.label)
         given = {"verb": self.verb, **cause.filters}
-        fields = "".join(f'<input type="hidden" name="{name}" value="{escape(value)}">' for name, value in given.items())
+        fields = "".join(
+            f'<input type="hidden" name="{name}" value="{escape(value)}">' for name, value in given.items()
+        )
         return SafeString(
             f'<form method="post" action="{escape(shard_url(cause.database, "batch-new"))}">{csrf}{fields}'
             f'<button type="submit" class="{css_class}" aria-describedby="n-{cause.key}{cause.database}">'

@@ -112,7 +112,9 @@ class CauseReader:
         """Return the oldest items by the workers that have held them, and users' actions on them, newest first."""
         rows = self._query("history", take=SAMPLE, actions=[verb.code for verb in ON_ITEMS])
         shares = [
-            Share(label=worker, count=count, query=self._link(worker=worker)) for worker, _, _, count, _ in rows if worker
+            Share(label=worker, count=count, query=self._link(worker=worker))
+            for worker, _, _, count, _ in rows
+            if worker
         ]
         whole = min(self.cause.count, SAMPLE)
         workers = _split("worker", shares, whole=whole, is_sample=self.cause.count > SAMPLE)

@@ -105,6 +105,7 @@ def test_each_person_gets_forms_of_their_own_and_sees_at_once_what_they_did(
     people = [add_person(name, north) for name in ("ada", "bob")]
     ada, bob = (signed_in(person, enforce_csrf_checks=True) for person in people)
     assert form_to_take(ada)["token"] != form_to_take(ada)["token"]
+    assert "Reconcile and run again" in text(ada.get("/"))  # which others share from now on
     assert bob.post("/causes/take/", form_to_take(bob) | {"later": "0"}).status_code == 303
     assert " You Reconcile and run again" in text(bob.get("/"))
     assert "bob" not in text(ada.get("/"))

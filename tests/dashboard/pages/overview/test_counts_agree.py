@@ -80,6 +80,8 @@ def counts_on(page):
     """Each count on a page that is a link to the work list, as its address and its number."""
     found = []
     for address, inner in LINK.findall(page):
+        if 'class="gauge"' in inner and inner.startswith("<span>"):  # a share of a cause; its label may hold a number
+            inner = inner.partition("</span>")[2]
         words = " ".join(re.sub(r"<[^>]+>", " ", re.sub(r"<time.*?</time>", "", inner)).split())
         if number := re.search(r"(\d+) of \d+", words) or re.search(r"(?<![\w/.])(\d+)(?![\d.]| %| min)", words):
             is_count = words.startswith(number[0]) or "<strong>" in inner
