@@ -6,7 +6,7 @@ from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString, mark_safe
 
-from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.queries.common.type_labels import type_label
 
 register = template.Library()
@@ -66,7 +66,7 @@ SHAPES = {
 @register.filter
 def state_word(state: str) -> str:
     """Return the label of a state or condition. An unknown code is capitalised."""
-    if state in _MIRROR_WORDS and is_mirror():
+    if state in _MIRROR_WORDS and not abilities().see_claims:
         return _MIRROR_WORDS[state]
     return WORDS.get(state, state.replace("_", " ").capitalize())
 
@@ -74,7 +74,7 @@ def state_word(state: str) -> str:
 @register.filter
 def state_meaning(state: str) -> str:
     """Return the tooltip text of a state or condition."""
-    if state in _MIRROR_MEANINGS and is_mirror():
+    if state in _MIRROR_MEANINGS and not abilities().see_claims:
         return _MIRROR_MEANINGS[state]
     return MEANINGS.get(state, "")
 

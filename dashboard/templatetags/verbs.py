@@ -6,7 +6,7 @@ from typing import Any
 from django import template
 from django.utils.safestring import mark_safe
 
-from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.features.mirror.status import Status
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries.approvals.approval_requests import Request, RequestDecision
@@ -76,7 +76,7 @@ def event_label(event: Event) -> str:
 @register.filter
 def does(verb: Verb) -> str:
     """Return the clause that says what an action does."""
-    return _MIRROR_DOES.get(verb.code, verb.does) if is_mirror() else verb.does
+    return verb.does if abilities().run_jobs else _MIRROR_DOES.get(verb.code, verb.does)
 
 
 @register.filter
@@ -85,10 +85,10 @@ def lacks_write(mirror: Status | None, name: str) -> bool:
     return bool(mirror and mirror.has_profile and name not in mirror.writes)
 
 
-@register.filter
-def effect_of(request: Request, mirror: Status | None = None) -> str:
+@register.simple_tag(takes_context=True)
+def effect_of(context: dict[str, Any], request: Request) -> str:
     """Describe what will happen to a work item if a second approver agrees to this approval request."""
-    if request.shown.get("verdict") == "did_not_happen" and lacks_write(mirror, "requeue"):
+    if request.shown.get("verdict") == "did_not_happen" and lacks_write(context.get("mirror"), "requeue"):
         return "The item can then be cancelled"
     if request.verb == "verdict":
         return VERDICT_DOES.get(request.shown.get("verdict", ""), "")

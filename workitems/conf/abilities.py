@@ -3,9 +3,70 @@
 Templates get it as `can`. What differs from one attached table to another is in `features/mirror/status.py`.
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from typing import Literal
 
 from fencewatch.workitems.conf.mirror import is_mirror, is_watching
+
+Sort = Literal["actions", "permissions", "entries", "routes", "commands", "filters", "runbooks"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Feature:
+    """What exists only with an ability, by its sort and its stored name. `why_not` explains its absence."""
+
+    needs: str
+    why_not: str
+    names: Mapping[Sort, tuple[str, ...]]
+
+
+# The database refuses the `actions`, so a change of them is a change of SQL. An action's name is also that of its
+# permission and of its audit entries. An action on items declares `works_on_mirror` instead.
+FEATURES = (
+    Feature(
+        needs="pause",
+        why_not="Fencewatch cannot pause a job type, because your own workers claim the rows.",
+        names={"actions": ("hold", "release_hold"), "routes": ("hold", "release_hold"), "runbooks": ("long-pause",)},
+    ),
+    Feature(
+        needs="see_claims",
+        why_not="Scans see only some of your workers' claims. The list of work shows the worker of each item.",
+        names={"routes": ("workers",), "filters": ("event",), "runbooks": ("many-takeovers", "late-writes")},
+    ),
+    Feature(
+        needs="run_jobs",
+        why_not="Readiness checks, Celery tasks and cut-overs are for job types that Fencewatch's own workers run.",
+        names={
+            "actions": ("confirm", "prove", "cut_over", "switch_back"),
+            "permissions": ("review_data_flow",),
+            "entries": (
+                *("drill_record", "worker_allow", "worker_withdraw", "worker_change"),
+                *("webhook", "webhook_token_add", "webhook_token_revoke"),
+            ),
+            "routes": (
+                *("readiness", "confirm", "prove", "inventory-export"),
+                *("shadow", "cut-overs", "cut_over", "switch_back"),
+            ),
+            "commands": ("worker", "webhook_token", "readiness", "drill", "shadow"),
+            "filters": ("pending",),
+            "runbooks": ("no-worker", "nothing-wakes-workers", "sweep-late", "outcomes-not-sent"),
+        },
+    ),
+    Feature(
+        needs="own_rows",
+        why_not="Fencewatch does not see all that is enqueued, so it cannot look for suspected duplicates.",
+        names={
+            "permissions": ("see_to",),
+            "entries": (
+                *("cancel", "producer_add", "producer_revoke", "producer_change"),
+                *("adopt_again", "adopt_undo", "end_resend_period"),
+            ),
+            "routes": ("twins",),
+            "commands": ("setup", "adopt"),
+        },
+    ),
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -17,11 +78,18 @@ class Abilities:
     pause: bool = True  # a job type can be paused
     list_finished: bool = True  # the work list has succeeded and closed items
     see_claims: bool = True  # the history has every claim, and not only what scans found
+    own_rows: bool = True  # Fencewatch enqueues, replaces and removes the rows, and reads them without a scan
+    remember: bool = True  # accounts, trends and links outlast the process
+
+    def lacking(self, *sorts: Sort) -> dict[str, str]:
+        """Return the names of these sorts that this table has no use for, each with the reason."""
+        lacked = [feature for feature in FEATURES if not getattr(self, feature.needs)]
+        return {name: one.why_not for one in lacked for sort in sorts for name in one.names.get(sort, ())}
 
 
 OWN = Abilities()
-ATTACHED = Abilities(run_jobs=False, pause=False, see_claims=False)
-WATCHED = replace(ATTACHED, act=False, list_finished=False)
+ATTACHED = Abilities(run_jobs=False, pause=False, see_claims=False, own_rows=False)
+WATCHED = replace(ATTACHED, act=False, list_finished=False, remember=False)
 
 
 def abilities() -> Abilities:

@@ -7,6 +7,7 @@ write its SQL function in workitems/operations/.
 
 from collections.abc import Mapping
 
+from fencewatch.workitems.conf.abilities import ATTACHED, Sort, abilities
 from fencewatch.workitems.verbs.batches import ON_BATCHES
 from fencewatch.workitems.verbs.on_call import ON_CALL
 from fencewatch.workitems.verbs.others import (
@@ -52,14 +53,9 @@ FOR_MANY = tuple(verb.code for verb in ON_ITEMS if verb.allows_batch)
 
 NOT_ON_MIRROR = (
     *(verb.code for verb in ON_ITEMS if not verb.works_on_mirror),
-    "hold",
-    "release_hold",
-    "confirm",
-    "prove",
-    "cut_over",
-    "switch_back",
+    *ATTACHED.lacking("actions"),
 )
-"""The permissions that allow nothing on an attached table."""
+"""The actions that the database refuses on an attached table."""
 
 __all__ = [
     "ACKNOWLEDGE",
@@ -77,6 +73,12 @@ __all__ = [
     "VERBS",
     "Verb",
 ]
+
+
+def not_offered(*sorts: Sort) -> set[str]:
+    """Return the actions that this installation's table lacks, and its lacking names of further `sorts`."""
+    can = abilities()
+    return {*(() if can.own_rows else NOT_ON_MIRROR), *can.lacking("actions", *sorts)}
 
 
 def documented() -> str:

@@ -26,7 +26,7 @@ from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.services.fan_out import shard_state_of
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.conf.mirror import is_watching
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.features.cluster.sharding import metadata_sync
@@ -99,7 +99,7 @@ def account_page(request: PersonRequest, context: dict[str, Any], status: int = 
 def _sections(request: PersonRequest) -> dict[str, Any]:
     at = database_clock()
     context = {"at": at, **time_zone.section()}
-    if is_watching():  # its one account lasts only as long as the command
+    if not abilities().remember:  # the one account lasts only as long as the command
         return context
     context |= _rights() | _tokens(request, at)
     if options.is_own_project():

@@ -14,7 +14,7 @@ from fencewatch.workitems.features.audit import short_ids
 from fencewatch.workitems.features.audit.entries import COMMAND
 from fencewatch.workitems.features.audit.presets import PRESETS
 from fencewatch.workitems.text.invisible import plain
-from fencewatch.workitems.verbs import labels
+from fencewatch.workitems.verbs import labels, not_offered
 
 FIELDS = (*(one.parameter for one in FILTERS), "id")
 TIMES = tuple(one.parameter for one in FILTERS if one.kind == "time")
@@ -43,7 +43,8 @@ class EntryFilterForm(FilterForm):
         for name, hint in hints.items():
             self.fields[name].widget.attrs |= {"placeholder": hint, "spellcheck": "false", "autocomplete": "off"}
         del self.fields["id"].widget.attrs["maxlength"]
-        verbs = labels.choices(labels.ENTRIES, {*labels.ENTRIES, str(pasted.get("verb", ""))} - {""})
+        offered = labels.ENTRIES.keys() - not_offered("permissions", "entries")
+        verbs = labels.choices(labels.ENTRIES, {*offered, str(pasted.get("verb", ""))} - {""})
         self.fields["verb"].widget = forms.Select(choices=[("", "Any"), *verbs])
         self.tenants = tenants
         choices = [("", "All"), *((tenant.full, tenant.label) for tenant in tenants)]

@@ -7,7 +7,7 @@ from typing import Any
 from fencewatch.dashboard.pages.common.action_forms import token_for
 from fencewatch.dashboard.pages.common.context import PersonRequest
 from fencewatch.dashboard.pages.inbox.tables import DifferencesTable, MembersTable
-from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.inbox import inbox
 from fencewatch.workitems.queries.inbox.diagnosis import Diagnosis, diagnose
@@ -51,7 +51,7 @@ def group_context(request: PersonRequest, group: Members) -> dict[str, Any]:
 def _reasons(group: Members, diagnosis: Diagnosis, codes: dict[str, str | None]) -> dict[str, str]:
     """Map each action that applies to a group to the reason against it, which is empty if it can succeed."""
     facts = group.facts
-    if group.first_run or is_mirror():
+    if group.first_run or not abilities().own_rows:
         del codes["replace"]
     elif facts.declared_at:
         codes["replace"] = codes["replace"] or "foreign_payloads"

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from urllib.parse import urlencode
 
-from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.features.mirror.reader import LIMITS
 from fencewatch.workitems.queries.overview.overview import THRESHOLDS
 from fencewatch.workitems.queries.overview.rates import QUARANTINE_THRESHOLD, TAKEOVER_THRESHOLD
@@ -111,7 +111,7 @@ CHARTS = (
 
 def shown_charts() -> tuple[Chart, ...]:
     """Return the charts of this installation. A mirror has those that are sampled, because scans miss events."""
-    if not is_mirror():
+    if abilities().see_claims:
         return CHARTS
     listed = f"listed items, peak of each step, up to {LIMITS['queued']:,}"
     return tuple(

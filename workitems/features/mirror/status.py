@@ -114,6 +114,11 @@ class Status:
     counts: Sequence[Count]
 
     @property
+    def fence_is_version(self) -> bool:
+        """True if an item's fence only counts its changes here, and is no number of the team's table."""
+        return self.has_profile
+
+    @property
     def shown_counts(self) -> Sequence[Count]:
         """The counts that the banner has room for."""
         return self.counts[:MAX_COUNTS]
