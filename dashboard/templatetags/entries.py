@@ -119,6 +119,8 @@ _DETAILS = {
     "hold": "legal hold",
     "hold_twins_seconds": "seconds in which suspected duplicates need approval",
     "second_person": "needs a second approver",
+    "auto_redrives": "times that it runs again by itself",
+    "redrive_failed": "failed items can run again",
 }
 
 

@@ -40,14 +40,15 @@ class ActivitiesTable(Table):
 
 
 class ReviewedTable(EntriesTable):
-    """The log's table, with a box to tick and the newest mark of each entry."""
+    """The log's table, with a box to tick, why each entry is an exception, and its newest mark."""
 
     caption = "Entries to review"
 
     when = Cell("When")  # `sort` belongs to the summary
     choose = Cell("Select", partial=f"{PeriodsTable.cells}#choose")
+    why = Cell("Exception", partial=f"{PeriodsTable.cells}#why")
     marked = Cell("Mark", partial=f"{PeriodsTable.cells}#marked")
 
     class Meta(EntriesTable.Meta):
         attrs = {"class": "audit-table entries reviewed"}
-        sequence = ("choose", "...", "marked")
+        sequence = ("choose", "when", "who", "verb", "outcome", "why", "...", "marked")

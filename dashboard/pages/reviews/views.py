@@ -25,7 +25,7 @@ from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.features.audit import bundles, exports, reviews, sign_offs
 from fencewatch.workitems.features.audit.entries import COMMAND, EntryFilters, audit_scope, entries
-from fencewatch.workitems.features.audit.kinds import KINDS
+from fencewatch.workitems.features.audit.kinds import KINDS, Kind
 from fencewatch.workitems.features.audit.periods import Period
 from fencewatch.workitems.features.audit.restores import REDO
 from fencewatch.workitems.features.audit.reviews import EXCEPTIONS, MARKS, MOST_MARKED, Mark, ReviewFilters
@@ -139,6 +139,13 @@ def bundle(request: HttpRequest, period: Period) -> HttpResponseBase:
     return answer
 
 
+def _kinds(summary: reviews.Summary) -> list[tuple[Kind, int, int]]:
+    """Return each kind of exception with its numbers of cases and of entries. Harm that has occurred comes first."""
+    offered = [kind for kind in KINDS.values() if kind.can_occur]
+    offered.sort(key=lambda kind: not (kind.is_harm and summary.kinds[kind.code]))
+    return [(kind, summary.cases(kind.code), summary.kinds[kind.code]) for kind in offered]
+
+
 def _review(request: PersonRequest, period: Period, *, refused: tuple[str, int, str] = ("", 200, "")) -> HttpResponse:
     """Render a period's page. `refused` has the form that was refused, the HTTP status and the message."""
     scope = audit_scope()
@@ -183,11 +190,7 @@ def _review(request: PersonRequest, period: Period, *, refused: tuple[str, int, 
         "at": status.at,
         "summary": summary,
         "is_too_large": bool(parts.left_out),
-        "kinds": [
-            (kind, summary.cases(kind.code), summary.kinds[kind.code])
-            for kind in KINDS.values()
-            if summary and kind.can_occur
-        ],
+        "kinds": _kinds(summary) if summary else [],
         "late": sign_offs.entries_since(standing.sign_offs, summary.by_month) if summary else 0,
         "activities": ActivitiesTable(people).sorted_for(request),
         "filters": filters,

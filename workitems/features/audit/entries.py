@@ -10,6 +10,7 @@ from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
+from fencewatch.workitems.features.audit.kinds import KIND_OF
 from fencewatch.workitems.features.audit.presets import PRESETS
 from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.identifiers import full, show
@@ -36,7 +37,8 @@ _COLUMNS = (
     "   OR EXISTS (SELECT FROM fencewatch.former_digest f WHERE f.former = e.op_digest))) AS item_in_sight,"
     " CASE WHEN e.text_hash IS NOT NULL AND t.reason IS NULL AND e.verb IN ('mark_entry', 'sign_off')"
     "   THEN NOT (fencewatch.person_may('read_audit', NULL) OR fencewatch.may_read_note(e.entry_id)) ELSE false END,"
-    " ARRAY(SELECT jsonb_array_elements_text(e.subject -> 'items') WHERE e.verb = 'export_ids' LIMIT 100)"
+    " ARRAY(SELECT jsonb_array_elements_text(e.subject -> 'items') WHERE e.verb = 'export_ids' LIMIT 100),"
+    f" {KIND_OF}"
 )
 # Entries keep the digest that their item had before a key rotation, or before its attached table got tenants.
 _OF_ITEM = """
@@ -163,6 +165,7 @@ class Entry:
     item_in_sight: bool
     is_withheld: bool = False  # its note is also about a tenant whose log the user may not read
     exported: Sequence[str] = ()  # for an export of ids, the full digests of its first 100 items
+    kind: str | None = None  # the code of its kind of exception; None for a routine entry
     database: str = field(default_factory=shards.shown_name)
 
     @property

@@ -33,7 +33,7 @@ _PRESETS = (
     Kind(
         code="configuration",
         label="Configuration",
-        meaning="Job types, their pauses and cut-overs, and keys",
+        meaning="Changes to job types and keys",
         condition=_any_of(
             *("job_type_put", "job_type_retire", "job_type_remove", "hold", "release_hold", "cut_over", "switch_back"),
             *("rotate_key", "retire_key", "attach"),

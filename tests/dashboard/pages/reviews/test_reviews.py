@@ -4,6 +4,7 @@ import datetime
 import json
 import re
 from html import unescape
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -13,9 +14,11 @@ from django.urls import reverse
 from django.utils.html import strip_tags
 
 from fencewatch.dashboard.people.access import operator_context
+from fencewatch.dashboard.templatetags.harm import why_exception
 from fencewatch.workitems.db.tenancy import add_membership, give_right, take_right
 from fencewatch.workitems.features.audit import seals
 from fencewatch.workitems.features.audit.entries import audit_scope
+from fencewatch.workitems.features.audit.kinds import KINDS
 from fencewatch.workitems.features.audit.periods import Period
 from fencewatch.workitems.features.audit.reviews import MOST_MARKED
 from fencewatch.workitems.features.audit.sign_offs import Calendar
@@ -205,6 +208,29 @@ def test_a_double_effect_counts_once_with_all_its_entries() -> None:
     pages = [north.get(reverse("review", args=[period])).text for period in (MONTH, "2025-Q1")]
     assert [re.findall(r'id="kind-doubles".*?<strong>(\d+)', page) for page in pages] == [["1"], ["2"]]
     assert len(listed(north, REVIEW + "?kind=doubles")) == 3
+
+
+def test_harm_is_not_shown_as_applied_and_each_exception_says_why_it_is_one() -> None:
+    double = past_entry(NORTH, "double_effect", item=bytes(32))
+    others = [past_entry(NORTH, verb) for verb in ("member_add", "reveal", "revoke")]
+    _, north = auditor("noor", NORTH)
+    page = north.get(REVIEW + "?kind=any").text
+    rows = [page.partition(f'id="a-{entry}"')[2].partition("</tr>")[0] for entry in (double, *others)]
+    whys = [re.findall(r'class="c-why"[^>]*>([^<]*)', row)[0] for row in rows]
+    assert whys == [
+        "An operation took effect twice",
+        "It changes who has access",
+        "Real ids or a payload were shown",
+        "",
+    ]
+    assert ["Applied" in row for row in rows] == [False, True, True, True]
+    assert re.findall(r'id="kind-(\w+)"', page)[0] == "doubles"
+    for address in (REVIEW, reverse("audit"), reverse("entry", args=[double])):
+        assert re.search(r'class="badge s-failed_terminal[^>]*><svg.*?</svg>Done twice<', north.get(address).text)
+
+
+def test_each_kind_of_exception_has_a_reason() -> None:
+    assert all(why_exception(SimpleNamespace(kind=kind, verb="other")) for kind in KINDS)  # type: ignore[arg-type]
 
 
 def notes_read_by(client: Client) -> set[str]:
