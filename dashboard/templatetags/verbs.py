@@ -1,6 +1,6 @@
 """Tags and filters for operator actions, approval requests and verdicts."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 from django import template
@@ -10,6 +10,7 @@ from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.features.mirror.status import Status
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries.approvals.approval_requests import Request, RequestDecision
+from fencewatch.workitems.queries.common.job_facts import FROZEN
 from fencewatch.workitems.queries.common.rows import Row
 from fencewatch.workitems.queries.work.history import Event
 from fencewatch.workitems.verbs import VERBS, labels
@@ -100,6 +101,12 @@ def effect_of(context: dict[str, Any], request: Request) -> str:
 def caution(item: Row, verb: str) -> str:
     """Return the warning to show before performing an action on this item, or ""."""
     return item.facts.caution(verb, claims=item.attempts, begun=item.begun)
+
+
+@register.filter
+def frozen_note(cautions: str | Sequence[str]) -> str:
+    """Return the warning of a frozen worker's call, unless the cautions beside it give that warning."""
+    return "" if FROZEN in "".join(cautions) else "Nothing stops a frozen worker’s call."
 
 
 @register.filter

@@ -28,6 +28,12 @@ class Card:
     forms: tuple[ActionForm, ...]
     reveal: ActionForm | None
 
+    @property
+    def caution(self) -> str:
+        """The warning to read before agreeing, or ""."""
+        item = self.item
+        return item.facts.caution(self.request.verb, claims=item.attempts, begun=item.begun) if item else ""
+
 
 def cards_of(waiting: Sequence[Request], *, user_id: int, at: datetime.datetime) -> list[Card]:
     """Return a card for each request, as of the database time `at`."""

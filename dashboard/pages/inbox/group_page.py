@@ -32,12 +32,16 @@ def group_context(request: PersonRequest, group: Members) -> dict[str, Any]:
     for verb, why in reasons.items():
         if why:
             refused[why].append(VERBS[verb].button)
+    begun = [member.row.begun for member in group.members]
+    all_begun = len(begun) > 1 and all(begun)
+    shown = {"tenant": many_tenants, "result": not group.facts.has_unread_payloads or (any(begun) and not all_begun)}
     return {
         "group": group,
         "at": group.at,
         "diagnosis": diagnosis,
         "differences": DifferencesTable(diagnosis),
-        "members": MembersTable(group.members, exclude=[] if many_tenants else ["tenant"]),
+        "members": MembersTable(group.members, exclude=[name for name, is_shown in shown.items() if not is_shown]),
+        "all_begun": all_begun,
         "traits": list(_traits(group, many_tenants=many_tenants)),
         "primary": primary,
         "choices": [VERBS[verb] for verb in sorted(allowed, key=lambda verb: verb != primary)],
@@ -58,7 +62,7 @@ def _reasons(group: Members, diagnosis: Diagnosis, codes: dict[str, str | None])
     if not facts.registered:
         codes |= {verb: because or "unregistered" for verb, because in codes.items() if verb != "reject"}
     if facts.has_unread_payloads:
-        codes["check"] = "payload_unread"
+        del codes["check"]  # the page's diagnosis says why
     reasons = {verb: refusal_message(because) for verb, because in codes.items()}
     if diagnosis.invalid == diagnosis.total and not (group.more or facts.has_unread_payloads or reasons["approve"]):
         reasons["approve"] = "No payload is valid."

@@ -7,7 +7,7 @@ from typing import Any
 
 from fencewatch.dashboard.pages.common.tables import Cell, Table
 from fencewatch.dashboard.templatetags.readiness import short
-from fencewatch.workitems.conf.mirror import is_mirror
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.features.readiness.controls import CONTROLS
 from fencewatch.workitems.queries.common.job_facts import JobFacts
 from fencewatch.workitems.queries.job_types.holds import TenantHold
@@ -45,6 +45,12 @@ class JobTypeRow:
         """True if every kind of stuck item was counted to the end, so that none means none."""
         return all(state in self.load.counts and not self.load.counts[state].is_cut for state in STUCK)
 
+    def troubles(self, at: datetime.datetime) -> tuple[bool, ...]:
+        """Return which troubles it has at the time `at`, the worst first. Counts would reorder a live table too often."""
+        stuck, held_until = dict(self.stuck), self.facts.held_until
+        is_paused = bool(self.provider_pause or self.tenant_holds or (held_until and held_until > at))
+        return ("unknown" in stuck, "stalled" in stuck, "quarantined" in stuck, not self.facts.registered, is_paused)
+
     @property
     def ranks(self) -> dict[str, float]:
         """The number by which each column sorts this row."""
@@ -58,15 +64,15 @@ class JobTypeRow:
 
 
 class JobTypesTable(Table):
-    """The table of queued, claimed and stuck items by job type. Each count links to the work list."""
+    """The table of queued, claimed and stuck items by job type, those in trouble first. Each count links to the work list."""
 
     caption = "Job types"
     cells = "dashboard/job_types/job_types_cells.html"
     row_header = "name"
 
     name = Cell("Job type", order_by="facts__name")
-    waiting = Cell("Waiting", order_by="ranks__queued", attrs={"th": {"title": "Queued, whether due or not"}})
-    running = Cell("Running", order_by="ranks__claimed", attrs={"th": {"title": "Claimed by a worker"}})
+    waiting = Cell("Queued", order_by="ranks__queued", attrs={"th": {"title": "Whether due or not"}})
+    running = Cell("Claimed", order_by="ranks__claimed", attrs={"th": {"title": "Stalled ones included"}})
     stuck = Cell("Stuck", order_by="ranks__stuck")
     oldest = Cell("Oldest wait", order_by="ranks__oldest", attrs={"th": {"title": "Since the first item became due"}})
     rate = Cell("Rate", order_by="ranks__rate", attrs={"th": {"title": "Finished items, over the last 5 minutes"}})
@@ -79,8 +85,10 @@ class JobTypesTable(Table):
         empty_text = "No job type is registered yet."
 
     def __init__(self, rows: Sequence[JobTypeRow], *, at: datetime.datetime) -> None:
-        # A scan sees neither due times nor every end, and the team's workers know no limit or pause of ours.
-        super().__init__(rows, exclude=("oldest", "rate", "limit", "paused") if is_mirror() else ())
+        can = abilities()
+        shown = {"oldest": can.see_claims, "rate": can.see_claims, "limit": can.run_jobs, "paused": can.pause}
+        worst_first = sorted(rows, key=lambda row: row.troubles(at), reverse=True)
+        super().__init__(worst_first, exclude=[name for name, is_shown in shown.items() if not is_shown])
         self.at = at
 
 
@@ -107,4 +115,5 @@ class BoardTable(Table):
             )
             for at, control in enumerate(CONTROLS)
         ]
-        super().__init__(rows, extra_columns=controls, sequence=("name", "...", "step"))
+        no_go_first = sorted(rows, key=lambda row: row.is_go)
+        super().__init__(no_go_first, extra_columns=controls, sequence=("name", "...", "step"))

@@ -80,7 +80,9 @@ def test_no_page_fails_or_shows_a_real_id_or_states_what_is_not_known(team: Team
     assert "Another row has the same tenant and operation id" in attached.text(attached.page("canary-shared-1"))
     assert forms_in(pages[attached.page("canary-shared-1")].text) == {"reveal", "hold"}
     assert "Row is gone" in " ".join(words(page) for path, page in pages.items() if re.fullmatch(r"/batches/.*/", path))
-    assert re.search("mail.*Not declared.*all whose column has this name", attached.text("/job-types/?type=mail"))
+    assert re.search(
+        "mail.*Target not declared.*all whose column has this name", attached.text("/job-types/?type=mail")
+    )
 
 
 @pytest.mark.parametrize("shared_seconds", [0, 600])
@@ -212,6 +214,18 @@ def test_only_what_a_file_declares_is_stated(team: Team, attach) -> None:
     assert re.search("type Btreated as irreversible.*Service ownerpayments Producer teamnot declared", text)
 
 
+def test_a_warning_of_several_items_stands_once_and_in_each_form_that_agrees(team: Team, attach) -> None:
+    team.add("quarantined", 3)
+    attached = attach()
+    for number in (1, 2, 3):
+        attached.send(attached.form(f"quarantined-{number}", "approve"))
+    page, warning = attached.ben.get("/requests/").text, "Fencewatch has not checked the payload"
+    cards = [card.partition("<details") for card in page.split('<section class="panel request')[1:]]
+    assert [(warning in shown, warning in forms) for shown, _, forms in cards] == [(True, False), *[(False, True)] * 2]
+    group = attached.text("/inbox/items/?type=legacy").lower()
+    assert [group.count(said) for said in ("cannot check", "not checked", "may have acted")] == [1, 0, 1]
+
+
 def test_pages_that_cannot_work_say_so(attach) -> None:
     attached = attach()
     assert set(NOT_OFFERED) <= {one.name for one in urls.urlpatterns}
@@ -260,4 +274,4 @@ def test_a_restored_table_suspends_actions_and_says_how_to_resume(team: Team, at
     text = attached.text()
     assert re.search("All actions are suspended.*fencewatch restored --reason.*Your own workers are not stopped", text)
     assert "/runbooks/table-restored/" in attached.ada.get("/").text
-    assert re.search("Fencewatch ?Suspended ?Applied ?actions, after a restore", attached.text("/audit/"))
+    assert re.search("Fencewatch ?Suspended ?Stopped ?actions, after a restore", attached.text("/audit/"))

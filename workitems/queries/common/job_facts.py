@@ -26,6 +26,7 @@ from fencewatch.workitems.text.zones import abbreviation, in_zone
 
 _NO_CEILING = 2**31 - 1  # stored for a file-declared job type that has no attempts ceiling
 _LACKS_LEASE = "SELECT 1 FROM fencewatch.attachment WHERE names #> '{library,has_lease}' = 'false'"
+FROZEN = "A worker that held it may only be frozen. If it wakes, nothing stops its call."
 _UNREAD = (
     "Fencewatch has not checked the payload. Reveal it, or look at it where your producer keeps it and compare its hash"
     " with the one on the item's page."
@@ -179,12 +180,11 @@ class JobFacts:
             return ""
         if not self.is_foreign:
             return _MAY_BE_ALIVE if verb in ("verdict", "redrive", "abandon") else ""
-        frozen = "A worker that held it may only be frozen. If it wakes, nothing stops its call."
         if verb in ("reconcile", "verdict"):
-            return f"{frozen} Make sure that its process has ended before the other system is asked."
+            return f"{FROZEN} Make sure that its process has ended before the other system is asked."
         if verb in ("redrive", "abandon"):
             return (
-                f"{frozen} The answer counts only if that process had ended before the other system was asked."
+                f"{FROZEN} The answer counts only if that process had ended before the other system was asked."
                 " Otherwise end it, and reconcile again."
             )
         return ""

@@ -84,6 +84,16 @@ def test_the_table_sorts_and_leads_to_the_details(ada, tenants):
     assert browser.get("/job-types/?type=absent").status_code == 404
 
 
+def test_job_types_in_trouble_come_first_unless_a_column_is_sorted(ada, tenants):
+    for name, state in (("y.invalid", State.QUARANTINED), ("z.unknown", State.UNKNOWN)):
+        add_job_type(name)
+        make_item(state, tenants[0], name, job_type=name)
+    browser = signed_in(ada)
+    usual, by_name = (re.findall(r'id="t-([\w.]+)"', browser.get(f"/job-types/{q}").text) for q in ("", "?sort=name"))
+    assert usual == ["z.unknown", "y.invalid", *sorted([JOB_TYPE, "legacy"])]
+    assert by_name == sorted(usual)
+
+
 def test_a_tenants_operator_pauses_from_the_cause_and_resumes(ada, tenants):
     north, south = tenants
     for tenant in tenants:

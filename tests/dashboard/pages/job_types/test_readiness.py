@@ -62,6 +62,14 @@ def newest(superuser: Any) -> dict[tuple[str, str], str]:
     return {(name, kind): says for name, kind, says in rows}
 
 
+def test_a_step_that_several_job_types_need_is_spelled_out_once(omar: Client) -> None:
+    cells = re.findall(r'<td [^>]*class="c-step"[^>]*>(.*?)</td>', omar.get("/readiness/").text, re.DOTALL)
+    assert [("<strong>" in cell, "As for billing.refund." in cell) for cell in cells] == [
+        (True, False),
+        *[(False, True)] * 2,
+    ]
+
+
 def test_one_click_states_what_fencewatch_knows_about_every_job_type(omar: Client, superuser: Any) -> None:
     assert send(omar, form(omar)).status_code == 303
     found = newest(superuser)
