@@ -17,12 +17,12 @@ from fencewatch.workitems.features.mirror.table import UNKNOWN_SCHEMA, Table
 SEARCHED_ROWS = 100_000  # for one that `unfinished` hides. Scans search the others
 _LATE_WRITES = {
     "accepted": "an old worker can overwrite or requeue a row that was taken from it",
-    "rejected while parked": "an old worker cannot change a row that was taken from it, until that row is redriven",
+    "rejected while parked": "an old worker cannot change a row that was taken from it, until that row is queued again",
     "rejected": "an old worker cannot change a row that was taken from it",
 }
 _WITHOUT = {
-    "park": "no row can be taken from its worker, and no waiting row can be cancelled",
-    "requeue": "nothing can be redriven or approved",
+    "park": "no row can be taken from its worker, and no queued row can be cancelled",
+    "requeue": "nothing can be run again or approved",
     "succeed": '"It happened" is recorded only in Fencewatch',
 }
 _POLICY_SETTINGS = r"""

@@ -1,22 +1,29 @@
 """The flags that `work list`, `work export-ids` and `batch new` derive from the filters of the work list."""
 
-from argparse import ArgumentParser
+from argparse import SUPPRESS, ArgumentParser
 from collections.abc import Collection
 from typing import Any
 
 from django.http import QueryDict
 
 from fencewatch.dashboard.services.filters import given_filters
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.queries.common.scope import FILTERS, Filters
 
 _FLAGGED = {one.flag.split()[0][2:].replace("-", "_"): one for one in FILTERS.values() if one.flag}
 
 
 def add_filter_flags(parser: ArgumentParser, *, without: Collection[str] = ()) -> None:
-    """Add a flag for each filter that declares one, except for the filters named in `without`."""
+    """Add a flag for each filter that declares one, except for the filters named in `without`.
+
+    The help leaves out those that can find nothing in this table.
+    """
+    lacking = abilities().lacking("filters")
     for one in (one for one in _FLAGGED.values() if one.name not in without):
         flag, _, metavar = one.flag.partition(" ")
         text = one.help or one.about[0].lower() + one.about[1:].removesuffix(".")
+        if one.name in lacking:
+            text = SUPPRESS
         if one.kind == "switch":
             parser.add_argument(flag, action="store_true", help=text)
         else:  # a second value is refused later, unless the filter takes several

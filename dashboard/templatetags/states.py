@@ -24,12 +24,14 @@ WORDS = {
     "closed": "Closed",
     "pending": "Pending",
     "gone": "Gone",
+    "running": "Started",  # the stage of a batch, in its audit entries
 }
 # A scan sees no progress, only how long a claim lasts.
 _MIRROR_WORDS = {"without_progress": "Claimed too long"}
 _MIRROR_MEANINGS = {
     "stalled": "Claimed for longer than its lease or its time limit allows",
     "without_progress": "The claim lasts longer than its job type allows",
+    "closed": "Closed on purpose: unresolved, rejected or cancelled",
 }
 
 MEANINGS = {

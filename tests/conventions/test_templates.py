@@ -6,9 +6,11 @@ import tomllib
 from pathlib import Path
 
 from fencewatch import version
+from fencewatch.workitems.conf.abilities import FEATURES, OWN
 
 ROOT = Path(__file__).parents[2]
 TEMPLATES = sorted((ROOT / "templates").rglob("*.html"))
+ASKING = [path for path in TEMPLATES if not {"work", "overview"} & set(path.relative_to(ROOT).parts)]
 SCRIPTS = sorted((ROOT / "static").glob("*.js"))
 SHEETS = sorted((ROOT / "static" / "css").glob("*.css"))
 VENDOR = ROOT / "static" / "vendor"
@@ -38,6 +40,20 @@ def matches(pattern: str, paths: list[Path]) -> list[str]:
 def test_a_template_obeys_the_content_policy_and_works_below_any_path() -> None:
     found = [f"{line}: {why}" for why, pattern in FORBIDDEN.items() for line in matches(f"(?i){pattern}", TEMPLATES)]
     assert not found, "\n".join(found)
+
+
+def test_a_template_asks_what_the_table_can_do_and_not_which_kind_it_is() -> None:
+    condition = r"\{% (?:el)?if [^%]*?"
+    found = matches(rf"{condition}(?<![\w.\"|:])(?:mirror|watch)(?![\w.\"|])", ASKING)
+    # The banner tells the user which of their files to change.
+    found += matches(r"mirror\.has_profile", [path for path in ASKING if path.name != "_mirror.html"])
+    assert not found, f"ask `can` (workitems/conf/abilities.py) or `mirror.lacks`: {found}"
+
+
+def test_a_template_asks_only_for_abilities_that_exist() -> None:
+    asked = {name for path in TEMPLATES for name in re.findall(r"(?<![\w.])can\.(\w+)", path.read_text())}
+    assert asked
+    assert asked | {feature.needs for feature in FEATURES} <= set(vars(OWN))
 
 
 def test_a_script_evaluates_no_code() -> None:

@@ -9,7 +9,7 @@ from typing import Literal
 
 from fencewatch.workitems.conf.mirror import is_mirror, is_watching
 
-Sort = Literal["actions", "permissions", "entries", "routes", "commands", "filters", "runbooks"]
+Sort = Literal["actions", "permissions", "entries", "details", "routes", "commands", "filters", "runbooks"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -22,12 +22,18 @@ class Feature:
 
 
 # The database refuses the `actions`, so a change of them is a change of SQL. An action's name is also that of its
-# permission and of its audit entries. An action on items declares `works_on_mirror` instead.
+# permission and of its audit entries. An action on items declares `works_on_mirror` instead. `details` are
+# those of a job type in the audit log.
 FEATURES = (
     Feature(
         needs="pause",
         why_not="Fencewatch cannot pause a job type, because your own workers claim the rows.",
-        names={"actions": ("hold", "release_hold"), "routes": ("hold", "release_hold"), "runbooks": ("long-pause",)},
+        names={
+            "actions": ("hold", "release_hold"),
+            "details": ("held_until", "held_reason", "held_by"),
+            "routes": ("hold", "release_hold"),
+            "runbooks": ("long-pause",),
+        },
     ),
     Feature(
         needs="see_claims",
@@ -43,6 +49,10 @@ FEATURES = (
             "entries": (
                 *("drill_record", "worker_allow", "worker_withdraw", "worker_change"),
                 *("webhook", "webhook_token_add", "webhook_token_revoke"),
+            ),
+            "details": (
+                *("priority", "schedule", "publish_outcomes"),
+                *("approve_first_run", "auto_redrives", "redrive_failed"),
             ),
             "routes": (
                 *("readiness", "confirm", "prove", "inventory-export"),
@@ -62,6 +72,7 @@ FEATURES = (
                 *("cancel", "producer_add", "producer_revoke", "producer_change"),
                 *("adopt_again", "adopt_undo", "end_resend_period"),
             ),
+            "details": ("hold_twins_seconds",),
             "routes": ("twins",),
             "commands": ("setup", "adopt"),
         },

@@ -1,6 +1,7 @@
 """The entry point of `fencewatch` and `manage.py`: it picks the settings and the environment for each command."""
 
 import os
+import re
 import sys
 from argparse import ArgumentParser
 from collections.abc import Sequence
@@ -14,6 +15,7 @@ from django.utils.connection import ConnectionDoesNotExist
 from fencewatch.compat import variables
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import start_up
+from fencewatch.workitems.conf.abilities import ATTACHED
 from fencewatch.workitems.db import poolers
 from fencewatch.workitems.db.guards.versions import SCHEMA
 from fencewatch.workitems.errors import FencewatchError
@@ -37,7 +39,7 @@ NOT_ON_MIRROR = {
 }
 HELP = f"""Fencewatch {__version__} runs background work that must not happen twice.
 
-  fencewatch attach    reconcile, redrive and approve in a work table that your own workers fill
+  fencewatch attach    reconcile, run again and approve in a work table that your own workers fill
   fencewatch setup     prepare the database of the project in this directory
   fencewatch adopt     take over a work table that your own workers fill
   fencewatch worker    run the project's jobs
@@ -60,9 +62,10 @@ HELP = f"""Fencewatch {__version__} runs background work that must not happen tw
   fencewatch shadow    observe an existing Celery application for duplicate runs
   fencewatch demo      run a sample company with injected faults
 
-`fencewatch help --commands` lists all commands, and `fencewatch help setup` explains one.
+`fencewatch help --commands` lists all commands, and `fencewatch help doctor` explains one.
 With sharding, `fencewatch --in NAME …` runs a command on one shard.
 """
+_HELP_ENTRY = re.compile(r"^  fencewatch (\w+).*\n(?:   .*\n)*", re.MULTILINE)
 # SQLSTATEs of a refused connection: wrong password or role, no such database, too many connections, still starting.
 REFUSED_CONNECTION = ("28000", "28P01", "3D000", "53300", "57P03")
 # SQLSTATE prefixes of a server failure: no disk or memory left, a shutdown, an I/O error.
@@ -81,7 +84,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         sys.stdout.write(f"Fencewatch {__version__} (schema {SCHEMA})\n")
         return
     if words[1:] in ([], ["help"], ["--help"], ["-h"]):
-        sys.stdout.write(HELP)
+        sys.stdout.write(_help())
         return
     # With `arguments` the process is the caller's. Django's own long-running commands would never end their start-up.
     if arguments is None and words[1] not in ("shell", "runserver"):
@@ -101,6 +104,15 @@ def main(arguments: Sequence[str] | None = None) -> None:
         if error.name not in extras.OF_WEB_ALONE or "--traceback" in words:
             raise
         sys.exit(f"`fencewatch {words[1]}` needs the package {error.name}, which the extra `web` has.")
+
+
+def _help() -> str:
+    """Return the list of commands, without those that an attached table has no use for."""
+    try:
+        lacking = ATTACHED.lacking("commands") if _is_attached() else {}
+    except (ImproperlyConfigured, OSError):  # the other commands say what is wrong with the file
+        lacking = {}
+    return _HELP_ENTRY.sub(lambda entry: "" if entry[1] in lacking else entry[0], HELP)
 
 
 def _asks_for_reload(words: list[str]) -> bool:

@@ -74,7 +74,7 @@ ON_CALL = (
         allows_second_approver=True,
         allows_batch=True,
         works_on_mirror=True,
-        command="run an item again: an unknown one that did not happen, or a failed one that ran out of attempts",
+        command="run an item again, under the same operation id; an unknown one must not have happened",
         wakes=Process.WORKERS,
         refusals={
             "ceiling_reached": "It has no attempts left. Cancel it, or enqueue a new operation.",
@@ -181,6 +181,6 @@ ON_CALL = (
         allows_second_approver=True,
         allows_batch=True,
         works_on_mirror=True,
-        command="end a queued or running item, or an unknown one that did not happen; close a failed one",
+        command="cancel an item without another attempt; an unknown one must not have happened",
     ),
 )

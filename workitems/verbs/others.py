@@ -21,7 +21,7 @@ ON_JOB_TYPES = (
                 refusals={"no_such_time": "A pause lasts 1 to 720 hours."},
             ),
         ),
-        consequences=("Queued items wait, and expired claims are not taken over. Running items go on.",),
+        consequences=("Queued items wait, and expired claims are not taken over. Claimed items go on.",),
         reasons=("The other system is down", "A wrong version was deployed"),
         roles=("operator",),
         refusals={"no_such_tenant": "This tenant does not exist."},

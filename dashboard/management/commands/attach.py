@@ -19,7 +19,7 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 class Command(PlainCommand):
     help = (
-        "Reconcile, redrive and approve the work in a table that your own workers fill, until Ctrl-C. It needs only"
+        "Reconcile, run again and approve the work in a table that your own workers fill, until Ctrl-C. It needs only"
         " SELECT and UPDATE, and installs nothing in that database. Its own data stays in this directory, so a later run"
         " needs no options."
     )

@@ -5,7 +5,7 @@ Exit codes: 0 done; 1 error; 2 invalid command; 3 the item changed; 4 refused; 5
 
 import json
 import re
-from argparse import ArgumentParser, ArgumentTypeError
+from argparse import SUPPRESS, ArgumentParser, ArgumentTypeError
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -38,6 +38,7 @@ from fencewatch.dashboard.services import actions, items
 from fencewatch.dashboard.services.actions import ActionReport
 from fencewatch.dashboard.services.caller import Caller, NotAdmitted
 from fencewatch.dashboard.services.shapes import item_as_json, mirror_as_json, request_as_json, row_as_json
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.features.audit.id_export import Selection
 from fencewatch.workitems.identifiers import full
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES, Unparseable, parse
@@ -52,7 +53,7 @@ from fencewatch.workitems.queries.work import find as finding
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.files import BadText, encoding_of, read_text
 from fencewatch.workitems.text.invisible import plain
-from fencewatch.workitems.verbs import ON_ITEMS
+from fencewatch.workitems.verbs import ON_ITEMS, not_offered
 from fencewatch.workitems.verbs.others import ON_REQUESTS
 from fencewatch.workitems.verbs.row import Choice, Input, Payload, Verb
 
@@ -70,7 +71,9 @@ class ActionParser(CommandParser):
         found, unknown = super().parse_known_args(args, namespace)
         if unknown:
             known = ", ".join(
-                name for name in self._option_string_actions if name.startswith("--") and name not in old.FLAGS["work"]
+                name
+                for name, action in self._option_string_actions.items()
+                if name.startswith("--") and name not in old.FLAGS["work"] and action.help != SUPPRESS
             )
             self.error(f"unknown option {' '.join(unknown)}. Options: {known}")
         return found, unknown
@@ -100,14 +103,17 @@ class Command(UserCommand):
         export.add_argument("--reason", required=True)
         export.add_argument("--batch", type=pasted_uuid, help="the items of this batch, instead of a list")
         add_filter_flags(export)
-        for verb in COMMANDS.values():
-            _add_options(verbs.add_parser(verb.code, help=verb.command), verb)
+        lacking = not_offered()
+        for verb in COMMANDS.values():  # one without a help is not listed, and the database says why it refuses
+            listed: dict[str, Any] = {} if verb.code in lacking else {"help": verb.command}
+            _add_options(verbs.add_parser(verb.code, **listed), verb)
         verbs.add_parser("requests", help="list requests that wait for a second approver")
         for verb in DECISIONS.values():
             subparser = verbs.add_parser(verb.code, help=verb.command)
             subparser.add_argument("request", type=pasted_uuid, help="its id, as `requests` prints it")
             subparser.add_argument("--reason", required=True)
             subparser.add_argument("--once", type=pasted_uuid, metavar="UUID", help=ONCE_HELP)
+        verbs.metavar = f"{{{','.join(name for name in verbs.choices if name not in lacking)}}}"
         for subparser in verbs.choices.values():
             subparser.add_argument("--json", action="store_true", help="print JSON")
             who = subparser.add_mutually_exclusive_group()
@@ -233,14 +239,14 @@ def _expects_other_state(options: dict[str, Any], answer: ActionResult) -> bool:
 
 def _add_options(parser: ArgumentParser, verb: Verb) -> None:
     """Add the command-line arguments of the operator action `verb` to its `fencewatch work` subcommand."""
-    states = _states_of(verb)
+    states, lacking = _states_of(verb), () if abilities().own_rows else verb.own_states
     parser.add_argument("digest", help="all 64 digits of the digest, as `list` prints them")
     parser.add_argument("--fence", type=_fence, required=True, help="the expected fencing token, as 1:7 or 4294967303")
     parser.add_argument("--revision", type=int, help="for an attached table, if `show` prints one")
     parser.add_argument(
         "--state",
         choices=[*states, *old.STATES.get(verb.code, ())],
-        metavar=f"{{{','.join(states)}}}",
+        metavar=f"{{{','.join(state for state in states if state not in lacking)}}}",
         default=states[0],
         help=f"the expected state (default: {states[0]})",
     )

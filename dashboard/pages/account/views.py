@@ -25,8 +25,8 @@ from fencewatch.dashboard.people.sessions import in_each_shard
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.services.fan_out import shard_state_of
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.abilities import abilities
+from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.features.cluster.sharding import metadata_sync

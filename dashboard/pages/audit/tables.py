@@ -3,6 +3,7 @@
 from typing import Any, NamedTuple
 
 from fencewatch.dashboard.pages.common.tables import Cell, Table
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.features.audit.entries import Entry
 from fencewatch.workitems.queries.common.type_labels import type_label
 
@@ -56,6 +57,8 @@ class ChangesTable(Table):
         item = [("state", entry.state_before, entry.state_after), ("fence", entry.fence_before, entry.fence_after)]
         rows = [Difference(name, name, *sides) for name, *sides in item if sides != [None, None]]
         details = [(name, was, type_label(now) if name == "of" else now) for name, was, now in entry.subject_rows]
+        lacking = abilities().lacking("details")  # such a detail is shown only if it has a value all the same
+        details = [(name, was, now) for name, was, now in details if was or now or name not in lacking]
         if entry.verb == "attach":  # a profile has many keys, so the changed ones come first
             details.sort(key=lambda row: (row[0] not in entry.subject.get("is", ()), row[0]))
         return cls([*rows, *(Difference("value", *row) for row in details)])

@@ -13,6 +13,7 @@ from markdown_it import MarkdownIt
 from fencewatch.dashboard.pages.common.context import PersonRequest, operator_view
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import page
+from fencewatch.workitems.conf.abilities import Abilities, abilities
 from fencewatch.workitems.features.alerting.runbooks import INDEX, runbooks, title_of
 from fencewatch.workitems.models import JobType
 
@@ -29,6 +30,7 @@ _PAGES = {
     "Audit": "audit",
 }
 _PAGE_NAME = re.compile(rf"(?<!\*)\*({'|'.join(_PAGES)})\*(?!\*)")
+_ALERT_ROW = re.compile(r"^\| \[`\w+`\]\(([\w-]+)\.md\).*\n", re.MULTILINE)  # in the index
 _OTHER_RUNBOOK = re.compile(r"\]\(([\w-]+)\.md(#[\w-]+)?\)")
 
 
@@ -51,14 +53,16 @@ def runbook(request: PersonRequest, name: str) -> HttpResponse:
 
 def _page(request: PersonRequest, name: str) -> HttpResponse:
     about = JobType.objects.filter(name=request.GET.get("type", "").replace("\x00", "")).first()
-    context = {"title": title_of(name), "text": _as_html(name, get_script_prefix()), "about": about}
+    context = {"title": title_of(name), "text": _as_html(name, abilities(), get_script_prefix()), "about": about}
     return page(request, "status/runbook", context | {"is_index": name == INDEX})
 
 
 @cache
-def _as_html(name: str, prefix: str) -> SafeString:
+def _as_html(name: str, can: Abilities, prefix: str) -> SafeString:
     """Render a runbook's Markdown as HTML, escaping raw HTML. The URL prefix `prefix` serves only as a cache key."""
-    text = _PAGE_NAME.sub(lambda found: f"[{found[1]}]({reverse(_PAGES[found[1]])})", runbooks()[name])
+    lacking = can.lacking("runbooks")
+    text = _ALERT_ROW.sub(lambda row: "" if row[1] in lacking else row[0], runbooks()[name])
+    text = _PAGE_NAME.sub(lambda found: f"[{found[1]}]({reverse(_PAGES[found[1]])})", text)
     text = _OTHER_RUNBOOK.sub(lambda found: f"]({_url(found[1])}{found[2] or ''})", text)
     parser = MarkdownIt("js-default")
     tokens = parser.parse(text)

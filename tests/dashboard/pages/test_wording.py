@@ -25,6 +25,9 @@ from tests.factories.second_person import request_verb
 BANNED = re.compile(
     r"(?i:\babandon|(?<!token )(?<!link )(?<!invitation )\brevok|\bvoid|\bon hold\b|release hold|\b(?:a|the) hold\b"
     r"|job type put|\bsweep|\bpark\b|\btwins?\b)|\bHolds?\b|(?<!, )\btype [A-F]\b|(?<![\d:])\d:\d+(?![\d:])"
+    # Other words for Queued, Claimed, Record verdict and Run again. A label may add the stored name in brackets.
+    r"|\b(?:Waiting|Running)\b(?! (?:for|until|such|it|them|an)\b)|(?i:\b(?:waiting|running) items|\bor running\b"
+    r"|reconcile\W+(?:by hand|manually)|(?<!\()\bredriv)"
 )
 CODE = re.compile(r"\b(?!(?:op|ref|tn)_[A-Z2-7]{4})[a-z]+(?:[_:][a-zA-Z]+)+")
 # Commands, evidence and the names of database roles are quoted as they are.

@@ -10,6 +10,7 @@ from django.conf import settings
 
 from fencewatch import version
 from fencewatch.workitems.conf import environment, options
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.features.cluster import shards
 
 INDEX = "README"
@@ -33,6 +34,12 @@ def runbooks() -> Mapping[str, str]:
     """Return each runbook's Markdown by name, such as `many-unknown`. `README` is the index of all alerts."""
     folder = Path(version.__file__).with_name("runbooks")
     return {page.stem: page.read_text("utf-8") for page in sorted(folder.glob("*.md"))}
+
+
+def offered() -> list[str]:
+    """Return the names of the runbooks whose trouble this installation's table can have."""
+    lacking = abilities().lacking("runbooks")
+    return [name for name in runbooks() if name != INDEX and name not in lacking]
 
 
 def title_of(name: str) -> str:

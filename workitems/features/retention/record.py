@@ -12,8 +12,8 @@ from fencewatch.workitems.models import Erasure
 # {s} is the plural suffix.
 FOUND = {
     "operations": "operation{s}",
-    "queued": "of them waiting to run",
-    "claimed": "of them running now",
+    "queued": "of them queued",
+    "claimed": "of them claimed",
     "unknown": "of them with an unknown outcome",
     "quarantined": "of them in quarantine",
     "removed": "of them removed already, with only the history left",

@@ -34,8 +34,8 @@ END_SECONDS = 5.0  # the wait at shutdown for running lookups; unfinished ones e
 
 class Command(PlainCommand):
     help = (
-        "Run the maintenance process until Ctrl-C: it sweeps, seals and publishes the audit log, and sends notifications"
-        " and outcomes. `fencewatch web` starts one. Several keepers elect a leader, and another takes over if it dies."
+        "Run the maintenance process until Ctrl-C: it runs the periodic tasks, such as sealing the audit log and sending"
+        " notifications. `fencewatch web` starts one. Several keepers elect a leader, and another takes over if it dies."
         " With a file of job types, it also reconciles foreign workers' unknown items and checks their payloads."
     )
     requires_system_checks: list[str] = []

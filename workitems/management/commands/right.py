@@ -13,7 +13,7 @@ from fencewatch.workitems.management.cross_shard import MainShardCommand
 from fencewatch.workitems.management.names import is_offered
 from fencewatch.workitems.management.team_warnings import warning_of_teams
 from fencewatch.workitems.text.spelling import did_you_mean
-from fencewatch.workitems.verbs import VERBS, labels
+from fencewatch.workitems.verbs import VERBS, labels, not_offered
 
 # The steps of a request or a batch have no default roles, because they go by the permission for its action.
 _STEPS = {verb.code for verb in VERBS.values() if not verb.roles}
@@ -38,7 +38,9 @@ class Command(MainShardCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         if options["what"] == "list":
             rows = fetch_all("SELECT role, verb FROM fencewatch.verb_right ORDER BY 1, 2", using="owner")
-            self.write_result(*(f"{role}  {verb}" for role, verb in rows), warnings=_unknown(rows))
+            useless = not_offered("permissions")
+            lines = [f"{role}  {verb}" for role, verb in rows if verb not in useless]
+            self.write_result(*lines, warnings=_unknown(rows))
             return
         role, verb, reason = options["role"], options["verb"], required_reason(options)
         is_given = options["what"] == "give"
@@ -49,7 +51,7 @@ class Command(MainShardCommand):
         if not changed and not is_given:
             raise CommandError("this role does not have this permission. `fencewatch permission list` shows all.")
         stored = _stored(role)
-        in_force = [one for one in stored if one in PERMISSIONS and is_offered(one)]
+        in_force = [one for one in stored if one in _offered() and is_offered(one)]
         self.write_result(
             "done" if changed else "this role already has this permission",
             f"Permissions of {role}: {', '.join(in_force) or 'none'}.",
@@ -57,6 +59,11 @@ class Command(MainShardCommand):
         )
         if is_given and verb not in in_force:
             self.stderr.write(f"{verb} allows nothing on an attached table.")
+
+
+def _offered() -> list[str]:
+    useless = not_offered("permissions")
+    return [name for name in PERMISSIONS if name not in useless]
 
 
 def _stored(role: str) -> list[str]:
@@ -70,7 +77,7 @@ def _require_permission(verb: str) -> None:
             f"{verb} has no permission of its own. Name the action of the request or batch, such as redrive."
         )
     if verb not in PERMISSIONS:
-        hint = did_you_mean(verb, PERMISSIONS) or f" The permissions are {', '.join(PERMISSIONS)}."
+        hint = did_you_mean(verb, _offered()) or f" The permissions are {', '.join(_offered())}."
         raise CommandError(f"there is no such permission.{hint}")
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from django.core.management.base import CommandError
 
-from fencewatch.workitems.features.alerting.runbooks import INDEX, runbooks, title_of
+from fencewatch.workitems.features.alerting.runbooks import INDEX, offered, runbooks, title_of
 from fencewatch.workitems.management.terminal import PlainCommand
 
 
@@ -19,7 +19,7 @@ class Command(PlainCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         names = {_plain(name): name for name in runbooks() if name != INDEX}
         if not options["name"]:
-            for name in names.values():
+            for name in offered():
                 self.stdout.write(f"{name:24}{title_of(name)}")
             return
         wanted = _plain(options["name"])

@@ -28,7 +28,7 @@ _RESULTS = {"under_way": ("asking", "running")}
 _CAUTIONS = {
     ("redrive", "failed_terminal"): "It includes failed items. Make sure that no producer has enqueued a substitute.",
     ("abandon", "failed_terminal"): "It includes failed items. Once cancelled, they can never run again.",
-    ("abandon", "claimed"): "It includes items that are running. Those that may have acted become unknown.",
+    ("abandon", "claimed"): "It includes claimed items. Those that may have acted become unknown.",
 }
 _AHEAD = ("waiting", "asking")
 _NOT_DONE = ("waiting", "changed", "refused", "failed")

@@ -119,6 +119,7 @@ class Filters:
         "Only items closed as unresolved, rejected, replaced or cancelled.",
         "switch",
         flag="--closed",
+        help="only items that were closed on purpose, such as cancelled or rejected ones",
     ).field(False)
     begun: bool | None = Filter(
         "begun",

@@ -55,8 +55,8 @@ def loads(scope: Scope, registered: Sequence[str], *, at: datetime.datetime, par
     flight = range_of(State.CLAIMED, scope).each(
         f"i.job_type, {STALLED} AS is_stalled", (), f"ORDER BY i.claimed_at LIMIT (SELECT {CAP + 1})"
     )
-    queued = read("waiting items", "queued_of_all" if scope.sees_all else "queued_of_tenants")
-    claimed = read("running and stalled items", "claimed", claimed=flight)
+    queued = read("queued items", "queued_of_all" if scope.sees_all else "queued_of_tenants")
+    claimed = read("claimed and stalled items", "claimed", claimed=flight)
     kept = read("unknown and quarantined items, and the rates", "kept", own=scope.condition)
     # For some tenants, one scan covers all job types.
     is_scan_cut = not scope.sees_all and sum(items for items, _ in (claimed or {}).values()) > CAP

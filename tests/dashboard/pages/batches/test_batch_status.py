@@ -50,7 +50,7 @@ def test_each_item_counts_under_its_real_outcome(ada: Any, tenants: tuple[str, s
         "open": make_item(State.CLAIMED, north, "f", job_type=other),
     }
     batch, client = ended(ada, [item.op_digest for item in items.values()], superuser), signed_in(ada)
-    words = ("Done once", "Done twice or more", "Not done", "Still unknown", "Queued or running", "Quarantined")
+    words = ("Done once", "Done twice or more", "Not done", "Still unknown", "Queued or claimed", "Quarantined")
     assert counts(client, batch) == dict.fromkeys(words, 1)
     for outcome, item in items.items():
         page = client.get(f"/batches/{batch}/?show=outcome-{outcome}").text

@@ -211,7 +211,7 @@ def test_a_large_tenant_is_not_said_to_have_as_many_operations_as_were_counted()
     large = Erasure(whole_tenant=True, found={"operations": 100_001, "queued": 7})
     assert record.found_by(large) == [
         (100_000, "operations, and more that were not counted"),
-        (7, "of them waiting to run"),
+        (7, "of them queued"),
     ]
     assert operations_found(large) == "100,000+"
 
