@@ -26,6 +26,8 @@ class NotOnMirror(Middleware):
     def process_view(
         self, request: HttpRequest, view: Any, args: Any, kwargs: Mapping[str, Any]
     ) -> HttpResponseBase | None:
-        match = request.resolver_match
-        why = abilities().lacking("routes").get(match.url_name or "") if match else None
+        match, can = request.resolver_match, abilities()
+        if not match or not can.act:  # a read-only dashboard has an answer of its own
+            return None
+        why = can.lacking("routes").get(match.url_name or "")
         return not_offered(request, why) if why else None
