@@ -12,5 +12,5 @@ register = template.Library()
 @register.simple_tag(takes_context=True)
 def first_with(context: Context, holder: Any, *warning: Hashable) -> Any:
     """Return the first `holder` for which this rendering has asked with the same parts of a `warning`."""
-    firsts = context.render_context.dicts[0].setdefault(__name__, {})  # the bottom layer outlasts includes
-    return firsts.setdefault(warning, holder)
+    shared: dict[Any, Any] = context.render_context.dicts[0]  # the bottom layer outlasts includes
+    return shared.setdefault((__name__, *warning), holder)

@@ -37,8 +37,7 @@ _COLUMNS = (
     "   OR EXISTS (SELECT FROM fencewatch.former_digest f WHERE f.former = e.op_digest))) AS item_in_sight,"
     " CASE WHEN e.text_hash IS NOT NULL AND t.reason IS NULL AND e.verb IN ('mark_entry', 'sign_off')"
     "   THEN NOT (fencewatch.person_may('read_audit', NULL) OR fencewatch.may_read_note(e.entry_id)) ELSE false END,"
-    " ARRAY(SELECT jsonb_array_elements_text(e.subject -> 'items') WHERE e.verb = 'export_ids' LIMIT 100),"
-    f" {KIND_OF}"
+    " ARRAY(SELECT jsonb_array_elements_text(e.subject -> 'items') WHERE e.verb = 'export_ids' LIMIT 100)"
 )
 # Entries keep the digest that their item had before a key rotation, or before its attached table got tenants.
 _OF_ITEM = """
@@ -320,7 +319,7 @@ def rows_of(numbers: Sequence[int]) -> tuple[Entry, ...]:
     """Return the entries with these ids, in the given order, omitting any that the user may not read."""
     if not numbers:
         return ()
-    sql = f"SELECT {_COLUMNS} FROM {_JOINS} WHERE e.entry_id = ANY (%(numbers)s)"  # noqa: S608
+    sql = f"SELECT {_COLUMNS}, {KIND_OF} FROM {_JOINS} WHERE e.entry_id = ANY (%(numbers)s)"  # noqa: S608
     found = fetch_all(sql, {"numbers": list(numbers)}, using=DASHBOARD)
     names = tuple(Entry.__dataclass_fields__)[:-1]  # without `database`
     by_number = {row[0]: _entry(dict(zip(names, row, strict=True))) for row in found}
