@@ -9,7 +9,7 @@ from typing import Literal
 
 from fencewatch.workitems.conf.mirror import is_mirror, is_watching
 
-Sort = Literal["actions", "permissions", "entries", "details", "routes", "commands", "filters", "runbooks"]
+Sort = Literal["permissions", "entries", "details", "routes", "commands", "filters", "runbooks"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -21,15 +21,13 @@ class Feature:
     names: Mapping[Sort, tuple[str, ...]]
 
 
-# The database refuses the `actions`, so a change of them is a change of SQL. An action's name is also that of its
-# permission and of its audit entries. An action on items declares `works_on_mirror` instead. `details` are
-# those of a job type in the audit log.
+# Actions are not here, because the database refuses them: `NOT_ON_MIRROR` has them, and so their permissions and audit
+# entries. `details` are those of a job type in the audit log.
 FEATURES = (
     Feature(
         needs="pause",
         why_not="Fencewatch cannot pause a job type, because your own workers claim the rows.",
         names={
-            "actions": ("hold", "release_hold"),
             "details": ("held_until", "held_reason", "held_by"),
             "routes": ("hold", "release_hold"),
             "runbooks": ("long-pause",),
@@ -44,7 +42,6 @@ FEATURES = (
         needs="run_jobs",
         why_not="Readiness checks, Celery tasks and cut-overs are for job types that Fencewatch's own workers run.",
         names={
-            "actions": ("confirm", "prove", "cut_over", "switch_back"),
             "permissions": ("review_data_flow",),
             "entries": (
                 *("drill_record", "worker_allow", "worker_withdraw", "worker_change"),

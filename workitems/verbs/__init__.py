@@ -7,7 +7,6 @@ write its SQL function in workitems/operations/.
 
 from collections.abc import Mapping
 
-from fencewatch.workitems.conf.abilities import ATTACHED, Sort, abilities
 from fencewatch.workitems.verbs.batches import ON_BATCHES
 from fencewatch.workitems.verbs.on_call import ON_CALL
 from fencewatch.workitems.verbs.others import (
@@ -53,7 +52,12 @@ FOR_MANY = tuple(verb.code for verb in ON_ITEMS if verb.allows_batch)
 
 NOT_ON_MIRROR = (
     *(verb.code for verb in ON_ITEMS if not verb.works_on_mirror),
-    *ATTACHED.lacking("actions"),
+    "hold",
+    "release_hold",
+    "confirm",
+    "prove",
+    "cut_over",
+    "switch_back",
 )
 """The actions that the database refuses on an attached table."""
 
@@ -73,12 +77,6 @@ __all__ = [
     "VERBS",
     "Verb",
 ]
-
-
-def not_offered(*sorts: Sort) -> set[str]:
-    """Return the actions that this installation's table lacks, and its lacking names of further `sorts`."""
-    can = abilities()
-    return {*(() if can.own_rows else NOT_ON_MIRROR), *can.lacking("actions", *sorts)}
 
 
 def documented() -> str:

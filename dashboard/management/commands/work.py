@@ -48,12 +48,13 @@ from fencewatch.workitems.operations.actions import ActionResult, ExpectedState
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.operations.perform import Inputs
 from fencewatch.workitems.queries.approvals.approval_requests import requests
+from fencewatch.workitems.queries.common.offered import not_offered
 from fencewatch.workitems.queries.common.scope import SORTS
 from fencewatch.workitems.queries.work import find as finding
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.files import BadText, encoding_of, read_text
 from fencewatch.workitems.text.invisible import plain
-from fencewatch.workitems.verbs import ON_ITEMS, not_offered
+from fencewatch.workitems.verbs import ON_ITEMS
 from fencewatch.workitems.verbs.others import ON_REQUESTS
 from fencewatch.workitems.verbs.row import Choice, Input, Payload, Verb
 

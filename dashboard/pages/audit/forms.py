@@ -13,8 +13,9 @@ from fencewatch.dashboard.templating.typed_times import named_time
 from fencewatch.workitems.features.audit import short_ids
 from fencewatch.workitems.features.audit.entries import COMMAND
 from fencewatch.workitems.features.audit.presets import PRESETS
+from fencewatch.workitems.queries.common.offered import not_offered
 from fencewatch.workitems.text.invisible import plain
-from fencewatch.workitems.verbs import labels, not_offered
+from fencewatch.workitems.verbs import labels
 
 FIELDS = (*(one.parameter for one in FILTERS), "id")
 TIMES = tuple(one.parameter for one in FILTERS if one.kind == "time")

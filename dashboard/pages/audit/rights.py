@@ -22,11 +22,12 @@ from fencewatch.dashboard.templating.typed_times import ZONE, MomentField, Momen
 from fencewatch.workitems.db.tenancy import ROLES
 from fencewatch.workitems.features.audit.entries import audit_scope
 from fencewatch.workitems.features.audit.rights_history import Names, Rights, Span, rights_csv, rights_during
+from fencewatch.workitems.queries.common.offered import not_offered
 from fencewatch.workitems.queries.common.reading import database_clock
 from fencewatch.workitems.queries.common.scope import BadFilter
 from fencewatch.workitems.text.times import in_utc, without_zone
 from fencewatch.workitems.text.zones import in_zone, zone_named
-from fencewatch.workitems.verbs import labels, not_offered
+from fencewatch.workitems.verbs import labels
 
 FIELDS = ("on", "through", ZONE, "tenant", "user", "user_name", "permission")
 SORTS = ("sort", "team_sort", "account_sort", "permission_sort")

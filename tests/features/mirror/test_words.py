@@ -19,7 +19,7 @@ from fencewatch.workitems.features.alerting.runbooks import runbooks
 from fencewatch.workitems.features.readiness.doctor.installation import CHECKS
 from fencewatch.workitems.management import command_line
 from fencewatch.workitems.states import State
-from fencewatch.workitems.verbs import VERBS, labels
+from fencewatch.workitems.verbs import labels
 from tests.features.mirror.crawling import crawl
 from tests.features.mirror.team import Team
 
@@ -119,7 +119,6 @@ def test_no_command_has_a_word_of_what_the_table_lacks(attach, monkeypatch: pyte
 
 
 def test_each_name_that_the_table_lacks_exists_elsewhere() -> None:
-    assert ATTACHED.lacking("actions").keys() <= VERBS.keys()
     assert ATTACHED.lacking("permissions").keys() <= labels.PERMISSIONS.keys()
     assert ATTACHED.lacking("entries").keys() <= labels.ENTRIES.keys()
     assert ATTACHED.lacking("commands").keys() <= get_commands().keys()

@@ -12,8 +12,9 @@ from fencewatch.workitems.management.arguments import required_reason
 from fencewatch.workitems.management.cross_shard import MainShardCommand
 from fencewatch.workitems.management.names import is_offered
 from fencewatch.workitems.management.team_warnings import warning_of_teams
+from fencewatch.workitems.queries.common.offered import not_offered
 from fencewatch.workitems.text.spelling import did_you_mean
-from fencewatch.workitems.verbs import VERBS, labels, not_offered
+from fencewatch.workitems.verbs import VERBS, labels
 
 # The steps of a request or a batch have no default roles, because they go by the permission for its action.
 _STEPS = {verb.code for verb in VERBS.values() if not verb.roles}
