@@ -23,10 +23,10 @@ def typed(command: str, team: Team) -> str:
     return command.replace("SECRET_KEY", SECRET_KEY)
 
 
-def save_file(guide: str, team: Team) -> None:
-    """Write the guide's TOML file with the mock's address. No other address may be left in it."""
+def save_file(guide: str, team: Team, *, more: str = "") -> None:
+    """Write the guide's TOML file and `more`, with the mock's address. No other address may be left in it."""
     ((name, text),) = re.findall(r"`([\w-]+\.toml)`:\n\n```toml\n(.*?)^```", guide, re.MULTILINE | re.DOTALL)
-    text = text.replace("https://api.stripe.com", team.stripe.url)
+    text = (text + more).replace("https://api.stripe.com", team.stripe.url)
     assert set(re.findall(r"\w+://[^/]*", text)) == {team.stripe.url}
     (team.folder / name).write_text(text)
 

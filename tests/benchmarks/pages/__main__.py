@@ -60,7 +60,7 @@ def _sizes(server: servers.Postgres, sessions: Mapping[str, str], options: Any, 
         sizes.LARGE: _copy(server, sizes.LARGE, of="empty", finished=10 * rows, each=FEW),
     }
     missed = []
-    for title, shared in (("among others", "1000"), ("alone", "0")):
+    for title, shared in (("warm cache", "1000"), ("cold cache", "0")):
         settings = {"FENCEWATCH_WEB_PROCESSES": "1", "FENCEWATCH_SHARED_MILLISECONDS": shared}
         with ExitStack() as stack:
             ports = {size: stack.enter_context(served(size, log=LOG, settings=settings)) for size in sizes.SIZES}

@@ -99,7 +99,7 @@ def test_the_guide_leads_to_one_effect_for_each_operation(team: Team, new_page: 
     ada.sign_in("ada", passwords["ada"])
     ben.sign_in("ben", passwords["ben"])
     act_by_hand(team, worker, ada, ben, paid=paid, unpaid=unpaid, strange=strange)
-    save_file(guide.TEXT, team)
+    save_file(guide.WITH_LOOKUP, team, more=guide.PAYLOAD_CHECK)
     keeper = team.start(typed(guide.KEEPER, team))
     keeper.wait_for("Job types from job-types.toml: refund")
     act_with_the_file(team, ada, ben)
