@@ -4,17 +4,16 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from fencewatch.workitems.management.command_line import NOT_ON_MIRROR
 from tests.docs.pages import ROOT, name_of, prose_of
 from tests.docs.test_runbooks import ALERTS, FOLDER
 from tests.docs.test_runbooks import name_of as runbook_of
 
 READERS = ("on call", "in a producer team", "a compliance owner", "deploying it")
 LACKS = re.compile(
-    rf"fencewatch ({'|'.join(NOT_ON_MIRROR)}|readiness)\b|\*Workers\*|Celery|@job|\bsweep\b|\boutbox\b"
+    r"fencewatch (worker|intake|readiness)\b|\*Workers\*|Celery|@job|\bthe sweep\b|\boutbox\b"
     r"|\*\*Pause\b|\bpause (the |a )?job type|and replace\b|\breplace (the )?(items|payloads)"
 )
-MARK = re.compile(r"own\s+queue|attached\s+table", re.IGNORECASE)
+MARK = re.compile(r"Fencewatch's\s+queue|attached\s+table", re.IGNORECASE)
 
 
 def paths() -> dict[str, list[Path]]:
@@ -49,9 +48,9 @@ def test_the_first_path_begins_with_attach() -> None:
 
 
 def test_a_step_that_an_attached_table_lacks_is_found_unless_it_is_marked() -> None:
-    steps = "Look first.\n\n1. Click **Pause**.\n2. In the own queue, start `fencewatch worker`.\n"
+    steps = "Look first.\n\n1. Click **Pause**.\n2. In Fencewatch's queue, start `fencewatch worker`.\n"
     assert list(unmarked(f"# Outage\n{steps}")) == ["1. Click **Pause**."]
-    assert list(unmarked(f"# The own queue\n## Outage\n{steps}")) == []
+    assert list(unmarked(f"# Fencewatch's queue\n## Outage\n{steps}")) == []
 
 
 def test_the_paths_and_runbooks_mark_what_an_attached_table_lacks() -> None:

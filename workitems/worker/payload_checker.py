@@ -3,7 +3,7 @@
 A quarantined item can be approved only after such a check. A result contains no payload values, and stays valid only
 until the item's fence changes or a time set by the job type has passed.
 
-See docs/reference/states-and-actions.md, "Producer teams".
+See docs/operate/people.md, "Producer teams".
 """
 
 import hashlib
