@@ -5,8 +5,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.docs.pages import ROOT, name_of, prose_of
-from tests.docs.test_runbooks import ALERTS, FOLDER
-from tests.docs.test_runbooks import name_of as runbook_of
 
 READERS = ("on call", "in a producer team", "a compliance owner", "deploying it")
 LACKS = re.compile(
@@ -27,7 +25,8 @@ def reachable_runbooks() -> set[Path]:
     metrics = (ROOT / "docs/reference/metrics.md").read_text()
     silent = re.findall(r"`(\w+)`", metrics.partition("These alerts never fire:")[2].partition(".")[0])
     assert silent
-    return set(FOLDER.glob("*.md")) - {FOLDER / f"{runbook_of(one)}.md" for one in ALERTS if one["alert"] in silent}
+    texts = {page: page.read_text() for page in (ROOT / "docs/runbooks").glob("*.md")}
+    return {page for page, text in texts.items() if not any(f"The alert `{alert}` fires" in text for alert in silent)}
 
 
 def unmarked(text: str) -> Iterator[str]:
