@@ -111,6 +111,13 @@ def test_a_full_page_breaks_no_word_and_is_short_on_a_phone(
     assert faults(page, "colours") == []
     assert page.evaluate(SMALL_TARGETS) == [1, []]
 
+    page.locator(".fold summary").click()
+    enqueue(tenants[0], "new", job_type=JOB)
+    before = page.locator("#chip-queued").inner_text()
+    page.clock.run_for(POLL_MS)
+    expect(page.locator("#chip-queued")).not_to_have_text(before)
+    expect(page.locator("#chip-queued")).to_be_visible()
+
 
 @pytest.mark.usefixtures("listed")
 def test_the_keyboard_chooses_a_state_ticks_a_row_and_opens_it(page: Page) -> None:

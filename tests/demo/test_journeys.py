@@ -137,10 +137,10 @@ def test_on_call_traces_a_rise_to_a_release_exports_one_workers_keys_and_hands_o
     user.use(f"{release} a")
     user.use("#chip-unknown")
     user.sees("#chip-unknown", "selected")
-    user.use(f"td.c-worker a:has-text('{incident.SLOW_WORKER}')")
+    user.use(f"#work .c-worker a:has-text('{incident.SLOW_WORKER}')")
     expect(page.locator("#id_worker")).to_have_value(incident.SLOW_WORKER, timeout=PATIENT)
     user.use("#chip-unknown")
-    user.sees("tbody tr.s-succeeded", incident.JOB_TYPE)
+    user.sees("#work .panel:has(tr.s-succeeded)", incident.JOB_TYPE)
     assert parse_qs(urlsplit(page.url).query).keys() == {"since", "until", "worker"}
     assert incident.PREFIX not in page.content()
     user.can_read_the_page()

@@ -31,6 +31,7 @@ from tests.factories.page_forms import form_on, press, start_batch, text
 from tests.factories.people import PASSWORD, add_person, digest_of, signed_in
 from tests.factories.routes import page_routes
 from tests.factories.second_person import request_verb
+from tests.factories.work_list import counts_on
 from tests.fixtures.processes import Pages, wait_until
 from tests.fixtures.several import Three
 
@@ -136,7 +137,9 @@ def test_a_list_has_each_item_once_and_in_order(items: dict[str, str]) -> None:
     omar, row = person(), r'href="/work/([0-9a-f]{64})/" data-row'
     assert leaf_through(omar, "/work/?order=oldest", row) == [*items.values(), *queued]
     assert leaf_through(omar, "/work/?state=queued&order=newest", row) == queued[::-1]
-    assert "118 items" in text(omar.get("/work/"))
+    oldest = omar.get("/work/?order=oldest")
+    assert "118 items" in text(oldest)
+    assert (counts_on(oldest.text)["queued"], oldest.text.count(" data-step=")) == ("115", 50)
     assert "21 items" in text(omar.get("/in/west/work/"))
     assert omar.get("/work/?cursor=x").status_code == 400
 
@@ -277,6 +280,7 @@ def test_a_database_that_is_slow_or_silent_holds_nobody_up(
         wait_until(lambda: count(three, "pg_locks WHERE NOT granted")[0], what="main is still being asked")
     assert "main is too slow" in text(answer)
     assert set(items_in(answer)) == {items["east"], items["west"]}
+    assert counts_on(answer.text) == {"unknown": "2+"}
     monkeypatch.setattr(shards, "SHORT_GRACE_SECONDS", 0.5)
     monkeypatch.setattr(availability, "SILENT_SECONDS", 2)
     with three.silent("east"), only_late("east"):
