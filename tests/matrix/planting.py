@@ -11,9 +11,13 @@ from fencewatch.workitems import protocol
 from fencewatch.workitems.features.readiness.attestations import Attestation, confirm
 from fencewatch.workitems.operations import actions, causes
 from tests.factories import batches, items, late_outcomes, messages, reviews
+from tests.factories.actions import act_on, answer_waiting_run
 from tests.factories.audit_log import seal_and_publish
-from tests.factories.people import add_person
+from tests.factories.page_forms import start_batch
+from tests.factories.pauses import pause
+from tests.factories.people import add_person, signed_in
 from tests.factories.second_factor import proved
+from tests.factories.second_person import request_verb
 from tests.matrix import api_rows, page_rows, people_rows, subjects
 from tests.matrix.rows import fill
 from tests.matrix.sites import Caller
@@ -22,6 +26,7 @@ from tests.matrix.worlds import FOREIGN, World
 ROWS = page_rows.ROWS | people_rows.ROWS | api_rows.ROWS
 MARK = "zqmark"
 HELD_TYPE = "test.held"
+CAUSE_TYPE = "test.shared"  # both tenants have its causes, with the same error and worker
 PUBLISHED = "published-to-all"  # an attestation, which every tenant may read
 UNKNOWN = {"state": "unknown", "because": "", "fault": ""}
 TEXT_FIELDS = ("reason", "note", "evidence", "label", "outcome_code")
@@ -67,6 +72,30 @@ def write_on_job_types(chief: Any) -> None:
         )
         said = [Attestation(job_type=HELD_TYPE, kind="end_to_end_owner", says=PUBLISHED)]
         assert (held.outcome, confirm(said, months=3, seen=0, token=uuid4()).outcome) == ("applied", "applied")
+
+
+def add_to_causes(tenant: str, user: Any) -> None:
+    """Give a tenant unknown items and a claim of `CAUSE_TYPE`, with a decision and a request of `user`."""
+    for name in ("decided", "unknown", "claimed"):
+        items.enqueue(tenant, name, job_type=CAUSE_TYPE)
+    decided, unknown, _ = protocol.claim(job_type=CAUSE_TYPE, worker="host/1/aaaa", limit=3, takes_over=False)
+    for claim in (decided, unknown):
+        protocol.begin(claim)
+        protocol.park(claim, outcome_code="timeout")
+    assert act_on(user, "reconcile", decided).outcome == "applied"
+    answer_waiting_run("cannot_tell", job_type=CAUSE_TYPE)
+    asked = {"inputs": {"verdict": "happened"}, "evidence": "the desk looked it up"}
+    request_verb(user, "verdict", tenant, decided.operation_id, **asked)
+
+
+def work_on_causes() -> None:
+    """Let the foreign tenant share those causes, start a batch from one, and be paused."""
+    user = add_person("on-call", FOREIGN)
+    add_to_causes(FOREIGN, user)
+    client = signed_in(user)
+    preview = client.post("/batches/new/", {"verb": "reconcile", "state": "unknown", "type": CAUSE_TYPE})
+    assert start_batch(client, preview).status_code == 303
+    assert pause(user, FOREIGN, CAUSE_TYPE).outcome == "applied"
 
 
 def sign_off(user: Any) -> None:

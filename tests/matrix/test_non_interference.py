@@ -35,6 +35,7 @@ from tests.matrix.rows import fill, routes
 from tests.matrix.worlds import FOREIGN, OWN, ROLES, World, make_world, with_all_roles
 
 DOWNLOADS = ("/work/ids/", "/audit/export/", "/audit/reviews/<period>/bundle/", "/work/find/", "/api/v1/items/find")
+CAUSES = tuple(f"/causes/?{which}&type={planting.CAUSE_TYPE}" for which in ("state=unknown", "stalled=yes"))
 # Parts of an answer that differ between any two requests.
 VOLATILE = re.compile(
     r'name="(csrfmiddlewaretoken|token|start|form_id|position)" value="[^"]*"|<time.*?</time>|data-stamp="[^"]*"'
@@ -119,7 +120,7 @@ class Reader:
         ]
         held = self.objects["held"]["digest"]
         paths = [*self.paths, f"/work/{held}/", f"/api/v1/items/{held}", f"/readiness/?type={planting.HELD_TYPE}"]
-        found = {(self.role, path): self.send("GET", path, {}) for path in paths}
+        found = {(self.role, path): self.send("GET", path, {}) for path in (*paths, *CAUSES)}
         return found | {(self.role, " ".join(words)): self.command(*words) for words in commands}
 
     def download(self) -> Answers:
@@ -167,10 +168,20 @@ def outcome(cluster: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         }
         items.add_job_type(planting.HELD_TYPE)
         items.enqueue(OWN, "waiting", job_type=planting.HELD_TYPE)
+        items.add_job_type(planting.CAUSE_TYPE, settle_seconds=0, second_person=["verdict"])
+        planting.add_to_causes(OWN, world.own.colleague)
         objects = {"held": {"digest": bytes(items.row(OWN, "waiting")["op_digest"]).hex()}} | objects
         readers = [Reader(world, role, objects, folder) for role in ROLES]
         batches.run(superuser=superuser)
         superuser.execute("UPDATE batch SET due_at = NULL")  # from now on, the keeper runs only new batches
+        # Next steps and assignees go by the real clock, so nothing may expire between the two readings.
+        superuser.execute("UPDATE reconcile_run SET expires_at = now() + interval '1 day' WHERE ended_at IS NULL")
+        with items.guard_off(superuser):
+            superuser.execute(
+                "UPDATE work_item SET lease_expires_at = now() - interval '1 hour'"
+                " WHERE state = 'claimed' AND job_type = %s",
+                [planting.CAUSE_TYPE],
+            )
 
         # These steps concern the own tenant too, so they come before the comparison. Their texts must still not show.
         planting.write_on_job_types(chief)
@@ -180,6 +191,7 @@ def outcome(cluster: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         minute = rollups.end_minute(superuser) - rollups.MINUTE
         rollups.add_minute(superuser, minute, OWN, finished=1)
         moment = stop_the_clock(superuser)
+        superuser.execute("SELECT roll_up_causes(%s, %s)", [minute, moment])
         worker_reports.report_work()
         superuser.execute("UPDATE worker_presence SET seen_at = %s", [moment])
         shapes: set[tuple[str, ...]] = set()
@@ -193,6 +205,8 @@ def outcome(cluster: Any, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
             planting.post_everywhere(world, user, token, only_about_objects=user == chief)
         planting.sign_off(world.foreign.colleague)
         planting.change_work(world, chief)
+        planting.work_on_causes()
+        superuser.execute("SELECT roll_up_causes(%s, %s)", [minute, moment])
         superuser.execute("UPDATE worker_presence SET usage = %s", [json.dumps(worker_reports.STARVING)])
         rollups.add_minute(superuser, minute, FOREIGN, **{figure.name: 77 for figure in fields(Totals)})
         count()
@@ -224,6 +238,13 @@ def test_the_marks_are_stored_and_the_readers_get_their_own_data(outcome: Outcom
     assert "test.held" in outcome.after["viewer", "work list"]
     assert all(outcome.downloads["auditor", route].startswith("200") for route in DOWNLOADS[1:3])
     assert any(PUBLISHED in text for text in outcome.after.values())
+
+
+def test_the_compared_pages_of_causes_have_each_kind_of_number(outcome: Outcome) -> None:
+    unknown, stalled = (outcome.after["operator", address] for address in CAUSES)
+    for part in ('class="bar"', 'id="by-tenant"', 'id="by-worker"', 'id="first-items"', "data-step"):
+        assert (part in unknown, part in stalled) == (True, True), part
+    assert all(part in unknown for part in ('id="by-error"', "for 1 of these items", "on 1 item"))
 
 
 def test_no_answer_holds_another_tenants_text(outcome: Outcome) -> None:
