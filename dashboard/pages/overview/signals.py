@@ -13,11 +13,10 @@ from fencewatch.workitems.queries.overview.rates import Rate
 
 @dataclass(frozen=True, kw_only=True)
 class Stale:
-    """The mark on a figure whose source is late. `since` is None if it has never been counted."""
+    """The `rates` or the `charts`, whose source is late. `since` is None if they have never been counted."""
 
-    what: str  # empty for the figure itself
+    what: str
     since: datetime.datetime | None
-    why: str
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -35,7 +34,7 @@ class Signal:
     rate: Rate | None = None
     chart_limit: float | None = None
     values: tuple[float | None, ...] | None = None
-    stale: Stale | None = None
+    is_stale: bool = False
 
 
 def signals(overview: Overview, hour: Hour | None, delays: Mapping[str, str]) -> list[Signal]:
@@ -46,15 +45,23 @@ def signals(overview: Overview, hour: Hour | None, delays: Mapping[str, str]) ->
     if tile := tiles.get("unknown"):
         found.append(_of_tile(tile, "unknown_age", "Oldest unknown", "seconds"))
     if rates := overview.rates:
-        stale = Stale(what="", since=rates.late_since, why=delays["rates"]) if "rates" in delays else None
+        is_stale = "rates" in delays
         first_minute = overview.at.astimezone(datetime.UTC) - datetime.timedelta(minutes=59)  # as the rates count
         since = f"since={first_minute:%Y-%m-%dT%H:%MZ}"
-        found.append(_of_rate(rates.quarantines, "quarantine", "quarantined", since, stale))
-        found.append(_of_rate(rates.takeovers, "takeover", "claimed", since, stale))
+        found.append(_of_rate(rates.quarantines, "quarantine", "quarantined", since, is_stale=is_stale))
+        found.append(_of_rate(rates.takeovers, "takeover", "claimed", since, is_stale=is_stale))
     if hour is None:
         return found
-    stale = Stale(what="Chart", since=hour.rollups.recorded_until, why=delays["charts"]) if "charts" in delays else None
-    return [replace(one, values=hour.values[one.measure], stale=one.stale or stale) for one in found]
+    return [replace(one, values=hour.values[one.measure]) for one in found]
+
+
+def stale_figures(overview: Overview, hour: Hour | None, delays: Mapping[str, str]) -> list[Stale]:
+    """Return the kinds of figures that are late, for the one line that says so."""
+    counted_until = {
+        "rates": overview.rates and overview.rates.late_since,
+        "charts": hour and hour.rollups.recorded_until,
+    }
+    return [Stale(what=what, since=since or None) for what, since in counted_until.items() if what in delays]
 
 
 def _of_tile(tile: Tile, code: str, name: str, unit: str) -> Signal:
@@ -71,7 +78,7 @@ def _of_tile(tile: Tile, code: str, name: str, unit: str) -> Signal:
     )
 
 
-def _of_rate(rate: Rate, event: str, state: str, since: str, stale: Stale | None) -> Signal:
+def _of_rate(rate: Rate, event: str, state: str, since: str, *, is_stale: bool) -> Signal:
     return Signal(
         measure=f"{event}_rate",
         name=f"{event.capitalize()} rate",
@@ -82,5 +89,5 @@ def _of_rate(rate: Rate, event: str, state: str, since: str, stale: Stale | None
         is_over=rate.over_threshold,
         rate=rate,
         chart_limit=rate.threshold,
-        stale=stale,
+        is_stale=is_stale,
     )

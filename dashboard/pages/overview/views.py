@@ -14,7 +14,7 @@ from fencewatch.dashboard.pages.common.context import PersonRequest, fans_out
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, mirror_status, not_modified
 from fencewatch.dashboard.pages.common.tables import SORT
-from fencewatch.dashboard.pages.overview.signals import signals
+from fencewatch.dashboard.pages.overview.signals import signals, stale_figures
 from fencewatch.dashboard.pages.overview.snapshot import Snapshot, merged, snapshot
 from fencewatch.dashboard.pages.overview.status import status_line
 from fencewatch.dashboard.pages.overview.tables import CausesTable
@@ -81,7 +81,9 @@ def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], sh
         "has_doubles": any(one["doubles"] for one in found.warnings),
         "has_ended_key": any(key.is_over for one in found.warnings for key in one["ending_keys"]),
         "signals": signals(overview, found.hour, found.delays),
-        "charts_delay": found.delays.get("charts"),
+        "stale": stale_figures(overview, found.hour, found.delays),
+        # Late maintenance is in the status line already.
+        "why_stale": "" if any(one["tasks"] for one in found.warnings) else next(iter(found.delays.values()), ""),
         "table": table.sorted_for(request),
         "more": len(overview.causes) - len(causes),
     }

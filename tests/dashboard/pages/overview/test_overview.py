@@ -76,20 +76,27 @@ def test_charts_are_kept_by_tenant_set_until_the_next_minute_is_rolled_up(
     assert stalled(ada, 1.2) == "first 8, highest 9, last step 9"
 
 
-def test_a_stale_figure_is_marked_with_its_age_and_the_cause(ada: Client, superuser: Any) -> None:
-    assert signal(ada, "takeover_rate").endswith("Not counted yet: maintenance has not run yet")
+def test_one_line_gives_the_age_of_stale_figures_and_their_cause_stands_once(ada: Client, superuser: Any) -> None:
+    def shown() -> str:
+        return text(ada.get("/")).replace(" .", ".")
+
+    assert "The rates are not counted yet. The charts are not counted yet. Maintenance has not run yet." in shown()
     count()
     all_tasks_ran()
-    assert 'class="stale"' not in ada.get("/").text
+    assert 'id="stale"' not in ada.get("/").text
     superuser.execute("UPDATE counted SET up_to = up_to - interval '12 minutes'")
     task_ran("count", error="DiskFull")
-    assert signal(ada, "takeover_rate").endswith("12 min old: maintenance fails with DiskFull")
-    assert "old:" not in signal(ada, "stalled"), "it is counted by the page"
+    assert "The rates are 12 min old." in shown()
+    assert shown().count("fails with DiskFull") == 1
+    marked = re.findall(r'id="signal-(\w+)" class="[^"]*is-stale', ada.get("/").text)
+    assert marked == ["quarantine_rate", "takeover_rate"], "the others are counted by the page"
     superuser.execute(
         "UPDATE rolled_up SET sampled = tstzmultirange(tstzrange(now() - interval '1 hour', now() - interval '12 minutes'))"
     )
     pass_seconds(superuser, 720)
-    assert signal(ada, "stalled").endswith("Chart 12 min old: maintenance last ran 12 min ago")
+    assert shown().count("The charts are 12 min old.") == 1
+    assert "Some maintenance last ran 12 min ago" in shown()
+    assert "last ran" not in re.search(r'id="stale".*?</p>', ada.get("/").text)[0]
 
 
 def test_a_failing_task_is_named_and_reaches_a_poll(ada: Client, superuser: Any) -> None:
