@@ -152,7 +152,7 @@ def test_the_activity_names_decisions_requests_and_batches_without_their_reasons
     asked = parked(tenants[0], "a")
     parked(tenants[1], "c")
     ada, sam = signed_in(add_person("ada", tenants[0])), signed_in(add_person("sam", tenants[1]))
-    assert "No assignment, batch or decision yet" in text(ada.get(UNKNOWN))
+    assert "No assignment, batch or decision was found" in text(ada.get(UNKNOWN))
     reconcile_with(omar, asked, "cannot_tell")
     request_verb(omar, "verdict", tenants[0], "a", inputs={"verdict": "happened"}, evidence="the desk looked it up")
     start_batch(ada, ada.post("/batches/new/", {"verb": "reconcile", "state": "unknown", "type": JOB_TYPE}))
@@ -163,7 +163,7 @@ def test_the_activity_names_decisions_requests_and_batches_without_their_reasons
     assert "You started the batch “Reconcile”" in activity
     assert step_of(page)[1] == ["Batch runs"]
     assert not re.search(f"{WHY}|the desk", page)
-    assert "No assignment, batch or decision yet" in text(sam.get(UNKNOWN))
+    assert "No assignment, batch or decision was found" in text(sam.get(UNKNOWN))
 
 
 def test_a_poll_gets_news_only_and_says_when_the_cause_is_over(omar, tenants):
