@@ -8,9 +8,9 @@ import pytest
 from fencewatch.dashboard.pages.work.filters import CONDITIONS
 from fencewatch.workitems.queries.work import state_counts
 from fencewatch.workitems.states import State
-from tests.dashboard.pages.overview.test_counts_agree import fill
 from tests.factories.items import add_job_type, enqueue, guard_off, make_item
 from tests.factories.people import add_person, signed_in
+from tests.factories.random_fates import fill
 from tests.factories.work_list import counts_on
 
 COUNTED = {"stalled", "without_progress", "unknown", "quarantined", "failed_terminal", "claimed", "queued", "pending"}
