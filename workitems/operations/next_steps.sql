@@ -31,23 +31,27 @@ BEGIN
        AND (m.is_open OR d.is_open OR q.is_open OR r.verdict IS NOT NULL);
 END $$;
 
--- For each item, try its actions in turn (`of_verbs`, separated by spaces) up to the first that its state allows.
--- `because` has the code that bars each one before that. Permissions and second approvers play no part.
+-- What standing_refusal says to each pair of an item and an action, in their order. An item's pairs stand together,
+-- and are left out after the first that is allowed. A call of standing_refusal for each would take four times as long.
 CREATE OR REPLACE FUNCTION fencewatch.first_refusals(of_items bytea[], of_verbs text[])
-RETURNS TABLE (op_digest bytea, because text[])
+RETURNS TABLE (op_digest bytea, because text)
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    verb text;
-    code text;
+    is_suspended boolean := fencewatch.suspension() IS NOT NULL;
+    is_attached boolean := fencewatch.is_attached();
+    pair record;
 BEGIN
-    FOR op_digest IN SELECT w.op_digest FROM fencewatch.work_item w
-                      WHERE w.ctid = ANY ((SELECT fencewatch.places_of(of_items))::tid[]) LOOP
-        because := '{}';
-        FOREACH verb IN ARRAY string_to_array(of_verbs[array_position(of_items, op_digest)], ' ') LOOP
-            code := fencewatch.standing_refusal(verb, op_digest);
-            EXIT WHEN code IS NULL;
-            because := because || code;
-        END LOOP;
+    FOR pair IN SELECT w AS item, w.op_digest, v.verb, v.states, v.wrong_state
+                  FROM fencewatch.work_item w
+                  JOIN unnest(of_items, of_verbs) WITH ORDINALITY a (digest, verb, place) ON a.digest = w.op_digest
+                  JOIN fencewatch.verbs() v ON v.verb = a.verb
+                 WHERE w.ctid = ANY ((SELECT fencewatch.places_of(of_items))::tid[])
+                 ORDER BY a.place LOOP
+        CONTINUE WHEN pair.op_digest = op_digest AND because IS NULL;
+        op_digest := pair.op_digest;
+        because := CASE WHEN is_suspended THEN 'suspended'
+                        ELSE fencewatch.item_refusal(pair.verb, pair.states, pair.wrong_state, pair.item, is_attached)
+                   END;
         RETURN NEXT;
     END LOOP;
 END $$;

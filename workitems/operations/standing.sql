@@ -36,7 +36,6 @@ LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 DECLARE
     w fencewatch.work_item;
     v record;
-    of_mirror text;
 BEGIN
     SELECT * INTO w
       FROM fencewatch.work_item i
@@ -53,12 +52,25 @@ BEGIN
         RETURN NULL;
     ELSIF fencewatch.suspension() IS NOT NULL THEN
         RETURN 'suspended';
-    ELSIF w.state = 'unknown' AND w.closed   -- its history is gone, on which a decision would rest
-          AND EXISTS (SELECT FROM fencewatch.erasure_item i WHERE i.item_id = w.item_id AND i.result = 'cleared') THEN
+    END IF;
+    RETURN fencewatch.item_refusal(of_verb, v.states, v.wrong_state, w, fencewatch.is_attached());
+END $$;
+
+-- The part of standing_refusal that depends on the item. `states` and `wrong_state` are the action's, from verbs().
+CREATE OR REPLACE FUNCTION fencewatch.item_refusal(
+    of_verb text, states text[], wrong_state text, w fencewatch.work_item, is_attached boolean)
+RETURNS text
+LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    of_mirror text;
+BEGIN
+    IF w.state = 'unknown' AND w.closed   -- its history is gone, on which a decision would rest
+       AND EXISTS (SELECT FROM fencewatch.erasure_item i WHERE i.item_id = w.item_id AND i.result = 'cleared') THEN
         RETURN 'ended';
     END IF;
-    of_mirror := CASE WHEN w.state = 'gone' THEN 'gone' ELSE fencewatch.mirror_refusal(w.item_id) END;
-    IF of_mirror IS NULL AND (w.state = ANY (v.states) OR of_verb = 'approve' AND fencewatch.is_rejected(w)) THEN
+    of_mirror := CASE WHEN w.state = 'gone' THEN 'gone' WHEN is_attached THEN fencewatch.mirror_refusal(w.item_id) END;
+    IF is_attached AND of_mirror IS NULL
+       AND (w.state = ANY (states) OR of_verb = 'approve' AND fencewatch.is_rejected(w)) THEN
         of_mirror := fencewatch.profile_refusal(of_verb, w);
     END IF;
     IF of_mirror IS NOT NULL THEN
@@ -67,8 +79,8 @@ BEGIN
           AND EXISTS (SELECT FROM fencewatch.tenant t
                        WHERE t.tenant_digest = w.tenant_digest AND t.erased_since IS NOT NULL) THEN
         RETURN 'tenant_closed';
-    ELSIF v.wrong_state IS NOT NULL THEN   -- the state is its only condition
-        RETURN CASE WHEN w.state <> ALL (v.states) THEN v.wrong_state
+    ELSIF wrong_state IS NOT NULL THEN   -- the state is its only condition
+        RETURN CASE WHEN w.state <> ALL (states) THEN wrong_state
                     WHEN w.start_when_approved IS NOT NULL THEN 'first_run_waits' END;
     ELSIF of_verb IN ('redrive', 'approve') AND fencewatch.is_rejected(w) THEN
         RETURN coalesce(CASE of_verb WHEN 'redrive' THEN 'payload_rejected' END,
@@ -79,7 +91,7 @@ BEGIN
         RETURN fencewatch.input_refusal(of_verb, w);
     ELSIF of_verb = 'abandon' AND w.state = 'queued' THEN
         RETURN CASE WHEN w.start_when_approved IS NOT NULL THEN 'first_run_waits' END;
-    ELSIF of_verb = 'abandon' AND w.state IN ('claimed', 'failed_terminal') AND NOT fencewatch.is_attached() THEN
+    ELSIF of_verb = 'abandon' AND w.state IN ('claimed', 'failed_terminal') AND NOT is_attached THEN
         RETURN CASE WHEN w.closed THEN 'ended' END;
     ELSIF of_verb = 'redrive' AND w.state = 'failed_terminal' THEN
         RETURN fencewatch.failure_refusal(w, (SELECT t FROM fencewatch.job_type t WHERE t.name = w.job_type));

@@ -102,9 +102,7 @@ def next_steps(rows: Sequence[Row]) -> Mapping[bytes, Step]:
     wanted = {
         row.digest: _wanted(row, matters.get(row.digest, _NO_MATTERS), checks.get(row.stored.item_id)) for row in rows
     }
-    asked = {digest: " ".join(verbs) for digest, verbs in wanted.items() if isinstance(verbs, tuple)}
-    answers = fetch_all(_REFUSALS, [list(asked), list(asked.values())], using=DASHBOARD) if asked else []
-    refusals = {bytes(digest): because for digest, because in answers}
+    refusals = _refusals({digest: verbs for digest, verbs in wanted.items() if isinstance(verbs, tuple)})
     steps = {}
     for row in rows:
         step = wanted[row.digest]
@@ -115,6 +113,16 @@ def next_steps(rows: Sequence[Row]) -> Mapping[bytes, Step]:
         if step:
             steps[row.digest] = step
     return steps
+
+
+def _refusals(wanted: Mapping[bytes, Sequence[str]]) -> Mapping[bytes, list[str]]:
+    """Return, for each item, the codes that bar its `wanted` actions up to the first that is allowed."""
+    pairs = [(digest, verb) for digest, verbs in wanted.items() for verb in verbs]
+    answers = fetch_all(_REFUSALS, [list(one) for one in zip(*pairs, strict=True)], using=DASHBOARD) if pairs else []
+    found: dict[bytes, list[str]] = {}
+    for digest, because in answers:
+        found.setdefault(bytes(digest), []).extend([because] if because else [])
+    return found
 
 
 def _has_checks(row: Row) -> bool:
