@@ -64,7 +64,7 @@ def item_as_text(item: Item, offers: Sequence[Offer], status: Status | None = No
         *([f"{item.contradiction_words} Ask the provider which is true."] if item.contradiction else []),
         *([f"{item.double.title}. Close this on the item's page."] if item.double and item.double.is_open else []),
         *(f"The earlier worker {one.name} may be alive. Stop it before a verdict." for one in item.earlier_workers),
-        f"Next step: {item.next_owner}",
+        f"Next step: {item.next_owner}{f': {item.step.label}' if item.step else ''}",
         f"Duplicate risk: {item.duplicate_risk}",
     ]
     if item.newest_run:

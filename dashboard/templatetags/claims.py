@@ -1,4 +1,4 @@
-"""Tags for an item's claim history: how each claim ended, and its bar on a timeline."""
+"""Tags for an item's timeline: how each claim ended, and each entry's colour and bar."""
 
 import datetime
 import json
@@ -11,6 +11,7 @@ from django.utils.safestring import SafeString
 
 from fencewatch.workitems.queries.work.history import ClaimEpisode
 from fencewatch.workitems.queries.work.item import Item
+from fencewatch.workitems.queries.work.timeline import Entry, Timeline
 from fencewatch.workitems.states import PENDING, RATE_LIMITED, RETRY
 from fencewatch.workitems.verbs import labels
 
@@ -36,13 +37,16 @@ GIVEN_BACK = {
     RETRY: "no outcome, queued for a retry",
 }
 LOST = {"takeover", "sweep", "revoke", "abandon", "claim", "void"}
+_OUTCOMES = ("complete", "fail", "park", "quarantine")
+_OF_VERDICT = {"happened": "succeeded", "did_not_happen": "queued"}
+_LEAST_WIDTH = 20  # of a bar, in thousandths of the axis
 
 
 @register.filter
 def ended_word(claim: ClaimEpisode, item: Item) -> str:
     """Describe how a claim ended or, for the current claim, whether its lease has expired."""
     if claim.ended_by is None:
-        return "lease ran out, no worker took over yet" if item.lapsed else "running now"
+        return "lease ran out, no worker took over yet" if item.lapsed else "not ended yet"
     if claim.ended_by == "release" and claim.outcome_code in GIVEN_BACK:
         return GIVEN_BACK[claim.outcome_code]
     return ENDINGS.get(claim.ended_by) or labels.label(labels.EVENTS, claim.ended_by).lower()
@@ -58,44 +62,44 @@ def adds_outcome(claim: ClaimEpisode) -> bool:
 
 
 @register.filter
-def ending(claim: ClaimEpisode, item: Item) -> str:
-    """Return the CSS class for the state in which a claim left its item. A lost or stalled claim gets `s-stalled`."""
-    if claim.ended_by is None:
-        return "s-stalled" if item.stalled else "s-claimed"
-    if claim.ended_by in LOST:
-        return "s-stalled"
-    states = {
-        "complete": "succeeded",
-        "fail": "failed_terminal",
-        "park": "unknown",
-        "quarantine": "quarantined",
-        "webhook": item.state,
-    }
-    return f"s-{states.get(claim.ended_by, 'queued')}"
+def has_own_outcome(entry: Entry) -> bool:
+    """Return whether a claim's worker gave the item an outcome. Its state and its code then say all."""
+    claim = entry.claim
+    return bool(claim and entry.new_state and claim.outcome_code and claim.ended_by in _OUTCOMES)
+
+
+@register.filter
+def colour(entry: Entry, item: Item) -> str:
+    """Return the CSS class of the state whose colour an entry has. A lost or stalled claim gets `s-stalled`."""
+    if claim := entry.claim:
+        is_lost = claim.ended_by in LOST if claim.is_over else item.stalled
+        return f"s-{'stalled' if is_lost else entry.new_state or 'claimed'}"
+    if run := entry.run:
+        is_double = isinstance(run.evidence, dict) and run.evidence.get("effects_found", 1) != 1
+        return f"s-{'failed_terminal' if is_double else _OF_VERDICT.get(run.verdict or '', 'unknown')}"
+    return f"s-{entry.new_state or 'queued'}"
 
 
 @register.simple_tag
-def claim_bar(claim: ClaimEpisode, item: Item) -> SafeString:
-    """Render a claim as a bar on the timeline of all claims. A notch marks when the worker began the side effect."""
-    start = item.claims[-1].claimed_at
-    ends = [other.ended_at or item.at for other in item.claims]
-    length = max(0.001, (max(ends) - start).total_seconds())
+def time_bar(entry: Entry, entries: Timeline) -> SafeString:
+    """Render an entry as a bar on the time axis of all entries. A notch marks when a worker began the side effect."""
+    start, end = entries.span
+    length = max(0.001, (end - start).total_seconds())
 
     def position(at: datetime.datetime) -> float:
-        return 1000.0 * (at - start).total_seconds() / length
+        return min(1000.0 * (at - start).total_seconds() / length, 1000.0 - _LEAST_WIDTH)
 
-    left = min(position(claim.claimed_at), 994.0)
-    width = max(6.0, position(claim.ended_at or item.at) - left)
+    claim, left = entry.claim, position(entry.at)
     notch = (
-        format_html('<rect class="notch" x="{}" width="5" height="10"/>', f"{min(position(claim.begun_at), 995):.1f}")
-        if claim.begun_at and not claim.is_withdrawn and not claim.follow_ups
+        format_html('<rect class="notch" x="{}" width="8" height="10"/>', f"{position(claim.begun_at):.1f}")
+        if claim and claim.begun_at and not claim.is_withdrawn and not claim.follow_ups
         else ""
     )
     return format_html(
-        '<svg class="claim-bar" viewBox="0 0 1000 10" preserveAspectRatio="none" aria-hidden="true">'
+        '<svg class="time-bar" viewBox="0 0 1000 10" preserveAspectRatio="none" aria-hidden="true">'
         '<rect class="track" y="4" width="1000" height="2"/><rect class="held" x="{}" y="1.5" width="{}" height="7"/>{}</svg>',
         f"{left:.1f}",
-        f"{width:.1f}",
+        f"{position(entry.until) - left + _LEAST_WIDTH:.1f}",
         notch,
     )
 

@@ -34,9 +34,9 @@ def test_an_unknown_item_is_worked_off_by_keyboard_alone(
     page.keyboard.type("nobody knows")
     page.keyboard.press("Enter")
     expect(page.locator(".answer")).to_contain_text("Reconcile started.")
-    expect(page.locator(".runs")).to_contain_text("Waiting for a free process")
+    expect(page.locator(".timeline .lookup")).to_contain_text("Waiting for a free process")
     assert answer_waiting_run("did_not_happen", evidence={"status": "none"}) == "unknown"
-    expect(page.locator(".runs")).to_contain_text("It did not happen")  # by the next poll
+    expect(page.locator(".timeline .lookup")).to_contain_text("It did not happen")  # by the next poll
     page.locator("#act-redrive > summary").press("Enter")
     page.locator("#why-redrive").press_sequentially("it did not happen")
     page.locator("#why-redrive").press("Enter")

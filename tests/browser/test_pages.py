@@ -32,9 +32,9 @@ def test_somebody_finds_an_unknown_item_and_opens_it(page: Page, enter: Enter, u
     page.wait_for_url("**state=unknown*type=test.job*")
     page.click(f"text={unknown.short}")
     expect(page.locator("h1")).to_have_text(unknown.short)
-    expect(page.locator(".verdict")).to_contain_text("it may have acted since")
-    expect(page.locator(".claims li")).to_have_count(2)
-    expect(page.locator(".claims")).to_contain_text("lease ran out, another worker took over")
+    expect(page.locator("#known")).to_contain_text("it may have acted since")
+    expect(page.locator(".timeline .claim")).to_have_count(2)
+    expect(page.locator(".timeline")).to_contain_text("lease ran out, another worker took over")
 
 
 def test_the_keyboard_alone_finds_opens_and_comes_back(page: Page, enter: Enter, unknown: Shown) -> None:
@@ -86,7 +86,7 @@ def test_without_script_everything_can_be_read_and_filtered(
     page.select_option("select[name=type]", "test.job")
     page.click("button:has-text('Apply')")
     page.click(f"text={unknown.short}")
-    expect(page.locator(".verdict")).to_contain_text("On-call")
+    expect(page.locator("#next-step")).to_contain_text("On-call")
     page.fill("#find", unknown.full)
     page.press("#find", "Enter")
     page.wait_for_url(f"**/work/{unknown.full}/")

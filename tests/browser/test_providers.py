@@ -35,7 +35,7 @@ def test_the_overview_leads_to_a_pending_item_whose_webhooks_then_disagree(
     expect(page.locator(".chip[aria-current]")).to_contain_text("Pending")
     assert_fits_and_is_readable(page)
     page.click("a[data-row]")
-    expect(page.locator(".events")).to_contain_text("2 follow-ups")
+    expect(page.locator(".timeline")).to_contain_text("2 follow-ups")
     assert_fits_and_is_readable(page)
     shop.job.settle("succeeded", key="1", tenant=shop.tenant)
     shop.job.settle("failed", key="1", tenant=shop.tenant)

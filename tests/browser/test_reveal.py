@@ -34,7 +34,7 @@ def test_the_key_and_the_error_are_shown_by_a_reason_and_easy_to_copy(
     give_session(page, pages, "noor")
     page.context.grant_permissions(["clipboard-read", "clipboard-write"])
     page.goto(f"{pages.url}/work/{digest_of(tenants[0], 'payout')}/")
-    expect(page.locator(".events")).to_contain_text("Error")
+    expect(page.locator(".timeline")).to_contain_text("Error")
     expect(page.locator("body")).not_to_contain_text("DE89")
 
     page.click("#act-reveal > summary")

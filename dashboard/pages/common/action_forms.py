@@ -31,11 +31,8 @@ _FIELD_OF = {"reason_missing": "reason", "reason_names_the_item": "reason", "exi
 }
 SECOND_APPROVER_NEEDED = "second_person_needed"
 _SETTLING = ("not_settled", "looked_before_settled")
-# For foreign workers' job types without a lookup, the verdict form is offered as "Reconcile".
-_MANUAL_RECONCILE = replace(
+_VERDICT_WITHOUT_LOOKUP = replace(
     VERBS["verdict"],
-    button="Reconcile",
-    does="records what the other system says",
     consequences=(
         "Look the operation up in the other system yourself. Reveal shows its id.",
         *VERBS["verdict"].consequences,
@@ -140,9 +137,8 @@ def forms_for_item(
         )
 
     applies, by_hand = applicable_actions(item), item.facts.is_reconciled_by_hand
-    reworded = {"verdict": _MANUAL_RECONCILE if by_hand else None, "reveal": REVEAL_ALL}
-    forms = [form(offer) for offer in offers if offer.verb in applies and not (by_hand and offer.verb == "reconcile")]
-    return tuple(sorted(forms, key=lambda one: one.verb is not _MANUAL_RECONCILE))
+    reworded = {"verdict": _VERDICT_WITHOUT_LOOKUP if by_hand else None, "reveal": REVEAL_ALL}
+    return tuple(form(one) for one in offers if one.verb in applies and not (by_hand and one.verb == "reconcile"))
 
 
 def closing_form(
@@ -175,8 +171,6 @@ def _why_not(offer: Offer, item: Item) -> str:
         return f"{refusal_message(because)} Its key is {set_list}."
     if because == "unsafe_for_row":
         return reason_against_write(item.digest, set_list) or refusal_message(because)
-    if because == "no_fresh_verdict" and item.facts.is_reconciled_by_hand:
-        return refusal_message("no_fresh_answer")
     if because == "not_understood" and item.facts.is_foreign:
         return "The payload is invalid. Correct the file of job types, or let your producer enqueue a new operation."
     return refusal_message(because)

@@ -1,6 +1,7 @@
 """The template context of an item's page."""
 
-from collections.abc import Mapping
+import datetime
+from collections.abc import Mapping, Sequence
 from functools import cache
 from typing import Any
 
@@ -8,32 +9,30 @@ from django.urls import reverse
 
 from fencewatch.dashboard.pages.common import worker_exit
 from fencewatch.dashboard.pages.common.action_forms import (
-    applicable_actions,
+    ActionForm,
     closing_form,
     form_done,
     forms_for_item,
     inapplicable_actions,
 )
 from fencewatch.dashboard.pages.common.context import PersonRequest
-from fencewatch.dashboard.pages.common.rendering import mirror_status
 from fencewatch.dashboard.pages.inbox.tables import DifferencesTable
-from fencewatch.dashboard.pages.work.history_table import HistoryTable
-from fencewatch.dashboard.pages.work.next_action import primary_action, refusals
-from fencewatch.dashboard.pages.work.table import hidden_columns
+from fencewatch.dashboard.pages.work.refusals import refusals
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.operations import actions, approvals
+from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.queries.common.reading import in_parts
 from fencewatch.workitems.queries.inbox import inbox
 from fencewatch.workitems.queries.inbox.diagnosis import diagnose
 from fencewatch.workitems.queries.work.item import Item
 from fencewatch.workitems.queries.work.protection import protection_of
+from fencewatch.workitems.queries.work.timeline import timeline
+from fencewatch.workitems.states import State
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.verbs import VERBS
 
 _OFFERS = "what you may do"
-_BY_PROFILE = ("not_in_profile", "unsafe_for_row", "lease_not_expired")  # they stand where the action's form would
-_MAY_BE_ABSENT = {"at_fence": "fence", "claim": "attempts"}  # columns of the history, and of a mirrored table
 
 
 def item_context(
@@ -49,41 +48,42 @@ def item_context(
     with in_parts() as parts:  # if the details timed out, the page offers no actions
         offers = (parts.read(_OFFERS, lambda: actions.offers(item.digest)) if item.has_details else None) or ()
     offers = tuple(offer for offer in offers if offer.because != "not_offered")
-    status = mirror_status(request)
-    unknown = [name for name, column in _MAY_BE_ABSENT.items() if column in hidden_columns(status)]
     before = request.GET.get("before", "")
     own = reverse("item", args=[item.full])
     user_id = request.person.user_id
     trace_id = traces.trace_id(item.stored.traceparent)
     forms = forms_for_item(item, offers, user_id=user_id, tried=tried, fault=fault, wrong=wrong, submitted=submitted)
     diagnosis = diagnose([item.payload_check])
-    primary = primary_action(item, forms, diagnosis)
-    barred = {offer.verb for offer in offers if offer.because in _BY_PROFILE}
-    rest = [form for form in forms if form.verb.code not in barred]
-    refusal, others = refusals(rest, inapplicable_actions(item, offers), said=fault)
+    step = item.step
+    close_double = closing_form(item, user_id=user_id, tried=tried, fault=fault, wrong=wrong, submitted=submitted)
+    step_form = next((one for one in (*forms, close_double) if one and step and one.verb.code == step.verb), None)
+    barred, unavailable = refusals(step, forms, inapplicable_actions(item, offers), said=fault)
     protection = cache(lambda: protection_of(item.digest, tenant=item.tenant_digest, job_type=item.job_type))
     return {
         "item": item,
         "at": item.at,
-        "forms": sorted(forms, key=lambda form: form.verb.code != primary),
+        "step": step,
+        "step_form": step_form,
+        "forms": forms,
+        "other_forms": [form for form in (close_double, *forms) if form and form.offered and form is not step_form],
+        "barred": barred,
+        "unavailable": unavailable,
+        "wait_ends": step and (step.until or (step.code == "settle_time" and _settles_at(offers))),
+        "is_paused": bool(step and item.held and step.code not in ("pause", "provider") and _may_run_again(item)),
+        "may_be_alive": bool(step and (item.earlier_workers or _has_frozen_worker(item, forms))),
         "revision": item.revision,
-        "primary": primary,
-        "refusal": refusal,
-        "barred": [form for form in forms if form.verb.code in barred],
-        "bars_redrive": "redrive" in barred,
         "asks_exit": worker_exit.is_asked_for_item(request, item),
         "diagnosis": diagnosis,
         "differences": lambda: DifferencesTable(diagnosis),
-        "history": lambda: HistoryTable(item.lines, exclude=unknown),
-        "close_double": closing_form(item, user_id=user_id, tried=tried, fault=fault, wrong=wrong, submitted=submitted),
-        "others": others,
+        "timeline": lambda: timeline(item, is_older_page=before.isdecimal()),
+        "close_double": close_double,
         "left_out": item.left_out + (parts.left_out if item.has_details else (_OFFERS,)),
         "is_read_only": bool(offers) and all(offer.because == "not_permitted" for offer in offers),
         "names": names_of(_user_ids(item)),
         "did": form_done(request, op_digest=item.digest, verb__in=VERBS),
         "batch": item.batch,
         "versions": approvals.known_versions(item.digest)
-        if item.facts.registered and "replace" in applicable_actions(item) and not status
+        if item.facts.registered and any(form.verb.code == "replace" for form in forms)
         else (),
         "may_reveal": lambda: inbox.may_reveal_payloads(item.tenant_digest),
         "protection": protection,
@@ -92,6 +92,19 @@ def item_context(
         "trace_url": options.TRACE_URL.replace("{trace_id}", trace_id),
         "live_url": f"{own}?before={before}" if before.isdecimal() else own,
     }
+
+
+def _settles_at(offers: Sequence[Offer]) -> datetime.datetime | None:
+    return next((offer.settles_at for offer in offers), None)
+
+
+def _may_run_again(item: Item) -> bool:
+    return item.state in (State.UNKNOWN, State.QUARANTINED) or item.awaits_approval or item.stalled or item.ran_out
+
+
+def _has_frozen_worker(item: Item, forms: Sequence[ActionForm]) -> bool:
+    """Return whether a worker of another program may only be frozen. No history tells whether such a worker has ended."""
+    return item.state is State.UNKNOWN and any(form.caution for form in forms if form.verb.code != "approve")
 
 
 def _user_ids(item: Item) -> list[int | None]:

@@ -174,7 +174,7 @@ def act_with_the_file(team: Team, ada: Person, ben: Person) -> None:
     frozen.kill()  # as the guide says: if it woke up, it would pay
     team.let_pass(unpaid, "6 minutes")
     ada.find(unpaid)
-    shows(ada.choose("Reconcile").locator(".runs"), "It did not happen")
+    shows(ada.choose("Reconcile").locator("#known"), "It did not happen")
     ada.page.reload()
     run_again(team, unpaid, ada, ben)
 

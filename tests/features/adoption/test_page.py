@@ -34,7 +34,6 @@ def test_the_page_says_that_the_history_before_the_adoption_is_not_on_record(ado
     assert "or earlier" in never_claimed
     assert "The earlier history is not there. The item comes from an adopted table" in never_claimed
     assert "not there: 2 attempts." in claimed_twice
-    assert "No worker has claimed this item" not in claimed_twice
     assert "May have acted: a worker of another program had it" in claimed_twice
 
     assert "gone" in page("op-7")  # the worker whose claim a sweep ended before the adoption
@@ -44,7 +43,7 @@ def test_the_page_says_that_the_history_before_the_adoption_is_not_on_record(ado
             "INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref)"
             " VALUES ('tenant-0', 'live-1', 'x', 'x')"
         )
-        assert "No worker has claimed this item" in page("live-1")
+        assert "Has not acted" in page("live-1")
         assert worker.execute(CLAIM, {"worker": "old-1"}).fetchone() is not None
     fresh = page("live-1")
     assert "or earlier" not in fresh
@@ -82,5 +81,5 @@ def test_a_claim_from_before_the_adoption_is_not_denied_when_it_ends_in_quaranti
     with psycopg.connect(adopted.address, autocommit=True) as worker:
         worker.execute("UPDATE work_item SET state = 'quarantined' WHERE operation_id = 'op-5'")
     page = text(signed_in(add_person("ada", None)).get(reverse("item", args=[digest_of("tenant-0", "op-5")])))
-    assert "No worker has claimed this item" not in page
+    assert "Has not acted" not in page
     assert "not there: 5 attempts." in page

@@ -51,7 +51,7 @@ def test_a_due_time_that_passes_ends_no_decision_but_a_new_one_does(team: Team, 
     )
     attached.scan()
     assert attached.alarms() == dict.fromkeys("23", "contradicted")
-    assert "Next step On-call: look into the alarm" in attached.text(attached.page("2"))
+    assert "and how often, and acknowledge the alarm" in attached.text(attached.page("2"))
 
 
 def test_after_a_change_of_the_profile_items_keep_their_age_and_pages_stay_true(team: Team, attach) -> None:

@@ -110,7 +110,7 @@ def test_the_history_lists_every_claim_with_its_fence_and_its_end(people: tuple[
         "park",
         "timeout",
     )
-    assert (later.begun_at, later.is_over, found.claims_cut) == (None, True, False)
+    assert (later.begun_at, later.is_over) == (None, True)
     assert [event.verb for event in found.events] == ["park", "takeover", "begin", "claim", "enqueue"]
     assert all(event.at <= found.at for event in found.events)
     assert (found.begun, found.older_events) == (True, None)
@@ -203,7 +203,7 @@ def test_a_long_history_is_read_in_pages(people: tuple[str, str], superuser: Any
     )
     found = open_item(digest)
     seen = [event.event_id for event in found.events]
-    assert (len(seen), found.claims_cut, len(found.claims)) == (EVENTS_SHOWN, True, 500)
+    assert (len(seen), len(found.claims)) == (EVENTS_SHOWN, 500)
     while found.older_events is not None:
         found = open_item(digest, before_event=found.older_events)
         seen += [event.event_id for event in found.events]

@@ -174,6 +174,16 @@ class Status:
         return dict.fromkeys(self.absent, True)
 
     @property
+    def parks_rows(self) -> bool:
+        """True if the table has no state for an unknown or ended item, so that its row is parked. A profile says how."""
+        return self.has_profile
+
+    @property
+    def hides_fence(self) -> bool:
+        """True if an item's fence is only Fencewatch's own count, which tells the team nothing."""
+        return self.has_profile or "fence" in self.absent
+
+    @property
     def doubts(self) -> list[str]:
         """The codes, of `DOUBTS`, for why items that need an operator may be missing."""
         applies = {

@@ -163,9 +163,7 @@ def reason(item: Any, *, state: State | MirrorState, facts: JobFacts, lapsed: bo
             return f"{_ENDED.get(item.outcome_code, 'A person ended it')}. This is not a failure."
         case State.FAILED_TERMINAL:
             failed = f"Failed: {_outcome(item, facts) or 'no outcome on record'}."
-            if item.closed:
-                return f"{failed} A person has closed it."
-            return failed if ran_out(item, facts) else f"{failed} To try again, enqueue a new operation."
+            return f"{failed} A person has closed it." if item.closed else failed
         case State.SUCCEEDED:
             return f"Done{f': {_outcome(item, facts)}' if item.outcome_code else ''}."
         case State.QUEUED:
@@ -203,10 +201,10 @@ def _queued_reason(item: Any, *, facts: JobFacts) -> str:
         )
     if _was_limited(item):
         in_all, for_worker = duration_in_words(item.age), duration_in_words(waited_for_worker(item))
-        return f"Waiting for {in_all}: first for a limit, and for {for_worker} for a worker."
+        return f"Queued for {in_all}: first for a limit, and for {for_worker} for a worker."
     if item.age < LONG_DUE:
-        return f"Waiting for a worker for {duration_in_words(item.age)}."
-    return f"Waiting for {duration_in_words(item.age)}, and no worker has claimed it."
+        return f"Queued for {duration_in_words(item.age)}."
+    return f"Queued for {duration_in_words(item.age)}, and no worker has claimed it."
 
 
 def _limit(item: Any) -> str:

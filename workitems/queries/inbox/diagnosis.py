@@ -88,20 +88,17 @@ class Diagnosis:
             return f"{sentence} Or deploy a schema for version {versions[0].found[0][0]}, then check again."
         return sentence
 
-    def useful_actions(self, *, is_unread: bool = False) -> list[str]:
-        """Return the actions that bring the items further, best first. None do while they are being checked."""
-        if self.valid or is_unread:
-            return ["approve"]
-        if self.unchecked:
-            return ["check"]
-        return [] if self.under_way else ["replace", "reject"]
-
     def next_action(self, allowed: Sequence[str], *, is_unread: bool = False) -> str:
         """Return the first of the `allowed` actions that can succeed and brings the items further, or "".
 
         `is_unread`: Fencewatch cannot read the payloads, so an approval needs no check.
         """
-        useful = self.useful_actions(is_unread=is_unread)
+        if self.valid or is_unread:
+            useful = ["approve"]
+        elif self.unchecked:
+            useful = ["check"]
+        else:
+            useful = [] if self.under_way else ["replace", "reject"]
         if self.unchecked and "check" not in allowed and not is_unread:  # its job type is not registered
             useful.append("reject")
         return next((verb for verb in useful if verb in allowed), "")

@@ -36,6 +36,7 @@ from fencewatch.workitems.queries.work.lost_claims import (
     silent_workers,
     start_of,
 )
+from fencewatch.workitems.queries.work.next_step import Step, next_steps
 from fencewatch.workitems.queries.work.queue_place import QueuePlace, queue_place
 from fencewatch.workitems.queries.work.reconcile_runs import Run, runs_of
 from fencewatch.workitems.states import TAKEN_BY_QUEUE, State
@@ -70,13 +71,13 @@ class Item(Row):
     stamping_fence: int | None
     cleared_for_attempt: int | None
     claims: tuple[ClaimEpisode, ...]
-    claims_cut: bool
     events: tuple[Event, ...]
     lines: tuple[Line, ...]  # the history, with follow-ups collapsed
     older_events: int | None  # the event id from which the next page of history continues
     contradiction: Event | None  # the newest report on which a webhook and the provider's other answers disagree
     late_outcome: Event | None  # a worker's late report, if it is relevant to the current state
     earlier_workers: tuple[EarlierWorker, ...] = ()  # workers that may still act on an unknown item
+    step: Step | None = None  # None if it needs nothing
     double: DoubleEffect | None = None
     runs: tuple[Run, ...] = ()  # newest first
     next_ask: NextReconcile | None = None  # None if no automatic reconcile is scheduled
@@ -97,8 +98,6 @@ class Item(Row):
     @property
     def reason(self) -> str:
         """The text that explains the item's current state, in view of its history."""
-        if self.contradiction and self.state is State.FAILED_TERMINAL and not self.closed:
-            return f"Failed: {self.outcome_code}."  # without the advice to try again
         if self.acted_despite_failure:
             return (
                 "Its last attempt failed, but a lookup has found its effect. A new operation would act a second time."
@@ -149,11 +148,6 @@ class Item(Row):
         return tuple(limits)
 
     @property
-    def claim_count(self) -> int:
-        """The number of the item's claims, including polls of a pending item that the page merges into one line."""
-        return sum(claim.follow_ups or 1 for claim in self.claims)
-
-    @property
     def contradiction_words(self) -> str:
         """The message about reports of the provider that disagree, or empty if there are none."""
         report = self.contradiction
@@ -183,7 +177,7 @@ class Item(Row):
         looked = check and (check.check_id, check.status, check.valid_until)
         requested = [(request.request_id, request.status) for request in self.requests[:3]]
         more = (self.facts.held_until, self.next_ask, self.provider_references, self.batch, self.left_out)
-        beside = (self.stored.paused_until, self.place, self.double, self.earlier_workers)
+        beside = (self.stored.paused_until, self.place, self.double, self.earlier_workers, self.step)
         what = (self.digest, self.state, newest, self.effect_at, self.outcome_code, self.replaced_by, self.revision)
         step = 5 if self._changes_with_time else 60
         return stamp_of(self.at, *what, asked, looked, requested, beside, *shown, *more, bucket_seconds=step)
@@ -268,7 +262,6 @@ def read_item(scope: Scope, digest: bytes, *, before_event: int | None = None) -
         stamping_fence=found.stamping_fence,
         cleared_for_attempt=found.cleared_for_attempt,
         claims=folded(claims),
-        claims_cut=len(newest) > EVENTS_READ,
         events=tuple(shown[:EVENTS_SHOWN]),
         lines=tuple(lines),
         older_events=lines[-1].first.event_id if lines and lines[-1].first is not shown[-1] else None,
@@ -355,6 +348,7 @@ def _details(row: Row, silent: Sequence[str], *, is_rejected: bool, at: datetime
         "reference_digest": full(reference) if reference else "",
         "reference_short": show(reference, prefix="ref") if reference else "",
         "provider_references": at_provider,
+        "step": next_steps([row]).get(row.digest),
         "runs": runs_of(found, at=at),
         "next_ask": None if due_at is None else NextReconcile(due_at=due_at, number=number, at_most=at_most),
         "payload_check": newest_check(found, at=at) if is_rejected or waits_for_producer(found) else None,

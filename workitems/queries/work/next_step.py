@@ -13,7 +13,6 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.queries.common.payload_checks import CheckRun, newest_checks
 from fencewatch.workitems.queries.common.rows import Row
-from fencewatch.workitems.queries.inbox.diagnosis import diagnose
 from fencewatch.workitems.states import MirrorState, State
 from fencewatch.workitems.verbs import ACKNOWLEDGE, CLOSE_DOUBLE, VERBS, labels
 
@@ -151,8 +150,7 @@ def _wanted(row: Row, matters: _Matters, check: CheckRun | None) -> Step | tuple
 def _by_state(row: Row, matters: _Matters, check: CheckRun | None) -> str | Sequence[str]:
     """Return the name of an unresolved item's wait, or the actions that would help, best first."""
     if row.waits_for_producer:
-        useful = diagnose([check]).useful_actions(is_unread=row.facts.has_unread_payloads)
-        return list(dict.fromkeys([*useful, "replace", "reject"])) if useful else "payload_check"
+        return _for_payload(row, check)
     if row.state is State.UNKNOWN:
         return _for_unknown(row, matters)
     if row.state is State.FAILED_TERMINAL:
@@ -160,6 +158,15 @@ def _by_state(row: Row, matters: _Matters, check: CheckRun | None) -> str | Sequ
     if row.needs_taking:
         return ["revoke"]
     return _wait_for_workers(row)
+
+
+def _for_payload(row: Row, check: CheckRun | None) -> str | Sequence[str]:
+    ends = ["replace", "reject"]
+    if row.facts.has_unread_payloads or (check and check.valid_until):
+        return ["approve", *ends]
+    if check and check.is_under_way:
+        return "payload_check"
+    return ends if check and check.is_invalid else ["check", *ends]
 
 
 def _for_unknown(row: Row, matters: _Matters) -> str | Sequence[str]:

@@ -44,7 +44,7 @@ def beside_lock(superuser: Any, table: str, client: Client, address: str, **head
         ("waiting_count", "/inbox/", "does not show invalid payloads .", "Decisions for"),
         ("work_item", "/workers/", "does not show the claims of each worker .", "Workers"),
         ("batch", "/", "scheduled reconciles; batches; batches that do not move .", "Requests ? to decide"),
-        ("twin", "/work/{}/", "does not show answers, requests and references; what you may do .", "History"),
+        ("twin", "/work/{}/", "does not show answers, requests and references; what you may do .", "Timeline"),
         ("twin", "/inbox/", "does not show suspected duplicates .", "1 test.job"),
         ("work_event", "/work/{}/", "does not show the history; what you may do .", "Nobody knows whether"),
     ],
@@ -61,7 +61,7 @@ def test_a_page_names_what_it_leaves_out_and_never_calls_that_calm(
         "All clear",
         "No item needs",
         "Nothing to decide",
-        "No worker has claimed",
+        "None.",
         "Read only",
         "No more automatic",
     )

@@ -128,7 +128,7 @@ def test_an_answer_from_before_the_settle_time_rules_no_late_call_out(omar, tena
     assert api_of(omar).get(f"items/{path}").json()["may_have_acted"] is is_early
     assert api_of(omar).get("items", begun="no").json()["count"] == (0 if is_early else 1)
     assert ("Did not happen so far" in text(browser.get("/work/"))) is is_early
-    assert ("Run it again or cancel it" in text(browser.get(f"/work/{path}/"))) is not is_early
+    assert ("An earlier call may still arrive" in text(browser.get(f"/work/{path}/"))) is is_early
 
 
 def test_expired_claims_that_a_pause_keeps_are_no_alarm(omar, tenants, superuser):

@@ -223,7 +223,7 @@ def test_whoever_may_only_look_is_told_so_once(tenants: tuple[str, str]) -> None
     add_job_type(settle_seconds=0)
     make_item(State.UNKNOWN, tenants[0])
     page = signed_in(add_person("vera", tenants[0], role="viewer")).get(f"/work/{digest_of(tenants[0])}/")
-    assert text(page).count("Your roles in this tenant do not allow changes") == 1
+    assert text(page).count("Your roles in this tenant do not allow") == 1
     assert not any(form_on(page.content.decode(), verb) for verb in ITEM_VERBS)
 
 
@@ -339,7 +339,7 @@ def test_reconcile_shows_that_it_runs_then_its_answer_with_the_evidence_and_how_
     answer_waiting_run("did_not_happen", evidence={"asked": "by key", "status": "none"})
     page = client.get(f"/work/{digest}/")
     assert "It did not happen" in text(page)
-    assert "Valid until" in text(page)
+    assert "The answer is valid until" in text(page)
     assert "&quot;status&quot;: &quot;none&quot;" in page.content.decode()
     answer = press(client, digest, "redrive")
     assert answer.status_code == 303

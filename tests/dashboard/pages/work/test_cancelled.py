@@ -37,7 +37,7 @@ def words(client: Client, address: str) -> str:
 def test_the_item_and_the_audit_log_name_the_application(client: Client, digest: str, superuser: Any) -> None:
     page = words(client, f"/work/{digest}/")
     assert "The application cancelled it" in page
-    assert re.search(r"Cancelled by the application Queued → Closed .{1,20} the application", page)
+    assert "Cancelled by the application Closed State Queued → Closed" in page
     assert re.search(
         r"the application Cancelled by the application Applied \S+ Queued → Closed",
         words(client, "/audit/?verb=cancel"),

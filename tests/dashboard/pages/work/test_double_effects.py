@@ -49,10 +49,11 @@ def test_before_a_verdict_the_page_says_where_the_earlier_worker_runs(
 ) -> None:
     lost, client = frozen(tenants[0], superuser), signed_in(ada)
     said = text(client.get(page_of(lost)))
-    assert "An earlier worker may still be alive. Stop it before" in said
-    assert "Process 4711 on the host pay-7 . It is silent" in said
+    assert "Once the earlier worker has ended, look it up" in said
+    assert said.count("An earlier worker may still be alive.") == 1
+    assert "Process 4711 on the host pay-7 is silent" in said
     report(FROZEN)
-    assert "on the host pay-7 . It still reports that it runs." in text(client.get(page_of(lost)))
+    assert "on the host pay-7 still reports that it runs." in text(client.get(page_of(lost)))
     deny(ada, lost)
     request_verb(ada, "redrive", lost.tenant_id)
     assert "may still be alive" in text(client.get("/requests/"))
@@ -81,7 +82,7 @@ def test_an_abandoned_item_says_that_it_happened_after_all(ada: Any, tenants: tu
     deny(ada, lost)
     act_on(ada, "abandon", lost)
     thaw(lost)
-    assert "A new operation may act a second time." in text(signed_in(ada).get(page_of(lost)))
+    assert "a new operation would act a second time." in text(signed_in(ada).get(page_of(lost)))
 
 
 def test_a_double_effect_is_shown_everywhere_until_somebody_closes_it(twice: Claim, ada: Any, superuser: Any) -> None:
@@ -92,7 +93,8 @@ def test_a_double_effect_is_shown_everywhere_until_somebody_closes_it(twice: Cla
     assert f"Next: {owner} must check" in text(overview)
     assert page_of(twice) in overview.content.decode()
     assert "All clear" not in text(overview)
-    assert "Now Happened twice. Acted" in text(page)
+    assert "What is known Happened twice." in text(page)
+    assert "Done" not in text(page).partition("Next step")[0]
     assert 'fencewatch_double_effects{job_type="test.job"} 1.0' in exposition()
     assert [finding.mark for finding in double_effects()] == ["WRONG"]
     form = form_on(page.content.decode(), "close-double")

@@ -49,18 +49,19 @@ def item_page(person, tenant):
     return signed_in(person).get(f"/work/{digest_of(tenant)}/")
 
 
-def test_reconcile_records_a_verdict_and_both_persons_are_warned_of_a_frozen_worker(foreign, superuser, tenant, ada):
+def test_without_a_lookup_a_verdict_is_recorded_and_both_persons_are_warned_of_a_frozen_worker(foreign, superuser, tenant, ada):
     swept(foreign, superuser, tenant)
     page = item_page(ada, tenant)
-    assert "Reconcile records what the other system says" in text(page)
-    assert "Make sure that its process has ended before the other system is asked" in text(page)
+    assert "Once the earlier worker has ended, look it up in the other system yourself" in text(page)
+    assert 'id="act-reconcile"' not in page.text
+    assert text(page).count("nothing stops its call") == 1
     assert "Began to act not recorded" in text(page)
-    for untrue in ("cannot ask its system", "Record a verdict first", "with on-call"):
+    for untrue in ("cannot ask its system", "Reconcile first", "with on-call"):
         assert untrue not in text(page)
     assert press(signed_in(ada), digest_of(tenant), "verdict", verdict="did_not_happen").status_code == 303
     shown = text(item_page(ada, tenant))
-    assert "only if that process had ended before the other system was asked" in shown
-    assert "The last one was node-1" in shown
+    assert "Run it again, if the earlier worker had ended before that answer" in shown
+    assert "The worker node-1 has not reported back" in shown
     assert "This is attempt 6." in shown
     assert "operators can allow one more at a time" in shown
     request_verb(ada, "redrive", tenant)
@@ -83,7 +84,7 @@ def test_an_answer_is_shown_as_valid_only_while_the_database_takes_it(foreign, s
     act(ada, "reconcile", digest, seen(tenant))
     answer_waiting_run("did_not_happen", job_type="payouts")
     shown = text(item_page(ada, tenant))
-    assert "Run it again or cancel it" in shown
+    assert "Run it again" in shown
     assert "The provider drops repeats for 24 h, as the file of job types says" in shown
     assert FROZEN not in shown
     declare(declared | {"settle_seconds": 5})

@@ -253,7 +253,7 @@ def test_other_exports_have_digests_and_fences_as_pages_show_them(ada: Any, clie
     (row,) = csv.DictReader(io.StringIO(client.get(f"/batches/{batch}/items.csv").getvalue().decode()))
     fence = "fence {}:{}".format(*divmod(int(row["fence"]), 1 << 32))
     assert (row["item"], row["item_shown"], row["fence_shown"]) == (north, short, fence)
-    assert f"fence {fence.partition(':')[2]} " in text(client.get(f"/work/{north}/")), "pages omit the first timeline"
+    assert f"Fence {fence.partition(':')[2]} " in text(client.get(f"/work/{north}/")), "pages omit the first timeline"
     press(client, north, "reconcile")
     seals.seal()
     cora = signed_in(add_person("cora", NORTH, role="auditor"))

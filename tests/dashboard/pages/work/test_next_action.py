@@ -2,14 +2,16 @@
 
 import html
 import re
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from fencewatch.dashboard.pages.common.action_forms import ActionForm
-from fencewatch.dashboard.pages.work.next_action import refusals
+from fencewatch.dashboard.pages.work.refusals import refusals
 from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.operations.messages import _BECAUSE
+from fencewatch.workitems.queries.work.next_step import Step
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import VERBS
 from tests.factories import reconciles
@@ -39,10 +41,11 @@ def test_no_refusal_is_said_twice_in_any_state_to_any_role(state: State, tenants
 
 
 def test_no_combination_of_reasons_repeats_or_loses_a_sentence() -> None:
-    forms = [ActionForm(verb=VERBS["redrive"], why_not=why) for why in _BECAUSE.values()]
-    main, others = refusals(forms, [("Revoke", why) for why in _BECAUSE.values()])
-    assert main is not None
-    said = [one for refusal in (main, *others) for one in re.findall(r"\S.*?\.(?= |$)", refusal.why)]
+    forms = [ActionForm(verb=replace(VERBS["redrive"], code=code), why_not=why) for code, why in _BECAUSE.items()]
+    step = Step(code="elsewhere", owner="", barred=tuple((code, code) for code in list(_BECAUSE)[::3]))
+    barred, others = refusals(step, forms, [("Revoke", why) for why in _BECAUSE.values()])
+    assert barred
+    said = [one for refusal in (*barred, *others) for one in re.findall(r"\S.*?\.(?= |$)", refusal.why)]
     assert sorted(said) == sorted(SENTENCES)
 
 
@@ -71,15 +74,15 @@ def test_an_unknown_item_leads_with_its_next_action(verdict: str, primary: str, 
     assert repeated(page) == []
 
 
-def test_a_wait_that_ends_by_itself_is_the_reason_shown(tenants: tuple[str, str]) -> None:
+def test_a_wait_that_ends_by_itself_is_the_next_step(tenants: tuple[str, str]) -> None:
     parked(tenants[0], target="D", max_attempts=1, reconciles=False, settle_seconds=600)
     page = signed_in(add_person("ada", tenants[0])).get(f"/work/{digest_of(tenants[0])}/")
-    assert re.search(r'closed rest"><strong>Record verdict</strong> <span>A call may .* Possible after', page.text)
+    assert re.search(r"Next step .* Wait for the settle time, until \d", text(page))
     assert repeated(page) == []
 
 
 def test_a_worker_in_the_history_leads_to_its_items(tenants: tuple[str, str]) -> None:
     claim = parked(tenants[0])
     page = signed_in(add_person("ada", tenants[0])).get(f"/work/{digest_of(tenants[0])}/").text
-    history = page[page.index('<table class="events"') :].partition("</table>")[0]
+    history = page[page.index('<ol class="timeline"') :].partition("</ol>")[0]
     assert f'href="/work/?worker={claim.worker.replace("/", "%2F")}">{claim.worker}</a>' in history

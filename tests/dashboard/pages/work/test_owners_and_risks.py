@@ -17,7 +17,7 @@ from tests.factories.people import add_person, signed_in
 
 PROMISE = re.compile(r"exactly[ -]once|never (runs? |happens? |sent )?twice|no duplicates|guarantee", re.IGNORECASE)
 OWNERS = {
-    State.SUCCEEDED: "Nobody",
+    State.SUCCEEDED: None,
     State.FAILED_TERMINAL: "billing (service owner)",
     State.UNKNOWN: "On-call, with payments",
     State.QUARANTINED: "checkout (producer team)",
@@ -36,7 +36,7 @@ def test_an_items_page_names_the_owner_of_the_next_step_in_every_state(ada: Clie
     assert set(OWNERS) == set(State)
     for state, owner in OWNERS.items():
         digest = make_item(state, tenants[0], state).op_digest.hex()
-        assert f"Next step {owner}" in text(ada.get(f"/work/{digest}/")), state
+        assert (f"Who: {owner}." if owner else "None. It has ended") in text(ada.get(f"/work/{digest}/")), state
 
 
 def test_pages_name_the_risk_of_an_items_own_target_and_promise_no_more(ada: Client, tenants: tuple[str, str]) -> None:

@@ -137,7 +137,8 @@ def test_follow_ups_are_one_line_that_leads_to_each_of_them(shop: Shop, client: 
         *(("release", 4), ("release", 0), ("begin", 0), ("claim", 0), ("enqueue", 0))
     ]
     assert item.older_events is None
-    assert words(client, address(shop)).count("4 follow-ups") == 2
+    assert words(client, address(shop)).count("4 follow-ups") == 1
+    assert f"?before={item.lines[0].event.event_id + 1}#" in client.get(address(shop)).text
     each = read(shop, noor, before_event=item.lines[0].event.event_id + 1)
     assert [line.event for line in each.lines] == list(item.events)
     assert shop.run(answer(200, {"id": "re_1", "status": "succeeded"}))[0] == "succeeded"
@@ -198,10 +199,10 @@ def test_a_pause_is_shown_as_the_providers_and_the_withdrawn_stamp_as_no_act(sho
     page = words(client, address(shop))
     assert f"until {until:%H:%M:%S} UTC" in page
     assert "Has not acted" in page
-    assert page.count("taken back, nothing was done") == 2
+    assert page.count("taken back, nothing was done") == 1
     assert "on hold" not in (overview + page).lower()
     assert [shop.run(), shop.run()][-1][0] == "succeeded"
-    assert words(client, address(shop)).count("taken back, nothing was done") == 2
+    assert words(client, address(shop)).count("taken back, nothing was done") == 1
     assert not re.search("for a pause|Paused at", words(client, "/") + words(client, "/job-types/?type=shop.pay"))
 
 
@@ -228,7 +229,7 @@ def test_a_webhook_and_its_contradiction_show_in_history_and_audit_log(shop: Sho
         shop.job.settle(result, key=key, tenant=shop.tenant)
     page = words(client, address(shop))
     assert page.index("A webhook says that it succeeded, but it had ended without success") < page.index("Next step")
-    assert re.search(r"Webhook received Queued → Failed .{1,20} the provider a webhook said that it failed", page)
+    assert "Webhook received by the provider a webhook said that it failed Failed State Queued → Failed" in page
     assert "To try again" not in page
     assert "A webhook says that it succeeded" in item_as_text(read(shop, noor), ())
     log = words(client, "/audit/?verb=webhook")
@@ -285,8 +286,7 @@ def test_a_refusal_that_a_reconcile_finds_is_a_failure_and_not_closed(shop: Shop
     assert "the status “odd”, which nobody has declared" in words(client, address(shop))
     shop.reconcile(answer(200, {"id": "re_1", "status": "failed"}))
     page = words(client, address(shop))
-    assert "The provider has refused it" in page
-    assert "Reconcile Unknown → Failed" in page
+    assert "The provider has refused it Failed" in page
     assert "Unknown → Failed" in words(client, "/audit/?verb=reconcile")
 
 

@@ -78,7 +78,7 @@ def test_a_place_that_has_just_come_free_is_still_a_wait_for_the_limit(people: t
     drain(superuser)
     assert seen().reason.startswith("Waiting for a limit for 1 h. A place has just come free")
     drain(superuser, seconds_ago=120)
-    assert seen().reason == "Waiting for 1 h: first for a limit, and for 2 min for a worker."
+    assert seen().reason == "Queued for 1 h: first for a limit, and for 2 min for a worker."
     assert not seen().is_overdue
     drain(superuser, seconds_ago=360)
     assert seen().is_overdue
