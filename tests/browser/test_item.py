@@ -36,7 +36,9 @@ def test_an_unknown_item_with_two_claims_is_short_and_unfolds_by_keyboard(page, 
     page.goto(f"{pages.url}/work/{unknown.full}/")
     assert_button_on_first_screen(page, "Reconcile")
     assert 60 < words_on(page) <= MAX_WORDS
-    assert "fence" not in page.locator("main").inner_text().lower().replace("fencewatch", "").replace("lease, fence", "")
+    assert "fence" not in page.locator("main").inner_text().lower().replace("fencewatch", "").replace(
+        "lease, fence", ""
+    )
     first = page.locator(".timeline .claim").last
     expect(first.get_by_role("link", name="host/1/aaaa")).to_be_hidden()
     first.locator("summary").press("Enter")
@@ -65,4 +67,4 @@ def test_the_button_is_on_the_first_screen_however_much_is_known(page, pages, te
     expect(page.locator("#obstacles li")).to_contain_text(["paused until", "may still be alive"])
     expect(page.locator("#obstacles li").first).to_be_in_viewport()
     assert words_on(page) <= MAX_WORDS
-    assert "again what happened" not in page.content()
+    expect(page.locator("#known")).to_contain_text("reported late that it may have acted. The answer is newer.")

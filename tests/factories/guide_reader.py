@@ -106,7 +106,7 @@ def shows(where: Locator, text: str) -> None:
 
 
 def run_again(team: Team, charge: str, first: Person, second: Person) -> None:
-    expect(first.offer("Run again")).to_contain_text("frozen")
+    expect(first.page.locator("#obstacles")).to_contain_text("frozen")
     first.choose("Run again")
     assert (team.state(charge), team.effects(charge)) == ("unknown", 0)
     second.agree()

@@ -67,7 +67,10 @@ class Operators:
         others = [verb for verb in ITEM_VERBS if f'id="act-{verb}"' in page and verb not in (step, "reveal", "replace")]
         if step == "second_approver" and luck < 0.8:
             (card,) = re.findall(r'href="/requests/#r-([^"]*)"', page)
-            self.send(self.ben, re.search(rf'action="([^"]*{card}/agree/)"(.*?)</form>', self.ben.get("/requests/").text, re.S))
+            self.send(
+                self.ben,
+                re.search(rf'action="([^"]*{card}/agree/)"(.*?)</form>', self.ben.get("/requests/").text, re.DOTALL),
+            )
         elif step == "acknowledge":
             alarms = self.ada.get(f"/alarms/?item={digest}").text
             self.take(step, re.search(FORM, alarms[alarms.index("<main") :], re.DOTALL), "acknowledge")
@@ -107,7 +110,9 @@ def work(job_type, lost, chance):
         verdict = chance.choice(VERDICTS)
         reconciles.land(run, verdict, "paid" if verdict == "happened" else None)
     if job_type in lost and chance.random() < 0.3:
-        protocol.note_rejected(lost.pop(job_type), tried=chance.choice(("complete", "fail", "park")), outcome_code="late")
+        protocol.note_rejected(
+            lost.pop(job_type), tried=chance.choice(("complete", "fail", "park")), outcome_code="late"
+        )
     for claim in protocol.claim(job_type=job_type, worker="host/1/aaaa", alone=True):
         ends = chance.choice(("freeze", "freeze", "park", "park", "quarantine", "release", "fail", "complete"))
         if ends == "quarantine":
@@ -140,7 +145,9 @@ def test_our_own_table(seed, tenants, superuser):
         for (job_type,) in superuser.execute(checks).fetchall():
             answer_check(job_type=job_type, reason=chance.choice((None, None, "unparseable")))
         with guard_off(superuser):
-            superuser.execute("UPDATE work_item SET lease_expires_at = now() - interval '9 min' WHERE state = 'claimed'")
+            superuser.execute(
+                "UPDATE work_item SET lease_expires_at = now() - interval '9 min' WHERE state = 'claimed'"
+            )
         if chance.random() < 0.4:
             protocol.sweep()
         if chance.random() < 0.4:

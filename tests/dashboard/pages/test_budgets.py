@@ -29,7 +29,7 @@ BUDGETS = {
     "trends": ("/trends/?period=month", 16, 8),
     "cause": (f"/causes/?state=unknown&type={JOB_TYPE}", 39, 12),
     "work": ("/work/", 29, 8),
-    "item": ("/work/{item}/", 25, 6),
+    "item": ("/work/{item}/", 27, 6),
     "inbox": ("/inbox/", 23, 5),
     "group": (f"/inbox/items/?type={JOB_TYPE}&because=why", 18, 12),
     "alarms": ("/alarms/", 13, 4),

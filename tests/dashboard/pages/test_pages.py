@@ -78,7 +78,7 @@ def test_the_list_and_the_item_say_state_owner_claim_and_effect(work: tuple[str,
     body = north.get(reverse("item", args=[digest_of(work[0], CANARY)])).content.decode()
     assert "On-call, with payments" in body
     assert "The provider drops repeats for 24 h" in body
-    assert "outcome unknown" in body
+    assert re.search(r'Claim 1</strong>.*<span class="in-state s-unknown">', body)
     assert re.search(r'<time datetime="[^"]+\+00:00" title="[^"]+ UTC">\d\d:\d\d:\d\d UTC</time>', body)
 
 

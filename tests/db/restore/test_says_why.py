@@ -163,7 +163,7 @@ def test_an_answer_from_the_backup_is_not_shown_as_valid(kind: Any, counts: bool
     """The item may have run again in the lost time."""
     reconcile_with(add_person("ben", None), parked(tenants[0]), "did_not_happen")
     item = f"/work/{digest_of(tenants[0])}/"
-    assert "Valid until" in text(ada.get(item))
+    assert "is valid until" in text(ada.get(item))
     restore(kind=kind)
     shown = text(ada.get(item))
-    assert ("Valid until" in shown, "No longer valid" in shown) == (counts, not counts)
+    assert ("is valid until" in shown, "No longer valid" in shown) == (counts, not counts)

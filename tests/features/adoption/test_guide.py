@@ -143,10 +143,10 @@ def act_by_hand(team: Team, worker: Program, ada: Person, ben: Person, *, paid: 
         shows(ada.choose("Reveal"), charge)
         ada.find(charge)
         if team.effects(charge):
-            ada.choose("Reconcile", option="It happened", evidence="Stripe lists a refund")
+            ada.choose("Record verdict", option="It happened", evidence="Stripe lists a refund")
             assert team.state(charge) == "succeeded"
         else:
-            ada.choose("Reconcile", option="It did not happen", evidence="Stripe lists no refund")
+            ada.choose("Record verdict", option="It did not happen", evidence="Stripe lists no refund")
             run_again(team, charge, ada, ben)
     assert (late.wake(), early.wake()) == ("lost after the call", "lost before the call")
 

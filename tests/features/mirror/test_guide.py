@@ -127,15 +127,15 @@ def test_the_guide_leads_to_one_effect_for_each_operation(team: Team, new_page: 
     ada, ben = signed_in(new_page, url, passwords)
     stalled, early = revoke(team, worker, ada)
     for charge in (paid, frozen_paid):
-        open_item(ada, charge, offers="Reconcile")
+        open_item(ada, charge, offers="Record verdict")
         assert charge not in ada.page.content()
         expect(ada.offer("Run again")).to_have_count(0)
-        ada.choose("Reconcile", option="It happened", evidence="Stripe lists a refund")
+        ada.choose("Record verdict", option="It happened", evidence="Stripe lists a refund")
         assert row(team, charge) == ("succeeded", 2, 1)
     assert late.wake() == "lost after the call"
     for charge in (unpaid, stalled):  # the second has to wait for its settle time
-        open_item(ada, charge, offers="Reconcile")
-        ada.choose("Reconcile", option="It did not happen", evidence="Stripe lists no refund")
+        open_item(ada, charge, offers="Record verdict")
+        ada.choose("Record verdict", option="It did not happen", evidence="Stripe lists no refund")
         run_again(team, charge, ada, ben)
     assert early.wake() == "lost before the call"
     approve(team, strange, ada, ben)
@@ -176,7 +176,7 @@ def revoke(team: Team, worker: Program, ada: Person) -> tuple[str, Program]:
     expect(ada.page.locator("#work a[data-row]")).to_have_count(1, timeout=WAIT_MS)
     shows(ada.find(charge), "Stalled")
     ada.choose("Take from worker")
-    expect(ada.offer("Reconcile")).to_have_count(0)
+    expect(ada.offer("Record verdict")).to_have_count(0)
     assert row(team, charge) == ("unknown", 2, 1)
     worker.process.send_signal(signal.SIGCONT)
     return charge, frozen
@@ -215,8 +215,8 @@ def test_web_serves_another_database_and_resumes_after_a_restore(team: Team, new
     stop(program)
     web, url = serve(WEB, team)
     ada, ben = signed_in(new_page, url, passwords_in(program.said))
-    open_item(ada, charge, offers="Reconcile")
-    ada.choose("Reconcile", option="It did not happen", evidence="Stripe lists no refund")
+    open_item(ada, charge, offers="Record verdict")
+    ada.choose("Record verdict", option="It did not happen", evidence="Stripe lists no refund")
     expect(ada.offer("Run again")).to_have_count(1)
 
     team.app.execute("UPDATE work_item SET fence = fence - 1")

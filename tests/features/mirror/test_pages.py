@@ -146,7 +146,7 @@ def test_an_item_whose_row_is_gone_keeps_its_history_and_is_in_no_list(team: Tea
     team.run("DELETE FROM work_item")
     attached.scan()
     text = attached.text(attached.page("unknown-1"))
-    assert re.search("Gone.*How it ended is not known.*Seen ?Unknown → Gone.*First seen ?Unknown", text)
+    assert re.search("Gone.*How it ended is not known.*Seen.*Unknown → Gone.*First seen ?Unknown", text)
     assert "Changes between two scans are not recorded" in text
     assert attached.page("unknown-1") not in attached.ada.get("/work/").text
     assert "unknown-1" in attached.send(attached.form("unknown-1", "reveal"), field="operation_id").text
@@ -161,7 +161,7 @@ def test_an_action_shows_everywhere_before_the_next_scan(team: Team, attach) -> 
     attached.ours.execute("UPDATE attachment SET scanned_at = scanned_at - interval '90 s'")
     attached.act("quarantined-1", "approve")
     assert re.search(
-        "Queued for your workers.*Approve ?Quarantined → Queued", attached.text(attached.page("quarantined-1"))
+        "Queued for your workers.*Approve by.*Quarantined → Queued", attached.text(attached.page("quarantined-1"))
     )
     assert "queued for your workers" in attached.text("/work/?state=queued")
     assert re.search("(ben and ada|ada and ben) ?Approve", attached.text("/audit/"))
@@ -183,7 +183,7 @@ def test_a_fence_is_the_teams_plain_number(team: Team, attach) -> None:
     team.add("unknown")
     team.run("UPDATE work_item SET fence = 1700000000000")
     attached = attach()
-    assert "fence 1700000000000" in attached.text(attached.page("unknown-1"))
+    assert "Fence1700000000000" in attached.text(attached.page("unknown-1"))
 
 
 def test_a_key_of_unknown_age_counts_as_expired_on_the_page_as_in_the_database(team: Team, attach) -> None:
@@ -195,7 +195,8 @@ def test_a_key_of_unknown_age_counts_as_expired_on_the_page_as_in_the_database(t
     assert "/request/" in attached.form("unknown-1", "redrive")[0]
     assert "A retry may send it again, so a second approver must agree" in text
     assert "the age of its key is not known" in text
-    assert "does not say when it was first sent" in text
+    assert "The provider may have forgotten its key" in text
+    assert "An earlier worker may still be alive" in text
     assert "left for this item" not in text
 
 

@@ -75,7 +75,7 @@ def test_the_url_alone_leads_to_one_payment_for_a_killed_a_failed_and_a_frozen_j
 
     for job in (killed, frozen):
         shows(ada.find(job), "Stalled")
-        shows(ada.offer("Take from worker"), "cannot write to the row while it is parked")
+        shows(ada.page.locator("#risk"), "cannot write to the row while it is parked")
         shows(ada.offer("Take from worker"), "it can still make its call")
         ada.choose("Take from worker")
     version = queue.of(frozen, "xmin")
@@ -86,10 +86,10 @@ def test_the_url_alone_leads_to_one_payment_for_a_killed_a_failed_and_a_frozen_j
     with psycopg.connect(folder.variables["FENCEWATCH_OWNER_DATABASE_URL"]) as ours:
         ours.execute(LET_SETTLE)
     ada.page.goto(pages[frozen])
-    ada.choose("Reconcile", option="It happened", evidence="the bank lists the payment")
+    ada.choose("Record verdict", option="It happened", evidence="the bank lists the payment")
     for job in (killed, failed):
         ada.page.goto(pages[job])
-        ada.choose("Reconcile", option="It did not happen", evidence="the bank lists no payment")
+        ada.choose("Record verdict", option="It did not happen", evidence="the bank lists no payment")
         if job == killed:
             confirm_exit(ada)
         ada.choose("Run again")

@@ -104,14 +104,15 @@ def test_an_action_that_the_profile_bars_is_explained_and_not_suggested(team: Te
     def in_sight(row: str) -> str:
         return attached.text(attached.page(row)).partition("navailable actions")[0]
 
-    assert refusal_message("lease_not_expired") in in_sight("2")
+    assert refusal_message("lease_not_expired") in attached.text(attached.page("2"))
+    assert "Take from worker" not in in_sight("2")
     attached.map(profile=RUNS.profile.partition("[write]")[0])
     attached.scan()
-    assert f"Run again {refusal_message('not_in_profile')} Its key is requeue." in in_sight("4")
     assert in_sight("3").count("Take from worker") == 1
     attached.let_settle()
-    assert "may only be frozen" in in_sight("4")  # although its table counts no attempts
+    assert "is only frozen" in in_sight("4")  # although its table counts no attempts
     attached.deny("4")
+    assert f"Run again: {refusal_message('not_in_profile')} Its key is requeue." in in_sight("4")
     assert not re.findall(".{30}(?:[Rr]un it again|should run again)", in_sight("4"))
 
 

@@ -49,7 +49,9 @@ def item_page(person, tenant):
     return signed_in(person).get(f"/work/{digest_of(tenant)}/")
 
 
-def test_without_a_lookup_a_verdict_is_recorded_and_both_persons_are_warned_of_a_frozen_worker(foreign, superuser, tenant, ada):
+def test_without_a_lookup_a_verdict_is_recorded_and_both_persons_are_warned_of_a_frozen_worker(
+    foreign, superuser, tenant, ada
+):
     swept(foreign, superuser, tenant)
     page = item_page(ada, tenant)
     assert "Once the earlier worker has ended, look it up in the other system yourself" in text(page)
