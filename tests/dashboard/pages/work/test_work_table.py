@@ -82,17 +82,18 @@ def test_what_all_rows_share_is_said_once_and_still_sorts(tenants: tuple[str, st
     assert ("type" in headers(by_type), "type" in alike_on(by_type)) == (True, False)
 
 
-def test_a_poll_brings_a_new_step_and_the_batch_follows_the_steps(tenants: tuple[str, str]) -> None:
+def test_a_poll_brings_a_new_step_and_the_batch_follows_the_steps(tenants: tuple[str, str], superuser: Any) -> None:
     add_job_type()
     claim, ada = make_item(State.UNKNOWN, tenants[0]), add_person("ada", None)
+    assert act_on(ada, "reconcile", claim).outcome == "applied"
     client = signed_in(ada)
     before = client.get("/work/")
-    assert [row["step"] for row in rows_on(before.text)] == ['<span class="to-do">Reconcile</span>']
-    assert suggested(before.text) == "reconcile"
-    assert act_on(ada, "reconcile", claim).outcome == "applied"
+    assert [row["step"] for row in rows_on(before.text)] == ['<span class="quiet">Wait for the lookup</span>']
+    assert suggested(before.text) == ""
+    superuser.execute("UPDATE reconcile_run SET expires_at = now()")  # the item itself stays as it is
     after = client.get("/work/", headers={"HX-Request": "true", "If-None-Match": before["ETag"]}).text
-    assert [row["step"] for row in rows_on(after)] == ['<span class="quiet">Wait for the lookup</span>']
-    assert suggested(after) == ""
+    assert [row["step"] for row in rows_on(after)] == ['<span class="to-do">Reconcile</span>']
+    assert suggested(after) == "reconcile"
 
 
 def test_a_list_whose_steps_take_too_long_shows_its_items_and_says_so(
