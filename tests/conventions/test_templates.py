@@ -10,7 +10,6 @@ from fencewatch.workitems.conf.abilities import FEATURES, OWN
 
 ROOT = Path(__file__).parents[2]
 TEMPLATES = sorted((ROOT / "templates").rglob("*.html"))
-ASKING = [path for path in TEMPLATES if not {"work", "overview"} & set(path.relative_to(ROOT).parts)]
 SCRIPTS = sorted((ROOT / "static").glob("*.js"))
 SHEETS = sorted((ROOT / "static" / "css").glob("*.css"))
 VENDOR = ROOT / "static" / "vendor"
@@ -44,9 +43,9 @@ def test_a_template_obeys_the_content_policy_and_works_below_any_path() -> None:
 
 def test_a_template_asks_what_the_table_can_do_and_not_which_kind_it_is() -> None:
     condition = r"\{% (?:el)?if [^%]*?"
-    found = matches(rf"{condition}(?<![\w.\"|:])(?:mirror|watch)(?![\w.\"|])", ASKING)
+    found = matches(rf"{condition}(?<![\w.\"|:])(?:mirror|watch)(?![\w.\"|])", TEMPLATES)
     # The banner tells the user which of their files to change.
-    found += matches(r"mirror\.has_profile", [path for path in ASKING if path.name != "_mirror.html"])
+    found += matches(r"mirror\.has_profile", [path for path in TEMPLATES if path.name != "_mirror.html"])
     assert not found, f"ask `can` (workitems/conf/abilities.py) or `mirror.lacks`: {found}"
 
 

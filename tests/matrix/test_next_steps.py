@@ -27,7 +27,7 @@ VERDICTS = ("happened", "did_not_happen", "did_not_happen", "did_not_happen", "c
 FORM = r'<form method="post" action="([^"]*)"(.*?)</form>'
 FIELD = r'<input type="(?:hidden|checkbox)" name="(\w+)" value="([^"]*)"'
 _UNRESOLVED = """
-SELECT w.state IN ('queued', 'claimed', 'unknown', 'quarantined', 'failed_terminal') AND NOT w.closed
+SELECT w.state, w.state IN ('queued', 'claimed', 'unknown', 'quarantined', 'failed_terminal') AND NOT w.closed
        OR EXISTS (SELECT FROM double_effect d WHERE d.op_digest = w.op_digest AND d.closed_at IS NULL)
        OR EXISTS (SELECT FROM mirrored_row m WHERE m.item_id = w.item_id AND m.alarm IS NOT NULL)
        OR EXISTS (SELECT FROM second_person_request r WHERE r.item_id = w.item_id AND r.ended_at IS NULL)
@@ -50,14 +50,15 @@ class Operators:
         for job_type, digest in items.items():
             page = pages[digest] = self.ada.get(f"/work/{digest}/").text
             steps = re.findall(r'data-step="(\w+)"', page)
-            ((is_unresolved,),) = self.superuser.execute(_UNRESOLVED, [bytes.fromhex(digest)])
+            ((state, is_unresolved),) = self.superuser.execute(_UNRESOLVED, [bytes.fromhex(digest)])
             assert len(steps) == is_unresolved, (job_type, steps)
             self.seen.update(steps)
             assert page.count("next-action") == sum(step not in WAITS for step in steps), (job_type, steps)
-            (row,) = re.findall(rf'<tr id="w-{digest[:20]}"[^>]*>', listed)
-            assert re.findall(r'data-step="(\w+)"', row) == steps, job_type
+            if state != "gone":  # which no list has
+                (row,) = re.findall(rf'<tr id="w-{digest[:20]}"[^>]*>', listed)
+                assert re.findall(r'data-step="(\w+)"', row) == steps, job_type
             for url in {one for one in map(html.unescape, causes) if f"{urlencode({'type': job_type})}&" in f"{one}&"}:
-                assert re.findall(r'id="next-step"[^>]*data-step="(\w+)"', self.ada.get(url).text) == steps, url
+                assert set(re.findall(r'data-step="(\w+)"', self.ada.get(url).text)) == set(steps), url
                 self.in_causes += 1
         for digest, page in pages.items():
             self.act(digest, page)
@@ -67,10 +68,8 @@ class Operators:
         others = [verb for verb in ITEM_VERBS if f'id="act-{verb}"' in page and verb not in (step, "reveal", "replace")]
         if step == "second_approver" and luck < 0.8:
             (card,) = re.findall(r'href="/requests/#r-([^"]*)"', page)
-            self.send(
-                self.ben,
-                re.search(rf'action="([^"]*{card}/agree/)"(.*?)</form>', self.ben.get("/requests/").text, re.DOTALL),
-            )
+            agree = f'id="r-{card}".*?action="([^"]*/agree/)"(.*?)</form>'
+            self.send(self.ben, re.search(agree, self.ben.get("/requests/").text, re.DOTALL))
         elif step == "acknowledge":
             alarms = self.ada.get(f"/alarms/?item={digest}").text
             self.take(step, re.search(FORM, alarms[alarms.index("<main") :], re.DOTALL), "acknowledge")
@@ -148,6 +147,8 @@ def test_our_own_table(seed, tenants, superuser):
             superuser.execute(
                 "UPDATE work_item SET lease_expires_at = now() - interval '9 min' WHERE state = 'claimed'"
             )
+            due = chance.choice(("-1 s", "-1 s", "1 hour"))  # and not a backoff that ends between two pages
+            superuser.execute("UPDATE work_item SET available_at = now() + %s::interval WHERE state = 'queued'", [due])
         if chance.random() < 0.4:
             protocol.sweep()
         if chance.random() < 0.4:
@@ -155,6 +156,7 @@ def test_our_own_table(seed, tenants, superuser):
             age_answers(superuser, seconds=chance.choice((0, 3600)))
         pause(ada, tenant, chance.choice(list(items)))
         operators.look_and_act(items)
+    print(operators.seen, operators.taken, operators.in_causes)
     assert len(operators.taken) >= 4, operators.taken
     assert len(operators.seen) > len(operators.taken)
     assert operators.in_causes >= 10
@@ -175,7 +177,7 @@ TARGETS = ("checks the fence", "safe to repeat", "unprotected", None)
 def test_an_attached_table(seed, team, attach):  # noqa: F811
     chance = random.Random(seed)
     lacks = ("", "", "requeue", "park")[seed % 4]
-    profile = re.sub(rf"^{lacks} = .*\n", "", MAILS.profile, flags=re.MULTILINE)
+    profile = re.sub(rf"^{lacks} = .*\n", "", MAILS.reading('fence = "attempts"'), flags=re.MULTILINE)
     rows = "TRUNCATE mails; INSERT INTO mails (id, type, status) SELECT n, 'n' || n, 'queued' FROM generate_series(1, 12) n"
     attached = MAILS.attached(team, attach, rows, profile=profile)
     targets = {f"n{number}": chance.choice(TARGETS) for number in range(1, 13)}
@@ -192,6 +194,7 @@ def test_an_attached_table(seed, team, attach):  # noqa: F811
         if chance.random() < 0.7:
             attached.let_settle()
         operators.look_and_act({f"n{number}": attached.digest(number).hex() for number in sorted(attached.items())})
+    print(operators.seen, operators.taken, operators.in_causes)
     assert len(operators.taken) >= 3, operators.taken
     assert len(operators.seen) > len(operators.taken)
     assert operators.in_causes >= 10

@@ -73,7 +73,7 @@ def test_the_pages_show_troubled_work_by_digests_and_say_how_to_act(team: Team, 
         }
     assert "2 items" in watching.text("/inbox/items/?type=legacy")
     assert "Last workernode-1" in watching.text(items[1])
-    assert "the quarantine rate are not known" in watching.text()
+    assert "uarantine rate" not in watching.text()
     assert watching.client.post("/work/find/", {"q": "canary-unknown-1"}).url == items[1]
 
 

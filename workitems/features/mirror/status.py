@@ -180,8 +180,8 @@ class Status:
 
     @property
     def hides_fence(self) -> bool:
-        """True if an item's fence is only Fencewatch's own count, which tells the team nothing."""
-        return self.has_profile or "fence" in self.absent
+        """True if pages leave out an item's fence, because the table has none."""
+        return self.fence_is_version or "fence" in self.absent
 
     @property
     def doubts(self) -> list[str]:
