@@ -234,7 +234,7 @@ def has_no_lease(item: Any) -> bool:
 def _mirrored_claim_reason(item: Any, *, facts: JobFacts) -> str:
     if not facts.has_lease:
         if item.is_lapsed or item.is_without_progress:
-            return f"It has been running for long, and its queue does not tell whether the worker lives; {acted(item)}."
+            return f"It has been claimed for long, and its queue does not tell whether the worker lives; {acted(item)}."
         return "Claimed by one of your workers."
     if has_no_lease(item):
         return f"Its row is claimed, but has no lease; {acted(item)}."

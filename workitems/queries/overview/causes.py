@@ -66,7 +66,7 @@ class Cause:
     def words(self) -> str:
         """The cause's readable label, such as `the call timed out`."""
         if self.state == STALLED and not self.facts.has_lease:
-            return "running for long"
+            return "claimed for long"
         if self.state == State.UNKNOWN and not self.because and not self.fault:
             return "it is not known whether they took effect"
         return went_wrong(self.state, self.because, self.fault, target=self.facts.target)
