@@ -1,12 +1,13 @@
 """The table of verbs agrees with the templates, the rights in the database, and the documents."""
 
 import os
+import re
 from collections import Counter
 from pathlib import Path
 from typing import Any
 
 from fencewatch.workitems.operations.messages import refusal_message
-from fencewatch.workitems.states import State
+from fencewatch.workitems.queries.work.next_step import WAITS
 from fencewatch.workitems.verbs import ON_ITEMS, VERBS, documented
 
 ROOT = Path(__file__).parents[2]
@@ -24,10 +25,12 @@ WITHOUT_BUTTON = {
 }  # the verbs about failovers have none either
 
 
-def test_every_action_and_every_state_has_its_template() -> None:
+def test_every_action_has_its_template_and_its_sentence_as_a_next_step() -> None:
     named = {verb.template for verb in ON_ITEMS if verb.template}
     assert {path.name for path in (TEMPLATES / "work/actions").iterdir()} == named
-    assert {path.stem for path in (TEMPLATES / "work/states").iterdir()} == set(State)
+    sentences = (TEMPLATES / "work/_next_step.html").read_text()
+    steps = {*(verb.code for verb in ON_ITEMS), "acknowledge", "close_double"} - {"reveal"}
+    assert steps <= set(re.findall(r'code == "(\w+)"', sentences)) <= steps | set(WAITS)
 
 
 def test_every_action_with_a_form_explains_its_consequences() -> None:

@@ -1,4 +1,4 @@
-"""Which step comes next in the usual situations. tests/matrix/test_next_steps.py tries random ones on the pages."""
+"""Which step comes next in the usual situations. Each test_next_steps.py tries random ones on the pages."""
 
 import pytest
 

@@ -2,15 +2,16 @@
 
 import datetime
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
+from itertools import groupby
 
 from fencewatch.workitems.queries.approvals.approval_requests import Request
 from fencewatch.workitems.queries.work.follow_ups import Line
 from fencewatch.workitems.queries.work.history import ClaimEpisode, Event
 from fencewatch.workitems.queries.work.item import Item
 from fencewatch.workitems.queries.work.reconcile_runs import Run
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import State, Verdict
 
 UNFOLDED = 5  # entries
 _OF_CLAIM = ("claim", "takeover", "begin")
@@ -25,6 +26,7 @@ class Entry:
     until: datetime.datetime
     claim: ClaimEpisode | None = None
     run: Run | None = None
+    repeats: Sequence[Run] = ()  # the scheduled tries just before `run` that could not tell either
     request: Request | None = None
     lines: Sequence[Line] = ()  # the part of the history that it stands for, newest first
 
@@ -64,8 +66,22 @@ def timeline(item: Item, *, is_older_page: bool = False) -> Timeline:
     taken = {line.event.event_id for span in spans for line in span.lines}
     rest = [line for line in item.lines if line.event.event_id not in taken]
     entries = [*spans, *(Entry(at=line.first.at, until=line.event.at, lines=[line]) for line in rest)]
-    entries.sort(key=lambda entry: entry.at, reverse=True)
+    entries = _with_tries_joined(sorted(entries, key=lambda entry: entry.at, reverse=True))
     return Timeline(entries, ()) if is_older_page else Timeline(entries[:UNFOLDED], entries[UNFOLDED:])
+
+
+def _with_tries_joined(entries: Sequence[Entry]) -> list[Entry]:
+    """Join scheduled lookups in a row that could not tell, so that an outage's tries do not hide the claims."""
+    found: list[Entry] = []
+    for is_try, group in groupby(entries, key=_is_try_in_vain):
+        first, *rest = same = list(group)
+        found += [replace(first, at=same[-1].at, repeats=[one.run for one in rest if one.run])] if is_try else same
+    return found
+
+
+def _is_try_in_vain(entry: Entry) -> bool:
+    run = entry.run
+    return bool(run and run.verdict == Verdict.CANNOT_TELL and run.started_by is None and not run.purpose)
 
 
 def _spans(item: Item) -> Iterator[Entry]:
