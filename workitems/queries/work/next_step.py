@@ -8,7 +8,7 @@ import datetime
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from fencewatch.workitems.conf.abilities import abilities
+from fencewatch.workitems.conf.abilities import Abilities, abilities
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.queries.common.payload_checks import CheckRun, newest_checks
@@ -98,8 +98,10 @@ def next_steps(rows: Sequence[Row]) -> Mapping[bytes, Step]:
     found = fetch_all(_MATTERS, [[row.digest for row in rows]], using=DASHBOARD)
     matters = {bytes(digest): _Matters(*rest) for digest, *rest in found}
     checks = newest_checks([row.stored for row in rows if _has_checks(row)], at=rows[0].stored.clock)
+    can = abilities()
     wanted = {
-        row.digest: _wanted(row, matters.get(row.digest, _NO_MATTERS), checks.get(row.stored.item_id)) for row in rows
+        row.digest: _wanted(row, matters.get(row.digest, _NO_MATTERS), checks.get(row.stored.item_id), can)
+        for row in rows
     }
     refusals = _refusals({digest: verbs for digest, verbs in wanted.items() if isinstance(verbs, tuple)})
     steps = {}
@@ -128,9 +130,8 @@ def _has_checks(row: Row) -> bool:
     return row.waits_for_producer and not row.facts.has_unread_payloads
 
 
-def _wanted(row: Row, matters: _Matters, check: CheckRun | None) -> Step | tuple[str, ...] | None:
+def _wanted(row: Row, matters: _Matters, check: CheckRun | None, can: Abilities) -> Step | tuple[str, ...] | None:
     """Return an item's step if no refusal can change it, or else the actions that would help, best first."""
-    can = abilities()
     if matters.has_alarm:
         return Step(code=ACKNOWLEDGE.code if can.act else "elsewhere", owner="On-call")
     if matters.has_double:
@@ -139,7 +140,7 @@ def _wanted(row: Row, matters: _Matters, check: CheckRun | None) -> Step | tuple
         return Step(code="second_approver", owner="A second approver")
     if row.closed or row.state in (State.SUCCEEDED, MirrorState.GONE) or row.stored.archived_at:
         return None
-    wanted = _by_state(row, matters, check)
+    wanted = _by_state(row, matters, check, can)
     if isinstance(wanted, str):
         return _wait(row, wanted, matters)
     if not can.act:
@@ -147,14 +148,14 @@ def _wanted(row: Row, matters: _Matters, check: CheckRun | None) -> Step | tuple
     return tuple(verb for verb in wanted if can.run_jobs or VERBS[verb].works_on_mirror)
 
 
-def _by_state(row: Row, matters: _Matters, check: CheckRun | None) -> str | Sequence[str]:
+def _by_state(row: Row, matters: _Matters, check: CheckRun | None, can: Abilities) -> str | Sequence[str]:
     """Return the name of an unresolved item's wait, or the actions that would help, best first."""
     if row.waits_for_producer:
         return _for_payload(row, check)
     if row.state is State.UNKNOWN:
         return _for_unknown(row, matters)
     if row.state is State.FAILED_TERMINAL:
-        return ["redrive"] * row.ran_out + ["abandon"] if abilities().run_jobs else "owner"
+        return ["redrive"] * row.ran_out + ["abandon"] if can.run_jobs else "owner"
     if row.needs_taking:
         return ["revoke"]
     return _wait_for_workers(row)
