@@ -76,6 +76,7 @@ def item_context(
         "diagnosis": diagnosis,
         "differences": lambda: DifferencesTable(diagnosis),
         "timeline": lambda: timeline(item, is_older_page=before.isdecimal()),
+        "reader": user_id if item.requests else None,  # requests are read for each user, so their HTML is not shared
         "close_double": close_double,
         "left_out": item.left_out + (parts.left_out if item.has_details else (_OFFERS,)),
         "is_read_only": bool(offers) and all(offer.because == "not_permitted" for offer in offers),

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from fencewatch.dashboard.pages.common.action_forms import ActionForm
 from fencewatch.workitems.queries.work.next_step import Step
 
-# The rest of these messages says how to mend the profile, or is the profile's own text.
-_OF_PROFILE = ("not_in_profile", "unsafe_for_row")
+# The rest of these messages says how to lift the refusal, or is a profile's own text.
+_SAID_WHOLE = ("not_in_profile", "unsafe_for_row", "redrive_failed_is_off")
 
 
 @dataclass(kw_only=True)
@@ -34,7 +34,7 @@ def refusals(
     if step and (own := closed.pop(step.verb, None)):  # it stands in the place of the button
         seen.update(_sentences(own.why_not))
     better = [
-        (form.verb.button, form.why_not if because in _OF_PROFILE else _sentences(form.why_not)[0], None)
+        (form.verb.button, form.why_not if because in _SAID_WHOLE else _sentences(form.why_not)[0], None)
         for verb, because in (step.barred if step else ())
         if (form := closed.get(verb))
     ]

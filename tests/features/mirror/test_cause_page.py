@@ -18,7 +18,7 @@ def test_the_splits_add_up_and_equal_their_lists(team, attach):
         assert list(split_of(attached.ada, address, "tenant").values()) == [2, 1]
     assert list(split_of(attached.ada, UNKNOWN, "error").values()) == [3]
     assert split_of(attached.ada, STALLED, "worker") == {"node-1": 2, "node-2": 1}
-    assert split_of(attached.ada, UNKNOWN, "worker") == {}, "the list cannot select them"
+    assert split_of(attached.ada, UNKNOWN, "worker") == {"node-1": 2, "node-2": 1}
     assert step_of(attached.ada.get(STALLED).text) == ("revoke", ["Take from worker"])
 
     attached.let_settle()

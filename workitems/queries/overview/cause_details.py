@@ -9,6 +9,7 @@ from typing import Any
 from urllib.parse import urlencode
 from uuid import UUID
 
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.identifiers import show
@@ -136,7 +137,7 @@ class CauseReader:
         filters, job_type = _filters_of(self.cause), self.cause.facts.name
         (state,) = filters.wanted
         items = range_of(state, self.scope).where("i.job_type = %(job_type)s", *filters.conditions(state))
-        holder = "i.lease_owner" if state is State.CLAIMED else "NULL::text"
+        holder = "i.lease_owner" if state is State.CLAIMED or not abilities().see_claims else "NULL::text"
         columns = f"i.item_id, i.op_digest, i.tenant_digest, {items.since} AS since, {holder} AS holder"
         of_cause = " AND ".join((f"i.state = '{state}'", self.scope.condition, *items.conditions))
         sql = statements(_SQL)[name].format(oldest=items.head(columns=columns), of_cause=of_cause)

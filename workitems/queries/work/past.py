@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.queries.common.rows import Row
@@ -109,8 +110,10 @@ def narrow(ranges: list[IndexRange], params: dict[str, Any], scope: Scope, filte
         if filters.event == "takeover":
             happened = f"CASE WHEN NOT ({_TRIED_AGAIN}) OR {_TAKEN_OVER_LATER} THEN false ELSE {happened} END"
         ranges = [found.where(happened) for found in ranges]
-    if filters.worker is not None:
+    if filters.worker is not None and abilities().see_claims:
         return list(_of_worker(ranges, params, scope))
+    if filters.worker is not None:  # no history has its claims, but a row may name its last worker
+        ranges = [found.where("i.lease_owner = %(worker)s") for found in ranges]
     ranges = [found if filters.event else found.where(*_active(found.state, filters)) for found in ranges]
     return [part for found in ranges for part in _in_time(found, scope, has_end=filters.until is not None)]
 
@@ -137,7 +140,7 @@ def _of_worker(ranges: list[IndexRange], params: dict[str, Any], scope: Scope) -
     )
     few = _FEW if scope.sees_all else min(_FEW, _FEW_OF_TENANTS)
     spans = fetch_all(_CLAIMS.format(claims=claims), params | {"parts": list(_PARTS), "most": few + 1}, using=DASHBOARD)
-    holds = "i.lease_owner = %(worker)s AND i.claimed_at < %(end)s"  # adopted and watched items have no history
+    holds = "i.lease_owner = %(worker)s AND i.claimed_at < %(end)s"  # adopted items have no history
     if not spans:
         yield from (found.where(holds) for found in ranges if found.state is State.CLAIMED)
         return
