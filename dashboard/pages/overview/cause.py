@@ -176,14 +176,16 @@ def _step(request: PersonRequest, cause: Waiting, details: Details) -> dict[str,
     verb, cancels = step.verb if step else "", ["abandon"] * (cause.has_failed and abilities().run_jobs)
     asked = {verb, cause.verb, *cancels, *["redrive"] * (verb == "reconcile")}
     allowed = verbs_open_to(cause, sorted(asked & VERBS.keys()))
-    button = button_for(cause, verb, allowed)
+    with_step = sum(bool(step and one.step and one.step.code == step.code) for one in details.first)
+    is_exception = verb == "abandon" and with_step < len(details.first)  # the other items may still run
+    button = None if is_exception else button_for(cause, verb, allowed)
     buttons = (button_for(cause, one, allowed) for one in (cause.verb, *cancels))
     others = [one for one in buttons if one and not (button and one.leads_like(button))]
     running = next((batch for batch in details.batches if batch.stage == "running"), None)
     return {
         "leading": leading,
         "step": step,
-        "with_step": sum(bool(step and one.step and one.step.code == step.code) for one in details.first),
+        "with_step": with_step,
         "may_act": verb in allowed,
         "running": running,
         "button": button and (button.html(csrf), button),

@@ -129,7 +129,8 @@ class CausesTable(Table):
     def render_action(self, record: Waiting) -> str:
         step = self.steps.get((record.database, record.identity))
         verb = (step and step.verb) or record.verb
-        button = button_for(record, verb, [verb, record.verb]) if record.is_mine else None
+        # One item is no reason to cancel all, so that step is left to the cause's page.
+        button = button_for(record, verb, [verb, record.verb]) if record.is_mine and verb != "abandon" else None
         if button is None:
             return link(record, "button bare", f"{self.urls[record.database]['cause']}?{record.query}", "Open")
         if record.open_batch and record.open_batch.stage == "running":

@@ -33,6 +33,7 @@ from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.verbs import VERBS
 
 _OFFERS = "what you may do"
+_DONE_ELSEWHERE = {"may_have_acted", "replaced_already", "identity_shared"}  # codes of refusals
 
 
 def item_context(
@@ -58,6 +59,7 @@ def item_context(
     close_double = closing_form(item, user_id=user_id, tried=tried, fault=fault, wrong=wrong, submitted=submitted)
     step_form = next((one for one in (*forms, close_double) if one and step and one.verb.code == step.verb), None)
     barred, unavailable = refusals(step, forms, inapplicable_actions(item, offers), said=fault)
+    may_be_alive = bool(item.earlier_workers) or _has_frozen_worker(item, forms)
     protection = cache(lambda: protection_of(item.digest, tenant=item.tenant_digest, job_type=item.job_type))
     return {
         "item": item,
@@ -70,7 +72,8 @@ def item_context(
         "unavailable": unavailable,
         "wait_ends": step and (step.until or (step.code == "settle_time" and _settles_at(offers))),
         "is_paused": bool(step and item.held and step.code not in ("pause", "provider") and _may_run_again(item)),
-        "may_be_alive": bool(step and (item.earlier_workers or _has_frozen_worker(item, forms))),
+        "may_be_alive": may_be_alive,
+        "may_be_done": may_be_alive or _may_be_done(item),
         "revision": item.revision,
         "asks_exit": worker_exit.is_asked_for_item(request, item),
         "diagnosis": diagnosis,
@@ -101,6 +104,12 @@ def _settles_at(offers: Sequence[Offer]) -> datetime.datetime | None:
 
 def _may_run_again(item: Item) -> bool:
     return item.state in (State.UNKNOWN, State.QUARANTINED) or item.awaits_approval or item.stalled or item.ran_out
+
+
+def _may_be_done(item: Item) -> bool:
+    """Return whether this item or another may have done the work, so that a new operation could repeat it."""
+    refusals = {because for _, because in item.step.barred} if item.step else set()
+    return (item.may_have_acted and item.state is not State.FAILED_TERMINAL) or bool(refusals & _DONE_ELSEWHERE)
 
 
 def _has_frozen_worker(item: Item, forms: Sequence[ActionForm]) -> bool:

@@ -166,7 +166,7 @@ def test_the_page_says_why_a_store_did_not_answer_and_a_clean_check_allows_the_a
     until(running := keeper(FILE), lambda: checks(superuser))
     assert checks(superuser) == [("expired", "payload_missing")]
     assert (
-        "The payload was not read: HTTP 503. Check again"
+        "The payload was not read: HTTP 503. That may pass"
         in signed_in(pia).get(reverse("item", args=[digest.hex()])).text
     )
     assert act(pia, "approve", digest, seen(tenant)).outcome == "refused"

@@ -11,7 +11,7 @@ from fencewatch.workitems.queries.work.next_step import next_steps
 from fencewatch.workitems.states import State
 from tests.factories import reconciles
 from tests.factories.actions import act_on, age_answers, age_items, answer_check, answer_waiting_run, reconcile_with
-from tests.factories.items import add_job_type, guard_off, make_item, parked, run_out
+from tests.factories.items import add_job_type, guard_off, let_leases_run_out, make_item, parked, run_out
 from tests.factories.late_outcomes import deny, frozen, happen_twice, thaw
 from tests.factories.pauses import pause
 from tests.factories.people import add_person
@@ -131,3 +131,10 @@ def test_the_database_tells_nothing_about_another_tenants_item(ada, tenants):
     for person, rows in ((ada, (1, 1)), (add_person("sam", tenants[1]), (0, 0))):
         with operator_context(person.pk):
             assert fetch_all(asked, {"it": [claim.op_digest]}, using="default") == [rows]
+
+
+def test_an_expired_claim_without_attempts_waits_for_no_takeover(ada, tenants, superuser):
+    add_job_type(target="D", max_attempts=1)
+    claim = make_item(State.CLAIMED, tenants[0])
+    let_leases_run_out(superuser)
+    assert code_of(ada, claim) == "keeper"

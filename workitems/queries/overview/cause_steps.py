@@ -18,11 +18,8 @@ _SQL = Path(__file__).with_name("causes.sql")
 
 
 def oldest_steps(scope: Scope, causes: Sequence[Waiting], *, at: datetime.datetime) -> dict[Key, Step]:
-    """Return the next step of the oldest item of the first unknown and stalled causes.
-
-    Other causes have one button whatever their step is: to the inbox, or to run again what ran out of attempts.
-    """
-    asked = [cause for cause in causes if cause.state in (State.UNKNOWN, STALLED)][:SHOWN]
+    """Return the next step of the oldest item of the first causes that have a button, unless that leads to the inbox."""
+    asked = [cause for cause in causes if cause.verb and cause.state != State.QUARANTINED][:SHOWN]
     oldest = {cause.identity: bytes(cause.oldest[0]) for cause in asked if cause.oldest}
     if stalled := {cause.facts.name: cause.identity for cause in asked if cause.state == STALLED}:
         sql = statements(_SQL)["oldest_stalled"].format(own=scope.condition, stalled=conditions.STALLED)

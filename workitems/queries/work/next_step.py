@@ -20,6 +20,7 @@ WAITS = {
     "worker": "Wait for a worker",
     "its_worker": "Wait for its worker",
     "takeover": "Wait for a takeover",
+    "keeper": "Wait for the keeper",
     "due": "Wait until it is due",
     "limit": "Wait for the limit",
     "pause": "Wait for the pause to end",
@@ -185,6 +186,7 @@ def _wait_for_workers(row: Row) -> str:
     if row.state is State.CLAIMED and not row.lapsed:
         return "provider" if row.is_pending else "its_worker"
     waits = {
+        "keeper": row.lapsed and row.attempts >= row.max_attempts,
         "code": not row.facts.registered,
         "key_record": row.facts.key_is_over(row.stored.clock),
         "provider": row.is_pending,

@@ -17,6 +17,7 @@ from fencewatch.workitems.verbs import VERBS
 from tests.factories import reconciles
 from tests.factories.actions import act_on, reconcile_with
 from tests.factories.items import add_job_type, fail_over, make_item, parked, run_out
+from tests.factories.late_outcomes import frozen
 from tests.factories.page_forms import form_on, press, text
 from tests.factories.people import add_person, digest_of, signed_in
 
@@ -96,3 +97,19 @@ def test_no_page_suggests_a_new_operation_where_the_work_may_be_done(tenants, su
     step = text(client.get(f"/work/{digest}/")).partition("Next step")[2].partition("Cancel ends it")[0]
     assert "Check in the other system whether its work was done." in step
     assert "new operation" not in step
+
+
+def test_an_item_that_was_closed_as_unresolved_still_names_the_worker_that_may_act(tenants, superuser) -> None:
+    claim, ada = frozen(tenants[0], superuser), add_person("ada", tenants[0])
+    assert act_on(ada, "verdict", claim, verdict="cannot_tell").outcome == "applied"
+    assert "An earlier worker may still be alive" in text(signed_in(ada).get(f"/work/{digest_of(tenants[0])}/"))
+
+
+def test_one_item_that_cannot_run_again_makes_no_button_that_cancels_its_whole_cause(tenants) -> None:
+    ada, oldest = add_person("ada", tenants[0]), parked(tenants[0], max_attempts=1, ceiling=1)
+    reconcile_with(ada, oldest, "did_not_happen")
+    client, cause = signed_in(ada), "/causes/?state=unknown&type=test.job"
+    assert "Cancel these items" in text(client.get(cause))
+    make_item(State.UNKNOWN, tenants[0], "op-2")
+    assert "Open the item" in text(client.get(cause))
+    assert "Cancel these items" not in text(client.get(cause)) + text(client.get("/"))
