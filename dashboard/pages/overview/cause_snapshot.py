@@ -15,7 +15,7 @@ from fencewatch.workitems.queries.common.rows import Row
 from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.queries.job_types.holds import TenantHold, in_force
 from fencewatch.workitems.queries.overview.cause_details import BatchRun, CauseReader, Deed, Split
-from fencewatch.workitems.queries.overview.causes import STALLED, Cause, Waiting
+from fencewatch.workitems.queries.overview.causes import Cause, Waiting
 from fencewatch.workitems.queries.overview.overview import causes_like
 from fencewatch.workitems.queries.trends.trends import Series, cause_series
 from fencewatch.workitems.queries.work.next_step import Step, next_steps
@@ -112,8 +112,7 @@ def _details(reader: CauseReader, parts: Parts, *, lacks: Mapping[str, bool]) ->
     series, delay = parts.read("the chart", lambda: _series(reader)) or (None, "")
     tenants = None if lacks.get("tenant_id") else parts.read("the tenants", reader.by_tenant)
     workers, decisions = parts.read("workers and decisions", reader.history) or (None, ())
-    # Without a history of claims, the list can select only by the worker that holds an item now.
-    if lacks.get("lease_owner") or not (can.see_claims or cause.state == STALLED):
+    if lacks.get("lease_owner"):
         workers = None
     pauses = parts.read("pauses", in_force) if can.pause else None
     of_tenants = pauses.of_tenants if pauses else ()

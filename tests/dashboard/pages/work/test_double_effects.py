@@ -65,7 +65,7 @@ def test_before_a_verdict_the_page_says_where_the_earlier_worker_runs(
     assert answer.status_code == 409
     assert "Earlier decisions invalidated, by a late outcome" in text(answer)
     assert "A worker reported late that it happened." in text(answer)
-    assert "Nobody can agree to it any more." in text(answer)
+    assert "Nobody can agree to it any more" in text(answer)
     assert "No longer valid: a late outcome came after it" in text(answer)
     assert "may still be alive" not in text(answer)
     assert form_on(answer.content.decode(), "redrive") is None

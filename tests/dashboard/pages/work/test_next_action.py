@@ -16,7 +16,7 @@ from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import VERBS
 from tests.factories import reconciles
 from tests.factories.actions import act_on, reconcile_with
-from tests.factories.items import add_job_type, fail_over, make_item, parked, run_out
+from tests.factories.items import add_job_type, make_item, parked, run_out
 from tests.factories.late_outcomes import frozen
 from tests.factories.page_forms import form_on, press, text
 from tests.factories.people import add_person, digest_of, signed_in
@@ -89,11 +89,11 @@ def test_a_worker_in_the_history_leads_to_its_items(tenants: tuple[str, str]) ->
     assert f'href="/work/?worker={claim.worker.replace("/", "%2F")}">{claim.worker}</a>' in history
 
 
-def test_no_page_suggests_a_new_operation_where_the_work_may_be_done(tenants, superuser) -> None:
-    run_out(tenants[0], target="D")
+def test_no_page_suggests_a_new_operation_where_the_work_may_be_done(tenants) -> None:
+    run_out(tenants[0], target="E")
     client, digest = signed_in(add_person("ada", tenants[0])), digest_of(tenants[0])
     assert "Fix the cause, then run it again." in text(client.get(f"/work/{digest}/"))
-    fail_over(superuser)
+    add_job_type(target="C", redrive_failed=True)
     step = text(client.get(f"/work/{digest}/")).partition("Next step")[2].partition("Cancel ends it")[0]
     assert "Check in the other system whether its work was done." in step
     assert "new operation" not in step
