@@ -146,7 +146,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("outcomes_late", "common_troubles", "work_troubles", "due_work", "why_late", "unserved_types"),
         *("old_snapshot", "undone_at", "rights_expired", "access_fault", "cannot_act_since"),
         *("queue_heads", "metrics", "cause_hash", "open_doubles"),
-        *("act", "offers", "refused_everywhere", "revealed", "revealed_payload"),
+        *("act", "offers", "open_matters", "first_refusals", "refused_everywhere", "revealed", "revealed_payload"),
         *("hidden_fields", "revealed_fields", "revealed_item", "is_check_awaited"),
         *("administered_outsiders", "administered_reservations", "decides_payloads"),
         *("open_report", "keep_report_part", "key_columns", "compare_report", "known_keys", "compare_lines"),

@@ -30,7 +30,7 @@ def test_every_action_has_its_template_and_its_sentence_as_a_next_step() -> None
     assert {path.name for path in (TEMPLATES / "work/actions").iterdir()} == named
     sentences = (TEMPLATES / "work/_next_step.html").read_text()
     steps = {*(verb.code for verb in ON_ITEMS), "acknowledge", "close_double"} - {"reveal"}
-    assert steps <= set(re.findall(r'code == "(\w+)"', sentences)) <= steps | set(WAITS)
+    assert steps <= set(re.findall(r'\bcode == "(\w+)"', sentences)) <= steps | set(WAITS)
 
 
 def test_every_action_with_a_form_explains_its_consequences() -> None:
