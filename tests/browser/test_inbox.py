@@ -98,7 +98,7 @@ def test_a_producer_opens_the_inbox_and_decides_and_a_second_person_agrees(
     page.click("#send")
     expect(page.locator(".answer")).to_contain_text("Replaced.")
     page.click(".answer a")
-    expect(page.locator("dl.facts:has-text('Replaces') a.digest")).to_have_count(1)
+    expect(page.locator("#known p:has-text('Replaces') a.digest")).to_have_count(1)
     assert row(tenants[0], "mended-b")["payload_hash"] == hashlib.sha256(b'{"version": 1}').digest()
 
     # and one needs a second person

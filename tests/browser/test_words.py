@@ -167,7 +167,7 @@ def test_an_unknown_item_says_when_its_system_is_asked_by_itself(
     page: Page, pages: Pages, tenants: tuple[str, str]
 ) -> None:
     add_job_type(backoff_seconds=600)
-    add_job_type("by.hand", target="D", max_attempts=1)
+    add_job_type("by.hand", target="D", max_attempts=1, settle_seconds=0)
     add_person("otto", tenants[0])
     make_item(State.UNKNOWN, tenants[0], "asked")
     make_item(State.UNKNOWN, tenants[0], "told", job_type="by.hand")

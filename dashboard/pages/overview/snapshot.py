@@ -58,7 +58,7 @@ def snapshot(scope: Scope) -> Snapshot:
         runs = parts.read("late tasks", recorded_runs) or {}
         hour = parts.read("the charts", lambda: last_hour(scope, at=summary.at))
         charts = hour and parts.read("the causes' charts", lambda: cause_charts(scope, first_seen, hour))
-        steps = parts.read("the next steps", lambda: oldest_steps(scope, summary.causes, at=summary.at)) or {}
+        steps = parts.read("the next steps", lambda: oldest_steps(summary.causes, at=summary.at)) or {}
     warnings |= {
         "database": database,
         "tasks": late_tasks(runs, at=summary.at),

@@ -128,14 +128,14 @@ class CausesTable(Table):
 
     def render_action(self, record: Waiting) -> str:
         step = self.steps.get((record.database, record.identity))
-        verb = (step and step.verb) or record.verb
-        # One item is no reason to cancel all, so that step is left to the cause's page.
-        button = button_for(record, verb, [verb, record.verb]) if record.is_mine and verb != "abandon" else None
-        if button is None:
-            return link(record, "button bare", f"{self.urls[record.database]['cause']}?{record.query}", "Open")
-        if record.open_batch and record.open_batch.stage == "running":
+        button = button_for(record, record.verb, [record.verb]) if record.is_mine else None
+        # The user's permission is known only for the usual action. Any other step is left to the cause's page.
+        is_next = step is None or button == button_for(record, step.verb, [record.verb])
+        if button and record.open_batch and record.open_batch.stage == "running":
             return link(record, "button", reverse("batch", args=[record.open_batch.batch_id]), "Batch runs")
-        return button.html(self.context["csrf"], is_primary=step is None or bool(step.verb))
+        if button and (is_next or (step and not step.verb)):  # while the oldest item waits, others may not
+            return button.html(self.context["csrf"], is_primary=is_next)
+        return link(record, "button bare", f"{self.urls[record.database]['cause']}?{record.query}", "Open")
 
 
 class WatchedCausesTable(CausesTable):

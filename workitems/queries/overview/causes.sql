@@ -13,15 +13,6 @@ SELECT v.verb, v.job_type,
 -- The next automatic reconcile of each item. An item without a row is left to operators.
 SELECT n.item, n.due_at, n.number, n.at_most FROM fencewatch.next_asks(%(items)s::bytea[]) n;
 
--- name: oldest_stalled
--- The oldest stalled claim of each job type, in the order of the work list. A job type without one has no row.
-SELECT k.name, o.op_digest
-  FROM unnest(%(job_types)s::text[]) AS k (name)
- CROSS JOIN LATERAL (SELECT i.op_digest FROM fencewatch.work_item i
-                      WHERE i.state = 'claimed' AND i.attempts > 0 AND i.job_type = k.name AND {own} AND {stalled}
-                      ORDER BY i.claimed_at, i.op_digest
-                      LIMIT 1) o;
-
 -- name: denied
 -- By job type and error, the unknown items that have begun, but did not happen according to a valid answer.
 SELECT d.job_type, d.because, d.fault, count(*) FROM fencewatch.denials(%(at)s) d WHERE d.is_begun GROUP BY 1, 2, 3;

@@ -49,7 +49,7 @@ def test_before_a_verdict_the_page_says_where_the_earlier_worker_runs(
 ) -> None:
     lost, client = frozen(tenants[0], superuser), signed_in(ada)
     said = text(client.get(page_of(lost)))
-    assert "Once the earlier worker has ended, look it up" in said
+    assert "Make sure that the earlier worker has ended, then look it up" in said
     assert said.count("An earlier worker may still be alive.") == 1
     assert "Process 4711 on the host pay-7 is silent" in said
     report(FROZEN)

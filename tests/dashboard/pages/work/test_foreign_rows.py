@@ -54,7 +54,7 @@ def test_without_a_lookup_a_verdict_is_recorded_and_both_persons_are_warned_of_a
 ):
     swept(foreign, superuser, tenant)
     page = item_page(ada, tenant)
-    assert "Once the earlier worker has ended, look it up in the other system yourself" in text(page)
+    assert "Make sure that the earlier worker has ended, then look it up in the other system yourself" in text(page)
     assert 'id="act-reconcile"' not in page.text
     assert text(page).count("nothing stops its call") == 1
     assert "Began to act not recorded" in text(page)
