@@ -81,7 +81,7 @@ def test_the_host_stays_as_it_was(site: Mounted, ada: httpx.Client, visited: dic
 
 def test_an_item_shows_utc_and_takes_an_action(ada: httpx.Client) -> None:
     page = ada.get(f"/work/{digest_of(NORTH, State.UNKNOWN)}/")
-    assert re.search(r'first seen <time [^>]*title="[^"]*22:15[^"]*UTC"', page.text)
+    assert re.search(r'First seen</dt><dd><time [^>]*title="[^"]*22:15[^"]*UTC"', page.text)
     assert 'name="fence" value="1234"' in page.text
     assert "data-applied" in follow(ada, submit(ada, page, "/reconcile/")).text
 

@@ -101,7 +101,7 @@ def test_with_the_printed_grants_each_task_shows_truly_and_a_redriven_one_runs_o
     assert [task for task in claimed if attached.page(task) in stalled] == [killed, frozen]
     for path in ("/", "/work/?state=claimed", attached.page(killed), attached.page(busy)):
         text = attached.text(path)
-        assert bool(re.search(r"claimed for long\b", text)) == (path != attached.page(busy)), path
+        assert bool(re.search(r"claimed for long(?!er)", text)) == (path != attached.page(busy)), path
         assert not re.findall(r"(?i).{30}(?:unresponsive|stands still|lease (?:expired|r[au]n)|is due)", text), path
     text = attached.text(attached.page(failed)).lower()
     assert ("timeouterror" in text, "__main__.pay" in text, "canary" in text) == (True, True, False)
