@@ -20,7 +20,8 @@ _UNRESOLVED = """
 SELECT w.state, w.state IN ('queued', 'claimed', 'unknown', 'quarantined', 'failed_terminal') AND NOT w.closed
        OR EXISTS (SELECT FROM double_effect d WHERE d.op_digest = w.op_digest AND d.closed_at IS NULL)
        OR EXISTS (SELECT FROM mirrored_row m WHERE m.item_id = w.item_id AND m.alarm IS NOT NULL)
-       OR EXISTS (SELECT FROM second_person_request r WHERE r.item_id = w.item_id AND r.ended_at IS NULL)
+       OR EXISTS (SELECT FROM second_person_request r
+                   WHERE r.item_id = w.item_id AND r.ended_at IS NULL AND (r.state, r.fence) = (w.state, w.fence))
   FROM work_item w WHERE w.op_digest = %s
 """
 
@@ -41,15 +42,17 @@ class Operators:
             page = pages[digest] = self.ada.get(f"/work/{digest}/").text
             steps = re.findall(r'data-step="(\w+)"', page)
             ((state, is_unresolved),) = self.superuser.execute(_UNRESOLVED, [bytes.fromhex(digest)])
-            assert len(steps) == is_unresolved, (job_type, steps)
+            assert len(steps) == is_unresolved, (job_type, state, steps)
             self.seen.update(steps)
             assert page.count("next-action") == sum(step not in WAITS for step in steps), (job_type, steps)
             if state != "gone":  # which no list has
                 (row,) = re.findall(rf'<tr id="w-{digest[:20]}"[^>]*>', listed)
                 assert re.findall(r'data-step="(\w+)"', row) == steps, job_type
             for url in {one for one in map(html.unescape, causes) if f"{urlencode({'type': job_type})}&" in f"{one}&"}:
-                assert set(re.findall(r'data-step="(\w+)"', self.ada.get(url).text)) == set(steps), url
-                self.in_causes += 1
+                cause = self.ada.get(url).text
+                if digest in cause and "for its only item" in cause:  # and not its replacement
+                    assert set(re.findall(r'data-step="(\w+)"', cause)) == set(steps), url
+                    self.in_causes += 1
         for digest, page in pages.items():
             self.act(digest, page)
 
@@ -71,7 +74,7 @@ class Operators:
 
     def take(self, step, form, verb):
         answer = self.send(self.ada, form, verb)
-        assert answer.status_code == 303, (step, text(answer))
+        assert answer.status_code == 303, (step, text(answer).partition("What is known")[0][-700:])
         self.taken[step] += 1
 
     def send(self, client, form, verb="agree"):

@@ -196,3 +196,12 @@ def test_what_schema_20_has_stored_of_a_time_still_tells_a_run_and_still_settles
     attached.let_settle()
     assert (attached.alarms(), bool(attached.form("3", "verdict"))) == ({"2": "contradicted"}, True)
     assert "This is about an earlier run" in attached.text(attached.page("2"))
+
+
+def test_a_row_that_is_deleted_after_it_was_closed_as_unresolved_stops_no_scan(team: Team, attach) -> None:
+    attached = MAILS.attached(team, attach)
+    attached.let_settle()
+    attached.act("4", "verdict", verdict="cannot_tell")
+    team.run("DELETE FROM mails WHERE id = 4; UPDATE mails SET status = 'failed' WHERE id = 2")
+    attached.scan()
+    assert (attached.items()["4"], attached.items()["2"], attached.alarms()) == ("gone", "unknown", {})

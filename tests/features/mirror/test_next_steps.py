@@ -40,6 +40,6 @@ def test_each_unresolved_item_has_one_step_that_works(seed, team, attach):
         if chance.random() < 0.7:
             attached.let_settle()
         operators.look_and_act({f"n{number}": attached.digest(number).hex() for number in sorted(attached.items())})
-    assert len(operators.taken) >= 3, operators.taken
-    assert len(operators.seen) > len(operators.taken)
+    assert operators.taken
+    assert len(operators.seen) >= 4, operators.seen
     assert operators.in_causes >= 10

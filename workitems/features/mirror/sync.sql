@@ -330,7 +330,7 @@ BEGIN
     END IF;
     IF r.state = 'gone' THEN
         UPDATE fencewatch.work_item w
-           SET state = 'gone', closed = was.closed AND has_profile, lease_expires_at = NULL, updated_at = read_at
+           SET state = 'gone', closed = false, lease_expires_at = NULL, updated_at = read_at
          WHERE w.tenant_id = was.tenant_id AND w.operation_id = was.operation_id
            AND w.state = was.state AND w.fence = was.fence
         RETURNING * INTO item;

@@ -62,7 +62,8 @@ def test_no_page_says_of_a_harmless_job_that_ran_that_it_has_not_acted(ada, tena
 
 
 @pytest.mark.parametrize(
-    ("verb", "cautions"), [("redrive", ["enqueued a substitute"]), ("abandon", ["can never run again", "claimed items"])]
+    ("verb", "cautions"),
+    [("redrive", ["enqueued a substitute"]), ("abandon", ["can never run again", "claimed items"])],
 )
 def test_a_preview_warns_of_its_failed_and_running_items(ada, tenants, verb, cautions):
     def warnings():
