@@ -1,4 +1,4 @@
-"""What the page of a cause shows, read from its HTML."""
+"""Helpers that parse the next step and the splits from the HTML of a cause's page."""
 
 import html
 import re

@@ -1,4 +1,4 @@
-"""What Fencewatch can do on this installation's work table. Pages and commands ask this, not which kind of table it is.
+"""Capability flags of this installation's work table. Pages and commands check these, not the kind of table.
 
 Templates get it as `can`. What differs from one attached table to another is in `features/mirror/status.py`.
 """
@@ -14,7 +14,7 @@ Sort = Literal["permissions", "entries", "details", "routes", "commands", "filte
 
 @dataclass(frozen=True, kw_only=True)
 class Feature:
-    """What exists only with an ability, by its sort and its stored name. `why_not` explains its absence."""
+    """The routes, commands and other names that require the capability `needs`. `why_not` is the refusal's message."""
 
     needs: str
     why_not: str

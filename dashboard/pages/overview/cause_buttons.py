@@ -31,7 +31,7 @@ class Button:
 
     @property
     def note(self) -> str:
-        """What the user should know before pressing it."""
+        """The caption beside the button: the batch's consequences, and that a preview comes first."""
         if not self.is_batch:
             return ""
         if self.verb == "abandon":

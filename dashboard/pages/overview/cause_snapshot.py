@@ -68,7 +68,7 @@ class Details:
 
 @dataclass(frozen=True, kw_only=True)
 class CauseSnapshot:
-    """What was found for a cause's address. `drawn` caches the HTML rendered from it."""
+    """The query results for one cause's page. `drawn` caches the rendered HTML by time zone."""
 
     at: datetime.datetime
     details: Details | None = None  # None if no item has the cause

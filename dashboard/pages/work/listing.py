@@ -1,4 +1,4 @@
-"""What the work list reads: a page of items, their next steps, and the counts of the states."""
+"""The work list's data: a page of items, their next steps, and the item count of each state."""
 
 import functools
 from collections import Counter

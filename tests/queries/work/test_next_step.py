@@ -1,4 +1,4 @@
-"""Which step comes next in the usual situations. Each test_next_steps.py tries random ones on the pages."""
+"""`next_steps` for the usual item states. The two test_next_steps.py files check random states through the pages."""
 
 import pytest
 

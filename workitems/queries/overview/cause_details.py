@@ -1,4 +1,4 @@
-"""What the page of one cause adds to the overview's row: its first items, how they split, and what users have done."""
+"""Queries for one cause's page: its oldest items, its counts by tenant, error and worker, and users' actions."""
 
 import datetime
 from collections import Counter
