@@ -29,7 +29,9 @@ def test_each_unresolved_item_has_one_step_that_works(seed, team, attach):
     targets = {f"n{number}": chance.choice(TARGETS) for number in range(1, 13)}
     attached.declare("".join(f'[job_types.{name}]\ntarget = "{to}"\n' for name, to in targets.items() if to))
     operators = Operators(attached.ada, attached.ben, attached.ours, chance)
-    for turn in range(5):
+    for turn in range(20):
+        if turn >= 5 and len(operators.taken) >= 3:  # some seeds need more turns for three kinds of steps
+            break
         for number in range(1, 13):
             if turn and chance.random() < 0.03:
                 team.run(f"DELETE FROM mails WHERE id = {number}")
@@ -40,6 +42,6 @@ def test_each_unresolved_item_has_one_step_that_works(seed, team, attach):
         if chance.random() < 0.7:
             attached.let_settle()
         operators.look_and_act({f"n{number}": attached.digest(number).hex() for number in sorted(attached.items())})
-    assert operators.taken
-    assert len(operators.seen) >= 4, operators.seen
+    assert len(operators.taken) >= 3, operators.taken
+    assert len(operators.seen) > len(operators.taken)
     assert operators.in_causes >= 10
