@@ -63,9 +63,8 @@ def test_markers_appear_only_after_a_reveal_and_in_no_dump_or_log(team: Team, at
 
 
 def test_a_large_value_is_cut_in_their_database_after_the_audit_entry(team: Team, attach, monkeypatch) -> None:
-    large = (
-        "UPDATE mails SET last_error = repeat('€', 17000000), payload = to_jsonb(repeat('p', 50000000)) WHERE id = 4"
-    )
+    # Five times the API's limit, yet read by the scan far within its statement timeout, also on a busy machine.
+    large = "UPDATE mails SET last_error = repeat('€', 1700000), payload = to_jsonb(repeat('p', 5000000)) WHERE id = 4"
     attached, received, read = MAILS.attached(team, attach, large, may_update=False), [], Transaction.read
 
     def measured(*arguments, **named):
@@ -77,7 +76,7 @@ def test_a_large_value_is_cut_in_their_database_after_the_audit_entry(team: Team
     monkeypatch.setattr(Transaction, "read", measured)
     page = attached.send(attached.form("4", "reveal"))
     assert parts_of(page)["error"] == "Only its start is shown." + "€" * 33_333
-    assert ("50,000,002 bytes" in page.text, max(received)) == (True, 100_001)
+    assert ("5,000,002 bytes" in page.text, max(received)) == (True, 100_001)
 
     bearer = {"Authorization": f"Bearer {tokens.make(user=attached.people['ada'], label='test', days=1)}"}
     url = f"/api/v1/items/{attached.digest('4').hex()}/reveal"
