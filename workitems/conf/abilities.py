@@ -57,7 +57,13 @@ FEATURES = (
             ),
             "commands": ("worker", "webhook_token", "readiness", "drill", "shadow"),
             "filters": ("pending",),
-            "runbooks": ("no-worker", "nothing-wakes-workers", "sweep-late", "outcomes-not-sent"),
+            "runbooks": (
+                "no-worker",
+                "nothing-wakes-workers",
+                "sweep-late",
+                "outcomes-not-sent",
+                "provider-contradicts",
+            ),
         },
     ),
     Feature(
@@ -68,10 +74,12 @@ FEATURES = (
             "entries": (
                 *("cancel", "producer_add", "producer_revoke", "producer_change"),
                 *("adopt_again", "adopt_undo", "end_resend_period"),
+                *("move_begin", "move_out", "move_in", "move_undo", "move_erase", "tenant_lost", "tenant_recover"),
             ),
             "details": ("hold_twins_seconds",),
             "routes": ("twins",),
-            "commands": ("setup", "adopt"),
+            "commands": ("setup", "adopt", "shard"),
+            "runbooks": ("move-broken-off",),
         },
     ),
 )

@@ -17,6 +17,7 @@ from django.db import DatabaseError, connections
 from fencewatch.compat.variables import without_old
 from fencewatch.dashboard.embedded.processes import why_not_bound
 from fencewatch.workitems.conf import databases, environment, options
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.features.mirror.attachment import why_not_matched
 from fencewatch.workitems.features.project.environment_file import keeper_process, needed_by
 from fencewatch.workitems.features.project.pages_environment import of_pages
@@ -30,13 +31,12 @@ BIND, URL = "FENCEWATCH_BIND", "FENCEWATCH_URL"
 
 
 class Command(PlainCommand):
-    help = "Serve the dashboard until Ctrl-C. Also run the keeper (the maintenance process) and, with a broker, Celery beat."
+    help = "Serve the dashboard until Ctrl-C. Also run the keeper (the maintenance process)."
     requires_system_checks = "__all__"
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        parser.add_argument(
-            "--alone", action="store_true", help="serve only the dashboard; the keeper and beat run elsewhere"
-        )
+        others = "the keeper and, with a broker, Celery beat" if abilities().run_jobs else "the keeper"
+        parser.add_argument("--alone", action="store_true", help=f"serve only the dashboard, without {others}")
 
     def handle(self, *args: Any, alone: bool, **given: Any) -> None:
         if not settings.SERVES_PAGES:

@@ -22,7 +22,6 @@ from fencewatch.dashboard.templating.typed_times import ZONE, MomentField, Momen
 from fencewatch.workitems.db.tenancy import ROLES
 from fencewatch.workitems.features.audit.entries import audit_scope
 from fencewatch.workitems.features.audit.rights_history import Names, Rights, Span, rights_csv, rights_during
-from fencewatch.workitems.queries.common.offered import not_offered
 from fencewatch.workitems.queries.common.reading import database_clock
 from fencewatch.workitems.queries.common.scope import BadFilter
 from fencewatch.workitems.text.times import in_utc, without_zone
@@ -105,7 +104,7 @@ class RightsForm(Form):
             for day in (max(first, _FIRST_DAY), min(last, today) + _DAY)
         )
         found = rights_during(since, until, tenant=bytes.fromhex(asked["tenant"]) or None)
-        offered = {span.name for span in found.permissions} - not_offered("permissions") | {asked["permission"]} - {""}
+        offered = {span.name for span in found.permissions} | {asked["permission"]} - {""}
         self.fields["permission"].widget.choices += labels.choices(labels.PERMISSIONS, offered)
         return found.only(user_id=user_id_of(asked["user"], name=asked["user_name"]), permission=asked["permission"])
 
@@ -173,10 +172,7 @@ def _records(rights: Rights, spans: Iterable[Span], names: Names) -> list[dict[s
 def _permissions_by_role(rights: Rights) -> dict[str, dict[str, bool]]:
     """Return each role's permissions, each with True if the role had it throughout the period."""
     found: dict[str, dict[str, bool]] = {role: {} for role in ROLES}
-    useless = not_offered("permissions")
     for span in rights.permissions:
-        if span.name in useless:
-            continue
         first, end = span.bounds
         found[span.role][span.name] = first <= rights.since and end >= rights.until
     return {role: permissions for role, permissions in found.items() if permissions}

@@ -1,5 +1,6 @@
 """The pages and commands of an attached table have no word of the features that it lacks."""
 
+import csv
 import html
 import io
 import re
@@ -26,7 +27,7 @@ from tests.features.mirror.team import Team
 LACKED = re.compile(
     r"(?i)celery|type F\b|\bF ·|paus|  hold$|release_hold|\breplac(?!es it)|readiness|no-go|attestation|attest data|\bdrill"
     r"|cut[ _-]overs?\b|switch[ _]back|shadow|priorit|\blimits? of\b|suspected duplicate|mark as seen|first run|take-?over"
-    r"|taken over|quarantine rate|\bsweep|\bpending\b(?! payments)|webhook|producer token|worker access|\badopt|@job|\w=True"
+    r"|taken over|tenant move|\bshards\b|quarantine rate|\bsweep|\bpending\b(?! payments)|webhook|producer token|worker access|\badopt|@job|\w=True"
     r"|fencewatch (?:setup|worker|sync_job_types)"
 )
 # Live updates and batches can be paused on any table.
@@ -78,6 +79,8 @@ def test_no_page_has_a_word_of_what_the_table_lacks(team: Team, attach) -> None:
     pages["/runbooks/"] = pages["/runbooks/"].partition("</table>")[0]
     assert "FencewatchManyUnknown" in pages["/runbooks/"]
     assert not (lacked := hits({path: readable(page) for path, page in pages.items()})), "\n".join(lacked)
+    rights = {line[3] for line in csv.reader(attached.ada.get("/audit/rights/?format=csv").text.splitlines())}
+    assert rights & {"redrive", "hold", "replace"} == {"redrive"}
     assert "Pause job type" in attached.text("/audit/?verb=hold"), "an old link keeps its filter"
     assert attached.text("/job-types/?type=legacy").lower().count("not declared") == 1
 
@@ -106,7 +109,7 @@ def test_no_command_has_a_word_of_what_the_table_lacks(attach, monkeypatch: pyte
         "runbooks": printed("runbook"),
         "doctor": "\n".join(f"{check.name}: {check.ok}" for check in CHECKS if check.on_mirror is not False),
     }
-    names = ("work", "batch", "permission", "member", "team", "token", "audit", "erase", "keeper", "restored")
+    names = ("work", "batch", "permission", "member", "team", "token", "audit", "erase", "keeper", "restored", "web")
     parsers = {name: load_command_class(get_commands()[name], name).create_parser("fencewatch", name) for name in names}
     texts |= {prog: text for parser in parsers.values() for prog, text in helps(parser)}
     texts |= {prog: re.sub("paused?", "", text) for prog, text in texts.items() if prog.startswith("fencewatch batch")}

@@ -15,6 +15,7 @@ from fencewatch.workitems.features.audit.entries import audit_scope
 from fencewatch.workitems.features.audit.seal_status import seal_status
 from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.identifiers import show
+from fencewatch.workitems.queries.common.offered import not_offered
 from fencewatch.workitems.text.spreadsheets import csv_lines
 
 RIGHTS_VERBS = (
@@ -165,6 +166,10 @@ def rights_during(since: datetime.datetime, until: datetime.datetime, *, tenant:
     found = defaultdict[str, list[Span]](list)
     for same in by_right.values():
         found[same[0].kind] += [span for span in _spans(same, limits.get("accounts")) if span.overlaps(since, until)]
+    useless = not_offered("permissions")  # they allow nothing here, so only a change to them is of interest
+    found["permission"] = [
+        span for span in found["permission"] if span.name not in useless or span.ended or not span.is_default
+    ]
     ordered = {
         kind: tuple(
             sorted(found[kind], key=lambda span: (span.user_id, span.role, span.name, span.tenant, span.bounds))
