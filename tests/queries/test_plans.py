@@ -9,6 +9,7 @@ from django.utils import timezone
 from fencewatch.dashboard.pages.job_types.listing import listing
 from fencewatch.workitems.queries.common.scope import UNREGISTERED, Filters
 from fencewatch.workitems.queries.inbox.inbox import GroupName, inbox, members
+from fencewatch.workitems.queries.overview.cause_details import FIRST, CauseReader
 from fencewatch.workitems.queries.overview.overview import overview
 from fencewatch.workitems.queries.status.workers import workers
 from fencewatch.workitems.queries.work.item import read_item
@@ -155,6 +156,23 @@ def test_the_overview_and_an_item_use_indexes(user_id: int) -> None:
         IN_FLIGHT,
         PENDING,
     }
+
+
+@pytest.mark.parametrize("user_id", [EVERYBODY, BOTH])
+def test_a_cause_reads_only_its_oldest_items_along_indexes(user_id: int) -> None:
+    found: list[dict[str, Any]] = []
+    with reading_as(user_id) as person:
+        seen = overview(person.scope)
+        causes = {cause.state: cause for cause in seen.causes}
+        with plans(found):
+            for cause in causes.values():
+                reader = CauseReader(person.scope, cause, seen.at)
+                assert len(reader.first_items()) == FIRST
+                assert reader.by_tenant().shares
+                reader.history()
+                reader.requests()
+    assert causes.keys() >= {"unknown", "quarantined", "stalled"}
+    assert indexes_of(found) <= {CAUSE, CAUSE_OF_TENANT, WAITING, OF_TENANT, IN_FLIGHT, QUEUED}
 
 
 @pytest.mark.parametrize("user_id", [EVERYBODY, BOTH])

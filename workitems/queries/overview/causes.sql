@@ -5,6 +5,7 @@
 -- Always one row per action and job type. A read-only mirror allows none.
 SELECT v.verb, v.job_type,
        CASE WHEN fencewatch.table_bars(v.verb) THEN '{}'
+            WHEN v.job_type <> '' AND NOT fencewatch.may_somewhere(v.verb) THEN '{}'   -- spares the test of teams
             WHEN v.job_type <> '' AND fencewatch.refused_everywhere(v.verb, v.job_type) IS NOT NULL THEN '{}'
             WHEN NOT fencewatch.person_may(v.verb, NULL) THEN fencewatch.tenants_open_to(v.verb) END
   FROM unnest(%(verbs)s::text[], %(job_types)s::text[]) AS v (verb, job_type);

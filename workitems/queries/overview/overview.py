@@ -128,8 +128,7 @@ def overview(scope: Scope) -> Overview:
     """Return the overview page's data for the tenants in `scope`. `causes.for_person` adapts it to a user."""
     at = items_clock()
     params = functools.cache(lambda: scope.params | {"at": at, "kinds": open_job_types() if scope.sees_all else []})
-    # A generic plan does not know the tenants, and can be slow if they have many claims.
-    with in_parts(generic_plans=scope.sees_all) as parts:
+    with in_parts(generic_plans=True) as parts:
         waiting = parts.read("unknown, quarantined and failed items", lambda: _waiting(scope, at=at)) or ([], [])
         claimed = parts.read("claimed and stalled items", lambda: _claimed(scope, params())) or ([], [])
         queued = parts.read("queued items", lambda: _queued(scope, params())) or []
@@ -213,12 +212,16 @@ def _queued(scope: Scope, params: dict[str, Any]) -> list[Tile]:
     # For all tenants this reads only the index ranges of unregistered job types; for some tenants, the oldest items of
     # their backlog.
     unregistered = "NOT EXISTS (SELECT FROM fencewatch.job_type j WHERE j.name = part.kind)"
-    pending, asked = pending_range(State.QUEUED, scope), pending_range(State.CLAIMED, scope)
+    pending, claimed = pending_range(State.QUEUED, scope), range_of(State.CLAIMED, scope)
+    # If the planner knew how few claims are pending, a generic plan would read the whole table instead of their index.
+    is_asked = "num_nonnulls(i.pending_since) > 0"
     most_asked = 0 if is_mirror() else CAP + 1  # no mirrored item is pending, and the search reads every claim
     sql = statements(_SQL)["queue"].format(
         pending=capped_count_sql(pending, ()),
         oldest_pending=pending.each(f"{pending.since} AS since", (), f"ORDER BY {pending.since} LIMIT 1"),
-        asked=asked.each(f"{asked.since} AS since", (), f"ORDER BY i.claimed_at LIMIT {most_asked}"),
+        asked=claimed.each(
+            "i.pending_since AS since", [is_asked], f"ORDER BY i.job_type, i.claimed_at LIMIT {most_asked}"
+        ),
         queued=capped_count_sql(queue, ()),
         oldest_queued=queue.each(f"{queue.since} AS since", (), f"ORDER BY {queue.since} LIMIT 1"),
         unregistered=queue.each(
