@@ -57,7 +57,7 @@ def listing(caller: Caller, filters: Filters, cursor: str | None, *, size: int) 
     return merging.pages(list(pages), cursor, size=size), statuses[0]  # a mirror has no shards
 
 
-def page_in_time(scope: Scope, filters: Filters, cursor: str | None, size: int = lists.SIZE) -> Page | None:
+def page_in_time(scope: Scope, filters: Filters, cursor: str | None, size: int) -> Page | None:
     """Return one page of the current shard's items, or None if its query times out."""
     limit = SEARCH_MILLISECONDS if filters.searches or filters.sort else STATEMENT_MILLISECONDS
     with in_parts(limit, generic_plans=filters.looks_back or filters.sort is not None) as parts:

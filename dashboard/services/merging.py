@@ -51,7 +51,7 @@ def findings(found: Sequence[find.Found]) -> find.Found:
     return find.Found(rows=rows[: find.MAX_RESULTS], at=max(one.at for one in found), more=more)
 
 
-def pages(found: Sequence[Page], cursor: str | None, *, size: int = SIZE) -> Page:
+def pages(found: Sequence[Page], cursor: str | None, *, size: int) -> Page:
     """Merge the pages that the shards returned for the same cursor into one page."""
     if len(found) == 1:
         return found[0]

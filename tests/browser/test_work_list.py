@@ -99,7 +99,7 @@ def test_a_full_page_breaks_no_word_and_is_short_on_a_phone(
     add_job_type("sms.notify", target="D", max_attempts=1)
     fill(superuser, rows=700, types=("payout.send", "sms.notify"))
     page.reload()
-    expect(page.locator("tbody tr")).to_have_count(50)
+    expect(page.locator("tbody tr")).to_have_count(25)
     expect(page.locator("#alike")).to_have_count(0)
     for width in (1440, 1280):
         page.set_viewport_size({"width": width, "height": 900})
@@ -107,7 +107,7 @@ def test_a_full_page_breaks_no_word_and_is_short_on_a_phone(
         assert page.locator(".items").evaluate("table => table.offsetWidth - table.parentNode.clientWidth") <= 0
     page.set_viewport_size({"width": 390, "height": 844})
     assert page.evaluate(OVERFLOW) <= 0
-    assert page.evaluate("document.documentElement.scrollHeight") < 3_800
+    assert page.evaluate("document.documentElement.scrollHeight") < 2_300
     assert faults(page, "colours") == []
     assert page.evaluate(SMALL_TARGETS) == [1, []]
 

@@ -13,6 +13,8 @@ from fencewatch.workitems.queries.work.lists import Page
 from fencewatch.workitems.queries.work.next_step import Step, next_steps
 from fencewatch.workitems.queries.work.state_counts import Count, state_counts
 
+ROWS = 25  # on a page; at each poll, the database checks the next step of every row
+
 
 @dataclass(frozen=True, kw_only=True)
 class Listing:
@@ -43,7 +45,7 @@ class Listing:
 
 def read_listing(scope: Scope, filters: Filters, cursor: str | None) -> Listing | None:
     """Return the current shard's part of the list, or None if the query for its items times out."""
-    page = page_in_time(scope, filters, cursor)
+    page = page_in_time(scope, filters, cursor, ROWS)
     if page is None:
         return None
     with in_parts() as parts:
@@ -59,7 +61,7 @@ def merged(found: Sequence[Listing], cursor: str | None) -> Listing:
     steps = [one.steps for one in found if one.steps is not None]
     keys = [key for key in found[0].counts if all(key in one.counts for one in found)]
     return Listing(
-        page=merging.pages([one.page for one in found], cursor),
+        page=merging.pages([one.page for one in found], cursor, size=ROWS),
         steps={digest: step for some in steps for digest, step in some.items()} if len(steps) == len(found) else None,
         counts={key: sum((one.counts[key] for one in found), Count()) for key in keys},
         left_out=tuple(dict.fromkeys(part for one in found for part in one.left_out)),

@@ -64,7 +64,7 @@ class _Sorted(TableListData):
 
 
 class WorkTable(Table):
-    """The work list's table. It joins its headers and 600 cells itself, which is faster than django-tables2.
+    """The work list's table. It joins its headers and cells itself, which is faster than django-tables2.
 
     A column whose cells are all the same leaves the table, and `alike` says it once.
 

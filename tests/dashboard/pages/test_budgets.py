@@ -175,5 +175,5 @@ def test_a_page_keeps_its_latency_beside_the_plain_page(site: Site, name: str) -
 def test_a_list_calls_no_template_for_a_row_or_a_tenant(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     called, render = [], Template._render
     monkeypatch.setattr(Template, "_render", lambda self, context: called.append(self.name) or render(self, context))
-    assert site[0].get("/work/").text.count("<tr id=") == 50
+    assert site[0].get("/work/").text.count("<tr id=") == 25
     assert 0 < len(called) == len(set(called)) <= 10, called

@@ -237,7 +237,7 @@ def test_newer_and_older_go_through_the_list_without_loss(tenants: tuple[str, st
         back = newer[1].replace("&amp;", "&") if newer else ""
         url = onward[1].replace("&amp;", "&") if onward else ""
     assert len(seen) == len(set(seen)) == 120
-    assert re.findall(r'href="/work/([0-9a-f]{64})/"', client.get(back).content.decode()) == seen[50:100]
+    assert re.findall(r'href="/work/([0-9a-f]{64})/"', client.get(back).content.decode()) == seen[75:100]
 
 
 def test_a_poll_gets_the_region_alone_and_304_while_nothing_changed(work: tuple[str, str], north: Client) -> None:

@@ -139,7 +139,7 @@ def test_a_list_has_each_item_once_and_in_order(items: dict[str, str]) -> None:
     assert leaf_through(omar, "/work/?state=queued&order=newest", row) == queued[::-1]
     oldest = omar.get("/work/?order=oldest")
     assert "118 items" in text(oldest)
-    assert (counts_on(oldest.text)["queued"], oldest.text.count(" data-step=")) == ("115", 50)
+    assert (counts_on(oldest.text)["queued"], oldest.text.count(" data-step=")) == ("115", 25)
     assert "21 items" in text(omar.get("/in/west/work/"))
     assert omar.get("/work/?cursor=x").status_code == 400
 
