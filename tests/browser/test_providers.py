@@ -40,5 +40,5 @@ def test_the_overview_leads_to_a_pending_item_whose_webhooks_then_disagree(
     shop.job.settle("succeeded", key="1", tenant=shop.tenant)
     shop.job.settle("failed", key="1", tenant=shop.tenant)
     page.reload()
-    expect(page.locator("#item .answer")).to_contain_text("A webhook says that it failed")
+    expect(page.locator("#known")).to_contain_text("A webhook says that it failed")
     assert_fits_and_is_readable(page)
