@@ -70,6 +70,8 @@ def event_label(event: Event) -> str:
     """Return the label of an event in an item's history."""
     if event.is_seen and not event.state_before:
         return "First seen"
+    if event.is_seen and event.state_before == event.state_after:
+        return "Seen again"
     is_of_restore = event.verb == "sweep" and event.outcome_code == "restored"
     return labels.label(labels.ENTRIES if is_of_restore else labels.EVENTS, event.verb)
 

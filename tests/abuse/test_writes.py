@@ -119,7 +119,7 @@ CHECK_IN = {"this_run", "check_in", "suspension"}
 MAY_CALL: dict[str, set[str]] = {
     "web": {
         *("table_bars", "alarms", "alarm_counts"),
-        *("is_attached", "revision_of", "is_row_parked", "unsent_change", "close_intent"),
+        *("is_attached", "revision_of", "shares_identity", "is_row_parked", "unsent_change", "close_intent"),
         *CHECK_IN,
         *("pauses", "seconds_waited", "assignees", "admitted_since", "limit_waits", "served_beside"),
         *READ_CONTEXT,
@@ -264,6 +264,7 @@ MAY_CALL: dict[str, set[str]] = {
         "items_to_relabel",
         *("missed_items", "first_read", "mirrored_item", "open_row_intent", "take_described_rows", "alarms"),
         *("unsent_change", "open_intent", "close_intent", "open_intents", "settle_intent", "note_failed_write"),
+        "note_shared_identity",
         *("lost_seals", "why_seal_is_missing", "enter_lost_seals"),
         *CHECK_IN,
         "suspend",

@@ -27,7 +27,7 @@ _BECAUSE = {
     "position_missing": "This form does not say when its page was read. Check the page again, then decide.",
     "locked": "Another change still locks it, so nothing was done. Try again in a few seconds.",
     "not_unknown": "Only for unknown items.",
-    "ended": "It has ended. If it failed, cannot run again and is still wanted, enqueue a new operation.",
+    "ended": "It has ended.",
     "unregistered": "Its job type is not registered, so no worker can run it.",
     "reconcile_runs": "A reconcile is running. Wait until it answers or expires.",
     "no_fresh_answer": "Reconcile first. This needs a valid answer that the effect did not happen.",

@@ -33,7 +33,7 @@ from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.verbs import VERBS
 
 _OFFERS = "what you may do"
-_DONE_ELSEWHERE = {"may_have_acted", "replaced_already", "identity_shared"}  # codes of refusals
+_DONE_ELSEWHERE = {"may_have_acted", "replaced_already"}  # codes of refusals
 
 
 def item_context(
@@ -73,6 +73,7 @@ def item_context(
         "wait_ends": step and (step.until or (step.code == "settle_time" and _settles_at(offers))),
         "is_paused": bool(step and item.held and step.code not in ("pause", "provider") and _may_run_again(item)),
         "may_be_alive": may_be_alive,
+        "is_shared": bool(step and item.shares_identity and "identity_shared" not in _barring(item)),
         "may_be_done": may_be_alive or _may_be_done(item),
         "revision": item.revision,
         "asks_exit": worker_exit.is_asked_for_item(request, item),
@@ -108,8 +109,13 @@ def _may_run_again(item: Item) -> bool:
 
 def _may_be_done(item: Item) -> bool:
     """Return whether this item or another may have done the work, so that a new operation could repeat it."""
-    refusals = {because for _, because in item.step.barred} if item.step else set()
-    return (item.may_have_acted and item.state is not State.FAILED_TERMINAL) or bool(refusals & _DONE_ELSEWHERE)
+    is_done_elsewhere = item.shares_identity or bool(_barring(item) & _DONE_ELSEWHERE)
+    return is_done_elsewhere or (item.may_have_acted and item.state is not State.FAILED_TERMINAL)
+
+
+def _barring(item: Item) -> set[str]:
+    """Return the codes of the refusals that bar a better step."""
+    return {because for _, because in item.step.barred} if item.step else set()
 
 
 def _has_frozen_worker(item: Item, forms: Sequence[ActionForm]) -> bool:

@@ -123,6 +123,12 @@ CREATE OR REPLACE FUNCTION fencewatch.note_failed_write(of_item bigint) RETURNS 
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s'
 AS $$ UPDATE fencewatch.mirrored_row m SET failed_at = clock_timestamp() WHERE m.item_id = of_item $$;
 
+-- Note that a write has found another row with this item's operation id. Scans do not list a row that has succeeded,
+-- and the queue may delete it.
+CREATE OR REPLACE FUNCTION fencewatch.note_shared_identity(of_item bigint) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s'
+AS $$ UPDATE fencewatch.mirrored_row m SET had_twin = true WHERE m.item_id = of_item $$;
+
 CREATE OR REPLACE FUNCTION fencewatch.open_intents()
 RETURNS TABLE (item_id bigint, tenant_id text, operation_id text, our_xid text, their_xid text, server text,
                version bigint, fence bigint)
@@ -228,5 +234,5 @@ GRANT EXECUTE ON FUNCTION fencewatch.unsent_change, fencewatch.close_intent
     TO fencewatch_web, fencewatch_keeper, fencewatch_reconciler;
 GRANT EXECUTE ON FUNCTION
     fencewatch.open_intent, fencewatch.note_failed_write, fencewatch.open_intents, fencewatch.settle_intent,
-    fencewatch.open_row_intent
+    fencewatch.open_row_intent, fencewatch.note_shared_identity
     TO fencewatch_keeper;

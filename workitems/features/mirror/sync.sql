@@ -80,6 +80,16 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND (session_user <> 'fencewatch_web' OR fencewatch.context_sees(w.tenant_digest))
 $$;
 
+-- True if another row is known to have, or to have had, an item's tenant and operation id.
+CREATE OR REPLACE FUNCTION fencewatch.shares_identity(of_item bytea) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT m.is_shared OR m.had_twin OR m.item_operation IS NOT NULL
+      FROM fencewatch.work_item w
+      JOIN fencewatch.mirrored_row m ON m.item_id = w.item_id
+     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
+       AND fencewatch.context_sees(w.tenant_digest)
+$$;
+
 -- An item's key in the team's table, and its revision.
 CREATE OR REPLACE FUNCTION fencewatch.mirrored_key(of_item bytea)
 RETURNS TABLE (item_id bigint, tenant_id text, operation_id text, item_operation text, revision bigint)
@@ -541,6 +551,7 @@ CREATE POLICY web_by_context ON mirror_count FOR SELECT TO fencewatch_web
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
 GRANT SELECT ON mirror_count, attachment TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.revision_of TO fencewatch_web, fencewatch_keeper;
+GRANT EXECUTE ON FUNCTION fencewatch.shares_identity TO fencewatch_web;
 GRANT SELECT (scanned_at) ON attachment TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION
     fencewatch.mirror_names, fencewatch.mirrored_versions, fencewatch.missed_rows, fencewatch.mirrored_key,

@@ -210,8 +210,10 @@ class _Write:
             cause,
         )
         self.obstacles[item_id] = because
-        with contextlib.suppress(psycopg.Error):  # it only spares the schedule a try
+        with contextlib.suppress(psycopg.Error):  # this action is refused without these notes too
             self._mirror.call("SELECT fencewatch.note_failed_write(%s)", item_id)
+            if because == "identity_shared":
+                self._mirror.call("SELECT fencewatch.note_shared_identity(%s)", item_id)
             if isinstance(error, CannotWatch):
                 self._mirror.call("SELECT fencewatch.take_read_only(%s)", cause)
 

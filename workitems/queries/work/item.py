@@ -89,6 +89,7 @@ class Item(Row):
     batch: Batch | None = None  # a batch that has yet to process this item
     place: QueuePlace | None = None  # of a due item that Fencewatch's own workers run
     revision: int | None = None  # of a mirrored item: it rises when others move the row, even if the fence stays
+    shares_identity: bool = False  # of a mirrored item: another row has or had its operation id
     was_taken: bool  # a user took it from its worker, and it has been unknown since
     is_rejected: bool  # it is unknown, and only its producer team's approval lets it run again
     is_settled_here: bool  # of a mirrored item: it has succeeded, but its row is still parked
@@ -177,7 +178,14 @@ class Item(Row):
         looked = check and (check.check_id, check.status, check.valid_until)
         requested = [(request.request_id, request.status) for request in self.requests[:3]]
         more = (self.facts.held_until, self.next_ask, self.provider_references, self.batch, self.left_out)
-        beside = (self.stored.paused_until, self.place, self.double, self.earlier_workers, self.step)
+        beside = (
+            self.stored.paused_until,
+            self.place,
+            self.double,
+            self.earlier_workers,
+            self.step,
+            self.shares_identity,
+        )
         what = (self.digest, self.state, newest, self.effect_at, self.outcome_code, self.replaced_by, self.revision)
         step = 5 if self._changes_with_time else 60
         return stamp_of(self.at, *what, asked, looked, requested, beside, *shown, *more, bucket_seconds=step)
@@ -251,7 +259,7 @@ def read_item(scope: Scope, digest: bytes, *, before_event: int | None = None) -
         **vars(row),
         **details or {},
         at=at,
-        revision=_revision(row.digest) if is_mirror() else None,
+        **_of_mirrored_row(row.digest) if is_mirror() else {},
         left_out=parts.left_out,
         has_history=history is not None,
         has_details=details is not None,
@@ -303,9 +311,10 @@ def _is_row_parked(digest: bytes) -> bool:
     return is_mirror() and bool(fetch_value("SELECT fencewatch.is_row_parked(%s)", [digest], using=DASHBOARD))
 
 
-def _revision(digest: bytes) -> int | None:
-    found: int | None = fetch_value("SELECT fencewatch.revision_of(%s)", [digest], using=DASHBOARD)
-    return found
+def _of_mirrored_row(digest: bytes) -> dict[str, Any]:
+    asked = "SELECT fencewatch.revision_of(%(item)s), fencewatch.shares_identity(%(item)s) IS TRUE"
+    ((revision, shares_identity),) = fetch_all(asked, {"item": digest}, using=DASHBOARD)
+    return {"revision": revision, "shares_identity": shares_identity}
 
 
 def _relevant_late_outcome(late: Event | None, row: Row, events: Sequence[Event]) -> Event | None:

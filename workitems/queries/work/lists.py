@@ -31,7 +31,7 @@ from fencewatch.workitems.queries.common.scope import (
 from fencewatch.workitems.queries.work import error_filter, past
 from fencewatch.workitems.states import State
 
-SIZE = 50  # rows on a page
+SIZE = 50  # rows on a page, unless the caller names a size
 SEARCH_CAP = 1_000  # counts that must read each item stop here,
 HISTORY_CAP = 100  # and here if they must pick from succeeded items by history or attempts
 
