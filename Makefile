@@ -51,7 +51,7 @@ soak: venv ## run workers under random faults, and account for every effect: MIN
 	@exec $(PYTHON) -m tests.soak $(if $(MINUTES),--minutes=$(MINUTES)) $(if $(SEED),--seed=$(SEED)) \
 		$(if $(RATE),--rate=$(RATE)) $(ARGS)
 
-bench: venv .venv-peers/installed ## compare the speed with other queues, and measure the dashboard: 45 minutes; ARGS="--rounds 5" only compares, ARGS=def runs one workload
+bench: venv .venv-peers/installed ## compare the speed with other queues, and measure the dashboard: an hour; ARGS="--rounds 5" only compares, ARGS=def runs one workload
 	@failed=; $(PYTHON) -m tests.benchmarks $(ARGS) || failed="$$failed comparison"; \
 	$(if $(ARGS),,$(PYTHON) -m tests.benchmarks.pages || failed="$$failed dashboard"; \
 		$(BENCH_TESTS) || failed="$$failed tests";) \
@@ -60,7 +60,7 @@ bench: venv .venv-peers/installed ## compare the speed with other queues, and me
 bench-tests: venv ## run only the tests that measure a speed or a wait; ARGS=tests/dashboard
 	@exec $(BENCH_TESTS) $(ARGS)
 
-bench-pages: venv ## measure only the dashboard: 20 minutes, 30 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
+bench-pages: venv ## measure only the dashboard: 40 minutes, 30 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.pages $(ARGS)
 
 bench-attach: venv ## measure `fencewatch attach` (memory, batches, scans of ten million rows): 30 minutes, 4 GB of disk; ARGS="--only scans --rows 200000" is quicker, ARGS=--profile uses a profile
