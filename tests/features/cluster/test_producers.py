@@ -14,6 +14,7 @@ from django.test.utils import CaptureQueriesContext
 import fencewatch
 from fencewatch.workitems.errors import LivesElsewhere, TwoTransactions, UnknownTenant
 from fencewatch.workitems.features.cluster import shards
+from fencewatch.workitems.features.cluster.moving.move import PATIENCE_SECONDS
 from fencewatch.workitems.features.cluster.sharding import metadata_sync
 from fencewatch.workitems.features.messages.configuration import Source
 from fencewatch.workitems.features.messages.http.producers import revoke_producer
@@ -263,8 +264,8 @@ def test_all_producers_follow_a_tenant_that_moves_twice(three: Three, mail: Mail
     door, sent = Door(three, start_intake), []
 
     def moves() -> None:
-        move("east")
-        move("west")
+        move("east", patience=PATIENCE_SECONDS)
+        move("west", patience=PATIENCE_SECONDS)
         connections.close_all()
 
     def posts() -> int:
