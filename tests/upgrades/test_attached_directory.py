@@ -1,4 +1,4 @@
-"""Today's `fencewatch attach` carries on in a directory that data format 4 left with decisions under way.
+"""Today's `fencewatch attach` carries on in a directory that data format 4 or 5 left with decisions under way.
 
 Today's side is reached only by commands, pages and SQL.
 """
@@ -35,6 +35,19 @@ ALTER TABLE work_item RENAME fence TO epoch
 """
 STATES = ("queued", "claimed", "succeeded", "failed_terminal", "unknown", "quarantined")
 MAPPING = ("--column=state=status", "--column=fence=epoch", *(f"--state={state}={state.upper()}" for state in STATES))
+PROFILE = """
+table = "work_item"
+key = ["tenant_id", "operation_id"]
+[read]
+state = "CASE status WHEN 'UNKNOWN' THEN 'dead' ELSE lower(status) END"
+claimable = "status = 'QUEUED'"
+lease_expires_at = "lease_expires_at"
+updated_at = "updated_at"
+tenant_id = "tenant_id"
+operation_id = "operation_id"
+[write]
+requeue = "status = 'QUEUED'"
+"""
 QUICK_SEALS = {"FENCEWATCH_SEAL_EVERY_SECONDS": "1"}
 DIGESTS = "SELECT operation_id, tenant_digest, op_digest FROM work_item ORDER BY 1"
 ENTRIES = "SELECT entry_id, to_jsonb(e) FROM (audit_entry LEFT JOIN audit_text USING (entry_id)) e"
@@ -88,12 +101,13 @@ def half_rejected(operation: str, folder: Folder, team: Team, *, code: str) -> I
         servers.end(action, how=signal.SIGKILL)
 
 
+@pytest.mark.parametrize(("data_format", "schema"), [(4, 19), (5, 27)])
 def test_digests_a_verdict_a_request_an_intent_and_the_audit_log_outlast_the_upgrade(
-    team: Team, folder: Folder
+    team: Team, folder: Folder, data_format: int, schema: int
 ) -> None:
-    code = str(code_of(FORMATS[4]) / "deploy/package")
+    code = str(code_of(FORMATS[data_format]) / "deploy/package")
     old = folder.attach("--url", URL, "--user=ada", "--user=ben", *MAPPING, PYTHONPATH=code, **QUICK_SEALS)
-    assert "schema 19," in folder.ask("SELECT obj_description('fencewatch'::regnamespace)")[0][0]
+    assert f"schema {schema}," in folder.ask("SELECT obj_description('fencewatch'::regnamespace)")[0][0]
     pages = {operation: folder.page(operation) for operation in rows(team)}
     ada = old.user("ada")
     ada.act(pages["unknown-1"], "verdict", verdict="did_not_happen", evidence="not on the statement")
@@ -130,4 +144,21 @@ def test_digests_a_verdict_a_request_an_intent_and_the_audit_log_outlast_the_upg
     now = dict(folder.ask(ENTRIES))
     assert {"attach", "verdict"} <= {entry["verb"] for entry in entries.values()}
     assert {number: {name: now[number][name] for name in entry} for number, entry in entries.items()} == entries
+    new.stop()
+
+
+def test_a_request_under_a_profile_of_format_5_is_approved_after_the_upgrade(team: Team, folder: Folder) -> None:
+    (folder.path / "profile.toml").write_text(PROFILE)
+    code = str(code_of(FORMATS[5]) / "deploy/package")
+    old = folder.attach("--url", URL, "--user=ada", "--user=ben", "--profile=profile.toml", PYTHONPATH=code)
+    ada, page = old.user("ada"), folder.page("unknown-1")
+    ada.act(page, "verdict", verdict="did_not_happen", evidence="not on the statement")
+    assert ada.send(ada.form(page, "redrive")).status_code == 303
+    digests = folder.ask(DIGESTS)
+    old.stop()
+
+    new = folder.attach()
+    ben = new.user("ben", old.passwords["ben"])
+    assert ben.send(ben.form("/requests/", "agree")).status_code == 303
+    assert (rows(team)["unknown-1"][0], folder.ask(DIGESTS)) == ("QUEUED", digests)
     new.stop()

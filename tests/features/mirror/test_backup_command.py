@@ -258,9 +258,12 @@ def test_a_restore_that_is_killed_at_any_write_can_be_repeated(
 
 
 @pytest.mark.long
-def test_the_folder_of_an_earlier_release_is_backed_up_and_upgraded(server: Postgres, new_folder: NewFolder) -> None:
+@pytest.mark.parametrize("commit", ["9d72c073", "035e50c7"], ids=["format 4", "format 5"])
+def test_the_folder_of_an_earlier_release_is_backed_up_and_upgraded(
+    server: Postgres, new_folder: NewFolder, commit: str
+) -> None:
     old, new = new_folder(), new_folder()
-    release = {"PYTHONPATH": str(code_of("9d72c073") / "deploy/package")}
+    release = {"PYTHONPATH": str(code_of(commit) / "deploy/package")}
     running = old.attach("--url", server.url(database="shop"), "--user=ada", **release)
     page = old.page("unknown")
     running.stop()
