@@ -7,9 +7,10 @@ from django.db import connections
 
 from fencewatch.dashboard.people.access import operator_context
 from fencewatch.workitems import protocol
+from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.operations.actions import submit_item_action
 from fencewatch.workitems.states import State
-from tests.factories.actions import WHY, act, act_on, seen
+from tests.factories.actions import WHY, act, act_on, check_payload_now, seen
 from tests.factories.archive import archive_items
 from tests.factories.items import add_job_type, claim_one, guard_off, make_item, parked, row
 from tests.factories.kept_webhooks import keep
@@ -98,3 +99,15 @@ def test_a_manual_verdict_spares_the_next_lookup_only_if_no_lookup_could_settle_
         superuser.execute("UPDATE work_item SET effect_system = %s", [acted_in])
     let_run_again(ada, add_person("bob", tenants[0]), claim)
     assert claim_one().cleared == is_cleared
+
+
+def test_an_item_that_is_past_its_attempts_is_approved_for_one_more(ada, tenants, superuser):
+    """A team's own table may have no limit of attempts, which reads as 0, or may count beyond its limit."""
+    add_job_type(attempts_ceiling=10)
+    claim = make_item(State.QUARANTINED, tenants[0])
+    with guard_off(superuser):
+        superuser.execute("UPDATE work_item SET attempts = 5, max_attempts = 3")
+    add_membership(user_id=ada.pk, tenant_id=tenants[0], role="approver")
+    check_payload_now(ada, claim.op_digest, tenants[0])
+    assert act_on(ada, "approve", claim).outcome == "applied"
+    assert (row(tenants[0])["state"], row(tenants[0])["max_attempts"]) == ("queued", 6)

@@ -11,7 +11,7 @@ from psycopg import IsolationLevel, ProgrammingError
 from psycopg.conninfo import conninfo_to_dict
 
 from fencewatch.version import __version__
-from fencewatch.workitems.conf import environment, role_names, sessions
+from fencewatch.workitems.conf import environment, internal_errors, role_names, sessions
 from fencewatch.workitems.conf.mount import is_own_project
 
 # The alias of the dashboard's connection, with the role `fencewatch_web`. In a host project `default` is the host's.
@@ -21,7 +21,9 @@ NAME_KEY = "fencewatch_database"  # the key under which an alias's settings hold
 REPLICA = "replica of "  # followed by a shard's name, the alias of its replica
 NAME_PATTERN = "[a-z][a-z0-9-]{0,29}"
 
-connection_created.connect(sessions.apply_settings)  # here, because each process with such an entry imports this module
+# These are connected here, because each process with such an entry imports this module.
+connection_created.connect(sessions.apply_settings)
+connection_created.connect(internal_errors.watch)
 
 # `fencewatch.worker` declares to the database's guard that this worker records `begin` before each effect.
 _WORKER_SESSION = {

@@ -26,6 +26,7 @@ CREATE TYPE fencewatch.press AS (
     is_fit      boolean,   -- the reason contains no raw id, so the audit log may store it
     outcome     text,      -- null: not decided yet
     because     text,
+    error       text,      -- the message of the database rule that the action has broken
     state_now   text,
     fence_now   bigint,
     is_repeated boolean);  -- the token was used before, and this is its first result
@@ -265,8 +266,8 @@ BEGIN
      WHERE v.verb = press.verb;
     EXECUTE call INTO press USING press;
 EXCEPTION
-    WHEN SQLSTATE 'FW002' THEN   -- what allowed it ended while it waited for the item: close_press says what
-        NULL;
+    WHEN SQLSTATE 'FW002' THEN   -- its precondition may have ended while it waited for the item: close_press checks
+        press.error := SQLERRM;
     WHEN SQLSTATE 'FW001' THEN   -- its tenant takes no new work
         press.outcome := 'refused';
         press.because := 'tenant_closed';
@@ -279,7 +280,8 @@ EXCEPTION
 END $$;
 
 -- Finish the request: audit the result and store it with the token. A null outcome means that the action changed no
--- row, so it becomes refused, or changed if the item is no longer as the user saw it.
+-- row. It becomes `changed` if its subject is no longer as the user saw it, and otherwise `refused`. A refusal without
+-- a reason is a bug, which the warning FW007 reports to the calling process (conf/internal_errors.py).
 CREATE OR REPLACE FUNCTION fencewatch.close_press(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -289,12 +291,18 @@ BEGIN
           FROM fencewatch.item_now(press.item) w;
     END IF;
     IF press.outcome IS NULL THEN
-        IF press.because IS NULL AND press.item IS NOT NULL
-           AND (press.state_now, press.fence_now) IS NOT DISTINCT FROM (press.seen_state, press.seen_fence) THEN
-            press.because := fencewatch.refusal(press.verb, press.item);
+        press.outcome := 'refused';
+        press.because := coalesce(press.because, CASE
+            -- An action on a job type, a cause or a batch compares its subject in its own write.
+            WHEN press.item IS NULL THEN CASE WHEN press.error IS NULL THEN 'changed_meanwhile' END
+            WHEN (press.state_now, press.fence_now) IS DISTINCT FROM (press.seen_state, press.seen_fence)
+            THEN 'changed_meanwhile'
+            ELSE fencewatch.refusal(press.verb, press.item) END);
+        IF press.because IS NULL THEN
+            press.because := 'internal_error';
+            RAISE WARNING 'the action % failed for no known reason: %', press.verb,
+                coalesce(press.error, 'it changed no row') USING ERRCODE = 'FW007';
         END IF;
-        press.outcome := CASE WHEN press.because IS NULL THEN 'changed' ELSE 'refused' END;
-        press.because := coalesce(press.because, 'changed_meanwhile');
     END IF;
     IF press.outcome = 'refused' THEN   -- for a mirrored item, fencewatch.refusal also says what its row has met
         press.outcome := CASE WHEN press.because IN ('locked', 'unreachable', 'unconfirmed') THEN 'busy'

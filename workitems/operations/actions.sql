@@ -6,7 +6,12 @@
 -- does a foreign worker's harmless item: its table or its job type may bar a redrive.
 CREATE OR REPLACE FUNCTION fencewatch.revoke(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    before record;
 BEGIN
+    SELECT w.effect_fence, w.waiting_in_worker INTO before
+      FROM fencewatch.work_item w
+     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(press.item));
     UPDATE fencewatch.work_item w
        SET state = d.next_state,
            fence = w.fence + 1,
@@ -28,10 +33,16 @@ BEGIN
        AND w.state = press.seen_state
        AND w.fence = press.seen_fence
        AND fencewatch.refusal('revoke', press.item) IS NULL
-       -- If either has changed since, the item is not changed, and the person learns that.
+       -- The worker may start the job, or stamp its effect, while this statement waits for the row.
        AND w.effect_fence IS NOT DISTINCT FROM seen.effect_fence
        AND w.waiting_in_worker = seen.waiting_in_worker
     RETURNING 'applied', w.state, w.fence INTO press.outcome, press.state_now, press.fence_now;
+    IF NOT FOUND THEN   -- neither changes the state or the fence, so close_press would not see it
+        SELECT 'changed_meanwhile' INTO press.because
+          FROM fencewatch.work_item w
+         WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(press.item))
+           AND (w.effect_fence, w.waiting_in_worker) IS DISTINCT FROM (before.effect_fence, before.waiting_in_worker);
+    END IF;
 END $$;
 
 -- Requeue an unknown item, given a fresh did_not_happen verdict or if it is safe to repeat, or a failed one that ran

@@ -212,7 +212,8 @@ BEGIN
 END $$;
 
 -- Approve another user's request: perform its action through fencewatch.act, and return that action's result. The
--- request stays open if the item is locked, the last lookup has no clear answer, or the payload must be checked again.
+-- request stays open if the item is locked, the last lookup has no clear answer, the payload must be checked again, or
+-- the action has met a bug.
 CREATE OR REPLACE FUNCTION fencewatch.agree(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -228,7 +229,7 @@ BEGIN
       FROM fencewatch.act(of_verb => r.verb, of_item => r.op_digest, seen_state => r.state, seen_fence => r.fence,
                           of_subject => NULL, given => r.input - 'by_token', body => NULL, why => r.why,
                           proof => r.proof, of_token => gen_random_uuid(), of_batch => NULL) a;
-    IF press.outcome = 'busy' OR press.because = 'no_fresh_check' THEN
+    IF press.outcome = 'busy' OR press.because IN ('no_fresh_check', 'internal_error') THEN
         UPDATE fencewatch.second_person_request q
            SET ended_at = NULL, ended_xid = NULL, ended_by = NULL, ended_why = NULL, ended_as = NULL
          WHERE q.request_id = r.request_id;

@@ -18,6 +18,7 @@ SQLSTATES = {
     "FW004": "The operation id for a replacement is already in use, or looks like one that is.",
     "FW005": "The call names no tenant, and there is not exactly one. In Python: `TenantNeeded`.",
     "FW006": "The tenant is on another shard, which the DETAIL names. In Python: `LivesElsewhere`.",
+    "FW007": "A warning: an action failed for no known reason. Fencewatch's process logs it as an error.",
     "FW020": "Users, permissions and job types can be changed only on the shard `main`.",
     "FW021": "A metadata sync bundle is too old, meant for another shard, or not authentic.",
     "FW022": "A metadata sync bundle does not fit this shard's tables. Run `fencewatch migrate`.",

@@ -25,11 +25,13 @@ async def export() -> None:
 
 
 @app.task(name="pay", pass_context=True, retry=procrastinate.RetryStrategy(retry_exceptions=[TimeoutError]))
-async def pay(context: procrastinate.JobContext, *, times_out: bool = False) -> None:
+async def pay(context: procrastinate.JobContext, *, times_out: bool = False, fails_once: bool = False) -> None:
     if KIND != "healthy":
         await continued.wait()
     if times_out:
         raise TimeoutError
+    if fails_once and not context.job.attempts:
+        raise ValueError("no such currency")
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
     opener.addheaders = [("Idempotency-Key", str(context.job.id))]
     opener.open(f"{BANK_URL}/payments", data=b"{}").close()

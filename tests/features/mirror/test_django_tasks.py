@@ -4,7 +4,7 @@ import json
 import os
 import re
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from tests.features.mirror.procrastinate_queue import VENV
 from tests.features.mirror.starting import grant_as_printed, start
 from tests.features.mirror.team import Team
 from tests.features.mirror.tenants import assert_apart
+from tests.fixtures.attach_folder import Folder
 from tests.fixtures.cluster import Cluster
 from tests.fixtures.processes import wait_until
 
@@ -26,6 +27,9 @@ pytestmark = pytest.mark.programs
 
 APP = Path(__file__).with_name("django_tasks_app.py")
 BUILT_IN = 'extends = "django-tasks-db"\n'
+QUARANTINING = f"""{BUILT_IN}read.state = '''CASE status WHEN 'READY' THEN 'queued' WHEN 'RUNNING' THEN 'claimed'
+    WHEN 'SUCCESSFUL' THEN 'succeeded' WHEN 'FAILED' THEN 'quarantined' END'''
+"""
 TABLE = "django_tasks_database_dbtaskresult"
 FAILS = {"fails_once": True}
 
@@ -147,3 +151,18 @@ def test_tenants_from_the_arguments_are_kept_apart_and_a_later_migration_is_not_
 
     project.team.run("INSERT INTO django_migrations VALUES (DEFAULT, 'django_tasks_database', '0022_next', now())")
     assert start(project.team).table.read_only.endswith("--profile django-tasks-db")
+
+
+def test_a_quarantined_task_is_approved_and_runs_once(project: Project, tmp_path: Path) -> None:
+    (task,) = project.enqueue(FAILS)
+    project.work()
+    grant_as_printed(project.team, "public")
+    tmp_path.chmod(0o711)
+    (tmp_path / "ops").mkdir()
+    (tmp_path / "ops/profile.toml").write_text(QUARANTINING)
+    with closing(Folder(tmp_path / "ops")) as folder:
+        running = folder.attach("--url", project.team.url, "--user=ada", "--user=ben", "--profile=profile.toml")
+        running.user("ada").act(folder.page(task), "approve", second=running.user("ben"))
+        project.work()
+        wait_until(lambda: folder.ask("SELECT state FROM work_item") == [("succeeded",)], what="a scan sees the run")
+    assert (list(project.bank.effects), project.bank.repeats, project.of(task)) == ([task], 0, "SUCCESSFUL")

@@ -1,6 +1,7 @@
 """The built-in profile of procrastinate, on that library's own tables, functions and workers."""
 
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -15,11 +16,17 @@ from fencewatch.workitems.features.mirror.source import CannotWatch, Source
 from fencewatch.workitems.features.mirror.table import Table, inspect
 from tests.features.mirror.attached import Attached, words
 from tests.features.mirror.procrastinate_queue import VENV, Queue, procrastinate_queue
+from tests.features.mirror.starting import grant_as_printed
 from tests.features.mirror.team import Team
 from tests.features.mirror.tenants import assert_apart
+from tests.fixtures.attach_folder import Folder
 from tests.fixtures.cluster import Cluster
+from tests.fixtures.processes import wait_until
 
 BUILT_IN = 'extends = "procrastinate"\n'
+QUARANTINING = f"""{BUILT_IN}read.state = '''CASE status WHEN 'todo' THEN 'queued' WHEN 'doing' THEN 'claimed'
+    WHEN 'succeeded' THEN 'succeeded' WHEN 'failed' THEN 'quarantined' ELSE 'unknown' END'''
+"""
 # The guide of earlier releases gave this view, so teams have it.
 VIEW = """
 CREATE VIEW procrastinate_work AS
@@ -237,3 +244,19 @@ def test_a_frozen_workers_late_write_is_rejected_only_while_its_job_is_parked(qu
     assert [queue.of(job, "xmin") for job in parked] == versions
     assert [queue.of(job) for job in claimed + waiting] == ["succeeded", "todo"] * 2
     assert set(queue.bank.effects) == {parked[0], claimed[0], waiting[0]}, "nothing stops its calls"
+
+
+@pytest.mark.programs
+def test_a_quarantined_job_is_approved_and_runs_once(queue: Queue, tmp_path: Path) -> None:
+    job = queue.defer(fails_once=True)
+    queue.worker("healthy")
+    queue.wait_for(job, "failed")
+    grant_as_printed(queue.team, "public")
+    tmp_path.chmod(0o711)
+    (tmp_path / "ops").mkdir()
+    (tmp_path / "ops/profile.toml").write_text(QUARANTINING)
+    with closing(Folder(tmp_path / "ops")) as folder:
+        running = folder.attach("--url", queue.team.url, "--user=ada", "--user=ben", "--profile=profile.toml")
+        running.user("ada").act(folder.page(job), "approve", second=running.user("ben"))
+        wait_until(lambda: folder.ask("SELECT state FROM work_item") == [("succeeded",)], what="a scan sees the run")
+    assert (list(queue.bank.effects), queue.bank.repeats, queue.of(job)) == ([job], 0, "succeeded")

@@ -361,9 +361,9 @@ DECLARE
     by_verb text := nullif(current_setting('fencewatch.action', true), '')::jsonb ->> 'verb';
     changes text[] := ARRAY['state', 'fence', 'outcome_code']
         || (SELECT v.changes FROM fencewatch.verbs() v WHERE v.verb = by_verb);
-    most_attempts int := CASE WHEN OLD.state IN ('unknown', 'failed_terminal')
-                              THEN greatest(OLD.max_attempts, OLD.attempts + 1)
-                              ELSE OLD.max_attempts + 1 END;
+    -- An action grants one more attempt. A team's own table may have no limit (0), or attempts beyond its limit.
+    most_attempts int := greatest(OLD.attempts + 1, CASE WHEN OLD.state IN ('unknown', 'failed_terminal')
+                                                         THEN OLD.max_attempts ELSE OLD.max_attempts + 1 END);
     -- A claim that ended in quarantine did nothing, and neither did one that is revoked before it began.
     did_nothing boolean := NEW.state = 'queued'
     AND (OLD.state = 'claimed' OR OLD.state = 'quarantined' AND OLD.stamping_fence IS NOT DISTINCT FROM OLD.fence);
