@@ -50,3 +50,6 @@ class Table:
 
     def is_shared(self, row, names):
         return self.has_twins
+
+    def note_twin(self, row):
+        pass

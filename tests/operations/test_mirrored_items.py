@@ -48,6 +48,50 @@ def test_an_item_whose_row_shares_its_identity_is_not_reconciled(ada: Any, tenan
     assert perform(ada, "reconcile", tenant, "op-2").outcome == "applied"
 
 
+def last_answer(superuser: Any) -> tuple[str, dict[str, Any]]:
+    verdict, evidence = superuser.execute("SELECT verdict, evidence FROM reconcile_run ORDER BY run_id DESC").fetchone()
+    return verdict, evidence
+
+
+@pytest.mark.parametrize("twin", ["had_twin = true", "item_operation = operation_id"])
+@pytest.mark.parametrize(
+    ("verdict", "given", "kept"),
+    [
+        ("happened", {"effects_found": 2}, {"open_records": 2}),
+        ("happened", {"asked": "by key"}, {"asked": "by key", "open_records": 1}),
+        ("did_not_happen", {"proof": "it finds a known success"}, {}),
+    ],
+)
+def test_a_lookup_proves_nothing_about_a_row_with_a_twin(ada, tenant, superuser, twin, verdict, given, kept) -> None:
+    assert perform(ada, "reconcile", tenant).outcome == "applied"
+    superuser.execute(f"UPDATE mirrored_row SET {twin} WHERE operation_id = 'op-1'")
+    assert answer_waiting_run(verdict, evidence=given, job_type="payouts") == "unknown"
+    found, evidence = last_answer(superuser)
+    assert "another row" in evidence.pop("but")
+    assert (found, evidence, superuser.execute("TABLE double_effect").rowcount) == ("cannot_tell", kept, 0)
+    look_up(ada, tenant, "op-2")
+    assert last_answer(superuser)[0] == "did_not_happen"
+
+
+def test_a_lookup_that_cannot_tell_about_a_twin_keeps_its_own_reason(ada: Any, tenant: str, superuser: Any) -> None:
+    superuser.execute("UPDATE mirrored_row SET had_twin = true")
+    assert perform(ada, "reconcile", tenant).outcome == "applied"
+    answer_waiting_run("cannot_tell", evidence={"but": "the provider is down"}, job_type="payouts")
+    assert last_answer(superuser) == ("cannot_tell", {"but": "the provider is down"})
+
+
+def test_a_shared_value_counts_until_the_lookup_is_declared_anew(ada: Any, tenant: str, superuser: Any) -> None:
+    assert perform(ada, "reconcile", tenant).outcome == "applied"
+    answer_waiting_run("cannot_tell", evidence={"shared": "charge"}, job_type="payouts")
+    verdicts = []
+    for operation_id in ("op-1", "op-2"):
+        look_up(ada, tenant, operation_id)
+        verdicts.append(last_answer(superuser)[0])
+    superuser.execute("UPDATE job_type SET declared_at = clock_timestamp() WHERE name = 'payouts'")
+    look_up(ada, tenant)
+    assert [*verdicts, last_answer(superuser)[0]] == ["cannot_tell", "did_not_happen", "did_not_happen"]
+
+
 def test_an_attached_table_offers_only_the_actions_that_are_known_to_work_there(tenant: str, superuser: Any) -> None:
     """Another action may change a column that the team's workers never see, and still be audited as applied."""
     names = sorted({*VERBS, *labels.PERMISSIONS})

@@ -254,6 +254,12 @@ BEGIN
             'with at most 8,000 characters of evidence' USING ERRCODE = 'FW002';
     END IF;
     SELECT * INTO run FROM fencewatch.reconcile_run r WHERE r.run_id = of_run;
+    IF of_verdict <> 'cannot_tell' AND fencewatch.asked_by_shared_id(run) THEN
+        proof := coalesce(proof, '{}') - '{proof,effects_found}'::text[] || jsonb_strip_nulls(jsonb_build_object(
+            'but', 'another row has or had the same id, so the answer may be about that row',
+            'open_records', CASE of_verdict WHEN 'happened' THEN coalesce(fencewatch.effects_found(proof), 1) END));
+        of_verdict := 'cannot_tell';
+    END IF;
     run.evidence := proof;
     IF run.purpose = 'recount' THEN
         RETURN fencewatch.land_recount(of_run, of_owner, of_verdict, proof);
@@ -326,6 +332,16 @@ BEGIN
     END IF;
     RETURN state_now;
 END $$;
+
+-- True if another row has or had the id by which a run has asked: the operation id, or a column that an earlier run of
+-- the same lookup found `shared` (features/foreign/lookup.py).
+CREATE OR REPLACE FUNCTION fencewatch.asked_by_shared_id(run fencewatch.reconcile_run) RETURNS boolean
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.has_twin_row(run.item_id)
+           OR EXISTS (SELECT FROM fencewatch.reconcile_run r
+                        JOIN fencewatch.job_type t ON t.name = run.job_type
+                       WHERE r.item_id = run.item_id AND r.evidence ? 'shared' AND r.asked_at >= t.declared_at)
+$$;
 
 -- True if a run looked up a foreign worker's item before its settle time was over. Such a lookup cannot fence off calls
 -- in flight, so only the settle time protects against them.
@@ -404,7 +420,7 @@ GRANT EXECUTE ON FUNCTION
     fencewatch.note_run, fencewatch.redrive_on_schedule, fencewatch.refusal, fencewatch.verb_may, fencewatch.fence_base,
     fencewatch.held_types, fencewatch.timeline, fencewatch.nothing_lost, fencewatch.may_be_lost, fencewatch.window_from,
     fencewatch.can_be_asked, fencewatch.acted_in, fencewatch.next_ask, fencewatch.settles_at,
-    fencewatch.asked_too_early, fencewatch.reconcile_horizons
+    fencewatch.asked_too_early, fencewatch.reconcile_horizons, fencewatch.asked_by_shared_id
     TO fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.next_asks TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION

@@ -83,5 +83,6 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE w.tenant_id = run.tenant_id AND w.operation_id = run.operation_id AND effects > 1
 $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.schedule_recounts, fencewatch.land_recount, fencewatch.note_effects_found
+GRANT EXECUTE ON FUNCTION
+    fencewatch.schedule_recounts, fencewatch.land_recount, fencewatch.note_effects_found, fencewatch.effects_found
     TO fencewatch_reconciling;

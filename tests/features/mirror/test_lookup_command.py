@@ -179,3 +179,18 @@ def test_no_front_end_refunds_twice(folder, team, system):
         rejected: 0,
     }
     assert "Traceback" not in running.said
+
+
+def test_an_unpaid_row_with_the_id_of_a_paid_one_stays_unknown_and_its_page_says_why(folder, team, system):
+    (folder.path / "profile.toml").write_text(PROFILE.replace("[write]", 'operation_id = "key"\n[write]'))
+    provider = Provider(system)
+    for status, key in (("succeeded", "ch_1"), ("dead", "ch_1"), ("dead", "ch_2")):
+        add(team, "refund", status, key)
+    provider.refund("ch_1")
+    provider.refund("ch_2")
+    running = attach(folder, team, RECIPE.replace('operation_prefix = "ch_"', "").replace('"5m"', '"1s"'))
+    assert verdicts(folder, ["ch_1", "ch_2"]) == [DOUBT, YES]
+    ada, page = running.user("ada"), folder.page("ch_1")
+    wait_until(lambda: "another row has or had the same id" in ada.text(page), what="the page says why")
+    assert folder.ask("SELECT state FROM work_item WHERE operation_id = 'ch_1'") == [("unknown",)]
+    assert team.run("SELECT status FROM jobs ORDER BY id").fetchall() == [("succeeded",), ("dead",), ("succeeded",)]

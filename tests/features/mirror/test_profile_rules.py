@@ -258,7 +258,9 @@ def test_a_lookup_sends_no_id_that_fencewatch_has_made_up(team: Team, attach, mo
     attached.let_settle()
     answers = "SELECT DISTINCT operation_id, verdict FROM reconcile_run WHERE ended_at IS NOT NULL"
     wait_until(lambda: (keeper.step(), attached.ours.execute(answers).rowcount)[1] == 2, what="both are looked up")
-    assert dict(attached.ours.execute(answers).fetchall()) == {"0": "cannot_tell", "1 (key 5)": "happened"}
+    assert dict(attached.ours.execute(answers).fetchall()) == {"0": "cannot_tell", "1 (key 5)": "cannot_tell"}
+    found = "SELECT DISTINCT operation_id FROM reconcile_run WHERE evidence ? 'open_records'"
+    assert attached.ours.execute(found).fetchall() == [("1 (key 5)",)], "it asked for 1, which row 1 has too"
 
 
 @pytest.mark.parametrize(

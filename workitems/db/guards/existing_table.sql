@@ -195,6 +195,13 @@ BEGIN
              WHERE a.names ? 'key');
 END $$;
 
+-- True if another row of an attached table is known to have, or to have had, an item's tenant and operation id.
+CREATE OR REPLACE FUNCTION fencewatch.has_twin_row(of_item bigint) RETURNS boolean
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT EXISTS (SELECT FROM fencewatch.mirrored_row m
+                    WHERE m.item_id = of_item AND (m.is_shared OR m.had_twin OR m.item_operation IS NOT NULL))
+$$;
+
 -- The id by which other systems know an item's operation. A further row with that id has an item with a longer one.
 CREATE OR REPLACE FUNCTION fencewatch.outside_id(of_item bigint, of_operation text) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$

@@ -10,6 +10,8 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.features.foreign.rows import Row, Selection, Values, accounts, reading
 from fencewatch.workitems.features.foreign.sources import SourceError
 from fencewatch.workitems.features.mirror.catalog import WITH_ZONE, WITHOUT_ZONE
+from fencewatch.workitems.features.mirror.changes import TableRefused
+from fencewatch.workitems.features.mirror.rows import look_up
 from fencewatch.workitems.features.mirror.source import parse_url
 from fencewatch.workitems.features.mirror.store import Mirror
 from fencewatch.workitems.features.mirror.table import Table, inspect
@@ -42,6 +44,7 @@ class AttachedRows:
                 values={**row.values, "tenant_id": claim.tenant_id, "operation_id": claim.operation_id},
                 age=max(row.age, mirror.clock() - claim.window_from.timestamp() if claim.window_from else 0),
                 key=key or (),
+                item_id=item_id,
                 is_tenant_made_up="tenant_id" not in search.table.profile.read,
             )
 
@@ -58,6 +61,12 @@ class AttachedRows:
         """Return whether another row has the same values for these placeholders."""
         with self._search() as (search, _):
             return search.has_twins({name: row.values[name] for name in names})
+
+    def note_twin(self, row: Row) -> None:
+        """Search for another row with the same tenant and operation id, and if there is one, store that with the item."""
+        with self._search() as (search, mirror):
+            if row.key and search.has_operation_twin(row.key):
+                mirror.call("SELECT fencewatch.note_shared_identity(%s)", row.item_id)
 
     def columns(self) -> list[str]:
         """Return the names of the table's columns."""
@@ -109,6 +118,13 @@ class _Search:
 
     def has_twins(self, wanted: Values) -> bool:
         return len(self._read(f"SELECT 1 FROM {self.table.name} t WHERE {self._equal(wanted)} LIMIT 2")) > 1
+
+    def has_operation_twin(self, key: Sequence[str]) -> bool:
+        rows = look_up(self._theirs, self.table, [tuple(key)])
+        try:
+            return any(self._theirs.has_twin(self.table, row, counts_failed=True) for row in rows)
+        except TableRefused as error:
+            raise SourceError(str(error)) from None
 
     def _rows(self, moment: str, source: str) -> list[Row]:
         names = self._selection.names

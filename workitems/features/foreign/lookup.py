@@ -80,21 +80,25 @@ class LookUp:
         """Query the target system for whether a row's operation happened, and return the verdict.
 
         This does not wait for an earlier worker's call that may still be in flight. The database enforces that wait,
-        the job type's `settle_time`, later.
+        the job type's `settle_time`, later. It also takes no verdict about a row whose id another row has or had.
         """
         found, owner = self.find(row.values), self.reader.ownership
-        if found.answer.verdict == Verdict.CANNOT_TELL:
-            return found.answer
+        is_unclear = found.answer.verdict == Verdict.CANNOT_TELL
+        names = owner.identity | owner.account
         try:
-            if "operation_id" not in owner.identity and rows.is_shared(row, owner.identity | owner.account):
-                return _doubt(
-                    found, f"another row has the same {' and '.join(sorted(owner.identity))}", ownership.ADVICE
-                )
+            # Twins are sought after the answer, which may be a new one's, and also without one: a queue deletes old rows.
+            rows.note_twin(row)
+            if "operation_id" not in owner.identity and all(map(row.values.get, names)) and rows.is_shared(row, names):
+                shared = " and ".join(sorted(owner.identity))
+                doubt = _doubt(found, f"another row has the same {shared}", ownership.ADVICE)
+                return replace(doubt, evidence={**doubt.evidence, "shared": shared})
+            if is_unclear:
+                return found.answer
             if found.answer.verdict == Verdict.DID_NOT_HAPPEN:
                 return self._proved(found, row, rows)
             return self._counted(found, row, rows)
         except SourceError as error:
-            return _doubt(found, str(error))
+            return found.answer if is_unclear else _doubt(found, str(error))
 
     def find(self, values: Values) -> Finding:
         """Ask the target once about a row with these values."""

@@ -27,6 +27,7 @@ class Row:
     age: float = 0.0
     attempts: int | None = None
     key: Sequence[str] = field(default=(), repr=False)  # in an attached table
+    item_id: int | None = None  # of the item that mirrors it
     is_gone: bool = False
     is_tenant_made_up: bool = False
 
@@ -51,6 +52,9 @@ class Rows(Protocol):
 
     def is_shared(self, row: Row, names: Collection[str]) -> bool:
         """Return whether another row has the same values for these placeholders."""
+
+    def note_twin(self, row: Row) -> None:
+        """Search for another row with the same tenant and operation id, and if there is one, store that with the item."""
 
     def columns(self) -> list[str]:
         """Return the names of the table's columns."""
@@ -95,6 +99,9 @@ class AdoptedRows:
         """Return whether another row has the same values for these placeholders."""
         wanted = json.dumps({name: row.values[name] for name in names})
         return bool(self._call("has_foreign_twins(%s::jsonb)", wanted)[0][0])
+
+    def note_twin(self, row: Row) -> None:
+        """Do nothing, because the tenant and the operation id are this table's primary key."""
 
     def columns(self) -> list[str]:
         """Return the names of the table's columns."""

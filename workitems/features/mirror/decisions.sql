@@ -96,7 +96,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
        AND m.item_id = ANY (ARRAY(SELECT (SELECT w.item_id FROM fencewatch.work_item w
                                            WHERE (w.tenant_id, w.operation_id) = (r.tenant_id, r.operation_id))
                                     FROM unnest(given) r
-                                   WHERE r.item_operation <> r.operation_id AND r.row_key IS NOT NULL))
+                                   WHERE r.item_operation <> r.operation_id))
 $$;
 
 -- Give each row its item's operation id. A profile's own operation_id need not be unique, so each further row with an

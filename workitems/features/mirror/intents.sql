@@ -123,8 +123,8 @@ CREATE OR REPLACE FUNCTION fencewatch.note_failed_write(of_item bigint) RETURNS 
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s'
 AS $$ UPDATE fencewatch.mirrored_row m SET failed_at = clock_timestamp() WHERE m.item_id = of_item $$;
 
--- Note that a write has found another row with this item's operation id. Scans do not list a row that has succeeded,
--- and the queue may delete it.
+-- Note that a write or a lookup has found another row with this item's operation id. Scans do not list a row that has
+-- succeeded, and the queue may delete it.
 CREATE OR REPLACE FUNCTION fencewatch.note_shared_identity(of_item bigint) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s'
 AS $$ UPDATE fencewatch.mirrored_row m SET had_twin = true WHERE m.item_id = of_item $$;

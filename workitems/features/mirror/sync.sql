@@ -80,12 +80,11 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND (session_user <> 'fencewatch_web' OR fencewatch.context_sees(w.tenant_digest))
 $$;
 
--- True if another row is known to have, or to have had, an item's tenant and operation id.
+-- has_twin_row for the dashboard, limited to items that the user may see.
 CREATE OR REPLACE FUNCTION fencewatch.shares_identity(of_item bytea) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT m.is_shared OR m.had_twin OR m.item_operation IS NOT NULL
+    SELECT fencewatch.has_twin_row(w.item_id)
       FROM fencewatch.work_item w
-      JOIN fencewatch.mirrored_row m ON m.item_id = w.item_id
      WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
        AND fencewatch.context_sees(w.tenant_digest)
 $$;

@@ -88,8 +88,9 @@ class Transaction:
         """
         lists = changes.lists_for(table, row, item)
         for n, (name, set_list) in enumerate(lists.items()):
-            if name == "requeue":
-                self._require_no_twin(table, row)
+            # A twin may have run the operation, or may still, unless it has failed for good.
+            if name == "requeue" and self.has_twin(table, row, counts_failed=False):
+                raise TableRefused("another row has its operation id", because="identity_shared")
             before, row = row, self._set(table, row, set_list, safe_for=() if n else lists)
             changes.check(table, name, before, self._a_moment_later(table, row), item)
         ((xid,),) = self._connection.execute("SELECT pg_current_xact_id()::text").fetchall()
@@ -137,25 +138,26 @@ class Transaction:
         ((state, is_claimable),) = self.read(statement, row.key)
         return row._replace(state=state, is_claimable=is_claimable)
 
-    def _require_no_twin(self, table: Table, row: Row) -> None:
-        """Refuse to run an operation that another row has too, for that row may have run it, or may still."""
+    def has_twin(self, table: Table, row: Row, *, counts_failed: bool) -> bool:
+        """Return whether a row with another key has this row's tenant and operation id. Raises TableRefused."""
         read, value = table.profile.read, table.values
         if table.mapped or "operation_id" not in read:  # the key has found all of them
-            return
+            return False
         # The ids are compared in their own types, so that the team's index serves.
         of_row = f"FROM {table.name} t WHERE {_equal(table.key)}"
         twins = (
             f"SELECT 1 FROM {table.name} t WHERE ({read['operation_id']}) = (SELECT ({read['operation_id']}) {of_row})"
-            f" AND NOT ({_equal(table.key)}) AND {value['state']} IS DISTINCT FROM 'failed_terminal'"
+            f" AND NOT ({_equal(table.key)})"
         )
+        if not counts_failed:
+            twins += f" AND {value['state']} IS DISTINCT FROM 'failed_terminal'"
         if (tenant := read.get("tenant_id")) and row.tenant_id != NO_TENANT:  # a row without one may be anybody's
             of_type = f"SELECT typcategory = 'S' FROM pg_type WHERE oid = pg_typeof((SELECT ({tenant}) {of_row}))"
             ((is_text,),) = self.read(of_type, row.key)
             has_none = f"({tenant}) IS NULL" + f" OR ({tenant}) = ''" * is_text
             twins += f" AND (({tenant}) = (SELECT ({tenant}) {of_row}) OR {has_none})"
         try:
-            if self.read(f"{twins} LIMIT 1", row.key):
-                raise TableRefused("another row has its operation id", because="identity_shared")
+            return bool(self.read(f"{twins} LIMIT 1", row.key, table.settings))
         except psycopg.errors.QueryCanceled:
             raise TableRefused("the search for rows with the same read.operation_id needs an index on it") from None
 
