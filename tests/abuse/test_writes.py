@@ -267,7 +267,7 @@ MAY_CALL: dict[str, set[str]] = {
         "note_shared_identity",
         *("lost_seals", "why_seal_is_missing", "enter_lost_seals"),
         *CHECK_IN,
-        "suspend",
+        *("suspend", "suspend_epoch"),
         *("pauses", "periodic_jobs"),
         *("archive", "keep_publication", "is_publication_awaited", "retire", "seal", "seal_numbered", "sweep"),
         *("close_notice", "keep_channels", "notice_channels", "open_notice", "waiting_work", "forget"),

@@ -14,7 +14,7 @@ from django.test import override_settings
 from django.urls import reverse
 
 from fencewatch.workitems.db.restore import status
-from fencewatch.workitems.features.audit import proofs, publication, seals, tasks
+from fencewatch.workitems.features.audit import lost_seals, proofs, publication, seals, tasks
 from fencewatch.workitems.features.audit.restores import REDO
 from fencewatch.workitems.features.restores import epochs
 from tests.factories.audit_log import (
@@ -147,6 +147,21 @@ def test_a_missing_seal_contradicts_a_lossless_move(went_back: None, kind: str) 
     with pytest.raises(CommandError, match=r"published \(seals 3 to 5\). Run `fencewatch restored --lost`"):
         restore(kind=kind)
     assert epochs.current().number == 1
+
+
+def test_a_missing_seal_does_not_suspend_an_epoch_that_began_after_it_was_missed(
+    went_back: None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def restore_after_the_finding(statement: str, *values: Any, **options: Any) -> Any:
+        found = fetch_value(statement, *values, **options)
+        if "why_seal_is_missing" in statement and epochs.current().number == 1:
+            epochs.start(kind="lossy")
+        return found
+
+    fetch_value = lost_seals.fetch_value
+    monkeypatch.setattr(lost_seals, "fetch_value", restore_after_the_finding)
+    tasks.publish()
+    assert (epochs.current().number, suspension()) == (2, None)
 
 
 def test_a_cut_after_a_restore_is_named_and_suspends_again(

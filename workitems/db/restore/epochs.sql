@@ -25,16 +25,32 @@ BEGIN
              LIMIT 1);
 END $$;
 
--- Suspend all work until a new epoch starts. If the database is already suspended, keep the first reason.
-CREATE OR REPLACE FUNCTION fencewatch.suspend(because text) RETURNS void
+-- Suspend all work for a finding about one epoch, until a new epoch starts. If the database is already suspended, keep
+-- the first reason. Return false, and change nothing, if that epoch has ended: the next one may explain the finding.
+CREATE OR REPLACE FUNCTION fencewatch.suspend_epoch(of_epoch int, because text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
+    PERFORM FROM fencewatch.epoch e WHERE e.number = of_epoch AND e.suspended_because IS NULL
+        FOR NO KEY UPDATE;   -- this waits for start_epoch, whose new row only the next statement can see
+    IF EXISTS (SELECT FROM fencewatch.epoch e WHERE e.number > of_epoch) THEN
+        RETURN false;
+    END IF;
     UPDATE fencewatch.epoch e SET suspended_at = clock_timestamp(), suspended_because = because
-     WHERE e.number = (SELECT max(number) FROM fencewatch.epoch) AND e.suspended_because IS NULL;
+     WHERE e.number = of_epoch AND e.suspended_because IS NULL;
     IF FOUND THEN
         PERFORM fencewatch.enter('suspend', 'applied', of_subject => jsonb_build_object('because', because),
                                  why => nullif(current_setting('fencewatch.reason', true), ''));
     END IF;
+    RETURN true;
+END $$;
+
+-- Suspend the newest epoch, for a reason that no new epoch removes, such as an operator's command.
+CREATE OR REPLACE FUNCTION fencewatch.suspend(because text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    LOOP
+        EXIT WHEN fencewatch.suspend_epoch((SELECT max(e.number) FROM fencewatch.epoch e), because);
+    END LOOP;
 END $$;
 
 -- Return the timeline to record on a new item. During the resend period this is a timeline from before the restore,
@@ -137,6 +153,6 @@ GRANT EXECUTE ON FUNCTION fencewatch.suspension()
 GRANT EXECUTE ON FUNCTION fencewatch.epoch_base(), fencewatch.next_fence(bigint, bigint, bigint),
     fencewatch.first_enqueued(timestamptz), fencewatch.server_timeline()
     TO fencewatch_web, fencewatch_worker, fencewatch_keeping, fencewatch_actions, fencewatch_reconciling;
-GRANT EXECUTE ON FUNCTION fencewatch.suspend(text) TO fencewatch_keeper;
+GRANT EXECUTE ON FUNCTION fencewatch.suspend(text), fencewatch.suspend_epoch(int, text) TO fencewatch_keeper;
 GRANT EXECUTE ON FUNCTION fencewatch.next_shift TO fencewatch_worker, fencewatch_actions, fencewatch_reconciling;
 GRANT EXECUTE ON FUNCTION fencewatch.with_next_fence TO fencewatch_actions, fencewatch_reconciling;

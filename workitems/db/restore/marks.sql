@@ -102,13 +102,18 @@ BEGIN
     IF ahead.at IS NOT NULL THEN
         suspension := coalesce(e.suspended_because, 'went_back');
         IF writes THEN
-            PERFORM fencewatch.suspend('went_back');
+            PERFORM fencewatch.suspend_epoch(e.number, 'went_back');
             UPDATE fencewatch.epoch o
                SET seen_at = greatest(o.seen_at, to_timestamp(ahead.at / 1e6)),
                    seen_timeline = greatest(o.seen_timeline, ahead.timeline)
              WHERE o.number = e.number
                AND (o.seen_at >= to_timestamp(ahead.at / 1e6) AND o.seen_timeline >= ahead.timeline) IS NOT TRUE;
         END IF;
+    END IF;
+    -- Each statement above has its own snapshot. If an epoch began between them, their findings are about the old one.
+    IF EXISTS (SELECT FROM fencewatch.epoch o WHERE o.number > e.number) THEN
+        SELECT * INTO suspension, mark FROM fencewatch.check_in(marks, of_host);
+        RETURN;
     END IF;
     IF suspension IS NOT NULL OR of_host IS NULL OR NOT writes THEN
         RETURN;

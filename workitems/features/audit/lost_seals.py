@@ -39,6 +39,7 @@ def account_for(newest_first: Iterable[Seal], *, using: str) -> None:
 
     If no restore does, raise NotInLog. The database is then also suspended, unless a failover may have lost the seals.
     """
+    epoch = fetch_value("SELECT max(number) FROM fencewatch.epoch", using=using)
     lacking = missing(newest_first, using=using)
     newest = next(lacking, None)
     if newest is None:
@@ -47,8 +48,9 @@ def account_for(newest_first: Iterable[Seal], *, using: str) -> None:
     if cause == "failover":
         raise NotInLog(newest, " A failover may have lost it: `fencewatch restored --lost` records that.")
     if cause is None:
-        execute("SELECT fencewatch.suspend('published_seal')", using=using)
-        raise NotInLog(newest, " The database is suspended.")
+        if fetch_value("SELECT fencewatch.suspend_epoch(%s, 'published_seal')", [epoch], using=using):
+            raise NotInLog(newest, " The database is suspended.")
+        raise NotInLog(newest, " A new epoch has just begun, and may explain that.")
     enter([newest, *lacking], using=using)
 
 
