@@ -34,7 +34,7 @@ def on_starting(server: Any) -> None:
 def post_worker_init(worker: Any) -> None:
     """Keep checking that this server's actions can reach the attached table, if there is one."""
     if settings.ATTACHED_URL:
-        from fencewatch.workitems.features.mirror.access import start_in_web_worker
+        from fencewatch.workitems.mirror.writing.access_check import start_in_web_worker
 
         start_in_web_worker(settings.BIND)
 

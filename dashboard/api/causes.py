@@ -13,10 +13,10 @@ from fencewatch.dashboard.api.problems import Problem, shard_down
 from fencewatch.dashboard.people.access import Person, TooSlow
 from fencewatch.dashboard.services.json_types import Digest, Time
 from fencewatch.dashboard.services.shapes import OfMirror, mirror_as_json
-from fencewatch.workitems.features.mirror import status as mirror
 from fencewatch.workitems.queries.common.cursors import Position
 from fencewatch.workitems.queries.overview import overview
 from fencewatch.workitems.queries.overview.causes import Waiting
+from fencewatch.workitems.queries.status import mirror
 
 CauseId = Annotated[str, WithJsonSchema({"type": "string", "pattern": "^[0-9a-f]{20}$"})]
 _NOT_NEEDED = {"the rates", "queued items", "batches", "scheduled reconciles"}  # parts of the overview

@@ -37,15 +37,15 @@ from fencewatch.workitems.conf import environment
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.foreign import job_types
 from fencewatch.workitems.features.foreign.attached_rows import columns_of
-from fencewatch.workitems.features.mirror import attachment, identities
-from fencewatch.workitems.features.mirror.names import Names
-from fencewatch.workitems.features.mirror.profile import Description
 from fencewatch.workitems.features.project import database_setup, environment_file, urls
 from fencewatch.workitems.features.project.urls import OWNER
 from fencewatch.workitems.features.retention.announcements import of_defaults
 from fencewatch.workitems.features.setup.setup_mirror import DATA, MirrorSetup, is_mirror, require_empty, user_names
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED, ON_THIS_MACHINE, place_of
 from fencewatch.workitems.maintenance.config_files import bad_files, warn_of_names
+from fencewatch.workitems.mirror.store import attachment, identities
+from fencewatch.workitems.mirror.table.names import Names
+from fencewatch.workitems.mirror.table.profile import Description
 
 BIND, URL, JOB_TYPES = "FENCEWATCH_BIND", "FENCEWATCH_URL", "FENCEWATCH_JOB_TYPES"
 OPTIONS = "FENCEWATCH_ATTACH_OPTIONS"

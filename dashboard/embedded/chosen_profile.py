@@ -6,13 +6,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from fencewatch.dashboard.embedded.serving import Say
-from fencewatch.workitems.features.mirror.catalog import describe
-from fencewatch.workitems.features.mirror.mistakes import check_profile
-from fencewatch.workitems.features.mirror.names import Names
-from fencewatch.workitems.features.mirror.profile import Description, Profile
-from fencewatch.workitems.features.mirror.profile_file import Mistake, built_in_names, read_profile
-from fencewatch.workitems.features.mirror.source import CannotWatch, Reads
-from fencewatch.workitems.features.mirror.table import Table
+from fencewatch.workitems.mirror.profiles.mistakes import check_profile
+from fencewatch.workitems.mirror.profiles.profile_file import built_in_names, read_profile
+from fencewatch.workitems.mirror.table.catalog import describe
+from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads
+from fencewatch.workitems.mirror.table.names import Names
+from fencewatch.workitems.mirror.table.profile import Description, Mistake, Profile
+from fencewatch.workitems.mirror.table.table import Table
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,13 +5,13 @@ from collections.abc import Callable, Iterator, Sequence
 import psycopg
 
 from fencewatch.dashboard.embedded.table_notes import on_row_security
-from fencewatch.workitems.features.mirror.catalog import find
-from fencewatch.workitems.features.mirror.drafting.draft import Draft, draft_of
-from fencewatch.workitems.features.mirror.drafting.draft_file import as_toml, printable, save
-from fencewatch.workitems.features.mirror.drafting.roles import likely_tables
-from fencewatch.workitems.features.mirror.names import USUAL_TABLE, Names
-from fencewatch.workitems.features.mirror.source import CannotWatch, Reads, cause_of
-from fencewatch.workitems.features.mirror.table import relation_of
+from fencewatch.workitems.mirror.profiles.drafting.draft import Draft, draft_of
+from fencewatch.workitems.mirror.profiles.drafting.draft_file import as_toml, printable, save
+from fencewatch.workitems.mirror.profiles.drafting.roles import likely_tables
+from fencewatch.workitems.mirror.table.catalog import find
+from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads, cause_of
+from fencewatch.workitems.mirror.table.names import USUAL_TABLE, Names
+from fencewatch.workitems.mirror.table.table import relation_of
 
 MOST_TABLES = 8
 POLICY_ERRORS = (psycopg.errors.UndefinedObject, psycopg.DataError)  # when a policy's setting has no value

@@ -11,11 +11,11 @@ from fencewatch.dashboard.embedded.serving import Say
 from fencewatch.dashboard.embedded.their_url import place
 from fencewatch.workitems.conf import environment
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.features.mirror.database_name import name_of
 from fencewatch.workitems.features.project import database_setup, environment_file, setup_checks, urls
 from fencewatch.workitems.features.project.urls import OWNER
 from fencewatch.workitems.features.setup.setup_mirror import DATA
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED
+from fencewatch.workitems.mirror.table.database_name import name_of
 
 _SECRETS = (*database_setup.VARIABLES.values(), "FENCEWATCH_SECRET_KEY", "FENCEWATCH_CONTEXT_KEY")
 _OF_OTHERS = ("OTHER_DATABASES", "REPLICAS", "PROJECT", "PEOPLE_TABLE", "PEOPLE_COLUMNS")

@@ -11,10 +11,10 @@ import psycopg
 
 from fencewatch.dashboard.embedded.their_table import reading
 from fencewatch.dashboard.embedded.their_url import TheirUrl, place
-from fencewatch.workitems.features.mirror.catalog import Relation, describe
-from fencewatch.workitems.features.mirror.source import CannotWatch, Reads, parse_url
 from fencewatch.workitems.features.project import environment_file
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED
+from fencewatch.workitems.mirror.table.catalog import Relation, describe
+from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads, parse_url
 
 _ATTACHED = "SELECT table_name, server ->> 'database', server ->> 'table' FROM fencewatch.attachment"
 _DATABASE = """

@@ -5,14 +5,14 @@ from collections.abc import Iterator
 
 import psycopg
 
-from fencewatch.workitems.features.mirror.built_in import other_queues
-from fencewatch.workitems.features.mirror.catalog import Relation
-from fencewatch.workitems.features.mirror.drafting.draft_file import printable
-from fencewatch.workitems.features.mirror.hidden_rows import hidden_states, may_hide_rows
-from fencewatch.workitems.features.mirror.privileges import missing_grants, missing_policies
-from fencewatch.workitems.features.mirror.profile import Library, Profile
-from fencewatch.workitems.features.mirror.source import Reads, cause_of
-from fencewatch.workitems.features.mirror.table import UNKNOWN_SCHEMA, Table
+from fencewatch.workitems.mirror.profiles.built_in import other_queues
+from fencewatch.workitems.mirror.profiles.drafting.draft_file import printable
+from fencewatch.workitems.mirror.profiles.privileges import missing_grants, missing_policies
+from fencewatch.workitems.mirror.table.catalog import Relation
+from fencewatch.workitems.mirror.table.connection import Reads, cause_of
+from fencewatch.workitems.mirror.table.hidden_rows import hidden_states, may_hide_rows
+from fencewatch.workitems.mirror.table.profile import Library, Profile
+from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA, Table
 
 SEARCHED_ROWS = 100_000  # for one that `unfinished` hides. Scans search the others
 _LATE_WRITES = {

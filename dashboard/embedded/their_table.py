@@ -18,15 +18,15 @@ from psycopg.conninfo import make_conninfo
 from fencewatch.dashboard.embedded.chosen_profile import choose, is_spelling
 from fencewatch.dashboard.embedded.first_draft import POLICY_ERRORS, offer_draft
 from fencewatch.dashboard.embedded.table_notes import notes_on
-from fencewatch.workitems.features.mirror import built_in, proposal
-from fencewatch.workitems.features.mirror.catalog import find
-from fencewatch.workitems.features.mirror.mistakes import UnfitSchema, check_profile
-from fencewatch.workitems.features.mirror.names import USUAL_TABLE, Names, names_of
-from fencewatch.workitems.features.mirror.profile import Description
-from fencewatch.workitems.features.mirror.reader import Reader
-from fencewatch.workitems.features.mirror.scan import Scan
-from fencewatch.workitems.features.mirror.source import CannotWatch, Source, cause_of, parse_url
-from fencewatch.workitems.features.mirror.table import Table
+from fencewatch.workitems.mirror.profiles import built_in, proposal
+from fencewatch.workitems.mirror.profiles.mistakes import UnfitSchema, check_profile
+from fencewatch.workitems.mirror.scanning.reader import Reader
+from fencewatch.workitems.mirror.scanning.scan import Scan
+from fencewatch.workitems.mirror.table.catalog import find
+from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, cause_of, parse_url
+from fencewatch.workitems.mirror.table.names import USUAL_TABLE, Names, names_of
+from fencewatch.workitems.mirror.table.profile import Description
+from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.text.times import duration_in
 
 LONGEST_CLAIM_SECONDS = 300

@@ -5,10 +5,10 @@ from dataclasses import dataclass, field
 
 from psycopg.conninfo import make_conninfo
 
-from fencewatch.workitems.features.mirror.source import CannotWatch, parse_url
 from fencewatch.workitems.features.project import environment_file
 from fencewatch.workitems.features.project.attached_url import PLACE
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED
+from fencewatch.workitems.mirror.table.connection import CannotWatch, parse_url
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -22,12 +22,12 @@ from fencewatch.dashboard.embedded.postgres import erase_postgres
 from fencewatch.dashboard.embedded.processes import ServerFailed
 from fencewatch.dashboard.embedded.serving import Say, serve, until_signal
 from fencewatch.dashboard.embedded.their_table import Given, take_libpq_variables
-from fencewatch.workitems.features.mirror.attachment import attach
-from fencewatch.workitems.features.mirror.source import CannotWatch, Source, cause_of
-from fencewatch.workitems.features.mirror.store import Mirror
-from fencewatch.workitems.features.mirror.sync import Sync
 from fencewatch.workitems.features.project import environment_file
 from fencewatch.workitems.maintenance.supervisor import Program
+from fencewatch.workitems.mirror.store.attachment import attach
+from fencewatch.workitems.mirror.store.mirror import Mirror
+from fencewatch.workitems.mirror.sync import Sync
+from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, cause_of
 
 # The mirror is small, and nothing in it has to survive a crash.
 POSTGRES = {

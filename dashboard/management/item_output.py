@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 
 from fencewatch.workitems.conf.mirror import is_mirror
-from fencewatch.workitems.features.mirror.status import DOUBTS, UNLISTED, Status
 from fencewatch.workitems.identifiers import show, show_fence
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.approvals.approval_requests import Request
 from fencewatch.workitems.queries.common.rows import Row, duration_in_words
+from fencewatch.workitems.queries.status.mirror import DOUBTS, UNLISTED, Status
 from fencewatch.workitems.queries.work.item import Item
 from fencewatch.workitems.text.control_characters import one_line
 

@@ -12,10 +12,10 @@ from fencewatch.dashboard.services.caller import Caller, ShardsMissing
 from fencewatch.dashboard.services.ownership import of_item
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.features.audit import id_export
-from fencewatch.workitems.features.mirror import status as mirror
 from fencewatch.workitems.operations import actions
 from fencewatch.workitems.queries.common.reading import in_parts
 from fencewatch.workitems.queries.common.scope import Filters, Scope
+from fencewatch.workitems.queries.status import mirror
 from fencewatch.workitems.queries.work import find, lists
 from fencewatch.workitems.queries.work.item import Item, read_item
 from fencewatch.workitems.queries.work.lists import Page, read_items

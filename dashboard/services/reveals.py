@@ -14,13 +14,13 @@ from fencewatch.dashboard.services.caller import Caller
 from fencewatch.dashboard.services.ownership import of_item
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
-from fencewatch.workitems.features.mirror.row_texts import CHANGED, NotRead, RowTexts, Text
 from fencewatch.workitems.jobs.payloads import LIMIT_BYTES
 from fencewatch.workitems.jobs.stores import PostgresPayloads, StoreUnreachable, payload_store
 from fencewatch.workitems.operations import actions, reveals
 from fencewatch.workitems.operations.actions import ActionResult, RevealedPayload
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.operations.reveals import RevealedItem
+from fencewatch.workitems.operations.row_reveals import CHANGED, NotRead, RowTexts, Text
 
 WHY_NOT = {
     "not_permitted": "Withheld: it needs the permission “Reveal payload”, which approvers have.",

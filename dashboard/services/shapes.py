@@ -10,10 +10,10 @@ from pydantic import Field
 
 from fencewatch.compat.commands import condition
 from fencewatch.dashboard.services.json_types import Digest, Fence, Time
-from fencewatch.workitems.features.mirror import status as mirror
 from fencewatch.workitems.operations.actions import Offer
 from fencewatch.workitems.queries.approvals.approval_requests import Request
 from fencewatch.workitems.queries.common.rows import Row
+from fencewatch.workitems.queries.status import mirror
 from fencewatch.workitems.queries.work.history import EVENTS_SHOWN
 from fencewatch.workitems.queries.work.item import Item as StoredItem
 

@@ -2,7 +2,7 @@
 
 from django import template
 
-from fencewatch.workitems.features.mirror.alarms import Alarm, open_alarms
+from fencewatch.workitems.operations.alarms import Alarm, open_alarms
 
 register = template.Library()
 

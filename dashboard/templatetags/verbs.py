@@ -7,11 +7,11 @@ from django import template
 from django.utils.safestring import mark_safe
 
 from fencewatch.workitems.conf.abilities import abilities
-from fencewatch.workitems.features.mirror.status import Status
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries.approvals.approval_requests import Request, RequestDecision
 from fencewatch.workitems.queries.common.job_facts import FROZEN
 from fencewatch.workitems.queries.common.rows import Row
+from fencewatch.workitems.queries.status.mirror import Status
 from fencewatch.workitems.queries.work.history import Event
 from fencewatch.workitems.verbs import VERBS, labels
 from fencewatch.workitems.verbs.row import Choice, Verb

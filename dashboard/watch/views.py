@@ -17,10 +17,10 @@ from fencewatch.dashboard.pages.common.tables import SORT
 from fencewatch.dashboard.pages.overview.signals import signals
 from fencewatch.dashboard.pages.overview.tables import WatchedCausesTable
 from fencewatch.dashboard.templating import render_to_string
-from fencewatch.workitems.features.mirror.status import status
 from fencewatch.workitems.queries.common.cause_labels import NO_CODE
 from fencewatch.workitems.queries.overview import overview
 from fencewatch.workitems.queries.overview.causes import SHOWN
+from fencewatch.workitems.queries.status.mirror import status
 
 # An allow-list, so that a new route stays blocked until it is added here.
 READ_ONLY_ROUTES = {"overview", "work", "item", "find", "inbox", "group", "sign-in", "sign-out", "health", "alive"}

@@ -117,6 +117,10 @@ def is_kept(name: str, graph: grimp.ImportGraph) -> bool:
         ("core", "workitems.jobs.work", "fencewatch.compat.names"),
         ("core", "workitems.worker.engine", "fencewatch.workitems.maintenance.per_shard"),  # an indirect import
         ("button", "dashboard.services.actions", "fencewatch.workitems.features.cluster.shards"),
+        ("core", "workitems.mirror.writing.writes", "fencewatch.workitems.features.foreign.lookup"),
+        ("layers", "workitems.mirror.sync", "fencewatch.workitems.operations.actions"),
+        ("mirror", "workitems.mirror.store.mirror", "fencewatch.workitems.mirror.writing.session"),
+        ("mirror", "workitems.mirror.table.table", "fencewatch.workitems.mirror.profiles.profile_file"),
         ("layers", "workitems.protocol.lease", "fencewatch.workitems.jobs.work"),
     ],
 )

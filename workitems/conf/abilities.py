@@ -1,6 +1,6 @@
 """Capability flags of this installation's work table. Pages and commands check these, not the kind of table.
 
-Templates get it as `can`. What differs from one attached table to another is in `features/mirror/status.py`.
+Templates get it as `can`. What differs from one attached table to another is in `queries/status/mirror.py`.
 """
 
 from collections.abc import Mapping

@@ -9,9 +9,9 @@ from functools import partial
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_row, fetch_value
-from fencewatch.workitems.features.mirror.catching_up import CatchUp
-from fencewatch.workitems.features.mirror.session import Session
-from fencewatch.workitems.features.mirror.writes import write_through
+from fencewatch.workitems.mirror.writing.catching_up import CatchUp
+from fencewatch.workitems.mirror.writing.session import Session
+from fencewatch.workitems.mirror.writing.writes import write_through
 from fencewatch.workitems.worker import tasks
 from fencewatch.workitems.worker.runner import never
 

@@ -168,7 +168,7 @@ TASKS = (
     ),
     PeriodicTask(
         "recover",
-        "features.mirror.recovery.recover",
+        "mirror.writing.recovery.recover",
         lambda: options.BATCHES_EVERY_SECONDS,
         label="confirming changes of the attached table",
         processes=("keeper",),

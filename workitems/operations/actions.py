@@ -19,7 +19,7 @@ from psycopg.rows import class_row
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value
-from fencewatch.workitems.features.mirror.writes import Asked, Unconfirmed, write_through
+from fencewatch.workitems.mirror.writing.writes import Asked, Unconfirmed, write_through
 from fencewatch.workitems.models import WorkItem
 from fencewatch.workitems.telemetry import traces
 from fencewatch.workitems.verbs import ITEM_VERBS, REQUEST

@@ -6,7 +6,7 @@
 -- rows by one index, whatever it expects.
 
 -- The batches that have a step to do, in a random order, so that the others have their turn if one fails each time. The
--- order holds for the transaction, which may repeat its step (mirror/writes.py).
+-- order holds for the transaction, which may repeat its step (mirror/writing/writes.py).
 CREATE OR REPLACE FUNCTION fencewatch.due_batches() RETURNS uuid[]
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

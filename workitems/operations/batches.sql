@@ -223,7 +223,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                      AND NOT EXISTS (SELECT FROM fencewatch.batch_item i
                                       WHERE i.batch_id = press.batch AND i.given ? 'verdict')
                 THEN fencewatch.verdict_fault(press.given ->> 'verdict', press.given ->> 'outcome_code')
-                -- An attached table has refused to take the first items' writes (mirror/writes.py).
+                -- An attached table has refused to take the first items' writes (mirror/writing/writes.py).
                 ELSE (SELECT min(o.value)
                         FROM jsonb_each_text(nullif(current_setting('fencewatch.obstacles', true), '')::jsonb) o
                        WHERE o.value NOT IN ('locked', 'unreachable', 'changed_meanwhile')) END

@@ -21,7 +21,6 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.restore import marks
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.errors import JobTypesDiffer, OwnershipLost
-from fencewatch.workitems.features.mirror.writes import write_through
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import pauses
 from fencewatch.workitems.jobs.definition import JobType
@@ -31,6 +30,7 @@ from fencewatch.workitems.jobs.runtime.cycle import in_empty_context
 from fencewatch.workitems.jobs.runtime.watchdog import watchdog
 from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
 from fencewatch.workitems.jobs.work import Work
+from fencewatch.workitems.mirror.writing.writes import write_through
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State, Target, Verdict
 from fencewatch.workitems.telemetry import traces

@@ -9,9 +9,9 @@ from pathlib import Path
 from psycopg.conninfo import make_conninfo
 
 from fencewatch.workitems.features.foreign.toml_file import BadFile, Table
-from fencewatch.workitems.features.mirror.profile_file import built_in_names
-from fencewatch.workitems.features.mirror.source import parse_url
 from fencewatch.workitems.features.setup.setup_steps import ATTACHED
+from fencewatch.workitems.mirror.profiles.profile_file import built_in_names
+from fencewatch.workitems.mirror.table.connection import parse_url
 
 PROFILE = "profile"  # its path is in the database
 JOB_TYPES, PUBLISH, KEY_FILE = "FENCEWATCH_JOB_TYPES", "FENCEWATCH_AUDIT_PUBLISH", "FENCEWATCH_AUDIT_KEY_FILE"

@@ -5,8 +5,8 @@ from typing import Any
 from fencewatch.dashboard.embedded.processes import ServerFailed
 from fencewatch.dashboard.embedded.their_table import Given, add_mapping_options
 from fencewatch.dashboard.embedded.watching import parse_users, watch
-from fencewatch.workitems.features.mirror.source import CannotWatch, parse_url
 from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.mirror.table.connection import CannotWatch, parse_url
 
 PORT = 8101
 

@@ -18,11 +18,11 @@ from fencewatch.compat.variables import without_old
 from fencewatch.dashboard.embedded.processes import why_not_bound
 from fencewatch.workitems.conf import databases, environment, options
 from fencewatch.workitems.conf.abilities import abilities
-from fencewatch.workitems.features.mirror.attachment import why_not_matched
 from fencewatch.workitems.features.project.environment_file import keeper_process, needed_by
 from fencewatch.workitems.features.project.pages_environment import of_pages
 from fencewatch.workitems.maintenance.supervisor import Program, run
 from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.mirror.store.attachment import why_not_matched
 
 FENCEWATCH = (sys.executable, "-P", "-m", "fencewatch")
 GUNICORN = (sys.executable, "-P", "-m", "gunicorn", "--config", "python:fencewatch.dashboard.gunicorn_pages")

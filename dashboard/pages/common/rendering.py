@@ -23,8 +23,8 @@ from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.features.alerting.notifications.descriptions import SUSPENDED
 from fencewatch.workitems.features.alerting.notifications.health import HealthProblem
-from fencewatch.workitems.features.mirror import status as mirror
 from fencewatch.workitems.queries.approvals.approval_requests import requests_to_decide_at_end
+from fencewatch.workitems.queries.status import mirror
 
 
 def page(request: HttpRequest, name: str, context: dict[str, Any], status: int = 200) -> HttpResponse:

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from fencewatch.dashboard.pages.job_types.tables import JobTypeRow
-from fencewatch.workitems.features.mirror.status import Status
 from fencewatch.workitems.queries.common.job_facts import all_job_facts, facts_of
 from fencewatch.workitems.queries.common.reading import in_parts, items_clock
 from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.queries.job_types import holds
 from fencewatch.workitems.queries.job_types.job_load import Load, loads, summed
+from fencewatch.workitems.queries.status.mirror import Status
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -14,8 +14,8 @@ from fencewatch.dashboard.pages.common.known_filters import UnknownFilter, accep
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
 from fencewatch.dashboard.pages.overview.tables import AlarmsTable
 from fencewatch.dashboard.services.statuses import ABSENT, status_of
-from fencewatch.workitems.features.mirror.alarms import acknowledge, open_alarms
-from fencewatch.workitems.features.mirror.status import ALARMS
+from fencewatch.workitems.operations.alarms import acknowledge, open_alarms
+from fencewatch.workitems.queries.status.mirror import ALARMS
 from fencewatch.workitems.verbs import ACKNOWLEDGE
 
 PAGE = 200  # acknowledging locks their rows, for which a scan waits only two seconds

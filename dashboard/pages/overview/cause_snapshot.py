@@ -8,7 +8,6 @@ from fencewatch.dashboard.pages.overview.charts import last_hour
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.conf.mirror import is_mirror
-from fencewatch.workitems.features.mirror.status import Status
 from fencewatch.workitems.maintenance.late_tasks import cause_of_delay, recorded_runs
 from fencewatch.workitems.queries.common.reading import Parts, in_parts, items_clock, stamp_of
 from fencewatch.workitems.queries.common.rows import Row
@@ -17,6 +16,7 @@ from fencewatch.workitems.queries.job_types.holds import TenantHold, in_force
 from fencewatch.workitems.queries.overview.cause_details import BatchRun, CauseReader, Deed, Split
 from fencewatch.workitems.queries.overview.causes import Cause, Waiting
 from fencewatch.workitems.queries.overview.overview import causes_like
+from fencewatch.workitems.queries.status.mirror import Status
 from fencewatch.workitems.queries.trends.trends import Series, cause_series
 from fencewatch.workitems.queries.work.next_step import Step, next_steps
 

@@ -15,7 +15,6 @@ from fencewatch.workitems.features.alerting.notifications.health import (
     is_suspended,
     problems_outside_work_table,
 )
-from fencewatch.workitems.features.mirror import status as mirror
 from fencewatch.workitems.features.readiness.attestations import expiring
 from fencewatch.workitems.maintenance.late_tasks import COUNT, cause_of_delay, late_tasks, recorded_runs
 from fencewatch.workitems.models import NoticeChannel
@@ -27,6 +26,7 @@ from fencewatch.workitems.queries.overview.cause_steps import oldest_steps
 from fencewatch.workitems.queries.overview.key_records import ending_keys
 from fencewatch.workitems.queries.overview.late_outcomes import with_open_doubles
 from fencewatch.workitems.queries.overview.overview import Overview, overview
+from fencewatch.workitems.queries.status import mirror
 from fencewatch.workitems.queries.trends import trends
 from fencewatch.workitems.queries.work.double_effects import open_doubles
 from fencewatch.workitems.queries.work.next_step import Step

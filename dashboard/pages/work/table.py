@@ -23,9 +23,9 @@ from fencewatch.dashboard.templatetags.outcomes import current_outcome_text
 from fencewatch.dashboard.templatetags.people import on_hold
 from fencewatch.dashboard.templatetags.states import state_badge
 from fencewatch.workitems.conf.abilities import abilities
-from fencewatch.workitems.features.mirror.status import Status
 from fencewatch.workitems.queries.common.rows import Row
 from fencewatch.workitems.queries.common.type_labels import type_label
+from fencewatch.workitems.queries.status.mirror import Status
 from fencewatch.workitems.queries.work.lists import Page
 from fencewatch.workitems.queries.work.next_step import Step
 from fencewatch.workitems.states import RATE_LIMITED, State

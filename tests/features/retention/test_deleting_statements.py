@@ -48,7 +48,7 @@ IN_PYTHON = {
     "features/adoption/undo_placeholder.py": "tombstones of rows that stay",
     "features/cluster/moving/copy.py": "rows that another shard has",
     "features/cluster/moving/staged_rows.py": "rows that another shard has",
-    "features/mirror/attachment.py": "the tenant of an empty installation",
+    "mirror/store/attachment.py": "the tenant of an empty installation",
 }
 FUNCTIONS = """
 SELECT proname, string_agg(coalesce(pg_get_function_sqlbody(oid), prosrc), ';') FROM pg_proc

@@ -120,7 +120,7 @@ def compare(*, using: str = "owner") -> tuple[tuple[Difference, ...], list[str]]
 
 
 def _excuse_mirror(cursor: Any, found: dict[str, str], wanted: dict[str, str]) -> None:
-    """If the work table is a mirror, change `wanted` to what fencewatch.guard_mirror makes (features/mirror/guard.sql)."""
+    """If the work table is a mirror, change `wanted` to what fencewatch.guard_mirror makes (mirror/writing/guard.sql)."""
     if "function is_attached()" not in found:
         return
     cursor.execute("SELECT fencewatch.is_attached()")

@@ -128,12 +128,13 @@ CREATE OR REPLACE FUNCTION fencewatch.is_attached() RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT EXISTS (SELECT FROM fencewatch.attachment) $$;
 
--- The outcome code that names an item's cause, or '' for any: in a mirror, a fault alone names it (mirror/labels.sql).
+-- The outcome code that names an item's cause, or '' for any: in a mirror, a fault alone names it
+-- (mirror/store/labels.sql).
 CREATE OR REPLACE FUNCTION fencewatch.cause_code(because text, fault text) RETURNS text
 LANGUAGE sql STABLE
 RETURN CASE WHEN fault <> '' AND fencewatch.is_attached() THEN '' ELSE because END;
 
--- True for the tenant that holds the rows to which an attached table's profile gives none (mirror/table.py).
+-- True for the tenant that holds the rows to which an attached table's profile gives none (mirror/table/table.py).
 CREATE OR REPLACE FUNCTION fencewatch.is_no_tenant(of_tenant text) RETURNS boolean
 LANGUAGE sql STABLE
 RETURN of_tenant = '(no tenant)' AND EXISTS (SELECT FROM fencewatch.attachment a WHERE a.names ? 'key');

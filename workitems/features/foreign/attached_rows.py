@@ -9,13 +9,13 @@ from typing import Any
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.features.foreign.rows import Row, Selection, Values, accounts, reading
 from fencewatch.workitems.features.foreign.sources import SourceError
-from fencewatch.workitems.features.mirror.catalog import WITH_ZONE, WITHOUT_ZONE
-from fencewatch.workitems.features.mirror.changes import TableRefused
-from fencewatch.workitems.features.mirror.rows import look_up
-from fencewatch.workitems.features.mirror.source import parse_url
-from fencewatch.workitems.features.mirror.store import Mirror
-from fencewatch.workitems.features.mirror.table import Table, inspect
-from fencewatch.workitems.features.mirror.their_row import Transaction
+from fencewatch.workitems.mirror.store.mirror import Mirror
+from fencewatch.workitems.mirror.table.catalog import WITH_ZONE, WITHOUT_ZONE
+from fencewatch.workitems.mirror.table.connection import parse_url
+from fencewatch.workitems.mirror.table.rows import look_up
+from fencewatch.workitems.mirror.table.table import Table, inspect
+from fencewatch.workitems.mirror.writing.changes import TableRefused
+from fencewatch.workitems.mirror.writing.transaction import Transaction
 from fencewatch.workitems.protocol import Claim
 
 NEIGHBOURS = 5_000  # the rows on each side of a key among which successes are sought first

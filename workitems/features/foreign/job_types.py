@@ -18,8 +18,8 @@ from fencewatch.workitems.features.foreign.lookup import LookUp
 from fencewatch.workitems.features.foreign.payloads import Payloads
 from fencewatch.workitems.features.foreign.rows import AdoptedRows, Rows, Selection
 from fencewatch.workitems.features.foreign.toml_file import Table
-from fencewatch.workitems.features.mirror.profile import Description, Profile, from_stored
 from fencewatch.workitems.jobs.registration.definition_checks import is_address
+from fencewatch.workitems.mirror.table.profile import Description, Profile, from_stored
 from fencewatch.workitems.states import LEGACY, NAMELESS, SideEffect, Target
 from fencewatch.workitems.text.spelling import nearest
 from fencewatch.workitems.verbs import TAKES_TWO

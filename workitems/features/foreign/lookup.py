@@ -9,9 +9,9 @@ from fencewatch.workitems.features.foreign.replies import Finding, Reader
 from fencewatch.workitems.features.foreign.rows import Row, Rows, Values
 from fencewatch.workitems.features.foreign.sources import Query, SourceError, Url, source_in
 from fencewatch.workitems.features.foreign.toml_file import Table
-from fencewatch.workitems.features.mirror.table import NO_TENANT
 from fencewatch.workitems.jobs.providers.lookup_rules import EFFECTS, OPEN_RECORDS, why_404_is_no_absence
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell
+from fencewatch.workitems.mirror.table.table import NO_TENANT
 from fencewatch.workitems.states import Verdict
 
 _KEYS = (

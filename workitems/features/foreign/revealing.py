@@ -8,8 +8,8 @@ from fencewatch.workitems.features.foreign.payloads import Payloads
 from fencewatch.workitems.features.foreign.sources import SourceError, TooLarge
 from fencewatch.workitems.features.foreign.templates import NotSent
 from fencewatch.workitems.features.foreign.toml_file import BadFile
-from fencewatch.workitems.features.mirror.row_texts import NotRead, Text
 from fencewatch.workitems.operations.reveals import RevealedItem
+from fencewatch.workitems.operations.row_reveals import NotRead, Text
 
 
 def payload_of(item: RevealedItem, *, has_tenants: bool) -> Text:

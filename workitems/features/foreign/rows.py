@@ -11,7 +11,7 @@ import django.db
 import psycopg
 
 from fencewatch.workitems.features.foreign.sources import SourceError
-from fencewatch.workitems.features.mirror.source import CannotWatch
+from fencewatch.workitems.mirror.table.connection import CannotWatch
 from fencewatch.workitems.protocol import Claim
 
 type Values = Mapping[str, str | None]  # by placeholder

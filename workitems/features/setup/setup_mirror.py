@@ -8,9 +8,6 @@ import psycopg
 from django.contrib.auth import get_user_model
 
 from fencewatch.workitems.errors import FencewatchError
-from fencewatch.workitems.features.mirror.attachment import require_no_work
-from fencewatch.workitems.features.mirror.source import cause_of
-from fencewatch.workitems.features.mirror.table import Table
 from fencewatch.workitems.features.project import database_setup, environment_file, first_user
 from fencewatch.workitems.features.project.database_setup import CannotSetUp
 from fencewatch.workitems.features.project.urls import OWNER
@@ -25,6 +22,9 @@ from fencewatch.workitems.features.setup.setup_steps import (
     first_roles,
     place_of,
 )
+from fencewatch.workitems.mirror.store.attachment import require_no_work
+from fencewatch.workitems.mirror.table.connection import cause_of
+from fencewatch.workitems.mirror.table.table import Table
 
 DATA = "fencewatch-data"  # the folder of an embedded database, beside fencewatch.env
 _ACTING = ("operator", "approver")

@@ -18,9 +18,6 @@ from fencewatch.workitems.features.foreign import job_types, runner
 from fencewatch.workitems.features.foreign.sources import SourceError
 from fencewatch.workitems.features.foreign.toml_file import BadFile
 from fencewatch.workitems.features.foreign.trial import try_out
-from fencewatch.workitems.features.mirror.attachment import is_typed_by_column, why_not_served
-from fencewatch.workitems.features.mirror.source import Source, parse_url
-from fencewatch.workitems.features.mirror.sync import Sync
 from fencewatch.workitems.maintenance.config_files import bad_files
 from fencewatch.workitems.maintenance.per_shard import run_in_each, served
 from fencewatch.workitems.maintenance.periodic_tasks import tasks_of
@@ -28,6 +25,9 @@ from fencewatch.workitems.maintenance.scheduler import Scheduler
 from fencewatch.workitems.maintenance.supervisor import catch_stop_signals
 from fencewatch.workitems.management.cross_shard import decided, give_up_owner
 from fencewatch.workitems.management.terminal import PlainCommand
+from fencewatch.workitems.mirror.store.attachment import is_typed_by_column, why_not_served
+from fencewatch.workitems.mirror.sync import Sync
+from fencewatch.workitems.mirror.table.connection import Source, parse_url
 
 END_SECONDS = 5.0  # the wait at shutdown for running lookups; unfinished ones expire
 

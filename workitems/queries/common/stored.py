@@ -97,7 +97,7 @@ def _stored(values: Sequence[Any], *, at: datetime.datetime) -> SimpleNamespace:
     item = SimpleNamespace(**dict(zip(_NAMES, values, strict=True)), clock=at, lease_left=None, silent_for=None)
     item.is_denied = item.is_denial_final is not None
     item.exact_code = item.outcome_code
-    if is_mirror():  # its fault has what to show (features/mirror/labels.sql)
+    if is_mirror():  # its fault has what to show (mirror/store/labels.sql)
         shown = item.fault or code_for_pages(item.state, item.outcome_code)
         item.outcome_code, item.fault = None if shown == NO_CODE else shown, ""
     else:

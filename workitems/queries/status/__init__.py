@@ -1,1 +1,1 @@
-"""Queries for the Workers page. Start with workers.py."""
+"""Queries for the state of the installation: its workers (workers.py), and the mirror of an attached table (mirror.py)."""

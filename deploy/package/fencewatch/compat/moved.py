@@ -36,6 +36,8 @@ _AUDIT = (
     " proofs publication restores reviews rights_history seal_status seals short_ids sign_offs signed_notes"
     " signing_keys tasks"
 )
+_MIRRORED_TABLE = "catalog database_name hidden_rows mapping names profile rows server sql_text"
+_MIRROR_WRITES = "catching_up changes recovery session writes"
 _PRESETS = (
     "adyen adyen_operations call_record operations paypal paypal_operations preset preset_lookup stripe"
     " stripe_operations"
@@ -45,10 +47,9 @@ _REGISTRATION = "api_checks cron_spellings definition_checks job_type_table name
 MOVED = {
     **_work("", "conf", "databases environment no_database options private_file wake_ups work_settings"),
     **_work("", "db", "audit_context guards restore tenancy"),
-    **_work(
-        "", "features", "accounts alerting brokers cluster messages mirror readiness retention task_backend testing"
-    ),
-    **_work("", "features", "adoption foreign project shadow upgrades reports", twins="duplicates", watch="mirror"),
+    **_work("", "features", "accounts alerting brokers cluster messages readiness retention task_backend testing"),
+    **_work("", "features", "adoption foreign project shadow upgrades reports", twins="duplicates"),
+    **_work("", "", watch="mirror"),
     **_work("", "features", drill="readiness.drill", onboarding="setup"),
     **_work("", "features.accounts", "passwords", host_people="host_users"),
     **_work("", "features.alerting", "metrics monitoring runbooks", notices="notifications"),
@@ -61,6 +62,14 @@ MOVED = {
     **_work("conf", "features", "brokers"),
     **_work("db", "features.cluster", "availability shards"),
     **_work("db.restore", "features.restores", "batches epochs resuming"),
+    **_work("features", "", "mirror"),
+    **_work("features.mirror", "mirror.profiles", "built_in drafting mistakes privileges profile_file"),
+    **_work("features.mirror", "mirror.scanning", "cadence reader scan stamps"),
+    **_work("features.mirror", "mirror.store", "attachment identities", read_rows="conversion"),
+    **_work("features.mirror", "mirror.table", _MIRRORED_TABLE, source="connection"),
+    **_work("features.mirror", "mirror.writing", _MIRROR_WRITES, access="access_check", their_row="transaction"),
+    **_work("features.mirror", "operations", "alarms", row_texts="row_reveals"),
+    **_work("features.mirror", "queries.status", status="mirror"),
     **_work("restore", "features.restores", "batches epochs resuming"),
     **_work("jobs", "features.periodic", "schedule_history"),
     **_work("jobs", "jobs.functions", "dropped_calls function_handler function_job lazy_results"),
@@ -74,12 +83,14 @@ MOVED = {
     **_work("jobs.providers", "features.presets", _PRESETS),
     **_work("jobs.providers", "jobs.classification", "classifier outcome"),
     **_work("jobs.targets", "features.cutover", "celery_task"),
-    **_work("onboarding", "features", "adoption foreign project shadow upgrades", watch="mirror"),
+    **_work("onboarding", "features", "adoption foreign project shadow upgrades"),
+    **_work("onboarding", "", watch="mirror"),
     **_work("operations", "features", "duplicates reports", cut_over="cutover.cut_over"),
     **_work("operations", "maintenance", "retirement", tasks="batch_task"),
     **_work("operations", "operations", sentences="messages"),
     **_work("protocol", "db", "statements"),
-    **_work("queries", "features", mirror="mirror.status", periodic_jobs="periodic.schedule_facts"),
+    **_work("queries", "features", periodic_jobs="periodic.schedule_facts"),
+    **_work("queries", "queries.status", "mirror"),
     **{old: new for page, names in _QUERIES.items() for old, new in _work("queries", f"queries.{page}", names).items()},
     "fencewatch.workitems.queries.merging": "fencewatch.dashboard.services.merging",
     **_work("worker", "features.periodic", "periodic_jobs"),

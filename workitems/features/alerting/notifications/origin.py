@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from fencewatch.workitems.db.statements import fetch_row
 from fencewatch.workitems.features.alerting.notifications.plain_text import plain_words
 from fencewatch.workitems.features.cluster import shards
-from fencewatch.workitems.features.mirror.database_name import attached_database
+from fencewatch.workitems.mirror.table.database_name import attached_database
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -5,13 +5,13 @@ from django.db import connections
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.features.alerting.notifications.descriptions import SUSPENDED
 from fencewatch.workitems.features.alerting.notifications.health import health_problems
-from fencewatch.workitems.features.mirror import status as mirror
-from fencewatch.workitems.features.mirror.access import find_fault
-from fencewatch.workitems.features.mirror.attachment import why_not_served
-from fencewatch.workitems.features.mirror.source import parse_url
-from fencewatch.workitems.features.mirror.store import Mirror
 from fencewatch.workitems.features.readiness.doctor.findings import Finding, Findings
+from fencewatch.workitems.mirror.store.attachment import why_not_served
+from fencewatch.workitems.mirror.store.mirror import Mirror
+from fencewatch.workitems.mirror.table.connection import parse_url
+from fencewatch.workitems.mirror.writing.access_check import find_fault
 from fencewatch.workitems.queries.common.scope import Scope
+from fencewatch.workitems.queries.status import mirror
 
 
 def attached_table() -> Findings:

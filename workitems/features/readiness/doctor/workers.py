@@ -3,12 +3,12 @@
 from fencewatch.workitems.features.alerting.notifications.descriptions import SUSPENDED
 from fencewatch.workitems.features.alerting.notifications.health import health_problems
 from fencewatch.workitems.features.cluster.shards import current_shard
-from fencewatch.workitems.features.mirror.attachment import why_not_served
 from fencewatch.workitems.features.project import host, orphaned_jobs
 from fencewatch.workitems.features.readiness.attestations import expiring
 from fencewatch.workitems.features.readiness.doctor.findings import Finding, Findings, ask
 from fencewatch.workitems.jobs.registration import registry
 from fencewatch.workitems.jobs.registration.orphans import Orphan, orphans
+from fencewatch.workitems.mirror.store.attachment import why_not_served
 from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.queries.overview.key_records import ending_facts
 from fencewatch.workitems.queries.work.double_effects import open_doubles

@@ -1,0 +1,144 @@
+"""Rules for all built-in profiles: finding the table, schemas that are not known, grants and row security."""
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from fencewatch.workitems.mirror.profiles.profile_file import built_in_names, read_profile
+from fencewatch.workitems.mirror.table.profile import Description, from_stored
+from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA
+from fencewatch.workitems.mirror.writing.transaction import Transaction
+from tests.factories.plain_table import KEY, TABLE
+from tests.fixtures.cluster import Cluster
+from tests.mirror.procrastinate_queue import Queue, procrastinate_queue
+from tests.mirror.starting import given, grant_as_printed, refusal, start
+from tests.mirror.team import Team
+
+pytestmark = pytest.mark.usefixtures("source_at")
+
+EXTENDS = 'extends = "procrastinate"\n'
+MIGRATE = "CREATE FUNCTION procrastinate_finish_job_v2() RETURNS int RETURN 1"
+
+
+@pytest.fixture
+def queue(team: Team, cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Queue]:
+    monkeypatch.chdir(tmp_path)
+    with procrastinate_queue(team, cluster, tmp_path) as made:
+        yield made
+
+
+def stored_by(team: Team, *words: str, stored: Description | None = None) -> Description:
+    return from_stored(start(team, *words, stored=stored).table.resolved.stored)
+
+
+def test_only_built_in_profiles_describe_a_library(tmp_path: Path) -> None:
+    assert {tuple(read_profile(name)[1]) for name in built_in_names()} == {()}
+    (file := tmp_path / "own.toml").write_text(f'{EXTENDS}library.known = "true"')
+    assert [mistake.key for mistake in read_profile(str(file))[1]] == ["library"]
+
+
+def test_the_profile_that_a_release_stored_is_unchanged(queue: Queue) -> None:
+    profile = read_profile("procrastinate")[0]
+    assert profile.fingerprint == "d9281b7fc163f089fb0acdc36c32f41bc850ac68dddacd439781ce738ebe1378"
+    released = replace(profile, table="public.procrastinate_jobs", library=None)
+    assert stored_by(queue.team, "--profile", "procrastinate", stored=released) == released
+    queue.team.run(MIGRATE)
+    assert stored_by(queue.team, stored=released).allows_unknown_schema
+
+
+@pytest.mark.parametrize(
+    ("option", "text", "late_writes"),
+    [
+        ("procrastinate", "", "accepted"),
+        ("own.toml", "", "accepted"),
+        ("own.toml", 'late_writes = "rejected"', "rejected"),
+    ],
+    ids=["built in", "extends", "declared"],
+)
+def test_an_unknown_schema_is_read_only_until_the_profile_is_passed_for_it(
+    queue: Queue, option: str, text: str, late_writes: str
+) -> None:
+    team = queue.team
+    Path("own.toml").write_text(EXTENDS + text)
+    stored = stored_by(team, "--profile", option)
+    team.run(f"{MIGRATE}; GRANT UPDATE ON procrastinate_jobs TO {team.role}")
+    stored = stored_by(team, stored=stored)
+    assert re.search(f"read-only: {UNKNOWN_SCHEMA}.*--profile {option}", " ".join(start(team, stored=stored).notes))
+    stored = stored_by(team, "--profile", option, stored=stored)
+    table = start(team, stored=stored).table
+    assert (table.read_only, table.profile.late_writes, table.resolved) == ("", late_writes, stored)
+    assert not given().changes(stored, folder=Path())
+
+
+def test_a_migration_just_before_the_lock_stops_the_write_and_the_promise(queue: Queue, attach, monkeypatch) -> None:
+    taken, job = queue.running(), queue.running()
+    queue.let_an_hour_pass()
+    attached, lock = attach(profile=EXTENDS), Transaction.lock
+    attached.act(taken, "revoke")
+    promise = "cannot write to the row while it is parked"
+    assert promise in attached.text(attached.page(taken))
+
+    monkeypatch.setattr(Transaction, "lock", lambda *values: (queue.team.run(MIGRATE), lock(*values)))
+    attached.send(attached.form(job, "revoke"))
+    assert queue.of(job) == "doing"
+    for change in ("SELECT", "DROP TABLE procrastinate_workers CASCADE"):
+        queue.team.run(change)
+        attached.scan()
+        text = attached.text(attached.page(taken))
+        assert (UNKNOWN_SCHEMA in text, promise in text) == (True, False)
+
+
+def test_a_schema_that_the_profile_does_not_fit_gets_a_draft(queue: Queue) -> None:
+    queue.team.run("DROP TABLE procrastinate_workers CASCADE")
+    for words in ([], ["--profile", "procrastinate"]):
+        said = refusal(queue.team, *words)
+        assert re.search(r"(?s)does not fit.*read\.lease_expires_at.*--profile profile\.toml", said)
+    assert start(queue.team, "--profile", "profile.toml").table.profile.library is None
+
+
+def test_a_table_is_recognised_by_its_columns_and_further_queues_are_named(queue: Queue) -> None:
+    team, other = queue.team, read_profile("django-tasks-db")[0]
+    team.run(f"CREATE TABLE {other.table} (id int)")
+    assert start(team).table.profile.source == "procrastinate"
+    team.run(f"ALTER TABLE {other.table} {', '.join(f'ADD {name} text' for name in other.library.columns)}")
+    for words in ([], ["--table", "procrastinate_jobs"], ["--profile", "procrastinate"]):
+        assert f"also has public.{other.table}" in " ".join(start(team, *words).notes)
+    team.run(f"{TABLE}; {KEY}")
+    assert start(team).table.name == "public.work_item"
+
+
+def test_one_start_prints_all_that_another_schema_under_row_security_needs(queue: Queue, attach) -> None:
+    team = queue.team
+    team.run("""
+        ALTER SCHEMA public RENAME TO "Jobs"; SET search_path = "Jobs";
+        CREATE TABLE totals AS SELECT 0 AS changes;
+        CREATE FUNCTION tally() RETURNS trigger LANGUAGE plpgsql
+            AS 'BEGIN UPDATE totals SET changes = changes + 1; RETURN NULL; END';
+        CREATE TRIGGER tally AFTER UPDATE ON procrastinate_jobs EXECUTE FUNCTION tally()""")
+    for name in ("jobs", "events", "workers"):
+        team.run(f"ALTER TABLE procrastinate_{name} ENABLE ROW LEVEL SECURITY")
+    assert grant_as_printed(team, '"Jobs"').count("CREATE POLICY") == 5
+    assert start(team, "--profile", "procrastinate").table.name == '"Jobs".procrastinate_jobs'
+    job = queue.running()
+    attach(profile=EXTENDS, may_update=False).act(job, "revoke")
+    assert queue.of(job) == "aborted"
+
+
+def test_all_is_clear_only_if_the_policies_show_every_row(team: Team, attach) -> None:
+    team.run("ALTER TABLE work_item ENABLE ROW LEVEL SECURITY")
+    (printed,) = re.findall("CREATE POLICY.*;", "\n".join(start(team).notes))
+    attached = attach()
+    for statement, is_clear in {
+        "CREATE POLICY others ON work_item TO pg_monitor USING (true)": False,
+        "CREATE POLICY writes ON work_item FOR UPDATE USING (true)": False,
+        "CREATE POLICY few ON work_item USING (fence > 1)": False,
+        printed: True,
+        "CREATE POLICY fewer ON work_item AS RESTRICTIVE USING (fence > 1)": False,
+    }.items():
+        team.run(statement)
+        attached.scan()
+        text = attached.text()
+        assert ("All clear" in text, "Row security may hide" not in text) == (is_clear, is_clear), statement

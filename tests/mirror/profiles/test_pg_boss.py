@@ -1,0 +1,165 @@
+"""The built-in profile of pg-boss, beside that library's own retry, policies, flows and maintenance."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from fencewatch.workitems.mirror.table.connection import Source
+from tests.mirror.node_queues import (
+    PG_BOSS,
+    PgBoss,
+    assert_refused,
+    node_queue,
+    redrive,
+)
+from tests.mirror.team import Team
+
+each_version = pytest.mark.parametrize("queue", PG_BOSS, indirect=True)
+pytestmark = pytest.mark.programs
+
+
+@pytest.fixture
+def queue(request: pytest.FixtureRequest, team: Team, source: Source, tmp_path: Path) -> Iterator[PgBoss]:
+    with node_queue(getattr(request, "param", "pg-boss"), team, source, tmp_path) as made:
+        yield made
+
+
+def test_a_redrive_leaves_a_job_as_its_own_retry_or_resume_does(queue: PgBoss, attach) -> None:
+    queue.call("createQueue", "apart", {"partition": True})
+    failed, failed_twin = (queue.failed("apart", priority=3) for _ in range(2))
+    cancelled, cancelled_twin = queue.add(), queue.add()
+    queue.let_pass("2 days")
+    attached = attach(profile=queue.profile)
+    attached.act(cancelled, "abandon")
+    attached.scan()
+    redrive(attached, failed, cancelled)
+    queue.call("retry", "apart", failed_twin)
+    for method in ("cancel", "resume"):
+        queue.call(method, "pay", cancelled_twin)
+    same = """(to_jsonb(t) - '{id,created_on,started_on,start_after,keep_until}'::text[], started_on IS NULL,
+               keep_until - start_after, start_after > now() - interval '1 hour')"""
+    for job, twin in ((failed, failed_twin), (cancelled, cancelled_twin)):
+        assert queue.of(job, same) == queue.of(twin, same)
+
+
+@each_version
+def test_its_maintenance_spares_taken_and_redriven_jobs(queue: PgBoss, attach) -> None:
+    redriven, forgotten = queue.failed(), queue.failed()
+    taken, rerun, expired = queue.running(retryLimit=2), queue.running(retryLimit=2), queue.running()
+    attached = attach(profile=queue.profile)
+    attached.act(taken, "revoke")
+    queue.let_pass("30 days")
+    queue.team.run(f"UPDATE pgboss.job SET keep_until = now() + interval '1 day' WHERE id = '{rerun}'")
+    attached.scan()
+    redrive(attached, redriven)
+    queue.supervise()
+    attached.scan()
+    assert set(queue.fetch()) == {redriven, rerun}
+    assert (queue.row(attached, taken).state, queue.row(attached, expired).outcome_code) == ("unknown", "job_expired")
+    assert attached.alarms()[forgotten] == "vanished"
+    attached.let_settle()
+    attached.deny(expired)
+    assert "worker_exited" in attached.form(expired, "redrive")[1]
+
+
+def test_a_cancelled_job_that_was_scheduled_can_be_redriven(queue: PgBoss, attach) -> None:
+    job, attached = queue.add(later=True), attach(profile=queue.profile)
+    attached.act(job, "abandon")
+    redrive(attached, job)
+    assert queue.fetch() == [job]
+
+
+def test_a_heartbeat_extends_the_lease_and_is_no_new_claim(queue: PgBoss, attach) -> None:
+    beating, silent = (queue.running(heartbeatSeconds=300) for _ in range(2))
+    queue.let_pass("10 minutes")
+    attached = attach(profile=queue.profile, scans=False)
+    before = queue.row(attached, beating)
+    queue.call("touch", "pay", beating)
+    after = queue.row(attached, beating)
+    assert before.lease_expires_at < queue.now() < after.lease_expires_at
+    assert after.claim == before.claim
+    queue.supervise()
+    assert [queue.row(attached, job).outcome_code for job in (beating, silent)] == [None, "heartbeat_lost"]
+
+
+def test_a_redrive_is_refused_while_the_policy_has_no_place_for_its_key(queue: PgBoss, attach) -> None:
+    queue.call("createQueue", "one", {"policy": "exclusive"})
+    failed, holder = queue.failed("one", singletonKey="a"), queue.running("one", singletonKey="a")
+    attached = attach(profile=queue.profile)
+    attached.let_settle()
+    attached.deny(failed)
+    assert_refused(queue, attached, failed, "redrive")
+    queue.call("complete", "one", holder)
+    attached.act(failed, "redrive")
+    assert queue.fetch("one") == [failed]
+
+
+def test_only_jobs_that_its_fetch_takes_are_claimable(queue: PgBoss, attach) -> None:
+    policies, jobs = ("singleton", "stately", "key_strict_fifo"), [queue.add()]
+    queue.call("pauseQueue", "pay")
+    for policy in policies:
+        queue.call("createQueue", policy, {"policy": policy})
+    waits_its_turn = queue.failed("singleton", singletonKey="held")
+    holders = [queue.running(policy, singletonKey="held") for policy in policies]
+    jobs += [queue.add(to=policy, singletonKey=key) for policy in policies for key in ("held", "free")]
+    attached = attach(profile=queue.profile)
+    redrive(attached, waits_its_turn)
+    queue.let_pass("5 minutes")
+    claimable = [job for job in (*jobs, waits_its_turn) if queue.row(attached, job).is_claimable]
+    assert claimable == jobs[2::2] == [job for name in ("pay", *policies) for job in queue.fetch(name)]
+
+    attached.scan()
+    attached.act(holders[-1], "revoke")
+    assert (queue.fetch("key_strict_fifo"), queue.row(attached, jobs[-2]).is_claimable) == ([], True), "it is overdue"
+
+
+@each_version
+def test_a_job_with_a_copy_in_a_dead_letter_queue_is_not_redriven(queue: PgBoss, attach) -> None:
+    queue.call("createQueue", "letters")
+    queue.call("updateQueue", "pay", {"deadLetter": "letters"})
+    copied, taken = queue.failed(), queue.running()
+    queue.let_pass("2 hours")
+    attached = attach(profile=queue.profile)
+    attached.act(taken, "revoke")
+    redrive(attached, taken)
+    attached.deny(copied)
+    assert "dead letter queue" in queue.row(attached, copied).why_not["requeue"]
+    assert_refused(queue, attached, copied, "redrive")
+    assert (queue.fetch(), len(queue.fetch("letters"))) == ([taken], 1)
+
+
+def test_a_flow_goes_on_once_its_failed_job_is_found_to_have_happened(queue: PgBoss, attach) -> None:
+    step = {"name": "pay", "options": {"retryLimit": 0}}
+    jobs = queue.call("flow", [step | {"ref": "first"}, step | {"ref": "second", "dependsOn": ["first"]}])
+    queue.call("fail", "pay", queue.fetch())
+    attached = attach(profile=queue.profile)
+    assert not queue.row(attached, jobs["second"]).is_claimable
+    attached.let_settle()
+    attached.act(jobs["first"], "verdict", verdict="happened", evidence="it is on the statement")
+    queue.call("resolveFlow")
+    assert queue.row(attached, jobs["second"]).is_claimable
+    assert queue.fetch() == [jobs["second"]]
+
+
+@each_version
+def test_a_frozen_workers_late_write_is_rejected_while_its_job_is_parked(queue: PgBoss, attach) -> None:
+    parked, claimed = ([queue.add(), queue.add({"fails": "late"})] for _ in range(2))
+    worker = queue.freeze_worker(*parked, *claimed)
+    queue.let_pass("2 hours")
+    attached = attach(profile=queue.profile)
+    assert attached.table.profile.late_writes == "rejected while parked"
+    for job in parked + claimed:
+        attached.act(job, "revoke")
+    redrive(attached, *claimed)
+    assert set(queue.fetch()) == set(claimed)
+    versions = [queue.of(job, "xmin") for job in parked]
+
+    worker.wake()
+    assert set(queue.bank.effects) == {parked[0], claimed[0]}, "nothing stops its calls"
+    if queue.package == "pg-boss":  # its work() checks the attempt, but a call with a bare id does not
+        assert [queue.of(job, "state") for job in claimed] == ["active", "active"]
+        for method, *jobs in zip(("complete", "fail"), parked, claimed, strict=True):
+            queue.call(method, "pay", jobs)
+    assert [queue.of(job, "xmin") for job in parked] == versions
+    assert [queue.of(job, "state") for job in claimed] == ["completed", "failed"]

@@ -1,0 +1,262 @@
+"""The built-in profile of procrastinate, on that library's own tables, functions and workers."""
+
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from django.db import connections
+
+from fencewatch.workitems.mirror.profiles.built_in import recognise
+from fencewatch.workitems.mirror.profiles.mistakes import UnfitSchema, check_profile
+from fencewatch.workitems.mirror.scanning.reader import Reader, Scan
+from fencewatch.workitems.mirror.store.attachment import set_longest_claim
+from fencewatch.workitems.mirror.table.connection import CannotWatch, Source
+from fencewatch.workitems.mirror.table.rows import Row, look_up
+from fencewatch.workitems.mirror.table.table import Table, inspect
+from tests.fixtures.attach_folder import Folder
+from tests.fixtures.cluster import Cluster
+from tests.fixtures.processes import wait_until
+from tests.mirror.attached import Attached, words
+from tests.mirror.procrastinate_queue import VENV, Queue, procrastinate_queue
+from tests.mirror.starting import grant_as_printed
+from tests.mirror.team import Team
+from tests.mirror.tenants import assert_apart
+
+BUILT_IN = 'extends = "procrastinate"\n'
+QUARANTINING = f"""{BUILT_IN}read.state = '''CASE status WHEN 'todo' THEN 'queued' WHEN 'doing' THEN 'claimed'
+    WHEN 'succeeded' THEN 'succeeded' WHEN 'failed' THEN 'quarantined' ELSE 'unknown' END'''
+"""
+# The guide of earlier releases gave this view, so teams have it.
+VIEW = """
+CREATE VIEW procrastinate_work AS
+SELECT j.id AS operation_id, j.task_name AS job_type, j.attempts, j.worker_id AS lease_owner, e.at AS updated_at,
+       CASE j.status WHEN 'todo' THEN 'queued' WHEN 'doing' THEN 'claimed' WHEN 'succeeded' THEN 'succeeded'
+                     ELSE 'failed_terminal' END AS state,
+       coalesce(w.last_heartbeat + interval '30 seconds', e.at) AS lease_expires_at
+  FROM procrastinate_jobs j
+  LEFT JOIN procrastinate_workers w ON w.id = j.worker_id
+ CROSS JOIN LATERAL (SELECT max(at) AS at FROM procrastinate_events WHERE job_id = j.id) e
+"""
+
+
+@pytest.fixture
+def queue(team: Team, cluster: Cluster, tmp_path: Path) -> Iterator[Queue]:
+    with procrastinate_queue(team, cluster, tmp_path) as made:
+        yield made
+
+
+@pytest.fixture
+def table(queue: Queue, source: Source) -> Table:
+    return inspect(source, recognise(source))
+
+
+def rows(source: Source, table: Table, *jobs: str) -> dict[str, Row]:
+    return {row.operation_id: row for row in look_up(source, table, [(job,) for job in jobs])}
+
+
+def long_due(source: Source, table: Table) -> int:
+    list(Reader(source).read(scan := Scan(table=table)))
+    return sum(items for group, (items, _) in scan.counts.items() if group.flaw == "overdue")
+
+
+def redrive(attached: Attached, job: str) -> None:
+    attached.let_settle()
+    attached.deny(job)
+    attached.act(job, "redrive")
+
+
+def test_its_tables_are_recognised_without_a_privilege_and_in_any_schema(queue: Queue, source: Source) -> None:
+    team = queue.team
+    queue.create_tables('"Our.jobs"')
+    team.run(f'REVOKE ALL ON ALL TABLES IN SCHEMA public, "Our.jobs" FROM {team.role}')
+    assert (recognise(source).source, recognise(source).table) == ("procrastinate", "public.procrastinate_jobs")
+    assert recognise(source, '"Our.jobs".procrastinate_jobs').table == '"Our.jobs".procrastinate_jobs'
+    assert [recognise(source, other) for other in ("procrastinate_events", "missing")] == [None, None]
+
+    team.run("ALTER SCHEMA public RENAME TO old")
+    with pytest.raises(CannotWatch, match=r"several queues.*old\.procrastinate_jobs.*--table"):
+        recognise(source)
+    team.run(f'DROP SCHEMA old CASCADE; REVOKE ALL ON SCHEMA "Our.jobs" FROM {team.role}')
+    with pytest.raises(CannotWatch, match=r'GRANT USAGE ON SCHEMA "Our\.jobs"'):
+        check_profile(source, recognise(source), acts=True)
+
+
+@pytest.mark.parametrize(
+    "older", ["DROP TABLE procrastinate_workers CASCADE", "ALTER TABLE procrastinate_jobs DROP abort_requested CASCADE"]
+)
+def test_tables_that_lack_what_the_profile_uses_do_not_fit(queue: Queue, source: Source, older: str) -> None:
+    queue.team.run(older)
+    with pytest.raises(UnfitSchema):
+        check_profile(source, recognise(source), acts=True)
+
+
+def test_each_schema_that_its_migrations_make_since_3_1_is_known(queue: Queue, source: Source) -> None:
+    queue.team.run("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+    known = {}
+    for file in sorted(VENV.glob("lib/*/site-packages/procrastinate/sql/migrations/*.sql")):
+        queue.team.run(file.read_text())
+        if file.name > "03":
+            known[file.name] = inspect(source, recognise(source)).is_known
+    assert set(known.values()) == {False, True}
+    assert known == {name: name > "03.01" for name in known}
+
+
+def test_a_job_that_ended_badly_is_dead_unless_a_user_stopped_it(queue: Queue, source: Source, table: Table) -> None:
+    again = queue.retry(queue.finish(queue.abort(queue.running()), "failed"))
+    assert queue.claim() == again
+    expected = {
+        queue.finish(again, "aborted"): "dead",  # the request was for its earlier run
+        queue.finish(queue.running(), "aborted"): "dead",
+        queue.finish(queue.running(), "failed"): "dead",
+        queue.finish(queue.running(), "succeeded"): "succeeded",
+        queue.finish(queue.abort(queue.running()), "aborted"): "failed_terminal",
+        queue.retry(queue.abort(queue.running())): "failed_terminal",
+        queue.abort(queue.defer()): "failed_terminal",
+        queue.abort(queue.running()): "claimed",
+        queue.retry(queue.running()): "queued",
+    }
+    assert {job: row.state for job, row in rows(source, table, *expected).items()} == expected
+
+
+def test_only_jobs_that_its_claim_takes_are_long_due(queue: Queue, source: Source, table: Table) -> None:
+    queue.running(lock="held")
+    jobs = [queue.defer(lock="later", at="now() + interval '1 day'")]
+    jobs += [queue.defer(lock=lock) for lock in ("", "held", "later", "free", "free", "urgent")]
+    jobs += [queue.defer(lock="urgent", priority=1), queue.defer(at="now() + interval '1 hour'")]
+    queue.let_an_hour_pass()
+    claimable = {job for job, row in rows(source, table, *jobs).items() if row.is_claimable}
+    assert (len(claimable), long_due(source, table)) == (4, 3), "the last one has only just become due"
+    assert set(iter(queue.claim, "")) == claimable
+    assert long_due(source, table) == 0
+
+
+def test_a_new_claim_of_the_same_worker_differs_from_a_heartbeat(queue: Queue, source: Source, table: Table) -> None:
+    job = queue.running()
+    first, worker = rows(source, table, job)[job], queue.of(job, "worker_id")
+    queue.call(f"update_heartbeat_v1({worker})")
+    assert rows(source, table, job)[job].claim == first.claim
+    queue.team.run("UPDATE procrastinate_jobs SET status = 'todo'")
+    queue.call(f"fetch_job_v2(NULL, {worker})")
+    assert rows(source, table, job)[job].claim != first.claim
+
+
+@pytest.mark.parametrize("how", [{"profile": BUILT_IN}, {"table": "procrastinate_work"}], ids=["profile", "view"])
+def test_a_silent_workers_job_is_stalled_also_once_that_worker_is_pruned(queue: Queue, watch, how: dict) -> None:
+    queue.team.run(VIEW)
+    healthy, silent = queue.running(), queue.running()
+    queue.let_an_hour_pass()
+    attached = watch(scans=False, **how)
+    set_longest_claim(connections["owner"].connection, seconds=21_600)
+    for seconds in (7_200, 600):
+        queue.call(f"update_heartbeat_v1({queue.of(healthy, 'worker_id')})")
+        queue.team.run(f"SELECT procrastinate_prune_stalled_workers_v1({seconds})")
+        attached.scan()
+        listed = attached.ada.get("/work/?stalled=yes").text
+        assert [attached.page(job) in listed for job in (healthy, silent)] == [False, True]
+    assert queue.of(silent, "worker_id") is None
+
+
+def test_a_redrive_leaves_a_job_as_its_own_retry_does_and_respects_its_locks(queue: Queue, attach) -> None:
+    stalled, stalled_twin = queue.running(), queue.running()
+    failed, failed_twin, single = (queue.finish(queue.running(lock="a", once=o), "failed") for o in ("", "", "b"))
+    holder = queue.running(lock="a")
+    queue.let_an_hour_pass()
+    attached = attach(profile=BUILT_IN)
+    attached.act(stalled, "revoke")
+    attached.let_settle()
+    attached.deny(stalled)
+    queue.call("unregister_worker_v1(1)")  # that voids no verdict
+    attached.scan()
+    attached.act(stalled, "redrive")
+    redrive(attached, failed)
+    same = "(status, attempts, abort_requested, scheduled_at <= now(), lock, priority, queue_name, args)"
+    for job, twin in ((stalled, stalled_twin), (failed, failed_twin)):
+        assert queue.of(job, same) == queue.of(queue.retry(twin), same)
+    assert list(iter(queue.claim, "")) == [stalled, stalled_twin]
+    queue.finish(holder, "succeeded")
+    assert list(iter(queue.claim, "")) == [failed]
+
+    waiting = queue.defer(once="b")
+    attached.deny(single)
+    refusal = attached.send(attached.form(single, "redrive"))
+    assert refusal.status_code == 422, words(refusal)
+    assert (queue.of(single), queue.claim()) == ("failed", waiting)
+    attached.act(single, "redrive")
+    assert queue.of(single) == "todo"
+
+
+def test_a_profile_adds_ids_from_the_arguments_to_a_queue_in_another_schema(queue: Queue, attach) -> None:
+    queue.create_tables('"Our.jobs"')
+    jobs = [queue.finish(queue.running(shop="north", order=one), one) for one in ("failed", "aborted")]
+    jobs += [queue.finish(queue.running(), "aborted"), queue.defer(shop="south", order="waiting")]
+    attached = attach(
+        profile=f"""{BUILT_IN}table = '"Our.jobs".procrastinate_jobs'
+        [read]
+        tenant_id = "args->>'shop'"
+        operation_id = "coalesce(args->>'order', id::text)"
+        """
+    )
+    tenants = dict(attached.ours.execute("SELECT operation_id, tenant_id FROM work_item").fetchall())
+    assert tenants == {"failed": "north", "aborted": "north", "3": "(no tenant)", "waiting": "south"}
+    attached.act("waiting", "abandon")
+    redrive(attached, "3")
+    for order in ("failed", "aborted"):
+        attached.act(order, "verdict", verdict="happened", evidence="it is on the statement")
+    assert list(iter(queue.claim, "")) == ["3"]
+    assert [queue.of(job) for job in jobs] == ["succeeded", "succeeded", "doing", "aborted"]
+
+
+def test_a_user_of_one_tenant_gets_nothing_of_another(queue: Queue, attach) -> None:
+    queue.team.run("SELECT setval('procrastinate_jobs_id_seq', 770077007700)")
+    north, south = (queue.finish(queue.running(shop=shop), "failed") for shop in ("north", "south"))
+    assert_apart(attach(profile=f"""{BUILT_IN}read.tenant_id = "args->>'shop'" """), north=north, south=south)
+
+
+def test_deleting_a_job_raises_an_alarm_only_if_it_was_unresolved(queue: Queue, attach) -> None:
+    running, failed = queue.running(), queue.finish(queue.running(), "failed")
+    queue.abort(queue.defer())
+    attached = attach(profile=BUILT_IN)
+    queue.call(f"finish_job_v1({running}, 'succeeded', true)")  # delete_jobs
+    queue.team.run("DELETE FROM procrastinate_jobs WHERE status IN ('failed', 'cancelled')")  # remove_old_jobs
+    attached.scan()
+    alarms = attached.ours.execute("SELECT operation_id, alarm FROM mirrored_row WHERE alarm IS NOT NULL")
+    assert alarms.fetchall() == [(failed, "vanished")]
+
+
+@pytest.mark.programs
+def test_a_frozen_workers_late_write_is_rejected_only_while_its_job_is_parked(queue: Queue, attach) -> None:
+    parked, claimed, waiting = ([queue.defer(), queue.defer(times_out=True)] for _ in range(3))
+    scheduled = queue.defer(at="now() + interval '1 day'")
+    worker = queue.freeze_worker()
+    queue.let_an_hour_pass()
+    attached = attach(profile=BUILT_IN)
+    assert (attached.items()[scheduled], long_due(attached.source, attached.table)) == ("queued", 0)
+    assert attached.table.profile.late_writes == "rejected while parked"
+    for job in parked + claimed + waiting:
+        attached.act(job, "revoke")
+    for job in claimed + waiting:
+        redrive(attached, job)
+    assert [queue.claim(), queue.claim()] == claimed
+    versions = [queue.of(job, "xmin") for job in parked]
+
+    worker.wake()
+    assert [queue.of(job, "xmin") for job in parked] == versions
+    assert [queue.of(job) for job in claimed + waiting] == ["succeeded", "todo"] * 2
+    assert set(queue.bank.effects) == {parked[0], claimed[0], waiting[0]}, "nothing stops its calls"
+
+
+@pytest.mark.programs
+def test_a_quarantined_job_is_approved_and_runs_once(queue: Queue, tmp_path: Path) -> None:
+    job = queue.defer(fails_once=True)
+    queue.worker("healthy")
+    queue.wait_for(job, "failed")
+    grant_as_printed(queue.team, "public")
+    tmp_path.chmod(0o711)
+    (tmp_path / "ops").mkdir()
+    (tmp_path / "ops/profile.toml").write_text(QUARANTINING)
+    with closing(Folder(tmp_path / "ops")) as folder:
+        running = folder.attach("--url", queue.team.url, "--user=ada", "--user=ben", "--profile=profile.toml")
+        running.user("ada").act(folder.page(job), "approve", second=running.user("ben"))
+        wait_until(lambda: folder.ask("SELECT state FROM work_item") == [("succeeded",)], what="a scan sees the run")
+    assert (list(queue.bank.effects), queue.bank.repeats, queue.of(job)) == ([job], 0, "succeeded")

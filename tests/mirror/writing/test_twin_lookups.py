@@ -1,0 +1,151 @@
+"""A lookup proves nothing about a row whose id another row has or had: the record may be that other row's."""
+
+import pytest
+
+from fencewatch.workitems.features.foreign import runner
+from fencewatch.workitems.mirror.writing import transaction as their_row
+from tests.factories.lookups import DOUBT, NO, YES, Provider
+from tests.mirror.refunds import RECIPE, Keeper
+
+TABLE = """
+DROP TABLE work_item;
+CREATE TABLE refunds (id int PRIMARY KEY, charge text, state text, tenant_id text DEFAULT 'acme', note text,
+                      lease_expires_at timestamptz, updated_at timestamptz DEFAULT now() - interval '1 hour');
+CREATE INDEX ON refunds (charge);
+INSERT INTO refunds VALUES (0, 'ch_0', 'succeeded')
+"""
+PROFILE = """
+table = "refunds"
+key = ["id"]
+[read]
+state = "state"
+claimable = "state = 'queued'"
+lease_expires_at = "lease_expires_at"
+updated_at = "updated_at"
+tenant_id = "tenant_id"
+operation_id = "charge"
+[write]
+requeue = "state = 'queued'"
+succeed = "state = 'succeeded'"
+"""
+WHY = "another row has or had the same id"
+
+
+@pytest.fixture
+def provider(system, team, monkeypatch):
+    monkeypatch.setattr(runner, "POLL_SECONDS", 0.02)
+    monkeypatch.setattr("django.conf.settings.RECONCILE_EVERY_SECONDS", 0)
+    team.run(TABLE)
+    (made := Provider(system)).refund("ch_0")
+    return made
+
+
+def verdicts(attached):
+    return [verdict for (verdict,) in attached.ours.execute("SELECT verdict FROM reconcile_run ORDER BY run_id")]
+
+
+def states(team):
+    return [state for (state,) in team.run("SELECT state FROM refunds WHERE id > 0 ORDER BY id")]
+
+
+def ask_again(attached, keeper, operation):
+    attached.scan()
+    attached.act(operation, "reconcile")
+    keeper.ask()
+
+
+def test_an_unpaid_row_stays_unknown_also_after_its_paid_twin_is_deleted(team, attach, provider):
+    team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'succeeded'), (2, 'ch_1', 'dead')")
+    provider.refund("ch_1")
+    keeper = Keeper(attached := attach(profile=PROFILE))
+    keeper.ask()
+    assert (verdicts(attached), states(team)) == ([DOUBT], ["succeeded", "dead"])
+    assert WHY in attached.text(attached.page("ch_1"))
+
+    team.run("DELETE FROM refunds WHERE id = 1")
+    ask_again(attached, keeper, "ch_1")
+    assert (verdicts(attached), states(team)) == ([DOUBT, DOUBT], ["dead"])
+
+    attached.act("ch_1", "verdict", verdict="happened", evidence="the statement has both refunds")
+    assert states(team) == ["succeeded"]
+
+
+def test_a_twin_is_remembered_although_the_provider_was_down(team, attach, provider):
+    team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'succeeded'), (2, 'ch_1', 'dead')")
+    provider.refund("ch_1")
+    provider.is_down = True
+    keeper = Keeper(attached := attach(profile=PROFILE))
+    keeper.ask()
+    team.run("DELETE FROM refunds WHERE id = 1")
+    provider.is_down = False
+    ask_again(attached, keeper, "ch_1")
+    assert (verdicts(attached), states(team)) == ([DOUBT, DOUBT], ["dead"])
+
+
+@pytest.mark.parametrize("is_paid", [True, False])
+def test_of_two_dead_rows_with_one_id_neither_gets_a_verdict(team, attach, provider, is_paid):
+    team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'dead'), (2, 'ch_1', 'dead')")
+    if is_paid:
+        provider.refund("ch_1")
+    keeper = Keeper(attached := attach(profile=PROFILE))
+    keeper.ask()
+    assert (verdicts(attached), states(team)) == ([DOUBT, DOUBT], ["dead", "dead"])
+
+
+def test_a_twin_that_pays_during_the_lookup_is_found(team, attach, provider):
+    def pay_twin(charge, has_read):
+        if (charge, has_read) == ("ch_1", False):
+            team.run("INSERT INTO refunds VALUES (2, 'ch_1', 'succeeded')")
+            provider.refund("ch_1")
+
+    team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'dead')")
+    provider.around = pay_twin
+    Keeper(attached := attach(profile=PROFILE)).ask()
+    assert (verdicts(attached), states(team)) == ([DOUBT], ["dead", "succeeded"])
+
+
+@pytest.mark.parametrize(("is_paid", "verdict"), [(True, YES), (False, NO)])
+def test_the_same_id_in_another_tenant_is_no_twin(team, attach, provider, is_paid, verdict):
+    team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'succeeded', 'globex'), (2, 'ch_1', 'dead', 'acme')")
+    if is_paid:
+        provider.refund("ch_1")
+    by_tenant = RECIPE.replace("={operation_id}", "={operation_id}&account={tenant_id}")
+    Keeper(attached := attach(profile=PROFILE), by_tenant).ask()
+    assert verdicts(attached) == [verdict]
+
+
+def test_a_search_for_twins_that_takes_too_long_asks_for_an_index(team, attach, provider, monkeypatch):
+    team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'dead'), (2, 'ch_2', 'succeeded')")
+    provider.refund("ch_1")
+    slow = "charge || CASE WHEN note = 'slow' THEN pg_sleep(60)::text ELSE '' END"
+    keeper = Keeper(attached := attach(profile=PROFILE.replace('= "charge"', f'= "{slow}"')))
+    team.run("UPDATE refunds SET note = 'slow' WHERE id = 2")
+    monkeypatch.setitem(their_row._SETTINGS, "statement_timeout", "1s")
+    keeper.ask()
+    assert (verdicts(attached), states(team)) == ([DOUBT], ["dead", "succeeded"])
+    assert "read.operation_id needs an index" in attached.text(attached.page("ch_1"))
+
+
+def test_a_lookup_by_another_column_remembers_that_a_row_shared_it(team, attach, provider):
+    team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'succeeded'), (2, 'ch_1', 'dead')")
+    provider.refund("ch_1")
+    by_charge = RECIPE.replace("{operation_id}", "{charge}").replace(
+        'operation_prefix = "ch_"', 'operation_prefix = "2"'
+    )
+    keeper = Keeper(attached := attach(profile=PROFILE.replace('operation_id = "charge"', "")), by_charge)
+    keeper.ask()
+    team.run("DELETE FROM refunds WHERE id = 1")
+    ask_again(attached, keeper, "2")
+    assert (verdicts(attached), states(team)) == ([DOUBT, DOUBT], ["dead"])
+
+
+def test_under_a_mapping_a_deleted_twin_is_remembered(team, attach, provider):
+    team.run("ALTER TABLE refunds ADD fence int DEFAULT 1")
+    team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'unknown'), (2, 'ch_1', 'succeeded')")
+    provider.refund("ch_1")
+    keeper = Keeper(attached := attach(table="refunds", columns=["operation_id=charge"]))
+    team.run("DELETE FROM refunds WHERE id = 2")
+    attached.scan()
+    attached.let_settle()
+    keeper.ask()
+    assert (verdicts(attached), states(team)) == ([DOUBT], ["unknown"])

@@ -1,0 +1,85 @@
+"""Works out the lifecycle of a table without a status, in which times, flags and counters mark the state."""
+
+from fencewatch.workitems.mirror.profiles.drafting import lifecycle
+from fencewatch.workitems.mirror.profiles.drafting.evidence import Evidence
+from fencewatch.workitems.mirror.profiles.drafting.lifecycle import HOLDING, Lifecycle, Stop, first_of
+
+_LEAST_LIMIT = 3
+
+
+def by_marks(evidence: Evidence) -> Lifecycle:
+    """Return the lifecycle, and note the doubts about it."""
+    done, dead, cancelled = (evidence.mark(role) for role in ("done", "dead", "cancelled"))
+    limit = evidence.limit or ("" if dead else _limit_reached(evidence))
+    stop = lifecycle.spent(evidence, limit) or lifecycle.postponed(evidence)
+    if dead:
+        evidence.doubts.append(
+            f"Does your claim skip every row with {dead.column.name}? The draft reads those as dead."
+        )
+        stop = Stop("dead", dead.is_set, dead.is_unset, {dead: dead.now})
+    found = Lifecycle(state="", claimable="", limit=limit, moves={"requeue": {}})
+    cases = [(cancelled.is_set, "failed_terminal")] if cancelled else []
+    cases += _endings(evidence, found)
+    stopped = [(stop.condition, stop.state)] if stop else []
+    is_held, is_free, found.lease = lifecycle.holding(evidence, *HOLDING, "heartbeat", "started")
+    held = [(is_held, "claimed")] if is_held else []
+    # A claim may count its attempt at once, so a held row is not dead by its count.
+    cases += stopped + held if dead or (stop and stop.state != "dead") else held + stopped
+    waits = [one.is_unset for one in (done, cancelled) if one] + [stop.opposite if stop else ""]
+    found.state = first_of(cases, "queued", between="\n    ")
+    found.claimable = " AND ".join(filter(None, (*waits, *lifecycle.is_due(evidence), is_free))) or "true"
+    if stop:
+        found.moves["park"] = dict(stop.assignments)
+    return found
+
+
+def _endings(evidence: Evidence, found: Lifecycle) -> list[tuple[str, str]]:
+    """Return the cases of a row that has ended, and add what follows from them to `found`."""
+    done, dead, error = (evidence.mark(role) for role in ("done", "dead", "error"))
+    if not done:
+        fate = "waits for its next time" if lifecycle.is_recurring(evidence) else "is deleted"
+        evidence.doubts.append(f"No column marks a success. The draft assumes that a finished row {fate}.")
+        if flags := [name for name, column in evidence.relation.columns.items() if column.category == "B"]:
+            evidence.doubts.append(f"If {' or '.join(flags)} marks a success, say so in read.state and read.claimable.")
+        return []
+    found.moves["succeed"], found.unfinished = {}, done.is_unset
+    if went_well := evidence.fields.get("went_well"):
+        found.moves |= {"succeed": {went_well: "true"}, "park": {done: done.now, went_well: "false"}}
+        found.unfinished += f" OR {went_well.is_unset}"
+        return [(f"{done.is_set} AND {went_well.is_set}", "succeeded"), (done.is_set, "dead")]
+    # Where rows are tried again, an error may be that of an earlier attempt.
+    is_neutral = done.column.name.lower().startswith(("fin", "end"))
+    failure = (
+        (dead or error) if is_neutral or not evidence.having("attempts", "left") else lifecycle.final_mark(evidence)
+    )
+    if not failure:
+        evidence.doubts.append(f"Is {done.column.name} set only on success? read.state assumes so.")
+        return [(done.is_set, "succeeded")]
+    evidence.doubts.append(
+        f"Has a row with both {done.column.name} and {failure.column.name} failed? read.state assumes so."
+    )
+    found.moves |= {"succeed": {failure: failure.empty}, "requeue": {failure: failure.empty}}
+    if failure is error and error.column.category == "S":
+        found.moves["park"] = {done: done.now, error: "'parked'"}
+    found.unfinished += f" OR {failure.is_set}"
+    return [(f"{done.is_set} AND {failure.is_set}", "dead"), (done.is_set, "succeeded")]
+
+
+def _limit_reached(evidence: Evidence) -> str:
+    """Return the count at which rows seem to stay unfinished, or "". A queue that deletes rows keeps no dead ones."""
+    attempts, done = evidence.fields.get("attempts"), evidence.mark("done")
+    if not attempts:
+        return ""
+    most = evidence.sample.value(f"max({attempts})") or 0
+    # A row that was tried lately, or soon will be, may only be the one that has failed most often so far.
+    times = [one.time for one in evidence.having("tried", "updated", "due", "retry_due")]
+    is_idle = [f"({lifecycle.latest(times)} > now() - interval '1 hour') IS NOT TRUE"] if times else []
+    stays = done and " AND ".join((done.is_unset, f"{attempts} = {most}", *is_idle))
+    is_reached = stays and most >= _LEAST_LIMIT and evidence.sample.value(f"bool_or({stays})")
+    assumed = f"{most}, the highest in the table" if is_reached else "that no row stays behind for that reason"
+    evidence.doubts.append(f"At which value of {attempts.column.name} do workers give up? The draft assumes {assumed}.")
+    if is_reached:
+        evidence.doubts.append(
+            f"If they go on after {most}, rows that show as dead still run, even if they are parked or cancelled."
+        )
+    return str(int(most)) if is_reached else ""

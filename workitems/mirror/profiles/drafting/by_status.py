@@ -1,0 +1,198 @@
+"""Works out the lifecycle of a table that has a status column."""
+
+import re
+
+from fencewatch.workitems.mirror.profiles.drafting import lifecycle
+from fencewatch.workitems.mirror.profiles.drafting.evidence import Evidence
+from fencewatch.workitems.mirror.profiles.drafting.lifecycle import HOLDING, Assignments, Lifecycle, Stop, first_of
+from fencewatch.workitems.mirror.profiles.drafting.vocabulary import FAILED, HANDED, RETRY, STATES, plain
+from fencewatch.workitems.mirror.table.sql_text import literal
+
+_READ_AS = {RETRY: "queued", FAILED: "dead", "ended": "dead"}
+_PARKING = ("unknown", "dead", FAILED, "ended")
+_NEW_VALUE = "parked"
+
+
+class ByStatus:
+    """The values of the status by their meaning. Of several with one meaning, actions write the first."""
+
+    def __init__(self, evidence: Evidence) -> None:
+        self._evidence, self._status = evidence, evidence.fields["status"]
+        self._words = self._words_of_values()
+        self._meant = {
+            meaning: [value for word in words.split() for value in self._words if self._words[value] == word]
+            for meaning, words in STATES.items()
+        }
+        handed = self._meant.pop(HANDED)
+        if (
+            not self._meant["succeeded"]
+            and evidence.having("done")
+            and "dispatched" in str(evidence.fields["done"]).lower()
+        ):
+            self._meant["succeeded"] = handed
+            evidence.doubts += [f"Is a row done once it is {value}? read.state assumes so." for value in handed]
+        elif self._meant["succeeded"]:
+            self._meant["claimed"] += handed
+        if (
+            evidence.default is not None
+            and not self._meant["queued"]
+            and evidence.default not in self._of(*self._meant)
+        ):
+            self._meant["queued"] = [evidence.default]
+        self._retried = self._meant[FAILED] if self._are_failures_retried() else []
+
+    def lifecycle(self) -> Lifecycle:
+        """Return the lifecycle, and note the doubts about it."""
+        evidence = self._evidence
+        self._doubt_values()
+        stop = self._stop()
+        is_held = is_free = lease = ""
+        if self._meant["claimed"]:
+            lease = lifecycle.lease_of(evidence, self._among(self._meant["claimed"]))
+        else:
+            is_held, is_free, lease = lifecycle.holding(evidence, *HOLDING)
+        waiting = self._of("queued", RETRY) + self._retried
+        cases = [(is_held, "claimed")] * bool(is_held) + ([(stop.condition, stop.state)] if stop else [])
+        if stop and stop.state == "unknown":  # postponed for ever, which may look like a lease
+            cases.reverse()
+        arms = {
+            value: f"'{_READ_AS.get(meaning, meaning)}'" for meaning in self._meant for value in self._meant[meaning]
+        }
+        arms |= dict.fromkeys(waiting, first_of(cases, "queued"))
+        for went_well in evidence.having("went_well"):
+            arms |= dict.fromkeys(self._meant["succeeded"], first_of([(went_well.is_set, "succeeded")], "dead"))
+        state = "".join(f"\n    WHEN {self._sql(value)} THEN {sql}" for value, sql in arms.items())
+        claimable = [self._among(waiting), *lifecycle.is_due(evidence), stop.opposite if stop else "", is_free]
+        if not stop and evidence.limit.isdecimal():
+            claimable.append(f"{evidence.fields['attempts']} < {evidence.limit}")
+        return Lifecycle(
+            state=f"CASE {self._status}{state} END" if arms else f"{self._status}::text",
+            claimable=" AND ".join(filter(None, claimable)),
+            unfinished=self._unfinished(),
+            lease=lease,
+            limit=evidence.limit,
+            moves=self._moves(stop),
+        )
+
+    def _words_of_values(self) -> dict[str, str]:
+        """Return the word for each value. The column's comment may give those of numbers, as in `0 = pending`."""
+        words = {value: plain(value) for value in self._evidence.values}
+        comment = " ".join(self._evidence.declared("comment", self._status))
+        if self._status.column.category == "N":
+            named = re.findall(r"(-?\b[0-9]+) ?[=:-] ?([A-Za-z][A-Za-z_ -]*)", comment)
+            words |= {number: plain(word) for number, word in named}
+        return words
+
+    def _are_failures_retried(self) -> bool:
+        evidence, failed = self._evidence, self._meant[FAILED]
+        if not failed or self._meant[RETRY] or not evidence.having("attempts", "left", "due"):
+            return False
+        indexed = [set(evidence.compared([condition], "=")) for condition in evidence.declared("index")]
+        is_polled = any(values & set(failed) and values & set(self._meant["queued"]) for values in indexed)
+        can_end = bool(lifecycle.final_mark(evidence))
+        end = lifecycle.spent(evidence, evidence.limit)
+        if end and not is_polled and (due := evidence.having("retry_due", "due")):
+            is_polled = evidence.sample.value(
+                f"bool_or({self._among(failed)} AND {end.opposite} AND {due[0].time} > now())"
+            )
+        if self._meant["dead"] or (is_polled and (end or can_end)):
+            evidence.doubts.append(
+                f"Do workers try rows again that are {failed[0]}? The draft assumes so. If not, they are dead."
+            )
+            return True
+        evidence.doubts.append(
+            f"Do workers try rows again that are {failed[0]}? {'An index suggests so, but not how often. ' * bool(is_polled)}"
+            "The draft reads them as dead. If they do, correct read.state, read.claimable and write.park."
+        )
+        return False
+
+    def _parking(self) -> list[str]:
+        return [value for value in self._of(*_PARKING) if value not in self._retried]
+
+    def _stop(self) -> Stop | None:
+        """Return what else ends a waiting row, if no status does. Failing that, add a status if the column takes one."""
+        evidence, column = self._evidence, self._status.column
+        if self._parking() and (self._meant["dead"] or not self._retried):
+            return None
+        if dead := lifecycle.final_mark(evidence):
+            return Stop("dead", dead.is_set, dead.is_unset, {dead: dead.now})
+        if end := lifecycle.spent(evidence, evidence.limit):
+            return end
+        is_limited = evidence.declared("check", self._status) or evidence.declared("reference", self._status)
+        if column.category != "S" or is_limited or re.search(r"\([1-5]\)", column.full_type):
+            return lifecycle.postponed(evidence)
+        value = _NEW_VALUE.upper() if "".join(self._words).isupper() else _NEW_VALUE
+        self._meant["unknown"] = [value]
+        evidence.doubts.append(
+            f"No value for a dead row was found, so write.park uses a new one, {value}. Can your code load it?"
+        )
+        return None
+
+    def _moves(self, stop: Stop | None) -> dict[str, Assignments]:
+        evidence, moves = self._evidence, {}
+        queued = sorted(self._of("queued", RETRY), key=lambda value: value != evidence.default)
+        targets = {
+            "park": self._retried + queued if stop else self._parking(),
+            "requeue": queued,
+            "succeed": self._meant["succeeded"],
+        }
+        for name, values in targets.items():
+            if values:
+                moves[name] = {self._status: self._sql(values[0])}
+        if "succeed" in moves:
+            moves["succeed"] |= dict.fromkeys(evidence.having("went_well"), "true")
+        if "park" in moves:
+            value = targets["park"][0]
+            stamped = evidence.having("dead") if value in self._of("dead", FAILED) else []
+            stamped += [
+                one
+                for one in evidence.having("done")
+                if evidence.is_tied(one, value) and self._is_kept(str(one), value)
+            ]
+            moves["park"] |= stop.assignments if stop else {one: one.now for one in stamped}
+            for error in evidence.having("error"):
+                if error.column.category == "S" and evidence.is_tied(error, value):
+                    moves["park"][error] = f"coalesce({error}, 'parked')"
+        return moves
+
+    def _is_kept(self, column: str, value: str) -> bool:
+        """Return whether rows with this status have a value in a column, or without such rows, whether its name suits."""
+        seen = self._evidence.sample.value(f"bool_and({column} IS NOT NULL) FILTER (WHERE {self._among([value])})")
+        return bool(re.search("(?i)fin|end|complet", column) if seen is None else seen)
+
+    def _unfinished(self) -> str:
+        if not self._meant["succeeded"]:
+            return ""
+        others = self._among(self._meant["succeeded"], operators=("<>", "NOT IN"))
+        others += "".join(f" OR {one.is_unset}" for one in self._evidence.having("went_well"))
+        return others if self._status.column.is_not_null else f"{others} OR {self._status} IS NULL"
+
+    def _doubt_values(self) -> None:
+        evidence, name = self._evidence, self._status.column.name
+        if others := [self._sql(value[:60]) for value in self._words if value not in self._of(*self._meant)]:
+            evidence.doubts.append(
+                f"These values of {name} are not understood: {', '.join(others)}. Add them to read.state."
+            )
+        for value in self._meant["queued"]:
+            if self._words.get(value) not in STATES["queued"].split():
+                evidence.doubts.append(
+                    f"Does a row wait while {name} is {self._sql(value)}, its default? The draft assumes so."
+                )
+        if not evidence.allowed:
+            lacking = " or ".join(state for state in ("queued", "claimed", "succeeded") if not self._meant[state])
+            evidence.doubts.append(
+                f"No constraint lists the values of {name}. Does your code write others than those in read.state?"
+                + f" None was found for {lacking}." * bool(lacking)
+            )
+
+    def _of(self, *meanings: str) -> list[str]:
+        return [value for meaning in meanings for value in self._meant[meaning]]
+
+    def _sql(self, value: str) -> str:
+        return value if self._status.column.category == "N" and re.fullmatch("-?[0-9]+", value) else literal(value)
+
+    def _among(self, values: list[str], *, operators: tuple[str, str] = ("=", "IN")) -> str:
+        listed = ", ".join(map(self._sql, values))
+        if len(values) > 1:
+            return f"{self._status} {operators[1]} ({listed})"
+        return f"{self._status} {operators[0]} {listed}" if values else "false"

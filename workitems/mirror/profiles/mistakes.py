@@ -1,0 +1,167 @@
+"""Finds all mistakes of a profile at once, by asking the team's server about each key. It writes nothing."""
+
+import contextlib
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+import psycopg
+
+from fencewatch.workitems.mirror.profiles.built_in import locate
+from fencewatch.workitems.mirror.profiles.privileges import missing_grants
+from fencewatch.workitems.mirror.table import sql_text
+from fencewatch.workitems.mirror.table.catalog import describe
+from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads, cause_of
+from fencewatch.workitems.mirror.table.hidden_rows import hidden_states
+from fencewatch.workitems.mirror.table.mapping import TYPES
+from fencewatch.workitems.mirror.table.profile import CONDITION, READ, Mistake, Profile
+from fencewatch.workitems.mirror.table.table import (
+    UNKNOWN_SCHEMA,
+    Table,
+    has_known_schema,
+    inspect,
+    key_mistakes,
+    relation_of,
+)
+
+SAMPLE_ROWS = 2_000
+_TYPES: Mapping[str, Sequence[str]] = {**TYPES, CONDITION: ("boolean",)}
+_PASSING = ("08", "40", "53", "55P03", "57")  # SQLSTATE prefixes of errors that say nothing about the SQL
+_SLOW = (psycopg.errors.QueryCanceled, psycopg.errors.LockNotAvailable)
+
+
+class BadProfile(CannotWatch):
+    """A profile has `mistakes`. The message has a line for each, and ends with the GRANTs, to be pasted."""
+
+    def __init__(self, profile: Profile, mistakes: Sequence[Mistake], grants: Mapping[str, str] | None = None) -> None:
+        lines = [*map(str, mistakes), *(f"{grant}  -- {key}" for grant, key in (grants or {}).items())]
+        what = " and ".join(["has mistakes"] * bool(mistakes) + ["needs privileges that the role lacks"] * bool(grants))
+        super().__init__("\n  ".join((f"the profile {profile.source} {what}:", *lines)))
+        self.mistakes = [*mistakes, *(Mistake(key, f"needs {grant}") for grant, key in (grants or {}).items())]
+
+
+class UnfitSchema(BadProfile):
+    """A library's schema is not known, and the SQL of its `profile` fails on it."""
+
+    def __init__(self, profile: Profile, mistakes: Sequence[Mistake]) -> None:
+        super().__init__(profile, mistakes)
+        self.profile = profile
+
+    def __str__(self) -> str:
+        cause = f"{UNKNOWN_SCHEMA}, and {self.profile.source} does not fit {self.profile.table}:"
+        return "\n  ".join((cause, *map(str, self.mistakes)))
+
+
+def check_profile(source: Reads, profile: Profile, of_file: Sequence[Mistake] = (), *, acts: bool) -> Table:
+    """Inspect the table, or raise BadProfile with the mistakes `of_file` and all others. Raises psycopg.Error too.
+
+    Only with `acts` do the SET lists count. A privilege that only they lack is no reason to refuse, because the table
+    is then read-only until it is granted.
+    """
+    mistakes = list(of_file)
+    if not profile.table:
+        raise BadProfile(profile, mistakes)
+    profile = locate(source, profile)
+    try:
+        relation = describe(source, profile.table, time_zone=profile.time_zone) or relation_of(source, profile)
+    except CannotWatch as error:
+        raise BadProfile(profile, [*mistakes, Mistake("table", str(error))]) from None
+    of_key = list(key_mistakes(relation, profile)) if profile.key else []
+    checked = replace(profile, key=() if of_key else profile.key, write=profile.write if acts else {})
+    table = Table(relation=relation, profile=checked)
+    grants = missing_grants(source, table)
+    if not relation.may_use_schema:
+        raise BadProfile(profile, [*mistakes, *of_key], grants.to_read | grants.to_write)
+    mistakes += [*of_key, *_of_reads(source, table, is_granted=not grants.to_read), *_of_writes(source, table)]
+    if mistakes and not (of_file or grants.to_read or has_known_schema(source, table)):
+        raise UnfitSchema(profile, mistakes)
+    mistakes += _of_zones(table)
+    if mistakes or grants.to_read:
+        raise BadProfile(profile, mistakes, grants.to_read | grants.to_write)
+    if table.times_in_ids and not profile.time_zone:  # it is stored, so that the ids outlast a new default
+        ((zone,),) = source.read("SELECT current_setting('TimeZone')")
+        profile = replace(profile, time_zone=zone)
+    table = inspect(source, profile)
+    return replace(table, profile=profile.for_schema(is_known=table.is_known))
+
+
+def _of_reads(source: Reads, table: Table, *, is_granted: bool) -> Iterator[Mistake]:
+    sound = set()
+    for name, sql in table.profile.read.items():
+        try:
+            # A WHERE takes no aggregate, and no function that returns rows. The CASE drops a domain.
+            of_no_row = f"SELECT CASE WHEN true THEN ({sql}) END FROM {table.name} t WHERE false AND ({sql}) IS NULL"
+            ((found,),) = source.read(f"SELECT pg_typeof(({of_no_row}))::text", (), table.settings)
+            if sql.upper() != "NULL" and found not in _TYPES.get(READ[name], [found]):
+                yield Mistake(f"read.{name}", f"has the type {found}, but must be {READ[name]}{_advice(name, found)}")
+                continue
+            with contextlib.suppress(*_SLOW):
+                sample = f"SELECT ({sql}) IS NULL AS value FROM {table.name} t LIMIT {SAMPLE_ROWS}"
+                source.read(f"SELECT count(value) FROM ({sample}) s", (), table.settings)
+            sound.add(name)
+        except psycopg.Error as error:
+            if is_granted or not isinstance(error, psycopg.errors.InsufficientPrivilege):
+                yield Mistake(f"read.{name}", _cause(error))
+    if "state" in sound:
+        with contextlib.suppress(*_SLOW):
+            yield from _of_states(source, table, sound)
+
+
+def _of_states(source: Reads, table: Table, sound: set[str]) -> Iterator[Mistake]:
+    """Yield the ways in which the sample's rows make `unfinished` or `claimable` disagree with `state`."""
+    read = table.profile.read
+    if "claimable" in sound:
+        is_wrong = f"({read['state']})::text = 'succeeded' AND ({read['claimable']})"
+        sample = f"SELECT {is_wrong} AS is_wrong FROM {table.name} t LIMIT {SAMPLE_ROWS}"
+        if source.read(f"SELECT bool_or(is_wrong) FROM ({sample}) s", (), table.settings) == [(True,)]:
+            yield Mistake("read.claimable", "is true for rows that have succeeded. Give the whole WHERE of your claim")
+    if "unfinished" in sound and (states := " or ".join(hidden_states(source, table, f"LIMIT {SAMPLE_ROWS}"))):
+        yield Mistake("read.unfinished", f"is not true for rows that are {states}, so no scan would see them")
+
+
+def _of_writes(source: Reads, table: Table) -> Iterator[Mistake]:
+    profile = table.profile
+    kept = (profile.read.get(name, "") for name in ("tenant_id", "operation_id", "payload", "payload_hash"))
+    fixed = {*profile.key, *(sql_text.name_of(sql_text.without_alias(sql)) for sql in kept)}
+    for name, sql in profile.write.items():
+        for column, value in sql_text.assignments(sql).items():
+            known = table.relation.columns.get(column)
+            if column in fixed:
+                yield Mistake(f"write.{name}", f"sets {column}, but no action may change the key or the payload")
+            elif known and known.is_not_null and value.upper() == "(NULL)":
+                yield Mistake(f"write.{name}", f"sets {column} to NULL, which that column does not take")
+        try:
+            if not table.is_view:  # the server checks privileges last
+                with contextlib.suppress(psycopg.errors.InsufficientPrivilege, *_SLOW):
+                    source.read(f"EXPLAIN UPDATE {table.name} t SET {sql}", (), table.settings)
+        except psycopg.Error as error:
+            if not table.relation.is_standby:
+                yield Mistake(f"write.{name}", _cause(error))
+
+
+def _of_zones(table: Table) -> Iterator[Mistake]:
+    """Yield the first use of a time whose zone nobody has named. The server's says nothing of what a driver sets."""
+    profile = table.profile
+    used = {f"read.{name}": sql for name, sql in profile.read.items()}
+    for key, sql in (used | {f"write.{name}": sql for name, sql in profile.write.items()}).items():
+        columns = table.without_zone(re.sub(r'(?i)(\w+|"[^"\']+") (IS (NOT )?NULL|= \(NULL\))', "", sql))
+        if columns and not profile.time_zone and not {"zone", "timezone"} & sql_text.names_in(sql):
+            yield Mistake(
+                key, f"{columns[0]} has no time zone. Name the one in which your workers write it: --time-zone UTC"
+            )
+            return
+
+
+def _advice(name: str, found: str) -> str:
+    is_epoch = name.endswith("_at") and found in ("integer", "bigint", "numeric", "double precision")
+    return ". For Unix seconds, write to_timestamp(…)" if is_epoch else ""
+
+
+def _cause(error: psycopg.Error) -> str:
+    """Return what the server says of a key's SQL. An error of the connection is raised again."""
+    if (error.sqlstate or "08").startswith(_PASSING):
+        raise error
+    if isinstance(error, psycopg.errors.ReadOnlySqlTransaction):
+        return "writes, but reads run in a read-only transaction"
+    hint = error.diag.message_hint if isinstance(error, psycopg.errors.UndefinedColumn) else None
+    return f"{cause_of(error)}. {hint}" if hint else cause_of(error)

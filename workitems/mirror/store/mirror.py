@@ -1,0 +1,156 @@
+"""Fencewatch's side of the mirror: thin wrappers for the functions of sync.sql and restores.sql."""
+
+import contextlib
+import json
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import Any
+
+import psycopg
+from django.db import connections
+
+from fencewatch.workitems.db.statements import array_text
+from fencewatch.workitems.mirror.scanning.scan import FirstRead, Scan
+from fencewatch.workitems.mirror.store.conversion import as_gone, as_read_row, moment
+from fencewatch.workitems.mirror.table.profile import Description, from_stored
+from fencewatch.workitems.mirror.table.rows import Item, Row
+from fencewatch.workitems.mirror.table.server import Server
+from fencewatch.workitems.mirror.table.table import Table
+
+
+class Mirror:
+    """The mirror in Fencewatch's database, on an autocommit connection of the keeper's role."""
+
+    def __init__(self, connection: psycopg.Connection[Any]) -> None:
+        self._connection = connection
+        self._described = "{}"  # what `description` has returned last
+
+    @classmethod
+    @contextlib.contextmanager
+    def connected(cls) -> Iterator["Mirror"]:
+        """Open the mirror on a new connection, which is outside every transaction of the caller."""
+        wrapper = connections["keeper"].copy()
+        with contextlib.closing(wrapper):
+            wrapper.ensure_connection()
+            yield cls(wrapper.connection)
+
+    def call(self, statement: str, *values: Any) -> list[Any]:
+        """Run a statement, and return its rows."""
+        return psycopg.Cursor(self._connection).execute(statement.encode(), values, binary=True).fetchall()
+
+    def clock(self) -> float:
+        """Return the time in Fencewatch's database, in Unix seconds."""
+        return float(self.call("SELECT date_part('epoch', clock_timestamp())")[0][0])
+
+    def description(self) -> Description:
+        """Return the stored profile or mapping."""
+        ((self._described,),) = self.call("SELECT fencewatch.mirror_names()::text")
+        return from_stored(json.loads(self._described))
+
+    def first_read(self) -> FirstRead:
+        """Return when the table was first read. `take_server` notes it."""
+        return FirstRead(*self.call("SELECT * FROM fencewatch.first_read()")[0])
+
+    def decided(self) -> int:
+        """Return the number of rows that are dead in the team's table, and whose items have ended here."""
+        return int(self.call("SELECT fencewatch.decided_dead()")[0][0])
+
+    def item(self, item_id: int) -> Item:
+        """Return what is needed to find an item's row."""
+        return Item(*self.call("SELECT * FROM fencewatch.mirrored_item(%s)", item_id)[0])
+
+    def find(self, digest: bytes) -> tuple[Item, int, Description] | None:
+        """Return the item with this digest, its revision, and the `description` to which its key belongs."""
+        found = self.call(
+            "SELECT i.*, k.revision, fencewatch.mirror_names()::text"
+            " FROM fencewatch.mirrored_key(%s) k, fencewatch.mirrored_item(k.item_id) i",
+            digest,
+        )
+        if not found:
+            return None
+        ((*item, revision, self._described),) = found
+        return Item(*item), revision, from_stored(json.loads(self._described))
+
+    def versions(self) -> set[int]:
+        """Return the versions of the open items. Rows that share an identity are left out."""
+        return set(self.call("SELECT fencewatch.mirrored_versions()")[0][0])
+
+    def missed(self, versions: Collection[int], *, since: float, until: float) -> list[Item]:
+        """Return the open items that have one of these versions, share an identity, or stall in this period."""
+        statement = "SELECT * FROM fencewatch.missed_items(%s::bigint[], to_timestamp(%s), to_timestamp(%s))"
+        found = self.call(statement, array_text(list(versions)), since, until)
+        return [Item(*row) for row in found]
+
+    def to_relabel(self, *, most: int) -> list[Item]:
+        """Return items whose rows must be read again for their labels (labels.sql)."""
+        return [Item(*row) for row in self.call("SELECT * FROM fencewatch.items_to_relabel(%s::int)", most)]
+
+    def close_tombstones(self, scan: Scan, versions: Collection[int]) -> None:
+        """Stop expecting the rows with these versions whose items were removed."""
+        statement = "SELECT fencewatch.close_tombstones(%s::bigint[], %s::text[])"
+        self.call(statement, array_text(list(versions)), array_text(sorted(scan.cut)))
+
+    def take_server(self, server: Server) -> None:
+        """Store the team's server. If it is another one, or has gone back, this suspends all actions."""
+        statement = "SELECT fencewatch.take_server(%s::jsonb, %s, to_timestamp(%s))"
+        self.call(statement, json.dumps(server.identity), server.next_xid, server.read_at)
+
+    def take_rows(
+        self,
+        table: Table,
+        rows: Sequence[Row],
+        *,
+        expected: Iterable[Item],
+        read_at: float,
+        skew: float,
+        awaited: bytes | None = None,
+    ) -> None:
+        """Store rows that were read after `read_at`. An item in `expected` that has no row among them is gone.
+
+        With `awaited`, wait for that item's lock. Nothing is stored if the profile has changed since `description`.
+        """
+        read, found = [as_read_row(table, row, skew=skew) for row in rows if row.state], defaultdict(list)
+        for row in rows:
+            found[row.operation_id].append(row)
+        for item in expected:
+            own = list(filter(item.is_of, found[item.operation_id]))
+            if not any(row.state for row in own):
+                read.append(as_gone(table, item, is_deleted=not own))
+        statement = "SELECT fencewatch.take_described_rows(%s::jsonb, to_timestamp(%s), %s::bytea, %s::jsonb)"
+        self.call(statement, json.dumps(read), read_at, awaited, self._described)
+
+    def drop_passed(self, items: Collection[Item]) -> None:
+        """Remove these items, and finished ones, unless they have ever needed an operator."""
+        columns = [array_text([getattr(item, part) for item in items]) for part in ("tenant_id", "item_operation")]
+        self.call("SELECT fencewatch.drop_passed(%s::text[], %s::text[], clock_timestamp())", *columns)
+
+    def take_scan(
+        self, scan: Scan, server: Server, *, began_at: float, is_complete: bool, doubts: Sequence[str] = ()
+    ) -> None:
+        """Store the status and the counts of a scan. Pages will judge leases as of the time at which `server` was read."""
+        table = scan.table
+        status = {
+            "table_name": table.name,
+            "absent": table.absent,
+            "hides_rows": table.relation.hides_rows,
+            "read_only": table.read_only,
+            "has_index": scan.has_index,
+            "index_statement": table.index,
+            "scanned_at": moment(server.replayed_at),
+            "lag_seconds": server.read_at - server.replayed_at,
+            "took_seconds": self.clock() - began_at,
+            "share": scan.share,
+            "is_complete": is_complete,
+            "doubts": [*doubts, *["lag_unknown"] * (not server.knows_lag)],
+        }
+        counts = [
+            group._asdict() | {"items": items, "oldest_at": moment(oldest, server.skew)}
+            for group, (items, oldest) in scan.counts.items()
+            if group.flaw or group.state in scan.cut
+        ]
+        statement = "SELECT fencewatch.take_scan(%s::jsonb, %s::jsonb, %s::text[])"
+        self.call(statement, json.dumps(status), json.dumps(counts), array_text(sorted(scan.cut)))
+
+    def take_fault(self, cause: str, *, stops_actions: bool) -> None:
+        """Store why the last scan failed, for the dashboard. The items stay as they are."""
+        self.call("SELECT fencewatch.take_fault(%s, %s)", cause, stops_actions)

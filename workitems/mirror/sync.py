@@ -1,0 +1,222 @@
+"""The loop that keeps the mirror current: it scans the team's table, and reads the rows that differ by their keys."""
+
+import contextlib
+import itertools
+import logging
+import random
+import time
+from collections import defaultdict
+from collections.abc import Callable, Collection, Mapping
+from functools import partial
+
+import django.db
+import psycopg
+
+from fencewatch.workitems.conf import options
+from fencewatch.workitems.mirror.profiles.mistakes import BadProfile, UnfitSchema, check_profile
+from fencewatch.workitems.mirror.scanning.cadence import REST_SECONDS, Cadence
+from fencewatch.workitems.mirror.scanning.reader import LIMITS, MANY, Reader
+from fencewatch.workitems.mirror.scanning.scan import Scan
+from fencewatch.workitems.mirror.store.mirror import Mirror
+from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, Stopped, cause_of
+from fencewatch.workitems.mirror.table.database_name import name_of
+from fencewatch.workitems.mirror.table.hidden_rows import Search
+from fencewatch.workitems.mirror.table.profile import Profile
+from fencewatch.workitems.mirror.table.rows import Item, Key, Row, look_up
+from fencewatch.workitems.mirror.table.server import Server, identify
+from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA, Table, inspect
+from fencewatch.workitems.mirror.writing.access_check import KeeperCheck
+
+log = logging.getLogger(__name__)
+
+WAKE_TRIES = 3  # so many connections to a server that may be asleep can fail before that is an error
+# The first scan reads each stuck row in full, which may take minutes. The second catches up on that time.
+HURRIED_SCANS = 2
+KEYS_AT_ONCE = 1_000
+# Of the queued, failed and dead items that a scan has not listed, so many are looked up: those that needed an operator in
+# turns, and the others once, because somebody may be looking at one.
+MOST_KEPT, MOST_PASSING = 2_000, 200
+OFF_CLOCK_SECONDS = 25 * 60  # most time zones are at least half an hour apart
+
+
+class Sync:
+    """Scans the team's table again and again, and survives an outage of either database. Several may run at once."""
+
+    def __init__(self, source: Source, *, say: Callable[[str], None], limits: Mapping[str, int] = LIMITS) -> None:
+        self._source, self._say, self._limits = source, say, limits
+        self._reader = Reader(source, limits=limits)
+        self._search = Search(source)
+        self._cadence = Cadence(options.SCAN_EVERY_SECONDS)
+        self._may_sleep = False  # the team's server
+        self._check = KeeperCheck(source.address, say=say)
+        self._error = self._read_only = ""
+        self._scans = 0  # failed ones too, so that a server in trouble gets the full pauses
+        self._taken = self._analyzed_at = 0  # in rows
+        self._newest = self._newest_seen_at = 0.0  # the latest updated_at of any scan, and when the last scan began
+        self._is_behind = False
+
+    def run(
+        self,
+        opened: Callable[[], contextlib.AbstractContextManager[Mirror]] = Mirror.connected,
+        *,
+        is_due: Callable[[], bool] = lambda: True,
+    ) -> None:
+        """Scan whenever `is_due`, until the source is told to end. `opened` connects to Fencewatch's database."""
+        with contextlib.suppress(Stopped), contextlib.closing(self._source):
+            while True:
+                try:
+                    with opened() as mirror:
+                        while True:
+                            if is_due():
+                                self.poll_if_due(mirror)
+                            else:
+                                self._source.close()
+                            self._source.rest(seconds=REST_SECONDS)
+                except (psycopg.Error, django.db.Error) as error:  # the pages say that their data is old
+                    log.error("the mirror could not be written", exc_info=error)
+                    self._source.rest(seconds=REST_SECONDS)
+
+    def poll_if_due(self, mirror: Mirror) -> None:
+        """Scan if the interval is over, or an action's outcome is awaited. Otherwise leave the team's server alone."""
+        if self._cadence.is_due or mirror.call("SELECT fencewatch.is_scan_awaited()") == [(True,)]:
+            self.poll(mirror)
+        else:
+            self._source.close()
+            self._may_sleep = True
+
+    def poll(self, mirror: Mirror) -> None:
+        """Scan the table once, and store the result, or why there is none. Raises psycopg.Error if that fails too."""
+        self._source.before_statement = partial(self._check.run_if_due, mirror)
+        try:
+            self._scan(mirror)
+        except (psycopg.Error, CannotWatch) as raised:
+            error = self._with_key(raised, mirror)
+            is_of_row = isinstance(raised, psycopg.DataError)  # an action reads only its own
+            mirror.take_fault(cause_of(error), stops_actions=isinstance(error, CannotWatch) and not is_of_row)
+            if cause_of(error) != self._error:
+                self._error = cause_of(error)
+                self._say(f"The table cannot be read: {self._error}. Trying again.")
+            self._check.run_if_due(mirror)
+        else:
+            if self._error:
+                self._say("The table can be read again.")
+                self._check.run(mirror)
+            self._error = ""
+        finally:
+            self._source.before_statement = None
+        self._cadence.note_scan(has_failed=bool(self._error or self._check.fault))
+
+    def _wake(self) -> None:
+        """Give a server that has slept the time to start."""
+        self._may_sleep = False
+        for _ in range(WAKE_TRIES):
+            with contextlib.suppress(psycopg.OperationalError):
+                self._source.read("SELECT 1")
+                return
+            self._source.rest(seconds=REST_SECONDS)
+
+    def _with_key(self, error: Exception, mirror: Mirror) -> Exception:
+        """Return the mistakes of a profile that no longer fits its table, or else `error`."""
+        if isinstance(error, psycopg.ProgrammingError | psycopg.DataError):
+            with contextlib.suppress(psycopg.Error, CannotWatch):
+                try:
+                    if isinstance(profile := mirror.description(), Profile):
+                        check_profile(self._source, profile, acts=False)
+                except BadProfile as found:
+                    start = f"{UNKNOWN_SCHEMA}, and the" if isinstance(found, UnfitSchema) else "the"
+                    return CannotWatch(f"{start} profile's {' '.join(map(str, found.mistakes))}")
+        return error
+
+    def _scan(self, mirror: Mirror) -> None:
+        mirror.call("SELECT fencewatch.take_scanner(%s, %s::int)", name_of(self._source.address), self._cadence.seconds)
+        if self._may_sleep and not self._error:
+            self._wake()
+        unmet = mirror.versions()
+        self._scans += 1
+        self._source.is_in_a_hurry = self._scans <= HURRIED_SCANS or not unmet
+        table = inspect(self._source, mirror.description())
+        server = identify(self._source, table, our_clock=mirror.clock)
+        mirror.take_server(server)
+        scan = Scan(table=table, first_read=mirror.first_read(), decided=mirror.decided(), mirrored=unmet)
+        shown_at = 0.0
+        for listed in self._reader.read(scan):
+            for keys in itertools.batched(listed.without(unmet), KEYS_AT_ONCE):
+                self._take(mirror, table, server, keys)
+            unmet.difference_update(listed.versions, listed.passed)
+            passes_dead = scan.known and scan.known.listed_dead is not None
+            if not passes_dead and scan.dead - scan.decided > 2 * MANY and not table.is_view:
+                self._source.is_in_a_hurry = True  # later scans pass over them
+            if time.monotonic() - shown_at > REST_SECONDS:
+                mirror.take_scan(scan, server, began_at=server.read_at, is_complete=False)
+                shown_at = time.monotonic()
+        doubts = ["hidden_rows"] * self._search.step(table, pages=scan.pages)
+        self._source.rest()
+        end = identify(self._source, table, our_clock=mirror.clock)
+        mirror.close_tombstones(scan, unmet)
+        self._follow(mirror, scan, end, mirror.missed(unmet, since=server.replayed_at, until=end.replayed_at))
+        if due := {key for item in mirror.to_relabel(most=KEYS_AT_ONCE) if (key := item.key_in(table))}:
+            self._take(mirror, table, end, due)
+        doubts += ["off_clock"] * self._is_off_clock(scan, began_at=server.replayed_at, end=end)
+        mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True, doubts=doubts)
+        if table.read_only != self._read_only:
+            self._read_only = table.read_only
+            self._check.run(mirror)
+
+    def _is_off_clock(self, scan: Scan, *, began_at: float, end: Server) -> bool:
+        """Return whether times without a zone seem to be in another zone than the one in which they are read.
+
+        A time that is later than all of the scans before was written since the last one began.
+        """
+        if not scan.table.without_zone(scan.table.profile.read.get("updated_at", "")):
+            return False
+        if scan.newest > self._newest:
+            self._is_behind = scan.newest + end.skew < self._newest_seen_at - OFF_CLOCK_SECONDS
+        self._newest, self._newest_seen_at = max(self._newest, scan.newest), began_at
+        return self._is_behind or OFF_CLOCK_SECONDS < scan.newest + end.skew - end.read_at < 27 * 3600
+
+    def _follow(self, mirror: Mirror, scan: Scan, server: Server, missed: list[Item]) -> None:
+        """Look up the items that the scan has not met, and the claims that may have been renewed since it met them.
+
+        A row that it has not met has succeeded, has vanished, is beyond the limit of its state, or has moved to a part
+        of the table that was scanned already.
+        """
+        random.shuffle(missed)
+        limited = [item for item in missed if item.row_state in self._limits]
+        kept = sorted((item for item in limited if item.is_kept), key=lambda item: item.row_state != "queued")
+        passing = [item for item in limited if not item.is_kept]
+        expected: defaultdict[Key | None, list[Item]] = defaultdict(list)
+        for item in (
+            *(one for one in missed if one.row_state not in self._limits),
+            *kept[:MOST_KEPT],
+            *passing[:MOST_PASSING],
+        ):
+            expected[item.key_in(scan.table)].append(item)
+        unlisted = passing[MOST_PASSING:]
+        for keys in itertools.batched(expected, KEYS_AT_ONCE):
+            items = [item for key in keys for item in expected[key]]
+            rows = self._take(mirror, scan.table, server, [key for key in keys if key], items)
+            beyond = {(row.tenant_id, row.operation_id) for row in rows if row.state in scan.cut and not row.is_shared}
+            unlisted += [item for item in items if (item.tenant_id, item.operation_id) in beyond and not item.is_kept]
+        mirror.drop_passed(unlisted)
+
+    def _take(
+        self, mirror: Mirror, table: Table, server: Server, keys: Collection[Key], expected: Collection[Item] = ()
+    ) -> list[Row]:
+        self._source.rest()
+        read_at = mirror.clock()
+        rows = self._look_up(table, keys)
+        mirror.take_rows(table, rows, expected=expected, read_at=read_at, skew=server.skew)
+        self._taken += len(rows)
+        if self._taken > 2 * self._analyzed_at + 100:
+            self._analyzed_at = self._taken
+            mirror.call("SELECT fencewatch.analyze_mirror()")
+        return rows
+
+    def _look_up(self, table: Table, keys: Collection[Key]) -> list[Row]:
+        """Read rows, and fewer at once if their errors or payloads are too large for one statement."""
+        try:
+            return look_up(self._source, table, keys)
+        except psycopg.errors.QueryCanceled:
+            if len(keys) == 1 or table.is_view:
+                raise
+        return [row for some in itertools.batched(keys, len(keys) // 10 or 1) for row in self._look_up(table, some)]

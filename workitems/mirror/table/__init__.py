@@ -1,0 +1,1 @@
+"""The team's database, and their table as a profile describes it. Start with profile.py and table.py."""

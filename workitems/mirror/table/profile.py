@@ -1,0 +1,113 @@
+"""A profile: the SQL expressions that read a row of the team's table, and the SET lists that change it."""
+
+import hashlib
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass, field, replace
+from typing import Any, NamedTuple
+
+from fencewatch.workitems.mirror.table.names import COLUMNS, TEXT, Names
+from fencewatch.workitems.states import State
+
+CONDITION = "a condition"
+WRITE = ("park", "requeue", "succeed")
+WHY_NOT = {name: f"why_not_{name}" for name in WRITE}
+"""For each SET list, the key of `[read]` that gives the reason why it is unsafe for a row."""
+READ = {
+    **COLUMNS,
+    **dict.fromkeys(("claimable", "unfinished"), CONDITION),
+    **dict.fromkeys(("claim", "error", "payload", *WHY_NOT.values()), TEXT),
+}
+"""The keys of `[read]`, with the kind of value of each."""
+LATE_WRITES = ("accepted", "rejected while parked", "rejected")
+DEAD = "dead"  # its queue gave up. Its item is unknown
+ROW_STATES = (*map(str, State), DEAD)
+PARKED = (DEAD, State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL)  # unless the row is claimable
+
+
+@dataclass(frozen=True, kw_only=True)
+class Library:
+    """The queue library behind a built-in profile, from its section `[library]`. No SQL here is about a row."""
+
+    name: str
+    columns: Sequence[str]  # that its table has in every version
+    known: str  # a condition: the profile was tested with this schema
+    notes: Sequence[str]  # text expressions, to print at the start unless they are NULL
+    has_lease: bool  # False if `lease_expires_at` is a mere time limit, which says nothing of the worker
+    goes_first: bool  # it is chosen among the queues of several libraries
+    gives_late_writes: bool  # False if the user's file declares them
+
+
+@dataclass(frozen=True, kw_only=True)
+class Profile:
+    """How to read and write the team's table (docs/reference/profiles.md). All SQL is about the row `t`."""
+
+    table: str
+    key: tuple[str, ...]
+    read: Mapping[str, str]
+    write: Mapping[str, str] = field(default_factory=dict)
+    late_writes: str = LATE_WRITES[0]
+    time_zone: str = ""  # for timestamps without a zone; empty means the session's
+    source: str = field(default="", compare=False)  # the file's path, or the name of a built-in profile
+    library: Library | None = field(default=None, compare=False)
+    allows_unknown_schema: bool = False  # the user has passed --profile for a schema that is not `library.known`
+
+    def for_schema(self, *, is_known: bool) -> "Profile":
+        """Return the profile to store. Consent given for a known schema does not cover the library's next one."""
+        if is_known:
+            return replace(self, allows_unknown_schema=False)
+        return replace(self, late_writes=LATE_WRITES[0]) if self.library and self.library.gives_late_writes else self
+
+    @property
+    def tells_claims(self) -> bool:
+        """True if a new claim differs from a heartbeat. Attempts do not tell, because some count only retries."""
+        return "fence" in self.read or "claim" in self.read
+
+    @property
+    def stored(self) -> dict[str, Any]:
+        """The profile as JSON. `read` is under `columns`, where SQL asks a mapping too what the table has."""
+        return {
+            "table": self.table,
+            "key": list(self.key),
+            "columns": dict(self.read),
+            "write": dict(self.write),
+            "late_writes": self.late_writes,
+            "time_zone": self.time_zone,
+            "source": self.source,
+            **({"library": asdict(self.library)} if self.library else {}),
+            **({"allows_unknown_schema": True} if self.allows_unknown_schema else {}),
+        }
+
+    @property
+    def fingerprint(self) -> str:
+        """A SHA-256 in hex of all that the profile says about rows."""
+        said = replace(self, source="", library=None).stored
+        return hashlib.sha256(json.dumps(said, sort_keys=True).encode()).hexdigest()
+
+
+class Mistake(NamedTuple):
+    """What is wrong with one key of a profile, such as `read.state`."""
+
+    key: str
+    cause: str
+
+    def __str__(self) -> str:
+        return f"{self.key}: {self.cause}{'' if self.cause.endswith((';', '?', '.')) else '.'}"
+
+
+type Description = Profile | Names
+"""A user's profile or mapping of the table. A mapping becomes a profile once the catalog is known (mapping.py)."""
+
+
+def from_stored(stored: Mapping[str, Any]) -> Description:
+    """Return the profile or the mapping whose `stored` this is."""
+    if "key" not in stored:
+        return Names.from_stored(stored)
+    same = {name: stored[name] for name in ("table", "write", "late_writes", "time_zone", "source")}
+    return Profile(
+        key=tuple(stored["key"]),
+        read=stored["columns"],
+        library=Library(**stored["library"]) if "library" in stored else None,
+        allows_unknown_schema="allows_unknown_schema" in stored,
+        **same,
+    )

@@ -1,0 +1,111 @@
+"""Reads whole rows of the team's table by their keys."""
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import NamedTuple
+
+from fencewatch.workitems.mirror.table.connection import Reads
+from fencewatch.workitems.mirror.table.profile import PARKED
+from fencewatch.workitems.mirror.table.table import NO_TENANT, Table
+
+BY_INDEX = {"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off"}
+BY_PAGES = {**BY_INDEX, "enable_indexscan": "off"}
+_BY_KEY = {"enable_seqscan": "off", "enable_hashjoin": "off", "enable_mergejoin": "off"}
+OF_VIEW = {"statement_timeout": "30s"}  # it cannot be read in slices
+MOST_TENANT_BYTES, MOST_OPERATION_BYTES = 128, 2_500
+
+type Key = tuple[str, ...]  # the values of `Table.found_by`, as text
+
+
+class Row(NamedTuple):
+    """A row of the team's table, as its profile reads it. Times are Unix seconds; what the profile lacks is None."""
+
+    tenant_id: str
+    operation_id: str
+    state: str | None  # None if it is not understood
+    lease_expires_at: float | None
+    updated_at: float | None
+    updated_early: float | None  # table.STILL_CLOCKS
+    updated_late: float | None
+    fence: int | None
+    attempts: int | None
+    max_attempts: int | None
+    lease_owner: str | None
+    outcome_code: str | None
+    payload_hash: str | None
+    payload_ref: str | None
+    job_type: str | None
+    own_state: str | None
+    is_claimable: bool
+    claim: int | None  # a hash
+    error: int | None  # likewise
+    error_excerpt: bytes | None  # of `error`, or else of the uncut `outcome_code`. Only its kind is stored
+    payload: str | None  # its SHA-256, unless `payload_hash` is that
+    why_not: Mapping[str, str]  # by the names of the SET lists that are unsafe for this row
+    key: list[str]
+    version: int
+    place: int  # among the rows that were found by the same key, from 1
+    is_shared: bool
+
+    @property
+    def item_operation(self) -> str:
+        """The operation id of this row's item. Each further row that the same key finds gets a number."""
+        return self.operation_id + (f" (row {self.place})" if self.place > 1 else "")
+
+    @property
+    def is_parked(self) -> bool:
+        """True if no worker holds the row, and none will claim it."""
+        return self.state in PARKED and not self.is_claimable
+
+
+class Item(NamedTuple):
+    """What the mirror knows of an item in order to find its row."""
+
+    item_id: int
+    tenant_id: str
+    operation_id: str  # in the team's table
+    item_operation: str
+    row_key: Sequence[str] | None  # None under a mapping
+    row_state: str
+    is_kept: bool
+
+    def key_in(self, table: Table) -> Key | None:
+        """Return the key by which to look up the row. None if it had vanished before the table got this key."""
+        if table.mapped:
+            return (self.tenant_id, self.operation_id)[-len(table.found_by) :]
+        return tuple(self.row_key) if self.row_key and len(self.row_key) == len(table.key) else None
+
+    def is_of(self, row: Row) -> bool:
+        """Return whether a row that this item's key has found is its own. Its tenant or its id may have changed."""
+        if self.row_key is None or row.is_shared or self.item_operation.startswith(f"{self.operation_id} (row "):
+            return (row.tenant_id, row.item_operation) == (self.tenant_id, self.item_operation)
+        is_same = (row.operation_id, row.key) == (self.operation_id, self.row_key)
+        return is_same and row.tenant_id in (self.tenant_id, NO_TENANT)  # as in fencewatch.with_known_tenants
+
+
+def look_up(source: Reads, table: Table, keys: Collection[Key]) -> list[Row]:
+    """Return all rows that have one of these keys, and an identity that an item can have."""
+    if not keys:
+        return []
+    # A profile names columns without `t.`, so all other names in its reach have a prefix.
+    columns, value = dict(enumerate(table.found_by, start=1)), table.values
+    same = " AND ".join(f"t.{column.quoted} = fencewatch_{n}::{column.type}" for n, column in columns.items())
+    # Even a unique key may be repeated, by a table that inherits from this one.
+    order = ", ".join(f"t.{column.quoted}" for column in table.key[len(columns) :]) or value["version"]
+    statement = f"""
+SELECT {", ".join(value[name] for name in Row._fields[:-2])},
+       row_number() OVER (PARTITION BY fencewatch_n ORDER BY {order}), count(*) OVER (PARTITION BY fencewatch_n) > 1
+  FROM unnest({", ".join(f"${n}::text[]" for n in columns)}) WITH ORDINALITY
+       AS fencewatch_wanted ({", ".join(f"fencewatch_{n}" for n in columns)}, fencewatch_n)
+  JOIN {table.name} t ON {same}
+ WHERE {has_identity(value["tenant_id"], value["operation_id"])}
+"""
+    settings: Mapping[str, str] = (OF_VIEW if table.is_view else _BY_KEY) | table.settings
+    found = source.read(statement, [list(column) for column in zip(*keys, strict=True)], settings)
+    return [Row._make(values) for values in found]
+
+
+def has_identity(tenant_id: str, operation_id: str) -> str:
+    """Return the SQL condition that these two expressions are neither null nor too long for an item."""
+    return (
+        f"octet_length({tenant_id}) <= {MOST_TENANT_BYTES} AND octet_length({operation_id}) <= {MOST_OPERATION_BYTES}"
+    )

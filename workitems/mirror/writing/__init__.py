@@ -1,0 +1,1 @@
+"""Repeats each action in the team's table, and keeps the audit log true across both databases. Start with writes.py."""
