@@ -1,4 +1,4 @@
-"""With a long interval between scans, the team's database can sleep, and the rest still works."""
+"""With a long interval between scans, the team's database can sleep, and pages, actions and batches still work."""
 
 import psycopg
 import pytest
@@ -35,8 +35,8 @@ def back_date(attached: Attached, table: str, column: str, by: str) -> None:
         attached.ours.execute(f"UPDATE {table} SET {column} = {column} - interval '{by}'".encode())
 
 
-def test_between_scans_nothing_is_connected_and_nothing_is_alarmed(team: Team, hourly, monkeypatch) -> None:
-    team.add("claimed", lease="-58 minutes")  # it was valid when the scan saw it
+def test_between_hourly_scans_no_connection_is_open_and_health_is_ok(team: Team, hourly, monkeypatch) -> None:
+    team.add("claimed", lease="-58 minutes")  # the lease was valid at the time of the last scan
     attached = hourly()
     access.follow_keeper(attached.mirror, "web")
     back_date(attached, "attachment", "scanned_at", "59 minutes")
@@ -53,7 +53,7 @@ def test_between_scans_nothing_is_connected_and_nothing_is_alarmed(team: Team, h
     assert (Client().get("/health/").status_code, "The data is old" in attached.text()) == (503, True)
 
 
-def test_a_slow_wake_is_no_error_and_a_new_claim_is_not_an_hour_old(team: Team, hourly, monkeypatch) -> None:
+def test_a_slow_wake_up_is_no_error_and_a_new_claim_is_not_stalled(team: Team, hourly, monkeypatch) -> None:
     attached, connect = hourly(), source.connect
     assert not scans(attached)
     back_date(attached, "attachment", "scanned_at", "1 hour")
@@ -70,7 +70,7 @@ def test_a_slow_wake_is_no_error_and_a_new_claim_is_not_an_hour_old(team: Team, 
     assert (attached.said, attached.items(), "All clear" in attached.text()) == ([], {"claimed-1": "claimed"}, True)
 
 
-def test_scans_follow_an_action_and_a_batch_and_then_rest(team: Team, hourly) -> None:
+def test_an_action_and_a_running_batch_bring_the_next_scan_forward(team: Team, hourly) -> None:
     team.add("unknown")
     attached = hourly()
     attached.declare()
@@ -88,7 +88,7 @@ def test_scans_follow_an_action_and_a_batch_and_then_rest(team: Team, hourly) ->
     assert (batches.results(attached.ours, batch), scans(attached)) == ([("done", "succeeded")], False)
 
 
-def test_a_lasting_failure_is_tried_ever_less_often() -> None:
+def test_a_scan_that_keeps_failing_is_retried_at_growing_intervals() -> None:
     now, tried = [0], []
     cadence = Cadence(20, clock=lambda: now[0])
     for now[0] in range(80):

@@ -1,4 +1,4 @@
-"""Rows that differ in one respect each, so that every condition of a reading decides something."""
+"""Scans tell similar rows apart. Each test's rows differ in one respect each, so that every condition is exercised."""
 
 from fencewatch.workitems.mirror.scanning.reader import LIMITS
 from fencewatch.workitems.mirror.table.table import NO_TENANT
@@ -24,7 +24,7 @@ def test_only_a_write_that_overturns_a_standing_decision_is_an_alarm(team: Team,
     assert attached.alarms() == dict.fromkeys("34", "contradicted")
 
 
-def test_a_late_error_contradicts_a_take_and_a_redrive_shows_the_rows_attempts(team: Team, attach) -> None:
+def test_a_late_error_contradicts_a_revoke_and_a_redrive_shows_the_rows_attempts(team: Team, attach) -> None:
     attached = ALERTS.attached(
         team, attach, "ALTER TABLE alerts ADD error text", profile=ALERTS.reading("error = 'error'")
     )
@@ -42,7 +42,7 @@ def test_a_late_error_contradicts_a_take_and_a_redrive_shows_the_rows_attempts(t
     assert attached.form("(2,sms)", "revoke"), "a fence that is read in another way has not gone back"
 
 
-def test_the_settle_time_outlasts_the_lease_of_a_taken_row_and_an_old_updated_at(team: Team, attach) -> None:
+def test_the_settle_time_outlasts_the_lease_of_a_revoked_row_and_an_old_updated_at(team: Team, attach) -> None:
     profile = EVENTS.reading("updated_at = 'made_at'")
     made = "ALTER TABLE events ADD made_at timestamptz DEFAULT now() - interval '1 day'"
     attached = EVENTS.attached(team, attach, made, profile=profile)
@@ -59,7 +59,7 @@ def test_the_settle_time_outlasts_the_lease_of_a_taken_row_and_an_old_updated_at
     assert [row for row in "246" if attached.form(row, "verdict")] == ["4", "6"]
 
 
-def test_without_writes_only_parked_rows_are_cancelled_and_the_counts_stay_true(team: Team, attach) -> None:
+def test_a_profile_without_writes_cancels_only_parked_rows_and_keeps_true_counts(team: Team, attach) -> None:
     profile = MAILS.reading("updated_at = 'run_at'").partition("[write]")[0]
     profile = profile.replace("ELSE 'dead'", "WHEN id > 20 THEN 'failed_terminal' ELSE 'dead'")
     rows = """INSERT INTO mails (id, status, run_at) SELECT generate_series(18, 25), 'failed', '2020-01-01';
@@ -77,7 +77,7 @@ def test_without_writes_only_parked_rows_are_cancelled_and_the_counts_stay_true(
     }
 
 
-def test_only_the_same_row_keeps_its_tenant_when_that_becomes_null(team: Team, attach) -> None:
+def test_a_null_tenant_keeps_its_old_value_only_for_the_same_row_and_operation(team: Team, attach) -> None:
     profile = MAILS.reading("operation_id = 'type'")
     attached = MAILS.attached(team, attach, f"{ALL_DEAD}, type = id", profile=profile)
     team.run("DELETE FROM mails WHERE id = 4")
@@ -91,7 +91,7 @@ def test_only_the_same_row_keeps_its_tenant_when_that_becomes_null(team: Team, a
     }
 
 
-def test_requests_batches_and_holds_move_only_with_their_own_items(team: Team, attach) -> None:
+def test_requests_batches_and_legal_holds_follow_their_own_items_to_new_tenants(team: Team, attach) -> None:
     profile = MAILS.profile.replace('tenant_id = "shop"', "")
     attached = MAILS.attached(team, attach, f"{ALL_DEAD}, shop = id", profile=profile)
     attached.let_settle()

@@ -39,13 +39,13 @@ def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def scanned(source: Source, names: Names | None = None, by: Reader | None = None) -> tuple[Scan, list[list[Any]]]:
-    """A scan, and the keys that it has listed in each part."""
+    """Run a scan, and return it with the keys that each of its slices listed."""
     scan = Scan(table=inspect(source, names or Names()))
     return scan, [list(zip(*listed.columns, strict=True)) for listed in (by or Reader(source)).read(scan)]
 
 
 @both_ways
-def test_it_finds_each_unfinished_row_once_and_no_succeeded_one(team: Team, source: Source, has_index: bool) -> None:
+def test_a_scan_finds_each_unfinished_row_once_and_no_other(team: Team, source: Source, has_index: bool) -> None:
     for state in ("claimed", "succeeded", "unknown", "quarantined", "failed_terminal", "queued"):
         team.add(state, 500 if state == "succeeded" else 30)
     team.add("unknown", 30, tenant="other")
@@ -61,7 +61,7 @@ def test_it_finds_each_unfinished_row_once_and_no_succeeded_one(team: Team, sour
     assert list(counts.values()) == [30] * 6
 
 
-def test_the_index_stands_in_the_documents_and_leaves_heartbeats_hot(team: Team) -> None:
+def test_the_suggested_index_is_documented_and_keeps_heartbeats_hot_updates(team: Team) -> None:
     assert INDEX in (Path(__file__).parents[3] / "docs/start/attach.md").read_text()
     team.add("claimed")
     team.run(INDEX)
@@ -71,7 +71,7 @@ def test_the_index_stands_in_the_documents_and_leaves_heartbeats_hot(team: Team)
 
 
 @both_ways
-def test_it_sees_changes_that_leave_updated_at_alone_and_late_commits(team: Team, watch, has_index: bool) -> None:
+def test_a_scan_sees_late_commits_and_changes_that_keep_updated_at(team: Team, watch, has_index: bool) -> None:
     team.add("claimed", 3)
     team.add("succeeded")
     if has_index:
@@ -117,7 +117,7 @@ def test_a_row_that_moves_to_a_page_that_was_read_stays_listed(team: Team, watch
 
 
 @both_ways
-def test_it_lists_every_stuck_row_and_counts_what_is_beyond_a_limit(team: Team, watch, has_index: bool) -> None:
+def test_a_scan_lists_all_stuck_rows_and_counts_others_beyond_a_limit(team: Team, watch, has_index: bool) -> None:
     for state in ("queued", "failed_terminal", "claimed", "unknown", "quarantined"):
         team.add(state, 300)
     if has_index:
@@ -131,7 +131,7 @@ def test_it_lists_every_stuck_row_and_counts_what_is_beyond_a_limit(team: Team, 
     assert counts == [("failed_terminal", "unlisted", 298), ("queued", "unlisted", 298)]
 
 
-def test_the_listed_failures_follow_the_table(team: Team, watch) -> None:
+def test_the_limited_list_of_failed_rows_follows_deletes_and_updates(team: Team, watch) -> None:
     team.add("failed_terminal", 5, name="failed")
     watched = watch(limits=dict.fromkeys(LIMITS, 2))
     assert set(watched.items()) == {"failed-1", "failed-2"}
@@ -142,9 +142,7 @@ def test_the_listed_failures_follow_the_table(team: Team, watch) -> None:
 
 
 @both_ways
-def test_a_scan_that_passes_over_old_dead_rows_finds_the_same(
-    team: Team, source: Source, monkeypatch, has_index
-) -> None:
+def test_a_scan_that_skips_old_dead_rows_equals_a_full_scan(team: Team, source: Source, monkeypatch, has_index) -> None:
     monkeypatch.setattr(reader, "MANY", 10)
     team.run(partitioned("LIST (tenant_id)", "tenant_id, operation_id", "FOR VALUES IN ('acme')", "DEFAULT"))
     for tenant, states in {"acme": ("dead", "queued"), "other": ("queued", "dead")}.items():
@@ -204,7 +202,7 @@ def test_few_rows_are_listed_of_a_long_queue_that_turns_over_between_scans(team:
     assert listed == [(2, 6), (5, 3), (4, None), (5, 3)]
 
 
-def test_stamps_keep_their_newest_version_and_do_not_pile_up() -> None:
+def test_the_scan_cache_returns_the_newest_row_version_and_is_pruned() -> None:
     stamped, stamps = Stamped(), b"stamp--astamp--bstamp--c"
     stamped.add(stamps[:16], [1, -2])
     stamped.add(stamps[:8], [3])
@@ -216,7 +214,7 @@ def test_stamps_keep_their_newest_version_and_do_not_pile_up() -> None:
     assert stamped.find(stamps) == [0, 0, 0]
 
 
-def test_failed_rows_of_a_mapping_without_a_state_for_doubt_may_be_dead(team: Team, source: Source) -> None:
+def test_failed_rows_count_as_maybe_dead_if_no_state_is_mapped_to_unknown(team: Team, source: Source) -> None:
     team.add("failed", 3)
     team.run("UPDATE work_item SET outcome_code = 'abandoned' WHERE operation_id = 'failed-1'")
     for more, expected in (([], {"maybe_dead": 2, "": 1}), (["unknown=in_doubt"], {"": 3})):
@@ -235,7 +233,7 @@ def test_a_backlog_that_fills_the_table_is_read_page_by_page(team: Team, source:
     ]
 
 
-def test_of_the_rows_that_succeed_only_the_troubled_ones_stay(team: Team, watch, monkeypatch) -> None:
+def test_succeeded_rows_keep_a_history_only_if_they_were_stuck(team: Team, watch, monkeypatch) -> None:
     monkeypatch.setattr(sync, "MOST_PASSING", 10)
     team.add("claimed", 230, name="healthy", lease="1 hour")
     team.run("UPDATE work_item SET updated_at = now()")
@@ -285,7 +283,7 @@ def test_other_names_and_types_can_be_mapped(team: Team, source: Source, watch, 
 
 
 @both_ways
-def test_it_reads_all_partitions_with_numbers_as_keys_and_states(team: Team, source: Source, has_index: bool) -> None:
+def test_a_scan_reads_all_partitions_with_numeric_keys_and_states(team: Team, source: Source, has_index: bool) -> None:
     team.run("""
         CREATE TABLE "Job" (tenant_id int, operation_id bigint, state smallint NOT NULL, lease_expires_at timestamptz,
                             updated_at timestamptz, PRIMARY KEY (tenant_id, operation_id)) PARTITION BY LIST (tenant_id);
@@ -337,7 +335,7 @@ def test_a_bad_url_is_refused_without_quoting_it(url: str) -> None:
     assert "hunter2" not in str(refused.value)
 
 
-def test_a_parameter_of_another_driver_is_named() -> None:
+def test_a_url_parameter_of_another_driver_is_refused_by_name() -> None:
     with pytest.raises(CannotWatch, match=r"no parameter schema.*--table"):
         parse_url("postgresql://u:p@db/shop?schema=public")
 
@@ -373,7 +371,7 @@ def test_the_first_two_scans_take_shorter_pauses(team: Team, attach) -> None:
     assert hurried == [True, True, False]
 
 
-def test_a_slice_that_is_cancelled_is_read_again(team: Team, source: Source, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_cancelled_slice_of_a_scan_is_read_again(team: Team, source: Source, monkeypatch: pytest.MonkeyPatch) -> None:
     team.add("unknown", 200)
     read, faults = source.read, [psycopg.errors.QueryCanceled(), psycopg.errors.SerializationFailure()]
 
@@ -386,7 +384,7 @@ def test_a_slice_that_is_cancelled_is_read_again(team: Team, source: Source, mon
     assert [items for items, _ in scanned(source)[0].counts.values()] == [200]
 
 
-def test_it_reads_through_a_pooler_in_transaction_mode(
+def test_a_scan_reads_through_a_pooler_in_transaction_mode(
     database: Database, pooler: Pooler, source_at: Callable[[str], Source]
 ) -> None:
     database.superuser.execute(f"CREATE SCHEMA theirs; SET LOCAL search_path = theirs; {TABLE}; {KEY}".encode())
@@ -395,7 +393,7 @@ def test_it_reads_through_a_pooler_in_transaction_mode(
         " GRANT SELECT ON theirs.work_item TO fencewatch_web"
     )
     url = pooler.urls(database)["FENCEWATCH_WEB_DATABASE_URL"]
-    sources = [source_at(url) for _ in range(3)]  # more than it has sessions
+    sources = [source_at(url) for _ in range(3)]  # more clients than the pooler has server sessions
     assert [scanned(one, Names(table="theirs.work_item"))[1][-1] for one in sources * 6] == [[("acme", "op")]] * 18
 
 
@@ -428,7 +426,7 @@ def test_a_replica_is_judged_by_its_clock_until_it_falls_behind(
             assert 0 < lag() < lag()
 
 
-def test_values_at_the_edges_do_not_stop_the_sync(team: Team, watch, monkeypatch) -> None:
+def test_extreme_times_and_long_values_do_not_stop_a_scan(team: Team, watch, monkeypatch) -> None:
     monkeypatch.setattr(server, "_CLOCK", server._CLOCK.replace("stamp()", "stamp() + interval '1 hour'"))
     team.add("unknown", 3)
     wide = "(SELECT string_agg(chr(20000 + (n * n * 31) % 20000), '') FROM generate_series(1, 2000) n)"

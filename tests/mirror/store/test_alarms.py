@@ -66,7 +66,7 @@ def test_vanished_rows_are_reported_until_those_seen_are_acknowledged_on_a_read_
         assert attached.ada.get(f"/alarms/?{query}").status_code == 400
 
     seen, too_late = form(attached.ada), form(attached.ada)
-    team.add("unknown")  # back, and gone again
+    team.add("unknown")  # unknown-1 comes back, and then vanishes again
     team.add("unknown", name="new")
     vanish(attached)
     assert [attached.send(seen).status_code for _ in range(2)] == [303, 303]
@@ -111,7 +111,7 @@ def test_alarms_are_paged_and_belong_to_their_tenants(team: Team, attach, monkey
     assert sorted(re.findall(r"/work/\w{64}/", first + second)) == sorted(map(attached.page, alarms(attached)))
 
 
-def test_a_write_after_a_decision_is_an_alarm_that_obeys_its_job_types_rule_of_sign_in(team: Team, attach) -> None:
+def test_a_write_after_a_decision_is_an_alarm_whose_form_may_need_a_recent_sign_in(team: Team, attach) -> None:
     attached = MAILS.attached(team, attach)
     attached.act("3", "revoke")
     MAILS.complete(team, {"id": 3})
@@ -124,7 +124,7 @@ def test_a_write_after_a_decision_is_an_alarm_that_obeys_its_job_types_rule_of_s
         patch.setattr("fencewatch.dashboard.people.sign_in_flow.signed_in_at", lambda request: None)
         assert attached.send(form(attached.ada)).status_code == 403
     attached.ours.execute("UPDATE job_type SET recent_sign_in_seconds = NULL")
-    with attached.ours.transaction():  # as a scan does
+    with attached.ours.transaction():  # lock the mirrored rows, as a scan does
         attached.ours.execute("SELECT FROM mirrored_row FOR UPDATE")
         assert attached.send(form(attached.ada)).status_code == 503
     attached.send(form(attached.ada))
@@ -147,7 +147,7 @@ def test_an_upgrade_raises_the_alarms_of_rows_that_vanished_before(team: Team, a
     assert alarms(attached) == raised == {"unknown-1", "quarantined-1"}
 
 
-def test_each_doubt_withholds_all_clear_and_names_its_next_step_but_notifies_nobody(team: Team, attach) -> None:
+def test_each_doubt_about_the_table_replaces_all_clear_with_advice_but_notifies_nobody(team: Team, attach) -> None:
     MAILS.create(team)
     team.run("DELETE FROM mails")
     attached = attach(profile=MAILS.profile)

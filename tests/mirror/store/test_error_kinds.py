@@ -1,4 +1,4 @@
-"""Causes of an attached table go by the kind of error, and its free text stays off pages and notifications."""
+"""An attached table's causes are grouped by error kind. An error's free text stays off pages and notifications."""
 
 import csv
 import io
@@ -43,7 +43,7 @@ def causes(attached: Attached, member: str = "count") -> dict:
 
 
 @pytest.mark.parametrize("key", ["error", "outcome_code"])
-def test_each_kind_is_a_cause_and_nothing_shows_the_text(team: Team, attach, caplog, key: str) -> None:
+def test_each_error_kind_is_a_cause_and_the_error_text_stays_hidden(team: Team, attach, caplog, key: str) -> None:
     caplog.set_level(logging.DEBUG, "fencewatch")
     attached = MAILS.attached(team, attach, FAILED, profile=MAILS.profile.replace("\nerror =", f"\n{key} ="))
     attached.let_settle()
@@ -65,7 +65,7 @@ def test_each_kind_is_a_cause_and_nothing_shows_the_text(team: Team, attach, cap
     assert (attached.page("6") in group, "Invalid input" in group) == (True, True)
 
 
-def test_3000_texts_are_one_cause_and_programs_still_get_each(team: Team, attach) -> None:
+def test_3000_error_texts_are_one_cause_but_the_api_and_exports_keep_the_text(team: Team, attach) -> None:
     team.add("quarantined", 3000)
     team.run("UPDATE work_item SET outcome_code = 'bad currency in order ' || split_part(operation_id, '-', 2)")
     attached = attach()
@@ -83,12 +83,12 @@ def _exported(attached: Attached, query: str) -> str:
     return attached.send(("/work/ids/", dict(fields)), format="csv").getvalue().decode("utf-8-sig")
 
 
-def test_items_without_a_kind_get_one_and_keep_their_verdicts_and_assignments(team: Team, attach) -> None:
+def test_items_without_an_error_kind_get_one_and_keep_their_verdicts_and_assignments(team: Team, attach) -> None:
     attached = MAILS.attached(team, attach, FAILED)
     attached.let_settle()
     attached.deny("1")
     ours, form = attached.ours, attached.form("1", "redrive")
-    with ours.transaction():  # as schema 23 has left them
+    with ours.transaction():  # store the items without error kinds, as schema 23 does
         ours.execute(
             "INSERT INTO taken_cause (person, job_type, state, because, fault, note)"
             f" SELECT {attached.people['ada'].pk}, 'receipt', *, '', '' FROM (VALUES ('unknown', ''), ('quarantined', '-')) v"
@@ -106,7 +106,7 @@ def test_items_without_a_kind_get_one_and_keep_their_verdicts_and_assignments(te
     assert [state for (state, _), people in causes(attached, "assignments").items() if people] == ["quarantined"]
 
 
-def test_a_reason_against_a_write_stands_in_place_of_its_form_for_as_long_as_it_holds(team: Team, attach) -> None:
+def test_a_profiles_reason_against_a_write_replaces_the_form_while_it_holds(team: Team, attach) -> None:
     reason = """(SELECT 'It has a <b>copy</b>' FROM copies c WHERE c.id = t.id)"""
     profile = MAILS.reading(f'why_not_requeue = "{reason}"\nwhy_not_park = "{reason}"\nwhy_not_succeed = "{reason}"')
     attached = MAILS.attached(team, attach, "CREATE TABLE copies AS SELECT 3 AS id", profile=profile)
@@ -124,7 +124,7 @@ def test_a_reason_against_a_write_stands_in_place_of_its_form_for_as_long_as_it_
     attached.act("3", "revoke")
 
 
-def test_long_errors_and_the_profiles_own_words_give_their_kinds(team: Team, attach) -> None:
+def test_error_kinds_come_from_long_tracebacks_and_from_the_profiles_outcome_code(team: Team, attach) -> None:
     rows = r"""
     INSERT INTO mails (id, status, last_error) VALUES
         (6, 'failed', E'  File "a.py"\n    pay()\nValueError: rows\n' || repeat(E'Müller: no address\n', 9000)),

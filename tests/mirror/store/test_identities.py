@@ -1,4 +1,4 @@
-"""A new profile for a table that is attached already."""
+"""When an attached table gets a new profile, its items keep their identities and what is known about them."""
 
 import re
 
@@ -91,7 +91,7 @@ def test_a_changed_profile_is_audited_and_voids_verdicts_and_requests(team: Team
     assert re.search(r"After ?read\.lease_expires_at[^']*'20 minutes'[^']*'25 minutes'", text)
 
 
-def test_items_move_to_their_tenants_with_all_that_is_known_of_them(team: Team, attach, monkeypatch) -> None:
+def test_items_move_to_new_tenants_with_their_history_alarms_and_holds(team: Team, attach, monkeypatch) -> None:
     attached = MAILS.attached(team, attach, profile=MAILS.profile.replace('tenant_id = "shop"', ""))
     team.run(
         "INSERT INTO mails (id, status, shop) VALUES (6, 'failed', NULL), (7, 'failed', 'b'), (8, 'failed', 'main')"
@@ -177,7 +177,7 @@ def test_what_a_mapping_has_closed_stays_closed_under_the_profile_that_replaces_
         attached.map(**mapping)
 
 
-def test_ids_with_a_time_keep_their_zone(team: Team, attach) -> None:
+def test_ids_that_contain_a_timestamp_keep_their_time_zone(team: Team, attach) -> None:
     profile = MAILS.profile.replace('["id"]', '["id", "made"]')
     url = f"{team.url}?options=-cTimeZone%3DAsia/Tokyo"
     attached = MAILS.attached(
@@ -208,12 +208,12 @@ def test_rows_with_one_id_are_redriven_only_if_their_tenants_are_known_to_differ
         (20, 'running', 'a'), (21, 'failed', 'a'), (30, 'done', NULL), (31, 'failed', 'a'),
         (40, 'done', ''), (41, 'failed', 'a')"""
     attached = MAILS.attached(team, attach, rows, profile=profile.replace('tenant_id = "shop"', ""))
-    team.run("DELETE FROM mails WHERE id = 20")  # it has succeeded
+    team.run("DELETE FROM mails WHERE id = 20")  # the job has succeeded, and its queue deletes the row
     attached.scan()
     attached.map(profile=profile)
     attached.scan()
     attached.let_settle()
-    attached.digest = lambda digest: digest  # two items have the same name
+    attached.digest = lambda digest: digest  # address items by digest, because two share an operation id
     for (item,) in attached.ours.execute("SELECT op_digest FROM work_item WHERE state = 'unknown'").fetchall():
         attached.deny(item)
         if (form := attached.form(item, "redrive")) and attached.send(form).status_code == 303:

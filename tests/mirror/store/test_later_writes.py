@@ -15,7 +15,7 @@ HAPPENED = {"verdict": "happened", "evidence": "on the statement"}
 NO_SUCCEED = MAILS.profile.partition("succeed =")[0]
 
 
-def test_a_success_after_happened_is_an_alarm_if_the_row_was_claimed_again(team: Team, attach) -> None:
+def test_a_success_after_the_verdict_happened_is_an_alarm_if_the_row_was_claimed_again(team: Team, attach) -> None:
     attached = MAILS.attached(team, attach, "UPDATE mails SET status = 'failed'", profile=NO_SUCCEED)
     attached.let_settle()
     for row in "34":
@@ -112,14 +112,14 @@ def test_the_settle_time_does_not_wait_for_a_time_in_the_future(team: Team, atta
     assert all(attached.form(row, "verdict") for row in "14")
 
 
-def test_a_row_stays_overdue_until_it_is_claimed_or_put_off(team: Team, attach) -> None:
+def test_a_row_stays_overdue_until_it_is_claimed_or_postponed(team: Team, attach) -> None:
     attached = MAILS.attached(team, attach, "UPDATE mails SET status = 'queued'")
     team.run("UPDATE mails SET attempts = attempts + (id = 1)::int, run_at = run_at + (id / 5) * interval '1 day'")
     attached.scan()
     assert "3 queued rows are due" in attached.text()
 
 
-def test_scans_find_a_row_that_unfinished_hides(team: Team, attach, monkeypatch) -> None:
+def test_scans_find_a_row_that_the_profiles_unfinished_filter_hides(team: Team, attach, monkeypatch) -> None:
     monkeypatch.setattr(hidden_rows, "MOST_PAGES", 32)
     monkeypatch.setattr(hidden_rows, "STEP_SECONDS", 60)
     rows = """TRUNCATE mails; ALTER TABLE mails SET (fillfactor = 10);
@@ -166,8 +166,12 @@ def test_rows_that_die_without_a_write_are_listed_among_many_old_ones(team: Team
     assert list(attached.items().values()) == ["unknown"] * 300
 
 
-def test_a_row_has_the_marks_that_schema_20_has_stored(team: Team, attach) -> None:
-    """With other keys, the first run after an upgrade would go unseen. With other values, a backfill would look like one."""
+def test_the_hashes_of_a_rows_values_equal_those_stored_by_schema_20(team: Team, attach) -> None:
+    """A row's `marks` are hashes of the values that reveal a new run, and must survive an upgrade.
+
+    If their keys changed, the first run after the upgrade would go unseen. If their values changed, a backfill would
+    look like a run.
+    """
     rows = "UPDATE mails SET run_at = '2100-01-01Z', last_error = 'timeout'"
     attached = MAILS.attached(team, attach, rows, profile=MAILS.reading("updated_at = 'run_at'"), time_zone="UTC")
     ((marks,),) = attached.ours.execute("SELECT facts -> 'marks' FROM mirrored_row WHERE operation_id = '4'")
@@ -180,7 +184,7 @@ def test_a_row_has_the_marks_that_schema_20_has_stored(team: Team, attach) -> No
     }
 
 
-def test_what_schema_20_has_stored_of_a_time_still_tells_a_run_and_still_settles(team: Team, attach) -> None:
+def test_times_stored_by_schema_20_still_reveal_a_new_run_and_let_items_settle(team: Team, attach) -> None:
     profile = NO_SUCCEED.replace("[write]", 'updated_at = "CASE WHEN run_at <= now() THEN run_at END"\n[write]')
     rows = "UPDATE mails SET status = 'failed', run_at = date_trunc('second', now())"
     attached = MAILS.attached(team, attach, rows, profile=profile)

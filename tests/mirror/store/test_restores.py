@@ -26,7 +26,7 @@ def suspension(attached: Attached) -> str | None:
 
 
 def resume_and_redrive(attached: Attached, team: Team, operation: str) -> None:
-    """The verdict from before does not count after the resume. A new one does."""
+    """Resume, check that the verdict from before the restore no longer counts, and redrive with a new one."""
     call_command("restored", "--reason=compared with the provider's statement", stdout=io.StringIO())
     attached.scan()
     audited = (
@@ -74,7 +74,7 @@ def test_a_restore_voids_verdicts_and_suspends_until_a_resume(team: Team, attach
     resume_and_redrive(attached, team, "unknown-2")
 
 
-def test_transaction_ids_that_go_back_suspend(team: Team, attach) -> None:
+def test_transaction_ids_that_go_back_suspend_the_installation(team: Team, attach) -> None:
     attached = attach()
     attached.scan()
     assert suspension(attached) is None
@@ -94,7 +94,7 @@ def test_the_settle_time_starts_again_at_a_restore(team: Team, attach) -> None:
     assert (suspension(attached), attached.form("unknown-2", "verdict")) == (None, None)
 
 
-def test_it_acts_on_a_service_that_refuses_to_identify_its_server(team: Team, attach, monkeypatch) -> None:
+def test_actions_work_on_a_database_that_refuses_to_identify_its_server(team: Team, attach, monkeypatch) -> None:
     monkeypatch.setattr(server, "_refused", set())
     functions = "EXECUTE ON FUNCTION pg_control_system(), pg_current_wal_lsn()"
     team.add("quarantined")
@@ -109,7 +109,7 @@ def test_it_acts_on_a_service_that_refuses_to_identify_its_server(team: Team, at
 
 
 @pytest.mark.programs
-def test_a_promoted_standby_that_lacks_a_payment_suspends(pair: OwnServers, attach) -> None:
+def test_a_failover_that_loses_a_payment_suspends_the_installation(pair: OwnServers, attach) -> None:
     team = pair.team
     team.add("unknown")
     attached = attach(of=team)

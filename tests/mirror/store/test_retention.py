@@ -91,7 +91,7 @@ def test_a_removed_item_comes_back_only_if_its_row_runs_again(team, attach):
     assert (attached.items(), attached.alarms()) == ({"4": "unknown"}, {"4": "contradicted"})
 
 
-def test_under_a_mapping_only_what_has_ended_goes(team, attach):
+def test_under_a_mapping_retention_removes_only_ended_items_without_a_hold_or_alarm(team, attach):
     team.add("unknown", 4)
     team.add("failed_terminal", 2)
     attached = attach()
@@ -111,7 +111,7 @@ def test_under_a_mapping_only_what_has_ended_goes(team, attach):
 
 
 @pytest.mark.parametrize("days", [0, 400], ids=["kept", "after retention"])
-def test_all_rows_with_an_erased_id_go_and_a_later_one_is_known_to_repeat_it(team, attach, days):
+def test_erasure_removes_all_items_with_an_id_and_a_later_row_is_known_to_share_it(team, attach, days):
     twin = "INSERT INTO mails (id, status, code) SELECT {}, status, code FROM mails WHERE id = 4"
     attached = MAILS.attached(team, attach, f"{MARKED}; {twin.format(6)}", profile=BY_CODE)
     attached.let_settle()
@@ -128,7 +128,7 @@ def test_all_rows_with_an_erased_id_go_and_a_later_one_is_known_to_repeat_it(tea
     assert attached.ours.execute(listed).fetchall() == [(["7"], True, None)]
 
 
-def test_removed_rows_neither_take_the_place_of_dead_ones_nor_hide_them(team, attach):
+def test_rows_of_removed_items_do_not_distort_the_count_of_dead_rows(team, attach):
     def unlisted():
         attached.scan()
         return attached.ours.execute("SELECT sum(items) FROM mirror_count WHERE flaw = 'unlisted'").fetchone()[0]
@@ -181,7 +181,7 @@ def test_a_tombstone_does_not_hide_a_new_job_with_the_key_of_a_deleted_row(team,
 @pytest.mark.parametrize(
     ("change", "suspension"), [("fence = 1", "table_restored"), ("payload_hash = sha256('q')", None)]
 )
-def test_a_removed_row_that_goes_back_or_gets_another_payload_is_seen(team, attach, change, suspension):
+def test_a_removed_item_returns_if_its_fence_goes_back_or_its_payload_changes(team, attach, change, suspension):
     team.add("unknown")
     attached = attach()
     attached.let_settle()
@@ -204,7 +204,7 @@ claimable = "state = 'queued'"
 
 
 @pytest.mark.parametrize(("lacking", "profile"), [("attempts", PLAIN), ("payload_hash", "")], ids=["attempts", "hash"])
-def test_a_column_that_is_read_for_the_first_time_revives_nothing(team, attach, lacking, profile):
+def test_a_newly_read_column_revives_no_removed_item(team, attach, lacking, profile):
     team.add("unknown")
     attached = attach(columns=[f"{lacking}="])
     attached.let_settle()

@@ -20,13 +20,13 @@ NAMES = {
 }
 
 
-def test_a_name_tells_servers_apart_and_has_no_password(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_database_name_tells_servers_apart_and_has_no_password(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PGHOST", "from-variable")
     assert {url: name_of(parse_url(url)) for url in NAMES} == NAMES
 
 
 @pytest.mark.parametrize("watches", [False, True])
-def test_pages_and_their_tabs_name_it_after_sign_in(team: Team, attach, request, watches: bool) -> None:
+def test_after_sign_in_pages_and_titles_name_the_database(team: Team, attach, request, watches: bool) -> None:
     if watches:
         request.getfixturevalue("watch_pages")
     attached, name = attach(is_temporary=watches), name_of(parse_url(team.url))

@@ -1,4 +1,4 @@
-"""Other names, missing privileges, and the team's migrations."""
+"""A mapping copes with other table, column and state names, with missing privileges, and with the team's migrations."""
 
 from typing import Any
 
@@ -60,7 +60,7 @@ def test_a_refusal_proposes_options_that_fit(team: Team, source: Source, change:
     assert check(source, refusal.value.proposed, acts=acts).absent == []
 
 
-def test_only_acting_needs_a_look_alike_mapped_or_dismissed(team: Team, source: Source) -> None:
+def test_only_acting_needs_a_similarly_named_column_mapped_or_dismissed(team: Team, source: Source) -> None:
     team.run(renamed(max_attempts="maxAttempts"))
     assert check(source, Names(), acts=False).absent == ["max_attempts"]
     with pytest.raises(NeedsMapping, match="not mapped: maxAttempts"):
@@ -68,7 +68,7 @@ def test_only_acting_needs_a_look_alike_mapped_or_dismissed(team: Team, source: 
     assert check(source, names_of("work_item", columns=["max_attempts="]), acts=True).absent == ["max_attempts"]
 
 
-def test_nothing_is_proposed_that_would_be_refused_too(team: Team, source: Source) -> None:
+def test_no_mapping_is_proposed_that_would_be_refused_too(team: Team, source: Source) -> None:
     team.run(renamed(state="status", lease_expires_at="deadline"))
     with pytest.raises(CannotWatch, match="has no column state") as refusal:
         check(source, Names(), acts=True)
@@ -97,7 +97,7 @@ def read_only(attached: Any) -> str:
     return attached.ours.execute("SELECT read_only FROM attachment").fetchone()[0]
 
 
-def test_with_select_alone_nothing_is_offered_until_the_named_grant_is_run(team: Team, attach) -> None:
+def test_with_select_alone_no_action_is_offered_until_the_named_grant_is_run(team: Team, attach) -> None:
     team.add("quarantined")
     team.run(f"GRANT UPDATE (state) ON work_item TO {team.role}")
     attached = attach(may_update=False)
@@ -161,7 +161,7 @@ def test_after_a_harmless_migration_an_open_form_still_works(team: Team, attach,
         ("ALTER fence TYPE text", "fence"),
     ],
 )
-def test_after_another_one_it_stops_acting_and_names_the_column(team: Team, attach, migration, column) -> None:
+def test_a_breaking_migration_stops_actions_and_its_column_is_named(team: Team, attach, migration, column) -> None:
     team.add("quarantined")
     attached = attach()
     form = attached.form("quarantined-1", "reject")
@@ -173,7 +173,7 @@ def test_after_another_one_it_stops_acting_and_names_the_column(team: Team, atta
     assert team.run("SELECT state FROM work_item").fetchall() == [("quarantined",)]
 
 
-def test_an_installation_with_work_of_its_own_is_no_mirror(team: Team, source: Source, superuser) -> None:
+def test_an_installation_with_work_of_its_own_cannot_attach_a_table(team: Team, source: Source, superuser) -> None:
     add_job_type()
     with pytest.raises(CannotWatch, match="has work of its own"):
         store_attachment(superuser, check(source, Names(), acts=True))

@@ -17,7 +17,7 @@ from tests.factories.reveals import parts_of
 from tests.fixtures.cluster import Cluster
 from tests.mirror.team import Team
 
-# A type as an extension such as citext makes it: its order is not that of text, to which it casts implicitly.
+# This type imitates an extension's, such as citext: it casts implicitly to text, but sorts in another order.
 OPERATORS = {"<": "lt", "<=": "le", "=": "eq", ">=": "ge", ">": "gt"}
 CASELESS = f"""
 CREATE SCHEMA extensions; SET search_path = extensions; CREATE TYPE word;
@@ -66,7 +66,7 @@ def test_a_key_whose_operators_are_off_the_search_path_is_read_once(team: Team, 
         listed(source)
 
 
-def test_their_own_index_serves_if_few_rows_are_unfinished(team: Team, source: Source, small_slices) -> None:
+def test_the_teams_index_is_used_if_few_rows_are_unfinished(team: Team, source: Source, small_slices) -> None:
     team.add("succeeded", 3000)
     team.add("unknown")
     team.run("CREATE INDEX ON work_item (updated_at) WHERE state <> 'succeeded'; ANALYZE work_item")
@@ -74,7 +74,7 @@ def test_their_own_index_serves_if_few_rows_are_unfinished(team: Team, source: S
     assert (scan.has_index, parts) == (True, [["unknown-1"], []])
 
 
-def test_bytes_that_are_no_text_are_replaced_and_such_a_key_is_counted(team: Team, cluster: Cluster, attach) -> None:
+def test_invalid_bytes_are_replaced_and_a_key_with_them_is_only_counted(team: Team, cluster: Cluster, attach) -> None:
     name = f"{team.role}_bytes"
     cluster.dba.execute(
         f"CREATE DATABASE {name} TEMPLATE template0 ENCODING 'SQL_ASCII' LOCALE_PROVIDER libc LOCALE 'C'"
@@ -99,7 +99,7 @@ def test_bytes_that_are_no_text_are_replaced_and_such_a_key_is_counted(team: Tea
         cluster.dba.execute(f"DROP DATABASE {name} WITH (FORCE)")
 
 
-def test_a_replica_that_refuses_to_tell_its_lag_is_read_all_the_same(team: Team, source_at) -> None:
+def test_a_replica_that_refuses_to_tell_its_lag_is_identified_without_it(team: Team, source_at) -> None:
     source = source_at(f"{team.url}?application_name=reader")
     table = inspect(source, Names())
     replica = replace(table, relation=table.relation._replace(is_standby=True))
@@ -111,7 +111,7 @@ def test_a_replica_that_refuses_to_tell_its_lag_is_read_all_the_same(team: Team,
         team.run("GRANT EXECUTE ON FUNCTION pg_last_wal_receive_lsn TO PUBLIC")
 
 
-def test_fresh_rows_that_are_hours_off_the_clock_raise_a_doubt(team: Team, watch) -> None:
+def test_fresh_rows_whose_updated_at_is_hours_off_raise_a_doubt_about_the_clock(team: Team, watch) -> None:
     team.add("claimed")
     team.run("ALTER TABLE work_item ALTER updated_at TYPE timestamp USING updated_at - interval '2 days'")
     watched, doubts = watch(time_zone="UTC"), []

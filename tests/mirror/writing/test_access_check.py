@@ -1,4 +1,4 @@
-"""When actions would fail although the table is read, everything says so, until they work again."""
+"""If scans work but actions would fail, pages, health, notifications and the doctor say so until actions work again."""
 
 from dataclasses import replace
 
@@ -22,7 +22,8 @@ from tests.mirror.team import Team
 
 ROLE, ON = "ALTER ROLE ops", "ON DATABASE postgres"
 ONLY_READS = "ALTER TABLE work_item ENABLE ROW LEVEL SECURITY; CREATE POLICY r ON work_item FOR SELECT USING (true)"
-# A code, a part of the error, the change, and its undoing. Without one, the statement that the pages name is run.
+# Each fault has its code, a part of its error message, the SQL that causes it, and the SQL that undoes it.
+# If the last is empty, the test runs the statement that the pages suggest.
 FAULTS = (
     ("password_refused", "password authentication", f"{ROLE} PASSWORD 'new'", f"{ROLE} PASSWORD 'ops'"),
     ("password_refused", "password authentication", f"{ROLE} VALID UNTIL 'epoch'", f"{ROLE} VALID UNTIL 'infinity'"),
@@ -61,7 +62,7 @@ def wrong() -> str:
     return " ".join(finding.says for finding in attached_table() if finding.mark == "WRONG")
 
 
-def test_each_fault_is_told_everywhere_and_clears_by_itself(pair: OwnServers, attach) -> None:
+def test_each_access_fault_is_reported_everywhere_until_it_is_fixed(pair: OwnServers, attach) -> None:
     team = replace(pair.team, url=f"postgresql://ops:ops@127.0.0.1:{pair.primary.port}/postgres")
     ((file, loaded),) = team.run("SELECT current_setting('hba_file'), pg_conf_load_time()")
     team.run("CREATE ROLE banned")
@@ -95,7 +96,7 @@ def test_each_fault_is_told_everywhere_and_clears_by_itself(pair: OwnServers, at
     attached.act("claimed-1", "revoke")
 
 
-def test_a_scan_that_does_not_end_still_checks(team: Team, attach, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_write_access_is_checked_during_a_long_scan(team: Team, attach, monkeypatch: pytest.MonkeyPatch) -> None:
     attached, read, seen = attach(), Reader.read, []
 
     def slowly(reader, scan):
@@ -115,7 +116,7 @@ def test_a_role_that_could_never_write_is_healthy(team: Team, attach) -> None:
     assert (health(), wrong()) == ("OK", "")
 
 
-def test_a_web_host_repeats_a_failed_check_without_the_keeper(team: Team, attach) -> None:
+def test_a_web_host_repeats_a_failed_access_check_without_the_keeper(team: Team, attach) -> None:
     attached = attach()
     with override_settings(ATTACHED_URL=team.url.replace("sesame-open", "sesame-old")):
         access.follow_keeper(attached.mirror, "web-1")
@@ -136,14 +137,14 @@ def test_a_restored_copy_keeps_the_advice_for_its_suspension() -> None:
     assert problem.cause == suspensions.explain("other_database")
 
 
-def test_a_web_host_and_the_doctor_try_their_own_url(team: Team, attach) -> None:
+def test_a_web_host_and_the_doctor_check_access_with_their_own_url(team: Team, attach) -> None:
     team.add("unknown")
     attached = attach()
     with override_settings(ATTACHED_URL=team.url.replace("sesame-open", "sesame-old")):
         assert ("actions fail for this command" in wrong(), health()) == (True, "OK")
         access.follow_keeper(attached.mirror, "web-1")
     back_date(attached, "web-1", "since")
-    access.follow_keeper(attached.mirror, "web-1")  # not due before the keeper has checked
+    access.follow_keeper(attached.mirror, "web-1")  # web-1 checks again only after the keeper has checked
     scan_later(attached)
     access.follow_keeper(attached.mirror, "web-2")
     assert ("refuses the password" in health(), "for web-1" in wrong()) == (True, True)

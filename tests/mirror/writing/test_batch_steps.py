@@ -1,4 +1,4 @@
-"""A batch on an attached table does each thing once, and still notices what changes between two of its items."""
+"""A batch connects and inspects the attached table once, and still notices what changes between two of its items."""
 
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -45,7 +45,7 @@ def started(attached: Attached, verb: str, digests: list[bytes] | None = None, *
 
 
 def run_with(attached: Attached, between: Callable[[], object]) -> None:
-    """One run of the keeper, which calls `between` whenever it is between two items."""
+    """Run the keeper's batch task once, and call `between` whenever it is between two items."""
     ours = "SELECT FROM batch_item WHERE result <> 'waiting'"
 
     def stop() -> bool:
@@ -65,7 +65,7 @@ def spy(monkeypatch, owner, name: str) -> Mock:
     return counted
 
 
-def test_items_share_connections_and_the_inspection_but_no_transaction(team: Team, attach, monkeypatch) -> None:
+def test_batch_items_share_connections_and_inspection_but_no_transaction(team: Team, attach, monkeypatch) -> None:
     team.add("quarantined", 5)
     attached, states = attach(), set()
     started(attached, "reject", first=5)
@@ -95,7 +95,7 @@ def test_items_share_connections_and_the_inspection_but_no_transaction(team: Tea
         ),
     ],
 )
-def test_a_change_between_two_items_is_noticed_before_the_write(team: Team, attach, change: str, result: str) -> None:
+def test_a_batch_notices_a_database_change_between_two_items(team: Team, attach, change: str, result: str) -> None:
     team.add("quarantined", 2)
     team.run("UPDATE work_item SET outcome_code = NULL")
     attached = attach()
@@ -122,7 +122,10 @@ def test_a_batch_waits_while_the_table_is_read_only_and_says_so(team: Team, atta
 
 
 def overlap(monkeypatch, action: Callable[[], object] | None = None) -> Mock:
-    """Make two turns wait for each other, when both have read their rows. Returns the calls of all turns."""
+    """Make the first two concurrent items wait for each other after reading their rows, and then run `action`.
+
+    Returns a mock that is called once for each item that the batch takes while it catches up.
+    """
     both, calls = Barrier(2, action, timeout=WAIT_SECONDS), iter(range(2))
 
     def turn(*arguments, **more):
@@ -146,7 +149,7 @@ def test_after_its_first_items_a_batch_takes_two_at_a_time_and_each_once(team: T
     assert attached.ours.execute("SELECT stage, ended_well FROM batch").fetchone() == ("ended", 20)
 
 
-def test_each_turn_counts_towards_the_pace_and_an_outage_does_not(team: Team, attach) -> None:
+def test_catching_up_counts_each_item_towards_the_pace_and_ignores_an_outage(team: Team, attach) -> None:
     team.add("quarantined", 8)
     attached = attach()
     started(attached, "reject", speed=4)
@@ -156,7 +159,7 @@ def test_each_turn_counts_towards_the_pace_and_an_outage_does_not(team: Team, at
     assert attached.ours.execute("SELECT due_at >= made_at + interval '0.9 s' FROM batch").fetchone() == (True,)
 
 
-def test_no_turn_follows_the_revocation_of_the_batchs_token(team: Team, attach, monkeypatch) -> None:
+def test_a_batch_changes_no_more_rows_once_its_token_is_revoked(team: Team, attach, monkeypatch) -> None:
     team.add("quarantined", 6)
     attached = attach()
     batch, token = started(attached, "reject", first=1), new_token(attached.people["ada"])
@@ -168,7 +171,7 @@ def test_no_turn_follows_the_revocation_of_the_batchs_token(team: Team, attach, 
     assert team.run("SELECT FROM work_item WHERE fence = 2").rowcount == 1
 
 
-def test_a_pause_takes_back_the_turns_that_have_begun(team: Team, attach, monkeypatch) -> None:
+def test_pausing_a_batch_rolls_back_the_items_that_have_begun(team: Team, attach, monkeypatch) -> None:
     team.add("quarantined", 6)
     attached = attach()
     batch = started(attached, "reject", first=1)
@@ -185,7 +188,7 @@ def test_a_pause_takes_back_the_turns_that_have_begun(team: Team, attach, monkey
     assert team.run("SELECT FROM work_item WHERE fence = 2").rowcount == 1
 
 
-def test_a_reason_that_one_turn_gives_the_other_stops_its_write(team: Team, attach, monkeypatch) -> None:
+def test_an_item_is_refused_if_a_concurrent_item_makes_its_requeue_unsafe(team: Team, attach, monkeypatch) -> None:
     team.add("unknown", 3)
     attached = attach(profile=TWO_AT_MOST)
     attached.declare(SAFE)
@@ -200,7 +203,7 @@ def test_a_reason_that_one_turn_gives_the_other_stops_its_write(team: Team, atta
     ]
 
 
-def test_turns_that_wait_for_each_others_rows_go_on_one_at_a_time(team: Team, attach, monkeypatch) -> None:
+def test_batch_items_that_wait_for_each_others_rows_go_on_one_at_a_time(team: Team, attach, monkeypatch) -> None:
     team.add("quarantined", 10)
     team.run(
         "CREATE FUNCTION siblings() RETURNS trigger LANGUAGE plpgsql SET lock_timeout = '200ms'"
@@ -233,7 +236,7 @@ def test_a_batch_that_only_awaits_outcomes_keeps_no_connection(team: Team, attac
     assert seen[-1] == (["running"] * 4, 0)
 
 
-def test_a_role_without_a_second_connection_takes_one_at_a_time(team: Team, attach, monkeypatch) -> None:
+def test_a_batch_without_a_second_connection_takes_one_item_at_a_time(team: Team, attach, monkeypatch) -> None:
     team.add("quarantined", 8)
     attached = attach()
     batch, full = started(attached, "reject"), psycopg.OperationalError("too many connections")
@@ -244,7 +247,7 @@ def test_a_role_without_a_second_connection_takes_one_at_a_time(team: Team, atta
 
 
 def rows_read_by_a_step() -> dict[str, int]:
-    """The tables and indexes of which one step reads many rows."""
+    """Run one batch step, roll it back, and return the tables and indexes of which it read over 150 rows."""
     read = (
         "SELECT json_object_agg(relname, pg_stat_get_xact_tuples_returned(oid)) FROM pg_class"
         " WHERE relnamespace = 'fencewatch'::regnamespace"
@@ -260,7 +263,7 @@ def rows_read_by_a_step() -> dict[str, int]:
 
 
 @pytest.mark.parametrize("analyzed", ["never", "when empty", "after a small batch", "at the start"])
-def test_a_step_reads_few_rows_whatever_the_statistics_say(team: Team, attach, analyzed: str) -> None:
+def test_a_batch_step_reads_few_rows_whatever_the_statistics_say(team: Team, attach, analyzed: str) -> None:
     def analyze(moment: str) -> None:
         if moment == analyzed:
             attached.ours.execute("VACUUM ANALYZE batch, batch_item, audit_entry, action_token")
@@ -270,7 +273,7 @@ def test_a_step_reads_few_rows_whatever_the_statistics_say(team: Team, attach, a
     attached.declare(SAFE)
     attached.let_settle()
     analyze("when empty")
-    if analyzed == "after a small batch":  # whose plans the keeper's connection keeps
+    if analyzed == "after a small batch":  # the keeper's connection keeps the small batch's query plans
         started(attached, "redrive", [attached.digest("unknown-900")])
         analyze("after a small batch")
         attached.run_batches(2)
@@ -281,5 +284,5 @@ def test_a_step_reads_few_rows_whatever_the_statistics_say(team: Team, attach, a
     attached.ours.execute(
         "UPDATE batch_item SET result = CASE WHEN place <= 430 THEN 'done' ELSE 'running' END WHERE place <= 450"
     )
-    rows_read_by_a_step()  # it passes the dead rows of that UPDATE
+    rows_read_by_a_step()  # the first step also reads the dead tuples that the UPDATE left
     assert rows_read_by_a_step() == {}

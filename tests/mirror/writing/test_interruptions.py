@@ -1,4 +1,4 @@
-"""Fencewatch is killed, or a connection is cut, at each statement of an action and of a batch. The log stays true."""
+"""The audit log stays true if Fencewatch is killed, or a connection is cut, at any statement of an action or batch."""
 
 import itertools
 import json
@@ -20,7 +20,8 @@ from tests.mirror.queues import RUNS
 from tests.mirror.team import Team
 
 FAULTS = ("killed", "theirs cut", "ours cut", "the intent's cut", "reply lost")
-# A row that failed for its payload is tried again by itself, so a rejection must park it. A trigger counts the writes.
+# Under PROFILE, workers retry a quarantined row, so a rejection must park it.
+# The table has no fence, so a trigger counts the writes.
 WITHOUT_COUNTER = """
 ALTER TABLE work_item DROP fence, DROP attempts, DROP max_attempts, DROP updated_at;
 CREATE TABLE written (operation_id text);
@@ -68,7 +69,7 @@ def open_intents(attached: Attached) -> int:
 
 
 def settle(attached: Attached) -> None:
-    """Wait until the servers have ended what the process left open, and the keeper has settled it."""
+    """Wait until the interrupted process's transactions have ended, and let the keeper settle its open intents."""
     sessions = (
         "SELECT FROM pg_stat_activity WHERE state <> 'idle' AND backend_type = 'client backend'"
         " AND datname IN (current_database(), %s) AND pid <> pg_backend_pid()"
@@ -80,7 +81,7 @@ def settle(attached: Attached) -> None:
 
 
 def check(attached: Attached, operation: str) -> int:
-    """Check the row's entries, and return how often it was changed."""
+    """Check that the audit entries and the mirror match the row, and return how often the row was changed."""
     counted = "fence FROM work_item" if attached.table.mapped else "1 + count(*) FROM written"
     ((fence,),) = attached.team.run(f"SELECT {counted} WHERE operation_id = '{operation}'")
     outcomes = Counter(outcome for _, outcome in attached.entries(operation))
@@ -97,7 +98,9 @@ def recovered(attached: Attached) -> set[str]:
 @pytest.mark.programs
 @pytest.mark.parametrize("fault", [pytest.param(one, marks=[pytest.mark.long] * (one != "killed")) for one in FAULTS])
 @both_tables
-def test_at_each_step_of_an_action(team: Team, attach, interrupt, fault: str, has_fence: bool) -> None:
+def test_the_audit_log_matches_the_row_wherever_an_action_is_interrupted(
+    team: Team, attach, interrupt, fault: str, has_fence: bool
+) -> None:
     attached = with_rows(team, attach, 100, has_fence=has_fence)
     assert attached.ada
     for step in itertools.count():
@@ -124,8 +127,10 @@ def test_at_each_step_of_an_action(team: Team, attach, interrupt, fault: str, ha
         *(pytest.param(*one, 1, marks=pytest.mark.long) for one in itertools.product(FAULTS, [True, False], [1, 2])),
     ],
 )
-def test_at_each_step_of_a_batch(team: Team, attach, interrupt, fault, has_fence, place: int, stride: int) -> None:
-    """From the second place on, two items run at a time, and one has the connections and the table of the first."""
+def test_a_batch_changes_each_row_once_wherever_it_is_interrupted(
+    team: Team, attach, interrupt, fault, has_fence, place: int, stride: int
+) -> None:
+    """From the second item on, two run at a time, and one reuses the first's connections and inspected table."""
     attached = with_rows(team, attach, 450, has_fence=has_fence)
     assert attached.ada
     for step in itertools.count(step=stride):
@@ -149,7 +154,7 @@ def test_at_each_step_of_a_batch(team: Team, attach, interrupt, fault, has_fence
 
 @pytest.fixture
 def lose_answer(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., None]]:
-    """Sends a form whose commit gets no answer. With `commits`, the table has it. Otherwise it stays open."""
+    """Sends a form whose COMMIT gets no answer. The team's transaction commits if `commits`, or else stays open."""
     open_ones: list[Transaction] = []
 
     def lose_answer(attached: Attached, form, *, commits: bool, client=None, **given: str) -> None:
@@ -173,7 +178,7 @@ def lose_answer(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., None]
         one.close()
 
 
-def test_an_open_intent_blocks_its_item_until_their_transaction_ends(team: Team, attach, lose_answer) -> None:
+def test_an_open_intent_blocks_its_item_until_the_teams_transaction_ends(team: Team, attach, lose_answer) -> None:
     team.add("quarantined")
     attached = attach()
     form = attached.form("quarantined-1", "reject")
@@ -190,7 +195,7 @@ def test_an_open_intent_blocks_its_item_until_their_transaction_ends(team: Team,
     assert check(attached, "quarantined-1") == 1
 
 
-def test_a_recovered_action_is_whole(team: Team, attach, lose_answer) -> None:
+def test_a_recovered_action_keeps_its_users_evidence_and_effect(team: Team, attach, lose_answer) -> None:
     team.add("unknown")
     team.run("UPDATE work_item SET updated_at = now() - interval '1 hour'")
     attached = attach()
@@ -199,7 +204,7 @@ def test_a_recovered_action_is_whole(team: Team, attach, lose_answer) -> None:
     attached.scan()
     assert attached.send(attached.form("unknown-1", "redrive")).status_code == 303, "the verdict counts"
     lose_answer(attached, attached.agreement(), commits=True, client=attached.ben)
-    team.run("UPDATE work_item SET state = 'succeeded', fence = fence + 1")  # their worker is quicker than the keeper
+    team.run("UPDATE work_item SET state = 'succeeded', fence = fence + 1")  # a worker finishes before the recovery
     attached.recover()
     entries = attached.ours.execute(
         "SELECT verb, outcome, actor, second_person, fence_after, evidence,"
@@ -214,7 +219,7 @@ def test_a_recovered_action_is_whole(team: Team, attach, lose_answer) -> None:
     assert attached.ours.execute("SELECT ended_as FROM second_person_request").fetchall() == [("agreed",)]
 
 
-def test_a_decision_that_is_ours_alone_is_recovered_and_stands(team: Team, attach, lose_answer) -> None:
+def test_a_decision_stored_only_in_the_mirror_is_recovered_and_stands(team: Team, attach, lose_answer) -> None:
     attached = RUNS.attached(team, attach)
     attached.let_settle()
     lose_answer(attached, attached.form("4", "verdict"), commits=True, verdict="happened", evidence="it was paid")
@@ -225,13 +230,13 @@ def test_a_decision_that_is_ours_alone_is_recovered_and_stands(team: Team, attac
 
 
 @pytest.mark.programs
-def test_after_a_failover_nobody_can_tell(pair: OwnServers, attach, lose_answer) -> None:
+def test_an_unconfirmed_action_is_undecidable_after_a_failover(pair: OwnServers, attach, lose_answer) -> None:
     pair.team.add("quarantined")
     attached = attach(of=pair.team)
     pair.cut_off()
     lose_answer(attached, attached.form("quarantined-1", "reject"), commits=True)
     team = pair.promote()
-    for n in range(20):  # one of these commits under the same id
+    for n in range(20):  # one of these inserts reuses the id of the lost transaction
         team.add("succeeded", name=f"later-{n}")
     ((xid,),) = attached.ours.execute("SELECT their_xid::text FROM intent")
     assert team.run(f"SELECT pg_xact_status('{xid}')").fetchone() == ("committed",)
@@ -246,7 +251,7 @@ def test_after_a_failover_nobody_can_tell(pair: OwnServers, attach, lose_answer)
     ("commits", "moves_on", "outcomes"),
     [(True, False, {"applied"}), (True, True, {"undecidable"}), (False, True, {"busy", "undecidable"})],
 )
-def test_after_a_crash_of_their_server_only_the_row_proves_a_commit(
+def test_after_a_crash_of_the_teams_server_only_the_row_proves_a_commit(
     pair: OwnServers, attach, lose_answer, commits: bool, moves_on: bool, outcomes: set[str]
 ) -> None:
     pair.team.add("quarantined")

@@ -80,7 +80,7 @@ def test_the_actions_change_the_row_once_and_leave_the_schema_alone(team: Team, 
     assert attached.ours.execute("SELECT fault, has_index OR hides_rows FROM attachment").fetchall() == [("", True)]
 
 
-def test_they_do_on_a_table_that_a_migration_of_django_made(team: Team, attach) -> None:
+def test_the_actions_work_on_a_table_that_a_django_migration_made(team: Team, attach) -> None:
     fields = {
         "id": models.BigAutoField(primary_key=True),
         "tenant": models.ForeignKey("jobs.Tenant", on_delete=models.PROTECT),

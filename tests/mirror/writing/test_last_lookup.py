@@ -1,4 +1,4 @@
-"""On an attached table, a redrive and an approval ask just before they write, and the effects are counted afterwards."""
+"""On an attached table, a redrive or an approval runs a last lookup before it writes, and a recount afterwards."""
 
 import random
 
@@ -24,7 +24,7 @@ def provider(system, team):
 
 @pytest.fixture
 def start(team, attach, provider, monkeypatch):
-    """Attaches these rows, and runs their first lookups. The keeper then works whenever an action waits."""
+    """Adds and attaches the given rows, and runs their first lookups. The keeper then runs whenever an action waits."""
     monkeypatch.setattr(runner, "POLL_SECONDS", 0.02)
     monkeypatch.setattr("django.conf.settings.RECONCILE_EVERY_SECONDS", 0)
 
@@ -73,7 +73,7 @@ BOTH = pytest.mark.parametrize(("was", "verb"), [("unknown", "redrive"), ("quara
 
 
 @BOTH
-def test_a_late_call_ends_the_item_and_the_approver_is_told(start, team, provider, was, verb):
+def test_a_late_effect_ends_the_item_and_the_approver_is_told(start, team, provider, was, verb):
     attached, _ = start(was)
     request(attached, verb)
     provider.refund("ch_1")
@@ -85,7 +85,7 @@ def test_a_late_call_ends_the_item_and_the_approver_is_told(start, team, provide
 
 
 @BOTH
-def test_after_an_outage_the_same_form_asks_again_and_runs_it_once(start, team, provider, was, verb):
+def test_after_an_outage_the_same_form_repeats_the_lookup_and_runs_the_job_once(start, team, provider, was, verb):
     attached, keeper = start(was)
     request(attached, verb)
     form, provider.is_down = attached.agreement(), True
@@ -102,7 +102,7 @@ def test_after_an_outage_the_same_form_asks_again_and_runs_it_once(start, team, 
     assert "It happened once, as of this lookup" in attached.text(attached.page("ch_1"))
 
 
-def test_an_answer_that_comes_after_the_wait_runs_nothing_and_is_not_used_later(start, team, provider, monkeypatch):
+def test_a_lookup_that_answers_too_late_runs_nothing_and_is_not_reused(start, team, provider, monkeypatch):
     attached, keeper = start()
     request(attached, "redrive")
     with monkeypatch.context() as patch:
@@ -118,7 +118,7 @@ def test_an_answer_that_comes_after_the_wait_runs_nothing_and_is_not_used_later(
 
 
 @pytest.mark.parametrize("change", ["fence = fence + 1", "payload_hash = 'other'"])
-def test_their_row_is_free_during_the_wait_and_a_change_voids_the_approval(start, team, provider, change):
+def test_the_row_is_unlocked_during_the_lookup_and_a_change_voids_the_approval(start, team, provider, change):
     attached, _ = start()
     request(attached, "redrive")
     team.run("SET lock_timeout = '1ms'")
@@ -143,7 +143,7 @@ def test_an_approval_waits_for_the_settle_time(start, team):
         ("pending", "lookup_found_record", "unknown"),
     ],
 )
-def test_a_verdict_counts_where_the_system_cannot_tell_until_it_has_news(start, team, provider, late, because, now):
+def test_a_verdict_outweighs_an_unclear_lookup_until_a_record_appears(start, team, provider, late, because, now):
     attached, _ = start(text=RECIPE.replace('"did not happen"', '"cannot tell"'))
     assert 'write not_found = "did not happen"' in attached.text(attached.page("ch_1"))
     attached.deny("ch_1")
@@ -155,7 +155,7 @@ def test_a_verdict_counts_where_the_system_cannot_tell_until_it_has_news(start, 
 
 
 @pytest.mark.parametrize("before", ["clear", "too early", "reached"])
-def test_a_verdict_does_not_stand_in_for_an_outage_that_came_after_it(start, team, provider, before):
+def test_a_verdict_does_not_override_a_lookup_outage_that_came_after_it(start, team, provider, before):
     text = RECIPE.replace('"did not happen"', '"cannot tell"') if before == "reached" else RECIPE
     attached, _ = start(text=text, hours=0.01 if before == "too early" else 1)
     attached.let_settle()
@@ -169,7 +169,7 @@ def test_a_verdict_does_not_stand_in_for_an_outage_that_came_after_it(start, tea
     assert state(team) == "queued"
 
 
-def test_a_new_refund_without_a_mark_stops_the_redrive(start, team, provider):
+def test_a_new_refund_without_an_operation_id_stops_the_redrive(start, team, provider):
     attached, _ = start()
     request(attached, "redrive")
     provider.refund("ch_1", by="")
@@ -207,7 +207,7 @@ def test_a_new_refund_stops_each_repeat_of_an_approval_until_the_item_is_rejecte
         ('list_field = "data"', {"object": "list"}, (404, b"404 page not found")),
     ],
 )
-def test_a_verdict_does_not_stand_in_for_a_new_kind_of_failure(start, team, system, more, usual, failure):
+def test_a_verdict_does_not_override_a_new_kind_of_lookup_failure(start, team, system, more, usual, failure):
     system.answer_to = lambda *_: (200, usual)
     attached, _ = start(text=RECIPE.replace('"did not happen"', '"cannot tell"') + f"\n{more}")
     attached.deny("ch_1")
@@ -242,7 +242,7 @@ def test_a_verdict_covers_only_the_open_records_that_were_last_seen(start, team,
     assert state(team) == now
 
 
-def test_a_failed_record_that_is_pending_again_is_news_beside_another(start, team, provider):
+def test_a_failed_record_that_is_pending_again_stops_the_redrive(start, team, provider):
     for status in ("pending", "failed"):
         provider.refund("ch_1", status=status)
     attached, _ = start()
@@ -262,7 +262,7 @@ def test_text_that_looks_like_json_in_another_row_stops_no_lookup(start, team, p
     assert state(team) == "succeeded"
 
 
-def test_an_effect_is_named_even_if_the_table_refuses_the_success(start, team, provider):
+def test_a_found_effect_is_audited_even_if_the_table_refuses_the_success(start, team, provider):
     attached, _ = start("quarantined")
     request(attached, "approve")
     provider.refund("ch_1")
@@ -271,7 +271,7 @@ def test_an_effect_is_named_even_if_the_table_refuses_the_success(start, team, p
     assert (last_entry(attached)[1:], state(team)) == (("lookup_found_record", "found_record"), "quarantined")
 
 
-def test_a_row_that_is_deleted_when_done_is_counted_by_its_last_values(start, team, provider):
+def test_the_effects_of_a_row_deleted_when_done_are_recounted_by_its_last_values(start, team, provider):
     team.run("ALTER TABLE work_item ADD args text GENERATED ALWAYS AS ('{\"of\": \"' || operation_id || '\"}') STORED")
     attached, keeper = start(text=RECIPE.replace("{operation_id}", "{args.of}"))
     attached.act("ch_1", "redrive")
@@ -282,7 +282,7 @@ def test_a_row_that_is_deleted_when_done_is_counted_by_its_last_values(start, te
     assert doubles(attached.ours) == [(2, True)]
 
 
-def test_a_failed_row_whose_late_call_is_found_does_not_advise_another_try(start, team, provider):
+def test_a_failed_row_whose_late_effect_is_found_does_not_advise_another_try(start, team, provider):
     attached, keeper = start()
     attached.act("ch_1", "redrive")
     team.run("UPDATE work_item SET state = 'failed_terminal' WHERE state = 'queued'")
@@ -294,7 +294,7 @@ def test_a_failed_row_whose_late_call_is_found_does_not_advise_another_try(start
     assert ("A new operation would act a second time" in page, "To try again" in page) == (True, False)
 
 
-def test_a_redrive_that_the_keeper_recovers_is_counted_too(start, team, provider, monkeypatch):
+def test_the_effects_of_a_redrive_that_the_keeper_recovers_are_recounted(start, team, provider, monkeypatch):
     attached, keeper = start()
     request(attached, "redrive")
     commit = Transaction.commit
@@ -338,7 +338,7 @@ def test_a_batch_runs_only_what_its_last_lookup_has_cleared(start, provider, was
     assert list(map(provider.effects, operations)) == [1, 1, 0]
 
 
-def test_a_batch_asks_anew_if_its_answer_had_to_wait(start, provider):
+def test_a_batch_repeats_a_last_lookup_whose_answer_is_too_old(start, provider):
     attached, keeper = start()
     batch = agreed_batch(attached, "redrive", ["ch_1"])
     attached.run_batches()
@@ -348,7 +348,7 @@ def test_a_batch_asks_anew_if_its_answer_had_to_wait(start, provider):
     assert finish(batch, attached, keeper, provider) == [("done", "happened")]
 
 
-def test_a_batch_says_done_once_only_after_a_count(start, team, provider):
+def test_a_batch_says_done_once_only_after_a_recount_of_the_effects(start, team, provider):
     attached, keeper = start()
     batch = agreed_batch(attached, "redrive", ["ch_1"])
     while state(team) == "unknown":
@@ -376,8 +376,8 @@ def test_a_batch_says_done_once_only_after_a_count(start, team, provider):
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in (2, 3, 4))])
 @pytest.mark.parametrize("by_batch", [False, True])
-def test_a_late_call_at_any_point_is_found_or_reported(start, team, provider, monkeypatch, by_batch, seed):
-    """The points are before and after each of the provider's four readings, and between the steps of the action."""
+def test_a_late_effect_stops_the_redrive_or_is_reported_as_a_double(start, team, provider, monkeypatch, by_batch, seed):
+    """The effect arrives before or after one of the provider's four reads, or between two steps of the action."""
     monkeypatch.setattr("fencewatch.workitems.features.foreign.runner._BATCH", 20)
     points = [*range(1, 9), "requested", "answered", "written"]
     random.Random(seed).shuffle(points)

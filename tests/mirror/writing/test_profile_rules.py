@@ -1,4 +1,4 @@
-"""Actions on a table without a fence: stale forms, checked writes, and decisions that their table cannot hold."""
+"""Actions on a table without a fence: stale forms, checked writes, and decisions that only the mirror stores."""
 
 import pytest
 
@@ -54,7 +54,7 @@ def test_a_run_that_ends_with_equal_values_voids_forms_verdicts_and_requests(tea
         assert team.run("SELECT * FROM runs ORDER BY id").fetchall() == before
 
 
-def test_with_a_token_a_heartbeat_voids_nothing_and_a_new_claim_does(team: Team, attach) -> None:
+def test_with_a_fencing_token_a_new_claim_voids_a_form_and_a_heartbeat_does_not(team: Team, attach) -> None:
     attached = STEPS.attached(team, attach)
     forms = [attached.form(row, "revoke") for row in "23"]
     team.run("UPDATE steps SET lease_expires_at = now() + interval '1 hour', updated_at = now() WHERE id = 2")
@@ -62,7 +62,7 @@ def test_with_a_token_a_heartbeat_voids_nothing_and_a_new_claim_does(team: Team,
     assert [attached.send(form).status_code for form in forms] == [303, 409]
 
 
-def test_a_taken_row_is_queued_at_once_only_if_its_old_worker_cannot_commit(team: Team, attach) -> None:
+def test_a_revoked_row_is_queued_at_once_only_if_its_old_worker_cannot_commit(team: Team, attach) -> None:
     attached, in_one = EVENTS.attached(team, attach), '[job_types.booking]\ntarget = "same transaction"'
     attached.declare(in_one)
     attached.act("3", "revoke")
@@ -77,7 +77,7 @@ def test_a_taken_row_is_queued_at_once_only_if_its_old_worker_cannot_commit(team
         attached.declare()
 
 
-def test_without_one_only_a_lease_that_is_expired_under_the_lock_is_taken(team: Team, attach) -> None:
+def test_without_a_fence_a_revoke_needs_a_lease_that_is_expired_under_the_row_lock(team: Team, attach) -> None:
     attached = POLLS.attached(team, attach)
     form = attached.form("3", "revoke")
     assert attached.form("2", "revoke") is None
@@ -103,7 +103,7 @@ def test_a_lease_in_another_table_counts_until_the_update_and_only_for_a_claim(t
     assert team.run("SELECT attempts FROM letters WHERE id = 3").fetchone() == (0,)
 
 
-def test_a_write_that_misses_its_aim_is_rolled_back_and_the_first_user_learns_why(team: Team, attach) -> None:
+def test_a_write_with_a_wrong_result_is_rolled_back_and_the_requester_learns_why(team: Team, attach) -> None:
     attached = ALERTS.attached(team, attach)
     before = team.run("SELECT xmin::text, * FROM alerts ORDER BY id").fetchall()
     for right, wrong, row, verb, because in [
@@ -179,7 +179,7 @@ def test_a_decision_outlasts_a_backfill_and_a_clean_up_but_not_another_run(team:
     assert attached.items()["7"] == "unknown", "a new row with the key of a deleted one"
 
 
-def test_a_late_write_contradicts_a_written_success_and_a_denial(team: Team, attach) -> None:
+def test_a_late_write_contradicts_the_verdicts_happened_and_did_not_happen(team: Team, attach) -> None:
     attached = EVENTS.attached(team, attach, scans=False)
     team.run("UPDATE events SET status = 'failed' WHERE id = 5")
     attached.scan()
@@ -269,7 +269,7 @@ def test_a_lookup_sends_no_id_that_fencewatch_has_made_up(team: Team, attach, mo
     ("column", "shop", "verdict"),
     [("", ":tenant_id", "cannot_tell"), ("tenant_id", ":tenant_id", "did_not_happen"), ("", "shop", "did_not_happen")],
 )
-def test_no_record_for_the_made_up_tenant_of_a_mapping_proves_nothing(
+def test_a_lookup_that_finds_nothing_for_a_made_up_tenant_proves_nothing(
     team: Team, attach, monkeypatch, column: str, shop: str, verdict: str
 ) -> None:
     monkeypatch.setenv("SHOP_URL", team.url)

@@ -14,7 +14,7 @@ def queued(team: Team) -> list[int]:
     return [row for (row,) in team.run("SELECT id FROM mails WHERE status = 'queued' AND id > 1 ORDER BY 1")]
 
 
-def test_one_operator_redrives_dead_and_taken_rows_of_that_type_alone(team: Team, attach) -> None:
+def test_one_operator_redrives_dead_and_revoked_rows_only_of_a_safe_job_type(team: Team, attach) -> None:
     attached = MAILS.attached(team, attach, "INSERT INTO mails (id, type, status) VALUES (6, 'payout', 'failed')")
     attached.declare(SAFE)
     attached.act("3", "revoke")
@@ -29,7 +29,7 @@ def test_one_operator_redrives_dead_and_taken_rows_of_that_type_alone(team: Team
     assert attached.ours.execute(entries).fetchall() == [(True, None)] * 2
 
 
-def test_other_declarations_keep_their_conditions(team: Team, attach) -> None:
+def test_a_redrive_needs_safe_to_repeat_and_obeys_its_ceiling_and_second_approver(team: Team, attach) -> None:
     attached = MAILS.attached(team, attach)
     attached.declare(SAFE)
     form = attached.form("4", "redrive")
@@ -44,7 +44,7 @@ def test_other_declarations_keep_their_conditions(team: Team, attach) -> None:
     assert queued(team) == [4]
 
 
-def test_a_row_is_no_longer_safe_as_soon_as_the_prefix_leaves_it_out(team: Team, attach, tmp_path) -> None:
+def test_a_row_stops_being_safe_to_repeat_once_the_prefix_omits_it(team: Team, attach, tmp_path) -> None:
     team.add("unknown")
     attached = attach()
     attached.declare(f'{SAFE}operation_prefix = ""')
@@ -58,7 +58,7 @@ def test_a_row_is_no_longer_safe_as_soon_as_the_prefix_leaves_it_out(team: Team,
     ("more", "cause"),
     [("", "all other rows"), ('side_effect = "irreversible"', "contradicts"), ("reconcile = {}", "not be asked")],
 )
-def test_a_declaration_that_is_too_wide_or_contradicts_itself_is_refused(tmp_path, more: str, cause: str) -> None:
+def test_a_too_wide_or_contradictory_safe_to_repeat_is_refused(tmp_path, more: str, cause: str) -> None:
     (file := tmp_path / "job-types.toml").write_text(SAFE + more)
     with pytest.raises(BadFile, match=cause):
         job_types.read(file)

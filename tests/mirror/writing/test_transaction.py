@@ -30,7 +30,7 @@ def worker(team: Team) -> Iterator[LiveWorker]:
 
 @pytest.fixture
 def attached(team: Team, attach, worker: LiveWorker) -> Attached:
-    """With an unknown row whose settle time is over."""
+    """An attached table with one unknown row, whose settle time is over."""
     team.add("unknown")
     team.run(LONG_AGO)
     attached = attach()
@@ -78,7 +78,7 @@ MOVES = {
 
 @pytest.mark.parametrize("is_scanned", [False, True], ids=["found by the action", "found by a scan"])
 @pytest.mark.parametrize("move", MOVES.values(), ids=list(MOVES))
-def test_their_update_voids_the_verdict_and_each_form(team: Team, attached: Attached, move, is_scanned) -> None:
+def test_the_teams_update_voids_the_verdict_and_each_form(team: Team, attached: Attached, move, is_scanned) -> None:
     attached.deny("unknown-1")
     forms = [attached.form("unknown-1", verb) for verb in ("redrive", "verdict")]
     team.run(f"UPDATE work_item SET {move}")
@@ -113,7 +113,7 @@ def test_a_run_that_no_scan_saw_voids_the_verdict(team: Team, attached: Attached
     assert (attached.form("unknown-1", "redrive"), worker.paid) == (None, {"unknown-1": 1})
 
 
-def test_a_batch_leaves_out_a_row_that_moved_and_kept_its_fence(team: Team, attach, worker) -> None:
+def test_a_batch_leaves_out_a_row_that_changed_and_kept_its_fence(team: Team, attach, worker) -> None:
     team.add("quarantined", 3)
     attached = attach()
     batch = attached.start_batch("reject", [f"quarantined-{n}" for n in (1, 2, 3)])
@@ -149,7 +149,7 @@ def test_the_settle_time_counts_from_the_lease_just_read(team: Team, attach, wor
         (", lease_expires_at = now() + interval '50 minutes'", "1 hour", True),
     ],
 )
-def test_it_counts_on_their_clock_and_from_an_unknown_rows_lease(
+def test_the_settle_time_counts_on_the_teams_clock_and_from_an_unknown_rows_lease(
     team: Team, attach, worker, monkeypatch, change, their_clock, is_settled
 ) -> None:
     monkeypatch.setattr(server, "_CLOCK", server._CLOCK.replace("stamp()", f"stamp() + interval '{their_clock}'"))
@@ -160,7 +160,7 @@ def test_it_counts_on_their_clock_and_from_an_unknown_rows_lease(
     assert (attached.form("unknown-1", "verdict") is not None) == is_settled
 
 
-def test_our_own_writes_do_not_restart_it_despite_their_trigger(team: Team, attached: Attached) -> None:
+def test_verdicts_do_not_restart_the_settle_time_despite_an_updated_at_trigger(team: Team, attached: Attached) -> None:
     team.run(TOUCH)
     for _ in range(2):
         attached.deny("unknown-1")
@@ -169,7 +169,7 @@ def test_our_own_writes_do_not_restart_it_despite_their_trigger(team: Team, atta
     assert attached.form("unknown-1", "redrive") is not None
 
 
-def test_a_move_that_leaves_updated_at_alone_restarts_it(team: Team, attached: Attached) -> None:
+def test_a_change_that_leaves_updated_at_alone_restarts_the_settle_time(team: Team, attached: Attached) -> None:
     team.run("UPDATE work_item SET fence = fence + 1, attempts = attempts + 1, lease_expires_at = NULL")
     attached.scan()
     assert attached.form("unknown-1", "verdict") is None
@@ -219,7 +219,9 @@ def test_a_form_for_a_vanished_row_is_stale_and_a_row_that_returns_is_the_same_i
     assert (attached.items(), attached.digest("unknown-1")) == ({"unknown-1": "unknown"}, digest)
 
 
-def test_a_key_of_unknown_age_counts_as_expired(team: Team, attached: Attached, worker: LiveWorker) -> None:
+def test_an_idempotency_key_of_unknown_age_counts_as_expired(
+    team: Team, attached: Attached, worker: LiveWorker
+) -> None:
     attached.declare('[job_types.payout]\ntarget = "drops repeats"\nremembers_keys = "30d"')
     attached.deny("unknown-1")
     assert "/request/" in attached.form("unknown-1", "redrive")[0]
@@ -250,7 +252,7 @@ def test_rows_that_share_an_identity_are_all_shown_and_none_is_changed(team: Tea
     assert attached.items()["op-1 (row 3)"] == "gone"
 
 
-def test_a_row_that_their_worker_locks_is_busy_and_the_same_form_works_later(team: Team, attached: Attached) -> None:
+def test_a_row_that_a_worker_locks_is_busy_and_the_same_form_works_later(team: Team, attached: Attached) -> None:
     form = attached.form("unknown-1", "verdict")
     with team.superuser.transaction():
         team.run("SELECT FROM work_item FOR UPDATE")
@@ -293,7 +295,7 @@ def test_a_change_that_the_table_refuses_is_audited_as_refused(
     assert "unknown-1" not in caplog.text
 
 
-def test_while_their_database_is_away_a_form_is_busy_and_a_batch_waits(team: Team, attached: Attached) -> None:
+def test_while_the_teams_table_is_unreachable_a_form_is_busy_and_a_batch_waits(team: Team, attached: Attached) -> None:
     attached.deny("unknown-1")
     form, batch = attached.form("unknown-1", "redrive"), attached.start_batch("redrive", ["unknown-1"])
     team.run(f"ALTER ROLE {team.role} NOLOGIN")
@@ -324,7 +326,7 @@ def test_row_and_log_agree_if_the_signed_context_ends_during_an_action(team, att
     assert row(team) == ("unknown", 1 + is_applied)
 
 
-def test_a_move_that_a_scan_stores_during_an_action_makes_its_form_stale(team: Team, attached, monkeypatch) -> None:
+def test_a_change_that_a_scan_stores_during_an_action_makes_its_form_stale(team: Team, attached, monkeypatch) -> None:
     team.add("quarantined")
     attached.scan()
     form, inspect = attached.form("quarantined-1", "reject"), session.inspect
@@ -379,14 +381,14 @@ def test_a_redrive_that_would_get_no_attempt_is_refused(team: Team, attach) -> N
     assert (attached.send(attached.form("unknown-1", "redrive")).status_code, row(team)) == (422, ("unknown", 2))
 
 
-def test_a_key_that_an_inheriting_table_repeats_is_shared(team: Team, attached: Attached) -> None:
+def test_a_key_that_an_inheriting_table_repeats_is_listed_twice_without_actions(team: Team, attached: Attached) -> None:
     form = attached.form("unknown-1", "verdict")
     team.run("CREATE TABLE old () INHERITS (work_item); INSERT INTO old SELECT * FROM ONLY work_item")
     assert attached.send(form, **DENIAL).status_code == 409
     assert (len(attached.items()), attached.form("unknown-1", "verdict")) == (2, None)
 
 
-def test_a_caller_that_names_no_revision_acts_only_on_a_row_that_its_fence_describes(team: Team, attach) -> None:
+def test_a_form_without_a_revision_is_stale_if_the_row_changed_under_the_same_fence(team: Team, attach) -> None:
     team.add("claimed", 2, name="op")
     attached = attach()
     for change in ("state = 'quarantined'", "payload_hash = sha256('other') WHERE operation_id = 'op-2'"):

@@ -54,7 +54,7 @@ def ask_again(attached, keeper, operation):
     keeper.ask()
 
 
-def test_an_unpaid_row_stays_unknown_also_after_its_paid_twin_is_deleted(team, attach, provider):
+def test_an_unpaid_row_stays_unknown_after_a_paid_row_with_its_id_is_deleted(team, attach, provider):
     team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'succeeded'), (2, 'ch_1', 'dead')")
     provider.refund("ch_1")
     keeper = Keeper(attached := attach(profile=PROFILE))
@@ -70,7 +70,7 @@ def test_an_unpaid_row_stays_unknown_also_after_its_paid_twin_is_deleted(team, a
     assert states(team) == ["succeeded"]
 
 
-def test_a_twin_is_remembered_although_the_provider_was_down(team, attach, provider):
+def test_a_shared_id_is_remembered_although_the_provider_was_down(team, attach, provider):
     team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'succeeded'), (2, 'ch_1', 'dead')")
     provider.refund("ch_1")
     provider.is_down = True
@@ -92,7 +92,7 @@ def test_of_two_dead_rows_with_one_id_neither_gets_a_verdict(team, attach, provi
     assert (verdicts(attached), states(team)) == ([DOUBT, DOUBT], ["dead", "dead"])
 
 
-def test_a_twin_that_pays_during_the_lookup_is_found(team, attach, provider):
+def test_a_row_with_the_same_id_that_pays_during_the_lookup_is_found(team, attach, provider):
     def pay_twin(charge, has_read):
         if (charge, has_read) == ("ch_1", False):
             team.run("INSERT INTO refunds VALUES (2, 'ch_1', 'succeeded')")
@@ -105,7 +105,7 @@ def test_a_twin_that_pays_during_the_lookup_is_found(team, attach, provider):
 
 
 @pytest.mark.parametrize(("is_paid", "verdict"), [(True, YES), (False, NO)])
-def test_the_same_id_in_another_tenant_is_no_twin(team, attach, provider, is_paid, verdict):
+def test_the_same_id_in_another_tenant_does_not_count_as_shared(team, attach, provider, is_paid, verdict):
     team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'succeeded', 'globex'), (2, 'ch_1', 'dead', 'acme')")
     if is_paid:
         provider.refund("ch_1")
@@ -114,7 +114,7 @@ def test_the_same_id_in_another_tenant_is_no_twin(team, attach, provider, is_pai
     assert verdicts(attached) == [verdict]
 
 
-def test_a_search_for_twins_that_takes_too_long_asks_for_an_index(team, attach, provider, monkeypatch):
+def test_a_slow_search_for_rows_with_the_same_id_asks_for_an_index(team, attach, provider, monkeypatch):
     team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'dead'), (2, 'ch_2', 'succeeded')")
     provider.refund("ch_1")
     slow = "charge || CASE WHEN note = 'slow' THEN pg_sleep(60)::text ELSE '' END"
@@ -139,7 +139,7 @@ def test_a_lookup_by_another_column_remembers_that_a_row_shared_it(team, attach,
     assert (verdicts(attached), states(team)) == ([DOUBT, DOUBT], ["dead"])
 
 
-def test_under_a_mapping_a_deleted_twin_is_remembered(team, attach, provider):
+def test_under_a_mapping_a_deleted_row_with_the_same_id_is_remembered(team, attach, provider):
     team.run("ALTER TABLE refunds ADD fence int DEFAULT 1")
     team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'unknown'), (2, 'ch_1', 'succeeded')")
     provider.refund("ch_1")

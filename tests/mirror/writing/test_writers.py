@@ -1,4 +1,4 @@
-"""Every writer of a mirror reaches the team's table, or is refused."""
+"""Whatever changes a mirrored item also changes the team's table, or is refused."""
 
 import io
 from uuid import uuid4
@@ -56,7 +56,7 @@ def answers(attached: Attached) -> int:
     return attached.ours.execute("SELECT FROM reconcile_run WHERE ended_as = 'answered'").rowcount
 
 
-def test_the_schedule_and_its_verdicts_change_their_rows_and_are_audited(shop: Team, attach) -> None:
+def test_scheduled_lookups_and_their_verdicts_change_rows_and_are_audited(shop: Team, attach) -> None:
     attached = attach()
     keeper = runner.Runner(attached.declare(LOOK_UP.format(name="payout")))
     wait_until(lambda: keeper.step() or answers(attached) == 4, what="four answers")
@@ -68,15 +68,15 @@ def test_the_schedule_and_its_verdicts_change_their_rows_and_are_audited(shop: T
         worker.wait_for("unknown-2")
 
 
-def test_the_schedule_passes_over_a_row_that_the_table_refuses(shop: Team, attach) -> None:
-    shop.run("ALTER TABLE work_item ADD CHECK (operation_id <> 'unknown-4' OR fence = 1)")  # the oldest
+def test_scheduled_lookups_skip_a_row_whose_change_the_table_refuses(shop: Team, attach) -> None:
+    shop.run("ALTER TABLE work_item ADD CHECK (operation_id <> 'unknown-4' OR fence = 1)")  # the oldest row
     attached = attach()
     keeper = runner.Runner(attached.declare(LOOK_UP.format(name="payout")))
     wait_until(lambda: keeper.step() or answers(attached) == 3, what="three answers")
     assert (rows(shop)[3], attached.entries("unknown-4")) == (("unknown", 1), [])
 
 
-def test_an_answer_about_a_row_that_moved_meanwhile_changes_nothing(shop: Team, attach) -> None:
+def test_a_lookup_of_a_row_that_changed_meanwhile_has_no_effect(shop: Team, attach) -> None:
     shop.run("DELETE FROM work_item WHERE operation_id <> 'unknown-1'")
     attached = attach()
     keeper = runner.Runner(attached.declare(LOOK_UP.format(name="payout")))
@@ -133,7 +133,7 @@ def test_the_mirror_refuses_a_direct_write(team: Team, attach, statement: str) -
         execute(statement, using="owner")
 
 
-def test_our_maintenance_leaves_their_rows_alone(team: Team, attach) -> None:
+def test_the_keepers_maintenance_leaves_the_teams_rows_alone(team: Team, attach) -> None:
     team.add("claimed")
     team.run("UPDATE work_item SET attempts = max_attempts")
     attached = attach()
@@ -144,11 +144,11 @@ def test_our_maintenance_leaves_their_rows_alone(team: Team, attach) -> None:
     assert (rows(team), attached.items()) == ([("claimed", 1)], {"claimed-1": "claimed"})
 
 
-def test_an_action_that_cannot_reach_their_table_does_not_commit(team: Team, attach) -> None:
+def test_an_action_that_cannot_reach_the_teams_table_does_not_commit(team: Team, attach) -> None:
     team.add("quarantined")
     attached = attach()
     assert attached.ada
-    settings.ATTACHED_URL = ""  # as in a process that lacks it, or one of an earlier release
+    settings.ATTACHED_URL = ""  # as in a process that lacks the URL, or that runs an earlier release
 
     def reject(*, claims_to_send: bool) -> actions.ActionResult:
         seen = ExpectedState(state="quarantined", fence=1, reason=WHY, token=uuid4())
@@ -171,7 +171,7 @@ def test_the_keepers_role_cannot_make_up_an_intent(team: Team, attach) -> None:
             attached.mirror.call("SELECT fencewatch.open_intent(%s, '', '3', '{}', 0, '')", change)
 
 
-def test_it_stays_a_mirror_when_its_functions_are_installed_again(team: Team, attach) -> None:
+def test_the_mirror_keeps_its_guard_when_the_sql_functions_are_reinstalled(team: Team, attach) -> None:
     team.add("quarantined")
     attached = attach()
     assert install.install(again=True)
@@ -181,7 +181,7 @@ def test_it_stays_a_mirror_when_its_functions_are_installed_again(team: Team, at
     assert [one.object for one in drift.differences()] == ["trigger guard_write on work_item"]
 
 
-def test_an_item_that_has_its_rows_version_and_another_state_changes_nothing(team: Team, attach) -> None:
+def test_a_form_is_stale_if_item_and_row_share_a_version_but_not_a_state(team: Team, attach) -> None:
     team.add("failed_terminal", name="op")
     attached = attach()
     attached.ours.execute(
