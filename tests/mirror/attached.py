@@ -31,7 +31,7 @@ from tests.fixtures.cluster import Database
 from tests.mirror.team import Team
 
 ITEM_VERBS = ("revoke", "reconcile", "redrive", "verdict", "abandon", "approve", "reject")
-# A repeat is harmless there, so one person may redrive.
+# A job type whose target checks the fence. A repeat is harmless, so a redrive needs no second approver.
 FENCED = '[job_types.payout]\ntarget = "checks the fence"\nsettle_time = "2m"\n'
 
 
@@ -46,7 +46,7 @@ class Attached:
     def map(
         self, *, table="work_item", profile="", may_update=True, limits=LIMITS, is_temporary=False, **options: Any
     ) -> None:
-        """Attach by the text of a `profile`, or else by a mapping."""
+        """Attach the table with the TOML text `profile` or, without that, with a mapping made from `options`."""
         if profile:
             (file := self.folder / "profile.toml").write_text(profile)
             read, mistakes = read_profile(str(file))
@@ -66,7 +66,7 @@ class Attached:
         self.sync.poll(self.mirror)
 
     def let_settle(self) -> None:
-        """Back-date all that the settle time counts from."""
+        """Move leases and `updated_at` in the mirror two hours back, so that the settle time has passed."""
         with self.ours.transaction():
             self.ours.execute("UPDATE mirrored_row SET lease_until = lease_until - interval '2 hours'")
             self.ours.execute("SET LOCAL ROLE fencewatch_owner; SET LOCAL fencewatch.syncs = 'on'")
@@ -124,14 +124,14 @@ class Attached:
         return (client or self.ada).post(form[0], {**form[1], "reason": WHY, **given})
 
     def agreement(self) -> tuple[str, dict[str, str]] | None:
-        """The form by which Ben agrees to the request that waits."""
+        """The form by which Ben, as the second approver, agrees to the pending request."""
         return _form(self.ben.get("/requests/").text, "/agree/")
 
     def agree(self) -> Any:
         return self.send(self.agreement(), self.ben)
 
     def act(self, operation: str, verb: str, **given: str) -> None:
-        """Ada sends the form. If it is a request, Ben agrees."""
+        """Send the action's form as Ada. If the action needs a second approver, agree as Ben."""
         form = self.form(operation, verb)
         assert form is not None, self.text(self.page(operation))
         answer = self.send(form, **given)

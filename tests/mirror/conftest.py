@@ -50,7 +50,7 @@ def team(their_database: Team) -> Team:
 
 @pytest.fixture
 def source_at(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[str], Source]]:
-    """Makes connections that take no pauses."""
+    """A function that connects to a team's database by its URL, without the pauses that limit the load on it."""
     monkeypatch.setattr(connection, "PAUSE_FACTOR", 0)
     with ExitStack() as stack:
         yield lambda url: stack.enter_context(closing(Source(connection.parse_url(url), ends=threading.Event())))
@@ -91,7 +91,7 @@ def attach(team: Team, database: Database, source_at, tmp_path: Path) -> Iterato
 
 @pytest.fixture
 def watch(attach) -> Callable[..., Attached]:
-    """Like `attach`, as `fencewatch watch` does it."""
+    """Like the fixture `attach`, but temporary and read-only, as under `fencewatch watch`."""
     return partial(attach, is_temporary=True, may_update=False)
 
 

@@ -12,7 +12,7 @@ from tests.mirror.attached import Attached
 
 
 def crawl(attached: Attached, starts: list[str], of_each: int = 8) -> dict[str, Any]:
-    """Follows the links, to at most `of_each` addresses of each route besides `starts`."""
+    """Get `starts` and follow their links, to at most `of_each` addresses per route. Return the responses by path."""
     found: dict[str, Any] = {}
     ahead, per_route = deque(starts), dict[str | None, int]()
     while ahead:

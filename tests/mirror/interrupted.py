@@ -2,7 +2,7 @@
 A program that acts on an attached table, and meets a fault at the n-th statement that it sends to any database.
 
 Each line of its input is a JSON object: `fault`, `step`, and `user` and `item`, or the `place` of a batch's item.
-It forks a process for the line, and answers with "met" or, if the work had fewer statements, with "done".
+The program forks a process for each line. It prints "met" if the fault occurred, or "done" if the work ended before it.
 """
 
 import contextlib
@@ -88,7 +88,7 @@ def work(order: dict[str, Any]) -> None:
             django.db.connections["keeper"].ensure_connection()
             steps = itertools.count(1)
 
-            def stop() -> bool:  # it is asked before each item
+            def stop() -> bool:  # `carry_out` calls this before each item
                 if next(steps) == order["place"]:
                     sabotage()
                 return order["place"] == 1 and saboteur.left >= 0 and bool(saboteur.connections)
@@ -101,7 +101,7 @@ def work(order: dict[str, Any]) -> None:
 def main() -> None:
     django.setup()
     logging.disable()
-    import fencewatch.dashboard.urls  # noqa: F401 - once, and not in each process
+    import fencewatch.dashboard.urls  # noqa: F401 - imported here once, and not in each forked process
 
     for line in sys.stdin:
         if not (child := os.fork()):

@@ -1,4 +1,4 @@
-"""A team's worker in a thread, with plain SQL. It pays once for each claim, and a test may freeze it before it does."""
+"""A team's worker in a thread, with plain SQL. It pays once for each claim, and a test may freeze it before it pays."""
 
 import contextlib
 import threading

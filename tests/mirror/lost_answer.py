@@ -10,7 +10,7 @@ from tests.mirror.attached import Attached
 
 
 def lose_the_answer(attached: Attached, operation: str, verb: str, monkeypatch: pytest.MonkeyPatch) -> Any:
-    """Sends a form whose change the table commits, while the answer to the commit is lost."""
+    """Send an action's form. The team's database commits the change, but its reply to the commit is lost."""
     commit = Transaction.commit
 
     def without_answer(self: Transaction) -> None:

@@ -1,4 +1,4 @@
-"""pg-boss and graphile-worker in the team's database: their own clients and workers, and the bank at which they pay."""
+"""pg-boss and graphile-worker in the team's database: their own clients and workers, and a fake bank for jobs to call."""
 
 import json
 import re
@@ -38,7 +38,7 @@ class Queue(ABC):
 
     library: str
     table: str
-    next_schema: str  # SQL that records a version which no release has
+    next_schema: str  # SQL that records a schema version which no release of the library has
 
     def __init__(self, package: str, team: Team, folder: Path, stack: ExitStack) -> None:
         self.package, self.team, self.folder, self.stack = package, team, folder, stack
@@ -71,7 +71,7 @@ class Queue(ABC):
         return json.loads(self._client.stdout.readline())
 
     def grant_what_is_printed(self, source: Source) -> None:
-        """Take all privileges from the role, and run the statements of the first refusal."""
+        """Revoke all of the role's privileges, then run the GRANTs and policies that the profile's check asks for."""
         schema, role = self.table.partition(".")[0], self.team.role
         self.team.run(f"REVOKE ALL ON ALL TABLES IN SCHEMA {schema} FROM {role}")
         self.team.run(f"REVOKE ALL ON SCHEMA {schema} FROM {role}")
@@ -80,7 +80,7 @@ class Queue(ABC):
         self.team.run(" ".join(re.findall(r"(?:GRANT|CREATE POLICY) [^;\n]+;", str(refusal.value))))
 
     def of(self, job: str, sql: str) -> Any:
-        """Return None if the row is deleted."""
+        """Evaluate `sql` on the job's row. Return None if the row is deleted."""
         return self.team.run(f"SELECT (SELECT {sql} FROM {self.table} t WHERE id = '{job}')").fetchone()[0]
 
     def row(self, attached: Attached, job: str) -> Row:
@@ -91,7 +91,7 @@ class Queue(ABC):
         return self.team.run("SELECT date_part('epoch', now())").fetchone()[0]
 
     def let_pass(self, interval: str) -> None:
-        """Move each time of each job back."""
+        """Move every timestamp of every job back by `interval`."""
         times = f"pg_attribute WHERE attrelid = '{self.table}'::regclass AND atttypid = 'timestamptz'::regtype"
         names = [name for (name,) in self.team.run(f"SELECT attname FROM {times}")]
         earlier = ", ".join(f"{name} = {name} - interval '{interval}'" for name in names)
@@ -178,7 +178,7 @@ class GraphileWorker(Queue):
 
 @contextmanager
 def node_queue(package: str, team: Team, source: Source, folder: Path) -> Iterator[Any]:
-    """The team has no other table, and its role has only the privileges that Fencewatch has asked for."""
+    """Install the queue in place of `work_item`. The team's role gets only the privileges that Fencewatch asks for."""
     team.run("DROP TABLE work_item")
     with ExitStack() as stack:
         queue = (PgBoss if package.startswith(PgBoss.library) else GraphileWorker)(package, team, folder, stack)
@@ -195,7 +195,7 @@ def redrive(attached: Attached, *jobs: str) -> None:
 
 
 def assert_refused(queue: Queue, attached: Attached, job: str, verb: str) -> None:
-    """The page lacks the form, or else sending it is refused. Nothing writes to the row."""
+    """Assert that the action is either not offered or refused, and that the job's row is not written to."""
     version = queue.of(job, "xmin")
     if form := attached.form(job, verb):
         assert attached.send(form).status_code in (409, 422)

@@ -31,7 +31,7 @@ class OwnServers:
         return Team(superuser=connection, role="ops", url=self._url)
 
     def cut_off(self) -> None:
-        """Wait until the standby has every commit. It gets no later one."""
+        """Wait until the standby has every commit, then stop its replication."""
         standby = self._team_on(self.standby)
         ((written,),) = self.team.run("SELECT pg_current_wal_insert_lsn()")
         self.team.run("CHECKPOINT")

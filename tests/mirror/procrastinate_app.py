@@ -2,8 +2,8 @@
 
 python procrastinate_app.py URL BANK_URL healthy | slow | last
 
-Only a healthy worker pays at once: the jobs of the others wait for SIGCONT. With `last`, it takes the jobs that are due
-and no later ones, and exits when it has tried to store their outcomes.
+Only a healthy worker pays at once: the jobs of the others wait for SIGCONT. A `last` worker takes the jobs that are
+due and no later ones, and exits when it has tried to store their outcomes.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""procrastinate's own tables and functions in the team's database, its workers, and the bank at which they pay."""
+"""procrastinate's own tables and functions in the team's database, its workers, and a fake bank for jobs to call."""
 
 import json
 import signal
@@ -33,7 +33,7 @@ class Queue:
     stack: ExitStack
 
     def create_tables(self, schema: str) -> None:
-        """The team's own session uses these from now on."""
+        """Create procrastinate's tables in `schema`, and make that the search path of the team's session."""
         (file,) = VENV.glob("lib/*/site-packages/procrastinate/sql/schema.sql")
         self.team.run(f"CREATE SCHEMA IF NOT EXISTS {schema}; SET search_path = {schema}; {file.read_text()}")
 
@@ -43,7 +43,7 @@ class Queue:
     def defer(
         self, task: str = "pay", *, priority: int = 0, lock: str = "", once: str = "", at: str = "NULL", **args: object
     ) -> str:
-        """`once` is the queueing lock, and `at` is SQL."""
+        """Enqueue a job and return its id. `once` is its queueing lock, and `at` is SQL for its scheduled time."""
         job = f"'default', '{task}', {priority}, nullif('{lock}', ''), nullif('{once}', ''), '{json.dumps(args)}', {at}"
         return str(self.call(f"defer_jobs_v1(ARRAY[ROW({job})::procrastinate_job_to_defer_v1])")[0])
 
@@ -106,7 +106,7 @@ class Queue:
 
 @contextmanager
 def procrastinate_queue(team: Team, cluster: Cluster, folder: Path) -> Iterator[Queue]:
-    """The team has no other table, and its role may read these."""
+    """Install procrastinate's tables in place of `work_item`. The team's role may read them."""
     if not (VENV / "bin/python").exists():
         pytest.skip("procrastinate is not installed. `make test-system` installs it.")
     url = make_conninfo(cluster.superuser_url, dbname=team.superuser.info.dbname)

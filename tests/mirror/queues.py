@@ -27,7 +27,7 @@ class Queue:
     url_query: str = ""
 
     def reading(self, line: str) -> str:
-        """The profile, with one more line under [read]."""
+        """Return the profile with `line` added under [read]."""
         return self.profile.replace("[write]", f"{line}\n[write]")
 
     def create(self, team: Team) -> None:

@@ -22,7 +22,7 @@ def add(team, state, *operations, hours=1):
 
 
 def work(team, provider):
-    """The team's worker refunds what is queued."""
+    """Claim, refund and complete every queued row, as the team's worker would."""
     while claimed := team.superuser.execute(CLAIM, {"worker": "node-1"}).fetchone():
         provider.refund(claimed[1])
         team.superuser.execute(COMPLETE, dict(zip(("tenant", "operation", "fence"), claimed, strict=False)))
@@ -33,7 +33,7 @@ class Keeper:
         self.attached, self.runner = attached, runner.Runner(attached.declare(text))
 
     def ask(self):
-        """Run the lookups that are due, to their end."""
+        """Run the lookups that are due, and wait until all have ended."""
         is_open = "SELECT FROM reconcile_run WHERE ended_at IS NULL AND expires_at > clock_timestamp()"
         wait_until(lambda: self.runner.step() or not self.attached.ours.execute(is_open).rowcount, what="the lookups")
 

@@ -23,7 +23,7 @@ USER = "nobody" if os.geteuid() == 0 else None
 class Host:
     root: Path
     stack: ExitStack
-    replaced: dict[str, str]  # the guides' addresses and passwords, with the test's
+    replaced: dict[str, str]  # maps the guides' addresses and passwords to the test's
     environment: dict[str, str] = field(default_factory=dict)
 
     def typed(self, text: str) -> str:
@@ -37,9 +37,9 @@ class Host:
         return folder
 
     def install(self, command: str) -> None:
-        """Install a wheel of this checkout by the guide's `command`, as the user who knows the package index."""
+        """Install a wheel of this checkout by the guide's `command`, as the test's user, whose pip is configured."""
         opt, python = self.folder("opt"), Path(sys.base_prefix)
-        if USER and not all(one.stat().st_mode & 1 for one in (python, *python.parents)):  # such as in root's home
+        if USER and not all(one.stat().st_mode & 1 for one in (python, *python.parents)):  # Python is private to root
             unused = shutil.ignore_patterns("site-packages", "test", "*.a", "*.opt-?.pyc")
             python = shutil.copytree(python, opt / "python", symlinks=True, ignore=unused)
             self.environment["LD_LIBRARY_PATH"] = str(python / "lib")

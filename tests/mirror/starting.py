@@ -29,7 +29,7 @@ def refusal(team: Team, *words: str, **more: Any) -> str:
 
 
 def grant_as_printed(team: Team, schema: str) -> str:
-    """Take all privileges in `schema` from the role, and run what one start prints. Returns those statements."""
+    """Revoke the role's privileges in `schema`, then run and return the statements that a refused start prints."""
     team.run(f"REVOKE ALL ON ALL TABLES IN SCHEMA {schema} FROM {team.role}")
     team.run(f"REVOKE ALL ON SCHEMA {schema} FROM {team.role}")
     team.run(printed := refusal(team).partition("\n")[2])

@@ -8,7 +8,7 @@ import psycopg
 
 @dataclass(frozen=True, kw_only=True)
 class Team:
-    """`url` is that of a role with SELECT only."""
+    """The team's database. `url` connects as `role`, which starts with SELECT only."""
 
     superuser: psycopg.Connection[Any]
     role: str

@@ -6,7 +6,7 @@ from tests.mirror.attached import Attached
 
 
 def assert_apart(attached: Attached, *, north: str, south: str) -> None:
-    """A user of the tenant north gets its unknown operation, and not south's, from pages, search, API and export."""
+    """Assert that pages, search, API and export show a user of the tenant north the operation `north`, but not `south`."""
     client = attached.person("nora", "north")
     api = api_of(attached.people["nora"])
     path, fields = _form(client.get("/work/ids/?state=unknown").text, "/ids/")

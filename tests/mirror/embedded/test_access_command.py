@@ -1,4 +1,4 @@
-"""The processes of `fencewatch attach` notice a rotated password, and take a long interval."""
+"""The processes of `fencewatch attach` notice a rotated password, and disconnect between scans that are far apart."""
 
 import contextlib
 from pathlib import Path
@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.programs, pytest.mark.long]
 CODES = "SELECT c.value ->> 'code' FROM attachment, jsonb_each(access_checks) c"
 
 
-def test_keeper_and_dashboard_both_check_and_let_go_between_scans(team: Team, tmp_path: Path) -> None:
+def test_keeper_and_dashboard_notice_a_new_password_and_disconnect_between_scans(team: Team, tmp_path: Path) -> None:
     team.run(f"GRANT UPDATE ON work_item TO {team.role}")
     (tmp_path / "ops").mkdir()
     with contextlib.closing(Folder(tmp_path / "ops")) as folder:

@@ -66,7 +66,7 @@ def folder(new_folder: Callable[[str], Folder]) -> Folder:
 
 @pytest.fixture
 def shop(team: Team) -> Team:
-    """With a row in each state, and a role that may update them."""
+    """The team's table with a stalled, an unknown, a quarantined and a succeeded row, and a role that may update them."""
     team.run(f"{ROWS}; GRANT UPDATE ON work_item TO {team.role}")
     return team
 
@@ -98,7 +98,7 @@ def of_children(running: Running, file: str) -> list[bytes]:
 
 
 @pytest.mark.smoke
-def test_an_empty_folder_leads_to_a_redrive_and_a_restart_keeps_everything(shop: Team, folder: Folder) -> None:
+def test_attach_in_an_empty_folder_can_redrive_and_a_restart_keeps_everything(shop: Team, folder: Folder) -> None:
     shop.run("ALTER TABLE work_item RENAME attempts TO tries")
     (folder.path / ".gitignore").touch()
     libpq = {"PGPASSWORD": "sesame-open", "PGOPTIONS": "-c search_path=public", "PGAPPNAME": "theirs"}
@@ -154,9 +154,9 @@ def test_an_empty_folder_leads_to_a_redrive_and_a_restart_keeps_everything(shop:
     assert "no column for attempts" in folder.attach("--column", "attempts=").said
 
 
-def test_it_starts_again_after_it_was_killed(shop: Team, folder: Folder) -> None:
+def test_attach_starts_again_after_it_was_killed(shop: Team, folder: Folder) -> None:
     words = ("--url", shop.url, *USERS, "--port", str(servers.free_port()))
-    for sign in ("fencewatch-data/data/PG_VERSION", "fencewatch.env"):  # during initdb, and during set-up
+    for sign in ("fencewatch-data/data/PG_VERSION", "fencewatch.env"):  # kill it during initdb, then during set-up
         killed = folder.start("attach", *words)
         wait_until((folder.path / sign).exists, what=f"it has made {sign}", process=killed.process)
         killed.process.kill()
@@ -205,7 +205,7 @@ def test_a_refusal_proposes_a_command_line_that_runs_as_printed(shop: Team, fold
     assert folder.ask("SELECT DISTINCT progress_seconds FROM job_type") == [(90,)]
 
 
-def test_with_select_alone_it_names_the_grant_and_a_profile_can_replace_the_mapping(team: Team, folder: Folder) -> None:
+def test_attach_names_a_missing_grant_and_a_profile_can_replace_the_mapping(team: Team, folder: Folder) -> None:
     team.run(ROWS)
     running = folder.attach("--url", team.url)
     ((name, _),) = running.passwords.items()
@@ -278,7 +278,7 @@ def test_two_dashboards_of_an_ordinary_installation_change_a_row_once(
     assert (folder.ask(APPLIED, ["revoke"]), row(shop, "stalled")) == ([("revoke",)], ("unknown", 2))
 
 
-def test_a_database_that_setup_has_prepared_is_taken_only_if_it_has_no_work(
+def test_attach_accepts_a_database_that_setup_prepared_only_if_it_has_no_work(
     other_server: Postgres, shop: Team, folder: Folder
 ) -> None:
     other_server.make_database("ops")
@@ -300,7 +300,7 @@ def test_a_database_that_setup_has_prepared_is_taken_only_if_it_has_no_work(
     folder.page("stalled")
 
 
-def test_it_starts_from_variables_alone_and_writes_no_file(other_server: Postgres, shop: Team, folder: Folder) -> None:
+def test_attach_from_variables_alone_writes_no_file(other_server: Postgres, shop: Team, folder: Folder) -> None:
     other_server.make_database("ops")
     printed = folder.run("setup", "--print-env", "--admin-url", other_server.url(database="ops"), "--user", "ada")
     shop.run("CREATE TABLE jobs (LIKE work_item INCLUDING ALL)")
@@ -318,7 +318,7 @@ def test_it_starts_from_variables_alone_and_writes_no_file(other_server: Postgre
     assert folder.names == []
 
 
-def test_it_acts_through_a_pooler_and_starts_while_that_is_down(shop: Team, folder: Folder) -> None:
+def test_attach_acts_through_a_pooler_and_starts_while_the_pooler_is_down(shop: Team, folder: Folder) -> None:
     pooler = Pooler(folder=Path(tempfile.mkdtemp(prefix="pgbouncer-", dir=FOLDER)), others={shop.role: "sesame-open"})
     with contextlib.ExitStack() as stack:
         stack.callback(pooler.stop)
@@ -340,7 +340,7 @@ def test_it_acts_through_a_pooler_and_starts_while_that_is_down(shop: Team, fold
         assert row(shop, "stalled") == ("unknown", 2)
 
 
-def test_a_restored_backup_acts_only_after_the_command_restored(
+def test_a_restored_backup_allows_actions_only_after_fencewatch_restored_has_run(
     shop: Team, folder: Folder, new_folder: Callable[[str], Folder]
 ) -> None:
     def shell(command: str, place: Folder = folder) -> None:

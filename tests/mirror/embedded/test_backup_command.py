@@ -55,14 +55,14 @@ OF_SERVICE = {
     "FENCEWATCH_ALLOWED_HOSTS": "ops.example",
     "FENCEWATCH_INSECURE_HTTP": "0",
     "FENCEWATCH_SCRIPT_NAME": "/ops",
-    "FENCEWATCH_NOTICES": "absent.toml",  # a program that reads it does not start
+    "FENCEWATCH_NOTICES": "absent.toml",  # the file is missing, so a program that reads it fails to start
 }
 type NewFolder = Callable[[], Folder]
 
 
 @dataclass(frozen=True, kw_only=True)
 class Original:
-    """A stopped installation, and the backup that was made while it was taking an item from its worker."""
+    """A stopped installation, and a backup of it that was made in the middle of a revoke."""
 
     folder: Folder
     backup: str
@@ -74,7 +74,7 @@ class Original:
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Postgres]:
-    """With the team's table, and an administrator who is no superuser."""
+    """A PostgreSQL server with the team's table, and an administrator who is no superuser."""
     made = start_postgres(folder=tmp_path_factory.mktemp("server"), settings={"fsync": "off"})
     made.make_database("shop")
     with psycopg.connect(made.url(database="shop")) as connection:
@@ -128,7 +128,7 @@ def commits_wait(server: Postgres) -> Iterator[None]:
     with psycopg.connect(server.url(), autocommit=True) as connection:
         connection.execute("ALTER SYSTEM SET synchronous_standby_names = absent")
         connection.execute("SELECT pg_reload_conf()")
-        connection.execute("CHECKPOINT")  # the checkpointer tells the sessions
+        connection.execute("CHECKPOINT")  # sessions learn of this setting through the checkpointer
         try:
             yield
         finally:
@@ -155,12 +155,14 @@ def is_killed(folder: Folder, *words: str, at_sync: int) -> bool:
     return bool(status)
 
 
-def test_a_move_to_a_server_and_back_keeps_everything_and_acts_only_when_told(
+def test_a_move_to_a_server_and_back_keeps_everything_and_suspends_actions_until_resumed(
     original: Original, server: Postgres, new_folder: NewFolder
 ) -> None:
     moved, back, target = new_folder(), new_folder(), empty_database(server)
     assert Path(original.backup).stat().st_mode & 0o777 == 0o600
-    assert is_killed(moved, "backup", "restore", original.backup, target, at_sync=3)  # after the commit
+    assert is_killed(
+        moved, "backup", "restore", original.backup, target, at_sync=3
+    )  # the third sync follows the commit
     assert "is not finished" in moved.refusal("attach")
     on_server = dict.fromkeys((ATTACHED, "FENCEWATCH_OWNER_DATABASE_URL"), server.url(database="shop"))
     assert "is not finished" in moved.refusal("attach", **on_server)
@@ -208,7 +210,7 @@ def test_a_move_to_a_server_and_back_keeps_everything_and_acts_only_when_told(
     assert "has newer data" in original.folder.refusal("backup", "create", str(moved.path / "b.zip"))
 
 
-def test_an_exported_url_that_replaces_one_out_of_reach_is_announced(server: Postgres) -> None:
+def test_an_exported_url_that_replaces_an_unreachable_url_is_announced(server: Postgres) -> None:
     lost, shop = ({"FENCEWATCH_WEB_DATABASE_URL": server.url(database=name)} for name in ("lost", "shop"))
     said: list[str] = []
     own_urls.require_same_installation(shop, shop, say=said.append)
@@ -219,7 +221,7 @@ def test_an_exported_url_that_replaces_one_out_of_reach_is_announced(server: Pos
     assert server.password not in line
 
 
-def test_neither_command_destroys_what_is_there(original: Original) -> None:
+def test_neither_backup_nor_restore_destroys_existing_files(original: Original) -> None:
     folder, earlier = original.folder, original.folder.path / "nightly.zip"
     shutil.copy(original.backup, earlier)
     names = folder.names
@@ -242,7 +244,7 @@ def test_a_restore_that_is_killed_at_any_write_can_be_repeated(
 ) -> None:
     first = new_folder()
     first.run("backup", "restore", original.backup, *([] if is_embedded else [empty_database(server)]))
-    folder = new_folder()  # on the server, its roles need other names
+    folder = new_folder()  # on the same server, this second restore needs other role names
     words = ("backup", "restore", original.backup, *([] if is_embedded else [empty_database(server)]))
     for step in itertools.count(1):
         if not is_killed(folder, *words, at_sync=step) or folder.file.exists():

@@ -22,7 +22,7 @@ MEMBERS = {"database.sql": b"SELECT 1;\n", "fencewatch.env": b"FENCEWATCH_URL=x\
 
 
 def packed(**changes: Any) -> bytes:
-    """Format 1, spelled out, because every later release must read it."""
+    """Return a backup in format 1. It is built without the product's code, because every later release must read it."""
     manifest = {"format": 1, "release": "1", "schema_version": 25, "installation": "i", "made_at": "then"}
     manifest |= {"epoch": 1, "newest_entry": 7}
     manifest |= {"role_prefix": "fencewatch", "files": ["profile.toml"], "places": {}, "notes": []}
@@ -38,7 +38,7 @@ def members(content: bytes) -> dict[str, bytes] | None:
     return None
 
 
-def test_no_cut_and_no_flipped_bit_passes_with_other_content() -> None:
+def test_a_truncated_or_corrupted_backup_never_yields_wrong_content() -> None:
     whole = packed()
     assert members(whole) == MEMBERS
     for at, byte in enumerate(whole):
@@ -69,7 +69,7 @@ def test_a_refused_restore_changes_nothing(says: str, tmp_path: Path, monkeypatc
     assert {path: path.read_bytes() for path in tmp_path.iterdir()} == before
 
 
-def test_a_stored_key_that_an_exported_one_overrides_is_not_lost(tmp_path: Path, monkeypatch) -> None:
+def test_a_backup_keeps_a_stored_key_that_an_exported_key_overrides(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setenv("FENCEWATCH_ENV_FILE", str(tmp_path / "fencewatch.env"))
     environment_file.write(stored := {"FENCEWATCH_SECRET_KEY": "stored", "FENCEWATCH_CONTEXT_KEY": "same"})
     variables = stored | {"FENCEWATCH_SECRET_KEY": "stray"}
@@ -107,7 +107,7 @@ def test_files_outside_the_folder_are_found_by_the_restored_settings(tmp_path: P
     assert "SHOP" in needed
 
 
-def test_a_seal_that_is_newer_than_the_dump_is_left_out(tmp_path: Path) -> None:
+def test_a_backup_leaves_out_a_seal_that_is_newer_than_its_dump(tmp_path: Path) -> None:
     files = NamedFiles(tmp_path, {PUBLISH: str(tmp_path / "seals")})
     names = [f"seals/2027-01-01/seal-{number:015d}.note" for number in (1, 2, 3)]
     for name in names:
@@ -128,7 +128,9 @@ def test_an_exported_url_gets_pgpassword_unless_that_is_the_administrators(
     assert (urls.parts(url).get("password"), bool(notes)) == (password, not password)
 
 
-def test_a_trial_publishes_seals_only_into_its_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_trial_of_a_backup_publishes_seals_only_into_its_own_folder(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(trial, "port_is_taken", lambda port: False)
     stores = ("s3://seals/ops", "/srv/seals", f"{tmp_path}/seals")
     assert [f"{PUBLISH}= " in trial.command({PUBLISH: one}, folder=tmp_path) for one in stores] == [True, True, False]

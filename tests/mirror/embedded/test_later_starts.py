@@ -32,14 +32,16 @@ type Refusal = Callable[..., str]
         ("postgresql://ops@/shop", "postgresql://ops@db2/shop", "postgresql://ops:new@stray:1/shop?sslmode=require"),
     ],
 )
-def test_the_flag_overrides_the_environment_and_that_the_file(flag: str, exported: str, expected: str) -> None:
+def test_the_url_flag_overrides_the_environment_which_overrides_the_file(
+    flag: str, exported: str, expected: str
+) -> None:
     libpq = {"password": "new", "host": "stray", "port": "1", "sslmode": "require"}
     theirs = TheirUrl.choose(flag=flag, exported=exported, stored=STORED, libpq=libpq)
     assert (theirs.address, theirs.needs_proof) == (parse_url(expected), "@db/" not in expected)
     assert ("overrides PGPASSWORD" in theirs.origin) == (":own@" in expected)
 
 
-def test_other_commands_take_a_new_password_and_no_stray_address(team: Team, tmp_path: Path) -> None:
+def test_the_keeper_takes_pgpassword_but_ignores_pghostaddr_and_pgdatabase(team: Team, tmp_path: Path) -> None:
     libpq = {"PGPASSWORD": "sesame-open", "PGHOSTADDR": "127.0.0.2", "PGDATABASE": "stray"}
     with patch.dict(os.environ, libpq, FENCEWATCH_ENV_FILE=str(tmp_path / "fencewatch.env")):
         environment_file.write({ATTACHED: team.url.replace("sesame-open", "old").rpartition("/")[0]})
@@ -70,7 +72,7 @@ def refusal(superuser: psycopg.Connection, team: Team) -> Refusal:
         ("ALTER TABLE work_item RENAME TO jobs; CREATE VIEW work_item AS TABLE jobs", "jobs", ""),
     ],
 )
-def test_another_name_is_refused_while_the_first_table_exists(
+def test_a_second_table_is_refused_while_the_first_table_exists(
     attach, team: Team, refusal: Refusal, change: str, table: str, first: str
 ) -> None:
     attach()
@@ -98,7 +100,9 @@ def test_another_database_is_refused_until_the_first_is_given_up(attach, team: T
     assert refusal(url=staging) == ""
 
 
-def test_a_standby_has_the_same_table_and_a_running_copy_another(attach, pair: OwnServers, refusal: Refusal) -> None:
+def test_a_standby_is_accepted_but_a_promoted_copy_is_refused_while_the_primary_runs(
+    attach, pair: OwnServers, refusal: Refusal
+) -> None:
     attach(of=pair.team)
     pair.cut_off()
     first, second = (server.url(role="ops", password="ops") for server in (pair.primary, pair.standby))

@@ -23,7 +23,7 @@ parent_death._HAS_PRCTL = False
 """
 
 
-def test_it_acts_ends_with_a_killed_command_and_starts_again(team, tmp_path, monkeypatch):
+def test_attach_acts_and_restarts_after_a_kill_without_linux_features(team, tmp_path, monkeypatch):
     team.run(f"{ROWS}; GRANT UPDATE ON work_item TO {team.role}")
     (tmp_path / "sitecustomize.py").write_text(SITECUSTOMIZE)
     (tmp_path / "ops").mkdir()

@@ -77,7 +77,7 @@ def folder(tmp_path, team):
 
 
 def add(team, kind, status, key=""):
-    """Returns the row's id. A success is older than all other rows."""
+    """Insert a job and return its id. A succeeded job is made older than all other rows."""
     statement = (
         'INSERT INTO jobs VALUES (DEFAULT, %s, %s, %s, \'{"charge": "ch_1"}\', now() - %s::interval) RETURNING id::text'
     )
@@ -97,7 +97,7 @@ def verdicts(folder, operations):
     return [found[one] for one in operations]
 
 
-def test_each_reply_gets_the_verdict_that_it_proves(folder, team, system, other_system):
+def test_each_reply_to_a_lookup_gets_the_verdict_that_it_proves(folder, team, system, other_system):
     def answer(path, body):
         if path == "/token":
             return 200, {"access_token": "t"}
@@ -114,7 +114,7 @@ def test_each_reply_gets_the_verdict_that_it_proves(folder, team, system, other_
     assert dict(zip(CASES, verdicts(folder, ids), strict=True)) == {kind: case[2] for kind, case in CASES.items()}
     ada, rows = running.user("ada"), dict(team.run("SELECT id::text, status FROM jobs").fetchall())
     for operation, (*_, verdict, said) in zip(ids, CASES.values(), strict=True):
-        page = folder.page(operation)  # it hides the answer while the schedule asks again
+        page = folder.page(operation)  # the page hides the answer while a scheduled lookup is running again
         wait_until(lambda said=said, page=page: said in ada.text(page), what=said)
         assert rows[operation] == ("succeeded" if verdict == YES else "unknown")
     assert re.search(r"The lookup of unmatched: .* match = \{", running.said)
@@ -123,12 +123,12 @@ def test_each_reply_gets_the_verdict_that_it_proves(folder, team, system, other_
     (folder.path / "other.toml").write_text(sections["absent"] + sections["wrongkey"] + sections["paid"])
     said = folder.refusal(*trial)
     assert "absent concludes:\n  A succeeded row: happened (succeeded).\n  A made-up key: did not happen" in said
-    assert "not shown to work: wrongkey, paid." in said  # the last finds anything
+    assert "not shown to work: wrongkey, paid." in said  # the lookup of `paid` also finds a made-up key
     (folder.path / "other.toml").write_text(sections["absent"].replace("{key}", "{kee}"))
     assert "names kee, which is no column" in folder.refusal(*trial)
 
 
-def test_no_front_end_refunds_twice(folder, team, system):
+def test_a_late_refund_stops_a_redrive_by_page_api_command_or_batch(folder, team, system):
     provider = Provider(system)
     provider.refund("ch_1", by=add(team, "refund", "succeeded"))
     provider.refund("ch_2", by="")  # a partial refund by the support desk

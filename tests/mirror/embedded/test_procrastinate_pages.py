@@ -30,7 +30,7 @@ UPDATE fencewatch.mirrored_row SET lease_until = lease_until - interval '1 hour'
 
 @pytest.fixture
 def queue(team: Team, cluster: Cluster, tmp_path: Path) -> Iterator[Queue]:
-    """The role has no privilege on its tables."""
+    """A procrastinate queue on whose tables the team's role has no privilege."""
     with procrastinate_queue(team, cluster, tmp_path) as made:
         team.run(f"REVOKE ALL ON ALL TABLES IN SCHEMA public FROM {team.role}")
         yield made

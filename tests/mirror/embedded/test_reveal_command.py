@@ -45,7 +45,7 @@ def variables_of_pages(parent: int) -> set[str]:
     return {line.partition("=")[0] for line in (pages / "environ").read_text().split("\0")}
 
 
-def test_the_second_approver_sees_the_payload_and_agrees_beside_it(folder, team, new_page):
+def test_the_second_approver_can_reveal_the_payload_and_agree_on_the_same_page(folder, team, new_page):
     words = ("--user", "ada", "--user", "ben", "--profile", "profile.toml", "--job-types", "job-types.toml")
     variables = {"SHOP": team.url, "LEDGER": team.url, "FENCEWATCH_CHECK_EVERY_SECONDS": "1"}
     running = folder.attach("--url", team.url, *words, **variables)

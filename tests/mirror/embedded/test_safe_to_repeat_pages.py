@@ -1,4 +1,4 @@
-"""From the command to all failed jobs of a safe type running again, in a browser and with the queue's own worker."""
+"""In a browser, a user redrives all failed jobs of a type that is safe to repeat, and a real worker runs them."""
 
 import re
 from contextlib import closing
@@ -14,7 +14,7 @@ from tests.mirror.procrastinate_queue import procrastinate_queue
 
 @pytest.mark.browser
 @pytest.mark.parametrize("jobs", [30, pytest.param(1000, marks=pytest.mark.long)])
-def test_three_clicks_run_a_whole_cause_again(team, cluster, tmp_path, new_page, jobs: int) -> None:
+def test_three_clicks_redrive_all_failed_jobs_of_a_safe_type(team, cluster, tmp_path, new_page, jobs: int) -> None:
     (ops := tmp_path / "ops").mkdir()
     (ops / "job-types.toml").write_text('[job_types.pay]\ntarget = "safe to repeat"\n')
     with procrastinate_queue(team, cluster, tmp_path) as queue, closing(Folder(ops)) as folder:

@@ -1,4 +1,4 @@
-"""From a laptop to a server behind nginx, by the commands and files of `attach.md` and `attach-service.md`."""
+"""An installation moves from a laptop to a server behind nginx, as `attach.md` and `attach-service.md` describe."""
 
 import re
 import signal
@@ -78,7 +78,7 @@ def host(server: Postgres) -> Iterator[Host]:
 
 
 def through_nginx(host: Host, site: str) -> httpx.Client:
-    """A client that sends what a browser does."""
+    """Start nginx with `site`, and return a client that sends the Host and Origin headers of a browser."""
     port, trust = (
         host.start_nginx(site),
         ssl.create_default_context(cafile=host.root / "etc/fencewatch/certificate.pem"),
@@ -88,7 +88,7 @@ def through_nginx(host: Host, site: str) -> httpx.Client:
     return host.stack.enter_context(httpx.Client(base_url=f"https://127.0.0.1:{port}", **options))
 
 
-def test_digests_users_and_the_log_last_from_a_laptop_to_a_server_behind_nginx(shop: Team, host: Host) -> None:
+def test_digests_users_and_audit_log_survive_a_move_to_a_server_behind_nginx(shop: Team, host: Host) -> None:
     host.install(command("pip install"))
     laptop, trial, service = (
         Folder(host.folder(f"var/lib/{name}")) for name in ("laptop", "trial", "fencewatch-attach")

@@ -20,7 +20,7 @@ def in_empty_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-def test_a_later_start_reads_the_file_again_and_keeps_table_and_zone(team: Team, tmp_path: Path) -> None:
+def test_a_later_start_rereads_the_profile_and_keeps_table_and_time_zone(team: Team, tmp_path: Path) -> None:
     team.run(f"{RUNS.schema}; CREATE TABLE others (LIKE runs INCLUDING ALL)")
     Path("runs.toml").write_text(RUNS.profile)
     table, notes = start(team, "--profile", "runs.toml", "--table", "others", "--time-zone", "Asia/Tokyo")
@@ -72,7 +72,7 @@ def test_the_url_alone_leads_to_a_draft_and_to_commands_that_run_as_printed(team
     assert not start(team, *words).table.read_only
 
 
-def test_it_names_the_setting_that_a_policy_reads(team: Team) -> None:
+def test_a_refused_start_names_the_setting_that_a_row_security_policy_reads(team: Team) -> None:
     STEPS.create(team)
     assert f'ALTER ROLE {team.role} SET "app.part" = ' in refusal(team)
     team.run("ALTER POLICY for_workers ON steps USING (tenant_id = current_setting('app.shop')::uuid)")
@@ -91,7 +91,7 @@ def test_it_names_the_setting_that_a_policy_reads(team: Team) -> None:
         ("DROP fence", ["--column", "fence=attempts"], False),
     ],
 )
-def test_flags_are_proposed_only_where_a_mapping_serves(
+def test_a_refused_start_proposes_a_mapping_if_one_fits_and_otherwise_drafts_a_profile(
     team: Team, change: str, words: list[str], is_mapped: bool
 ) -> None:
     team.run(f"ALTER TABLE work_item RENAME state TO status; ALTER TABLE work_item {change}")

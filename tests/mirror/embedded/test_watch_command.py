@@ -60,7 +60,7 @@ def test_a_refusal_proposes_the_whole_command_line_without_the_password(team: Te
 
 
 @pytest.mark.long
-def test_one_command_leads_to_live_pages_and_leaves_nothing_behind(
+def test_watch_serves_live_pages_and_leaves_nothing_behind(
     team: Team, start: Start, new_page: Callable[..., Page], tmp_path: Path
 ) -> None:
     team.add("unknown", 2)
@@ -93,7 +93,7 @@ def test_one_command_leads_to_live_pages_and_leaves_nothing_behind(
 
 
 @pytest.mark.long
-def test_the_next_start_deletes_the_mirror_of_a_killed_one_and_can_be_ended_while_it_starts(
+def test_watch_deletes_the_mirror_of_a_killed_run_and_can_be_stopped_during_start_up(
     team: Team, start: Start, tmp_path: Path
 ) -> None:
     process, log = start(team.url)

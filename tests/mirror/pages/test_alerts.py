@@ -14,7 +14,8 @@ from tests.mirror.team import Team
 pytestmark = pytest.mark.programs
 
 RULES = ROOT / "deploy/monitoring/alerts.yml"
-# These are about Fencewatch's own workers and tasks, or about events between two scans.
+# Alerts that never fire on an attached table: they are about Fencewatch's own workers and tasks, or about events
+# between two scans.
 NEVER = {
     "NoWorker",
     "NothingWakesWorkers",
@@ -48,14 +49,14 @@ def assert_firing(alerts: set[str], folder: Path, *, scrapes: int = 70, limit: f
 def test_quarantined_work_alerts_above_its_limit(team: Team, attach, tmp_path: Path) -> None:
     team.add("quarantined", 10)
     attached = attach()
-    assert_firing(set(), tmp_path, limit=0.3)  # a share, for other installations
+    assert_firing(set(), tmp_path, limit=0.3)  # a fractional limit is meant for other installations
     assert_firing({"ManyQuarantined"}, tmp_path, limit=0)
     team.add("quarantined", name="more")
     attached.scan()
     assert_firing({"ManyQuarantined"}, tmp_path)
 
 
-def test_every_rule_fires_unless_a_mirror_lacks_its_subject(team: Team, attach, tmp_path: Path) -> None:
+def test_every_alert_rule_that_applies_to_an_attached_table_can_fire(team: Team, attach, tmp_path: Path) -> None:
     attached = attach()
     count()
     assert_firing(set(), tmp_path)

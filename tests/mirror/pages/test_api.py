@@ -18,7 +18,7 @@ def operator() -> Api:
     return api_of(add_person("olga", None))
 
 
-def test_lists_say_when_they_may_be_incomplete(team: Team, attach) -> None:
+def test_api_lists_say_when_they_may_be_incomplete(team: Team, attach) -> None:
     attached, api = attach(scans=False), operator()
 
     def doubts() -> list[Any]:
@@ -45,7 +45,7 @@ def test_an_item_whose_row_is_gone_can_be_read(team: Team, attach) -> None:
     ]
 
 
-def test_a_revision_tells_that_a_row_has_moved_and_kept_its_fence(team: Team, attach) -> None:
+def test_an_old_revision_is_refused_if_the_row_changed_but_kept_its_fence(team: Team, attach) -> None:
     team.add("claimed")
     attached, api = attach(), operator()
     path = f"items/{attached.digest('claimed-1').hex()}"
@@ -60,7 +60,9 @@ def test_a_revision_tells_that_a_row_has_moved_and_kept_its_fence(team: Team, at
     assert api.post(f"{path}/revoke", seen()).json()["state"] == "unknown"
 
 
-def test_an_unconfirmed_change_is_not_called_undone(team: Team, attach, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_api_says_an_unconfirmed_change_may_have_been_applied(
+    team: Team, attach, monkeypatch: pytest.MonkeyPatch
+) -> None:
     team.add("claimed")
     digest, api = attach().digest("claimed-1").hex(), operator()
 
@@ -72,12 +74,12 @@ def test_an_unconfirmed_change_is_not_called_undone(team: Team, attach, monkeypa
     assert (problem(answer), "may have been applied" in answer.json()["detail"]) == ((503, "unconfirmed"), True)
 
 
-def test_holds_are_not_offered(attach) -> None:
+def test_the_api_offers_no_holds_on_an_attached_table(attach) -> None:
     attach()
     assert problem(operator().get("holds")) == (422, "not_offered")
 
 
-def test_the_command_shows_a_gone_item_without_placeholders_and_warns_of_old_data(
+def test_the_work_command_shows_a_gone_item_without_placeholders_and_warns_of_old_data(
     team: Team, attach, monkeypatch
 ) -> None:
     team.add("unknown")
@@ -97,7 +99,7 @@ def test_the_command_shows_a_gone_item_without_placeholders_and_warns_of_old_dat
     assert all("Warning: The data is old" in text for text in (shown, work("list")))
 
 
-def test_the_command_acts_on_a_row_that_moved_only_with_its_revision(team: Team, attach, monkeypatch) -> None:
+def test_the_work_command_acts_on_a_changed_row_only_with_its_revision(team: Team, attach, monkeypatch) -> None:
     team.add("claimed")
     attached = attach()
     monkeypatch.setenv("FENCEWATCH_TOKEN", operator().token)
@@ -113,7 +115,7 @@ def test_the_command_acts_on_a_row_that_moved_only_with_its_revision(team: Team,
     assert attached.entries("claimed-1") == [("revoke", "changed"), ("revoke", "applied")]
 
 
-def test_no_retention_rule_for_their_payloads_is_listed_or_taken(attach) -> None:
+def test_an_attached_table_has_no_retention_rule_for_payloads(attach) -> None:
     attach()
     call_command("retention", "list", stdout=(out := io.StringIO()))
     assert {line.split()[0] for line in out.getvalue().splitlines() if line} & {"work", "payload"} == {"work"}

@@ -8,7 +8,7 @@ from tests.mirror.queues import MAILS
 UNKNOWN, STALLED = "/causes/?state=unknown&type=legacy", "/causes/?stalled=yes&type=legacy"
 
 
-def test_the_splits_add_up_and_equal_their_lists(team, attach):
+def test_a_causes_counts_by_tenant_error_and_worker_add_up_and_match_their_lists(team, attach):
     for state in ("unknown", "claimed"):
         team.add(state, 2)
         team.add(state, 1, tenant="zenith")
@@ -29,7 +29,7 @@ def test_the_splits_add_up_and_equal_their_lists(team, attach):
         assert not re.findall("(?i)takeover|quarantine rate|pause|keeper", shown), address
 
 
-def test_a_table_without_tenants_and_workers_has_no_such_split(team, attach):
+def test_a_cause_is_not_split_by_tenant_or_worker_if_the_table_has_neither(team, attach):
     profile = re.sub(r"\n(tenant_id|lease_owner) = .*", "", MAILS.profile)
     page = MAILS.attached(team, attach, profile=profile).ada.get("/causes/?stalled=yes&type=receipt").text
     assert "Take from worker" in part(page, "first-items")

@@ -1,4 +1,4 @@
-"""In seeded random states of an attached table, item, list and cause show one next step, and the database takes it."""
+"""On a randomly changed table, the item, list and cause pages show the same next step, and the database accepts it."""
 
 import random
 import re
@@ -20,7 +20,7 @@ TARGETS = ("checks the fence", "safe to repeat", "unprotected", None)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_each_unresolved_item_has_one_step_that_works(seed, team, attach):
+def test_each_unresolved_item_has_one_next_step_that_works(seed, team, attach):
     chance = random.Random(seed)
     lacks = ("", "", "requeue", "park")[seed % 4]
     profile = re.sub(rf"^{lacks} = .*\n", "", MAILS.reading('fence = "attempts"'), flags=re.MULTILINE)

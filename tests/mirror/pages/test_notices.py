@@ -43,7 +43,7 @@ def test_a_healthy_mirror_has_no_problem_although_fencewatch_runs_no_worker(team
     assert not [name for name in ("sweep_lag", "events_total", "fencewatch_workers") if name in metrics]
 
 
-def test_a_table_that_is_not_read_is_reported_everywhere(team: Team, attach) -> None:
+def test_an_unread_table_shows_in_notifications_health_doctor_and_metrics(team: Team, attach) -> None:
     attached = attach()
     assert attached.ada
     attached.ours.execute("UPDATE attachment SET scanned_at = scanned_at - interval '3 minutes'")

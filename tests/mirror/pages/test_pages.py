@@ -51,7 +51,7 @@ def test_no_page_fails_or_shows_a_real_id_or_states_what_is_not_known(team: Team
     team.run("UPDATE work_item SET kind = NULL WHERE operation_id LIKE '%-3'")
     attached = attach(columns=["job_type=kind"])
     attached.deny("canary-unknown-1")
-    attached.send(attached.form("canary-unknown-1", "redrive"))  # a request, whose row then goes
+    attached.send(attached.form("canary-unknown-1", "redrive"))  # a request whose row is deleted below
     attached.send(attached.form("canary-quarantined-2", "approve"))
     attached.start_batch("revoke", ["canary-claimed-1", "canary-claimed-2"])
     attached.run_batches()
@@ -133,7 +133,7 @@ def test_a_read_only_table_names_its_grant_and_offers_no_action(team: Team, atta
         page = attached.ada.get(path)
         assert re.search(r"The dashboard is read-only.*GRANT UPDATE \(.*\) ON .*work_item", words(page)), path
         assert not re.search('name="verb"|provider’s file|file of the provider', page.text), path
-        # `new` is around the list of a group, and a legal hold writes nothing to their table
+        # The form `new` only wraps a group's list, and a legal hold writes nothing to the team's table.
         assert forms_in(page.text) <= {"reveal", "assign", "new", "cancel", "hold"}, path
     assert "agree" not in forms_in(attached.ben.get("/requests/").text)
     assert "GRANT" not in attached.text(client=signed_in(add_person("cat", "acme")))
@@ -179,14 +179,14 @@ def test_placeholders_and_missing_leases_are_not_shown_as_facts(team: Team, atta
         assert not re.search(r'class="fence"|<dt>Attempts|c-attempts|Payload (hash|reference)|ran out <', page), path
 
 
-def test_a_fence_is_the_teams_plain_number(team: Team, attach) -> None:
+def test_an_items_page_shows_a_large_fence_as_a_plain_number(team: Team, attach) -> None:
     team.add("unknown")
     team.run("UPDATE work_item SET fence = 1700000000000")
     attached = attach()
     assert "Fence1700000000000" in attached.text(attached.page("unknown-1"))
 
 
-def test_a_key_of_unknown_age_counts_as_expired_on_the_page_as_in_the_database(team: Team, attach) -> None:
+def test_an_idempotency_key_of_unknown_age_counts_as_expired(team: Team, attach) -> None:
     team.add("unknown")
     attached = attach()
     attached.declare('[job_types.pay]\ntarget = "drops repeats"\nremembers_keys = "30d"\nsettle_time = "1s"\n')
@@ -200,7 +200,7 @@ def test_a_key_of_unknown_age_counts_as_expired_on_the_page_as_in_the_database(t
     assert "left for this item" not in text
 
 
-def test_only_what_a_file_declares_is_stated(team: Team, attach) -> None:
+def test_pages_state_a_target_or_owner_only_if_the_job_types_file_declares_it(team: Team, attach) -> None:
     team.add("quarantined")
     attached = attach()
     assert re.search(
@@ -215,7 +215,7 @@ def test_only_what_a_file_declares_is_stated(team: Team, attach) -> None:
     assert re.search("type Btreated as irreversible.*Service ownerpayments Producer teamnot declared", text)
 
 
-def test_a_warning_of_several_items_stands_once_and_in_each_form_that_agrees(team: Team, attach) -> None:
+def test_a_warning_that_requests_share_is_shown_once_and_in_each_later_form(team: Team, attach) -> None:
     team.add("quarantined", 3)
     attached = attach()
     for number in (1, 2, 3):
@@ -227,7 +227,7 @@ def test_a_warning_of_several_items_stands_once_and_in_each_form_that_agrees(tea
     assert [group.count(said) for said in ("cannot check", "not checked", "may have acted")] == [1, 0, 1]
 
 
-def test_pages_that_cannot_work_say_so(attach) -> None:
+def test_a_page_that_is_not_offered_for_an_attached_table_says_so(attach) -> None:
     attached = attach()
     assert set(NOT_OFFERED) <= {one.name for one in urls.urlpatterns}
     for answer in (attached.ada.get("/workers/"), attached.ada.post("/job-types/hold/")):

@@ -26,7 +26,7 @@ GAVE_UP = "its queue gave up, but it may have acted"
 STAYS = "its row stays as it is"
 
 
-def test_the_redrive_of_a_row_that_was_taken_needs_the_word_that_its_worker_has_exited(team: Team, attach) -> None:
+def test_redriving_a_revoked_row_needs_confirmation_that_its_worker_has_exited(team: Team, attach) -> None:
     profile = MAILS.profile.replace("[write]", 'fence = "attempts"\n[write]')
     attached = MAILS.attached(team, attach, profile=profile)
     for declared in LATE_WRITES:
@@ -53,7 +53,7 @@ def test_the_redrive_of_a_row_that_was_taken_needs_the_word_that_its_worker_has_
         assert (refused.status_code, refusal_message("exit_not_confirmed") in words(refused)) == (422, True)
         assert attached.send(form).status_code == 303
 
-    attached.declare('[job_types.receipt]\ntarget = "checks the fence"\n')  # one user may redrive
+    attached.declare('[job_types.receipt]\ntarget = "checks the fence"\n')  # no second approver is needed
     form = attached.form("3", "redrive")
     assert "/request/" not in form[0]
     assert attached.send(form, worker_exited="").status_code == 422
@@ -75,7 +75,7 @@ def test_no_page_promises_more_than_the_profile_or_calls_its_rows_legacy(team: T
     attached.deny("9")
     attached.send(attached.form("9", "redrive"))
     batch = batches.preview(attached.people["ada"], "revoke", [attached.digest("3")])
-    set_longest_claim(attached.ours, seconds=3600)  # its audit entry names the job type
+    set_longest_claim(attached.ours, seconds=3600)  # this adds an audit entry that names the job type
     count()
 
     pages = crawl(attached, ["/", f"/batches/{batch}/", *map(attached.page, attached.items())], of_each=3)
@@ -110,7 +110,7 @@ def test_an_action_that_the_profile_bars_is_explained_and_not_suggested(team: Te
     attached.scan()
     assert in_sight("3").count("Take from worker") == 1
     attached.let_settle()
-    assert "is only frozen" in in_sight("4")  # although its table counts no attempts
+    assert "is only frozen" in in_sight("4")  # the page warns although the table counts no attempts
     attached.deny("4")
     assert f"Run again: {refusal_message('not_in_profile')} Its key is requeue." in in_sight("4")
     assert not re.findall(".{30}(?:[Rr]un it again|should run again)", in_sight("4"))

@@ -39,7 +39,7 @@ def audited(attached: Attached) -> list[list[str]]:
 
 
 @pytest.mark.programs
-def test_markers_appear_only_after_a_reveal_and_in_no_dump_or_log(team: Team, attach, cluster, caplog) -> None:
+def test_error_and_payload_appear_only_in_a_reveal_and_in_no_dump_or_log(team: Team, attach, cluster, caplog) -> None:
     caplog.set_level(logging.DEBUG)
     attached = MAILS.attached(team, attach, MARKED)
     everything = {"operation_id": "4", "tenant_id": "acme", "error": ERROR, "payload": PAYLOAD}
@@ -62,8 +62,10 @@ def test_markers_appear_only_after_a_reveal_and_in_no_dump_or_log(team: Team, at
     assert not [one for one in ("marker-", b"marker-".hex()) if one in dump + caplog.text]
 
 
-def test_a_large_value_is_cut_in_their_database_after_the_audit_entry(team: Team, attach, monkeypatch) -> None:
-    # Five times the API's limit, yet read by the scan far within its statement timeout, also on a busy machine.
+def test_a_large_value_is_read_after_the_audit_entry_and_cut_in_the_teams_database(
+    team: Team, attach, monkeypatch
+) -> None:
+    # The values are five times the API's limit, but small enough for the scan's statement timeout on a busy machine.
     large = "UPDATE mails SET last_error = repeat('€', 1700000), payload = to_jsonb(repeat('p', 5000000)) WHERE id = 4"
     attached, received, read = MAILS.attached(team, attach, large, may_update=False), [], Transaction.read
 
@@ -88,14 +90,14 @@ def test_a_large_value_is_cut_in_their_database_after_the_audit_entry(team: Team
     assert [answer.status_code for answer in several] == [422, 422]
 
 
-def test_bytes_that_are_no_text_are_spelled_out(team: Team, attach) -> None:
+def test_a_reveal_escapes_invalid_bytes_and_invisible_characters(team: Team, attach) -> None:
     shown = reveal(EVENTS.attached(team, attach, r"UPDATE events SET payload = '\x61ff00e280aec3a4'"))
     assert shown["payload"].splitlines()[0] == r"a\xff\x00\u202eä"
     assert "Invisible characters" in shown["payload"]
     assert (list(shown), shown["error"]) == (["operation_id", "error", "payload"], WHY_NOT["undeclared"])
 
 
-def test_a_row_that_is_no_longer_the_items_shows_nothing(team: Team, attach) -> None:
+def test_a_reveal_withholds_a_row_that_no_longer_belongs_to_the_item(team: Team, attach) -> None:
     attached = MAILS.attached(team, attach, MARKED, profile=MAILS.reading('operation_id = "id + max_attempts - 4"'))
     for change in ("shop = 'other'", "shop = NULL", "shop = 'acme', max_attempts = 9", "id = 8, max_attempts = 0"):
         team.run(f"UPDATE mails SET {change} WHERE id = 4")
@@ -104,7 +106,7 @@ def test_a_row_that_is_no_longer_the_items_shows_nothing(team: Team, attach) -> 
     assert reveal(attached, "3")["payload"] == "Your database does not answer."
 
 
-def test_a_row_that_has_just_become_another_teams_is_not_shown(team: Team, attach) -> None:
+def test_a_reveal_withholds_a_row_that_has_just_passed_to_another_team(team: Team, attach) -> None:
     attached = MAILS.attached(team, attach, MARKED)
     attached.declare('[job_types.salary]\nproducer_team = "payroll"')
     assert attached.ben
@@ -123,14 +125,14 @@ def test_the_row_of_an_erased_item_is_not_read(team: Team, attach) -> None:
     assert parts_of(attached.send(attached.form("4", "reveal"), field="error")) == {"error": WHY_NOT["erased"]}
 
 
-def test_the_database_refuses_several_fields_if_one_is_barred(team: Team, attach) -> None:
+def test_a_reveal_of_several_fields_is_refused_if_one_is_not_permitted(team: Team, attach) -> None:
     attached, otto, token = MAILS.attached(team, attach), add_person("otto", "acme"), uuid4()
     with operator_context(otto.pk, writes=True):
         answer = reveal_together(attached.digest("4"), fields=["tenant_id", "payload"], reason=WHY, token=token)
     assert answer.because == "not_permitted"
 
 
-def test_a_failing_expression_does_not_quote_the_row(team: Team, attach, caplog) -> None:
+def test_a_reveal_whose_sql_fails_does_not_quote_the_row(team: Team, attach, caplog) -> None:
     attached = MAILS.attached(team, attach, profile=MAILS.profile.replace('"last_error"', '"last_error::int"'))
     team.run(MARKED)
     assert reveal(attached)["error"] == "Its row was not read (InvalidTextRepresentation)."
@@ -144,7 +146,7 @@ def test_a_mappings_outcome_code_is_shown_whole_as_the_error(team: Team, attach)
     assert (shown["error"], shown["payload"]) == (ERROR * 9, WHY_NOT["undeclared"])
 
 
-def test_watch_shows_the_ids_and_reads_no_row(team: Team, watch, watch_pages) -> None:
+def test_a_reveal_under_watch_shows_the_ids_but_no_payload(team: Team, watch, watch_pages) -> None:
     shown = reveal(MAILS.attached(team, watch, MARKED))
     assert (shown["operation_id"], shown["payload"]) == ("4", WHY_NOT["only_watched"].replace("`", ""))
 

@@ -17,7 +17,7 @@ def step_text(page):
     return words(part(page, "act").partition('<div class="other-actions"')[0].partition('<details class="others"')[0])
 
 
-def test_a_failed_row_beside_a_succeeded_one_gets_no_advice_to_enqueue(team, attach):
+def test_a_failed_row_with_the_id_of_a_succeeded_row_gets_no_advice_to_enqueue(team, attach):
     team.run("""
         CREATE TABLE jobs (id int PRIMARY KEY, operation_id text NOT NULL, state text, fence int DEFAULT 1,
                            lease_expires_at timestamptz, updated_at timestamptz DEFAULT now());
@@ -31,7 +31,7 @@ def test_a_failed_row_beside_a_succeeded_one_gets_no_advice_to_enqueue(team, att
         assert ("enqueue a new operation" in twice, SHARED in step_text(twice)) == (False, True)
 
 
-def test_a_row_that_no_scan_lists_is_remembered_after_the_first_refusal(team, attach):
+def test_a_shared_id_that_a_redrive_discovers_is_remembered_after_the_other_row_is_deleted(team, attach):
     attached = MAILS.attached(team, attach, f"{ROWS}(10, 'failed', NULL), (11, 'done', NULL)", profile=BY_TENS)
     attached.declare('[job_types.receipt]\ntarget = "safe to repeat"\n')
     form = attached.form("1", "redrive")
@@ -47,7 +47,7 @@ def test_a_row_that_no_scan_lists_is_remembered_after_the_first_refusal(team, at
 
 
 @pytest.mark.browser
-def test_an_unknown_item_with_two_claims_names_the_other_row_in_250_words(team, attach, page):
+def test_the_page_of_an_item_with_a_shared_id_says_so_once_and_fits_250_words(team, attach, page):
     attached = MAILS.attached(team, attach, f"{ROWS}(10, 'queued', NULL), (11, 'queued', NULL)", profile=BY_TENS)
     for worker in "ab":
         claim = f"attempts = attempts + 1, locked_by = '{worker}', locked_at = now() - interval '3 hours'"
@@ -57,7 +57,7 @@ def test_an_unknown_item_with_two_claims_names_the_other_row_in_250_words(team, 
     attached.let_settle()
 
     def answer(route):
-        """The page from this process, its static files, and no news for a poll."""
+        """Serve the page that this process rendered and its static files, and answer polls with 204."""
         _, is_static, name = route.request.url.partition("/static/")
         if is_static:
             route.fulfill(path=staticfiles_storage.path(name))

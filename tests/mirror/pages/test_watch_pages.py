@@ -1,4 +1,4 @@
-"""The usual pages on a mirror."""
+"""The dashboard's pages under `fencewatch watch`, which is read-only."""
 
 import re
 from collections.abc import Callable
@@ -54,7 +54,7 @@ def watching(database: Database, watch_pages: None, watch) -> Watching:
     return Watching(watched.scan, watched.said, signed_in(add_person("olga", None)), database)
 
 
-def test_the_pages_show_troubled_work_by_digests_and_say_how_to_act(team: Team, watching: Watching) -> None:
+def test_watch_shows_stuck_work_without_real_ids_and_says_how_to_act(team: Team, watching: Watching) -> None:
     for state in ("claimed", "unknown", "quarantined", "queued", "failed_terminal", "succeeded"):
         team.add(state, 2, tenant="canary-tenant", name=f"canary-{state}")
     watching.poll()
@@ -77,7 +77,7 @@ def test_the_pages_show_troubled_work_by_digests_and_say_how_to_act(team: Team, 
     assert watching.client.post("/work/find/", {"q": "canary-unknown-1"}).url == items[1]
 
 
-def test_a_user_whose_tenant_has_no_rows_is_warned_of_once(team: Team, watch, superuser) -> None:
+def test_watch_warns_once_about_a_user_whose_tenant_has_no_rows(team: Team, watch, superuser) -> None:
     team.add("unknown")
     said: list[str] = []
     watched = watch(scans=False)
@@ -87,7 +87,7 @@ def test_a_user_whose_tenant_has_no_rows_is_warned_of_once(team: Team, watch, su
     assert [line.partition(":")[0] for line in said] == ["--user bob=acne"]
 
 
-def test_no_form_changes_the_mirror_and_only_reveal_works(team: Team, watching: Watching) -> None:
+def test_under_watch_no_form_changes_the_mirror_and_only_reveal_works(team: Team, watching: Watching) -> None:
     team.add("unknown")
     watching.poll()
     item, everything = watching.item("unknown-1"), "SELECT w::text FROM work_item w"
@@ -105,7 +105,7 @@ def test_no_form_changes_the_mirror_and_only_reveal_works(team: Team, watching: 
     assert watching.database.superuser.execute(everything).fetchall() == before
 
 
-def test_alarms_are_shown_without_a_form(team: Team, watching: Watching) -> None:
+def test_watch_shows_alarms_without_a_form_to_clear_them(team: Team, watching: Watching) -> None:
     team.add("unknown")
     watching.poll()
     team.run("DELETE FROM work_item")
@@ -116,13 +116,13 @@ def test_alarms_are_shown_without_a_form(team: Team, watching: Watching) -> None
     assert "Its row vanished" in watching.text(watching.item("unknown-1"))
 
 
-def test_the_account_page_has_only_the_time_zone(watching: Watching) -> None:
+def test_under_watch_the_account_page_has_only_the_time_zone(watching: Watching) -> None:
     page = watching.client.post("/account/", {"time_zone": "Asia/Tokyo"}, follow=True)
     assert re.findall(r'<section class="panel" id="([\w-]+)"', page.text) == ["time-zone"]
     assert "Times in Asia/Tokyo" in watching.client.get("/").text
 
 
-def test_a_person_sees_only_the_rows_and_counts_of_their_tenant(team: Team, watching: Watching) -> None:
+def test_a_user_sees_only_the_rows_and_counts_of_their_tenant(team: Team, watching: Watching) -> None:
     team.add("unknown", 2)
     team.add("queued", 7)
     team.add("unknown", 1, tenant="other", name="theirs")
@@ -140,7 +140,7 @@ def test_a_person_sees_only_the_rows_and_counts_of_their_tenant(team: Team, watc
     assert "Reveal" not in watching.text(watching.item("unknown-1"), ann)
 
 
-def test_the_pages_follow_the_table_by_its_own_clock(team: Team, watching: Watching, monkeypatch) -> None:
+def test_pages_follow_the_table_and_judge_leases_by_its_clock(team: Team, watching: Watching, monkeypatch) -> None:
     team.add("claimed", 2, lease="-1 second")
     watching.poll()
     assert watching.tiles()["stalled"] == "2"
@@ -205,7 +205,7 @@ def test_rows_that_break_the_usual_rules_are_shown_or_named(team: Team, watching
     assert "5 of 5" in watching.text(watching.item("queued-1"))
 
 
-def test_a_long_outcome_code_is_cut_to_what_the_filter_of_a_list_takes(team: Team, watching: Watching) -> None:
+def test_a_long_outcome_code_is_cut_to_the_length_that_list_filters_accept(team: Team, watching: Watching) -> None:
     team.add("quarantined")
     team.run("UPDATE work_item SET outcome_code = repeat('x', 150)")
     watching.poll()

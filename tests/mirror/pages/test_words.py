@@ -1,4 +1,4 @@
-"""The pages and commands of an attached table have no word of the features that it lacks."""
+"""The pages and commands of an attached table do not mention the features that such a table lacks."""
 
 import csv
 import html
@@ -35,7 +35,7 @@ OF_ANY_TABLE = re.compile(r"(?i)pause (?:or resume )?live|paused in this browser
 
 
 def hits(texts: dict[str, str]) -> list[str]:
-    """Each lacked word in its surroundings, with one place that has it."""
+    """Return each match of LACKED with the text around it, and one page or command where it occurs."""
     found = {
         line[max(0, one.start() - 40) : one.end() + 30]: place
         for place, text in texts.items()
@@ -51,7 +51,7 @@ def readable(page: str) -> str:
     return html.unescape(" ".join(re.sub(r"<[^>]+>", " ", with_hints).split()))
 
 
-def test_no_page_has_a_word_of_what_the_table_lacks(team: Team, attach) -> None:
+def test_no_page_mentions_a_feature_that_an_attached_table_lacks(team: Team, attach) -> None:
     team.run("ALTER TABLE work_item ADD kind text DEFAULT 'mail'")
     for state in State:
         team.add(state, 2 if state in (State.UNKNOWN, State.CLAIMED) else 1)
@@ -75,7 +75,7 @@ def test_no_page_has_a_word_of_what_the_table_lacks(team: Team, attach) -> None:
     }
     routes = {resolve(path.partition("?")[0]).url_name for path in pages}
     assert routes >= {"item", "cause", "group", "batch", "entry", "review", "rights", "people", "job-types", "data"}
-    # The text below the list of alerts is the manual's, for both kinds of table.
+    # Skip the text below the list of alerts. It comes from the manual, which also covers tables that are not attached.
     pages["/runbooks/"] = pages["/runbooks/"].partition("</table>")[0]
     assert "FencewatchManyUnknown" in pages["/runbooks/"]
     assert not (lacked := hits({path: readable(page) for path, page in pages.items()})), "\n".join(lacked)
@@ -99,7 +99,9 @@ def printed(*words: str) -> str:
     return output.getvalue()
 
 
-def test_no_command_has_a_word_of_what_the_table_lacks(attach, monkeypatch: pytest.MonkeyPatch, capsys: Any) -> None:
+def test_no_command_mentions_a_feature_that_an_attached_table_lacks(
+    attach, monkeypatch: pytest.MonkeyPatch, capsys: Any
+) -> None:
     attached = attach()
     monkeypatch.setenv("FENCEWATCH_ATTACHED_DATABASE_URL", attached.team.url)
     command_line.main(["fencewatch", "--help"])
@@ -121,7 +123,7 @@ def test_no_command_has_a_word_of_what_the_table_lacks(attach, monkeypatch: pyte
     assert parsers["work"].parse_args(["list", "--pending", "--event", "takeover"]).pending, "old arguments still parse"
 
 
-def test_each_name_that_the_table_lacks_exists_elsewhere() -> None:
+def test_every_permission_entry_command_and_runbook_that_attach_hides_exists() -> None:
     assert ATTACHED.lacking("permissions").keys() <= labels.PERMISSIONS.keys()
     assert ATTACHED.lacking("entries").keys() <= labels.ENTRIES.keys()
     assert ATTACHED.lacking("commands").keys() <= get_commands().keys()

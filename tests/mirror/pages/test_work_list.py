@@ -11,7 +11,7 @@ def targets(page: str) -> list[str]:
     return re.findall(r'<option value="([^"]+)"', page.partition('id="id_target"')[2].partition("</select>")[0])
 
 
-def test_it_offers_only_the_filters_that_the_table_has_and_old_links_work(team: Team, attach) -> None:
+def test_the_work_list_offers_only_the_tables_filters_but_old_links_work(team: Team, attach) -> None:
     team.add("unknown")
     team.run("ALTER TABLE work_item DROP attempts, DROP max_attempts")
     client = attach().ada

@@ -2,7 +2,7 @@
 
 python django_tasks_app.py URL BANK_URL enqueue JSON | error ID | worker NAME
 
-Only the worker named healthy pays at once. Any other takes one task, and freezes before it pays.
+Only the worker named "healthy" pays at once. Any other worker takes one task, and freezes before it pays.
 """
 
 import datetime

@@ -2,8 +2,8 @@
 
 python pgqueuer_app.py URL BANK_URL NAME PAYLOAD...
 
-It enqueues the payloads, and works on one batch. The worker named frozen freezes first, and the one named mended never
-fails.
+It enqueues the payloads, and works on one batch. A worker named "frozen" stops itself before it pays. A worker named
+"mended" also pays for the jobs whose payload says that they fail.
 """
 
 import asyncio

@@ -36,7 +36,7 @@ FAILS = {"fails_once": True}
 
 @dataclass(frozen=True)
 class Project:
-    """Tasks are named by their ids."""
+    """Runs the commands of django_tasks_app.py. Tasks are named by their ids."""
 
     team: Team
     url: str
@@ -87,7 +87,7 @@ def redrive(attached: Attached, task: str) -> None:
     attached.act(task, "redrive")
 
 
-def test_with_the_printed_grants_each_task_shows_truly_and_a_redriven_one_runs_once(project: Project, attach) -> None:
+def test_a_redriven_django_task_runs_once_and_the_printed_grants_suffice(project: Project, attach) -> None:
     killed, frozen, busy, failed, done, scheduled = project.enqueue({}, {}, {}, FAILS, {}, {"in_days": 1})
     as_enqueued = project.of(failed, row := "to_jsonb(t) - 'enqueued_at' - 'worker_ids'")
     project.freeze_worker().kill()
@@ -140,7 +140,7 @@ def test_a_frozen_worker_overwrites_a_parked_task_and_one_that_ran_again(project
     assert attached.alarms() == {parked: "contradicted"}
 
 
-def test_tenants_from_the_arguments_are_kept_apart_and_a_later_migration_is_not_known(project: Project, attach) -> None:
+def test_tenants_are_kept_apart_and_an_unknown_migration_stops_actions(project: Project, attach) -> None:
     north, south = project.enqueue(FAILS | {"shop": "north"}, FAILS | {"shop": "south"})
     project.work()
     attached = attach(profile=f"""{BUILT_IN}read.tenant_id = "args_kwargs #>> '{{kwargs,shop}}'" """)

@@ -23,7 +23,7 @@ from tests.mirror.queues import EARLIER, LATER, LETTERS, MAILS, QUEUES, TRUTH
 from tests.mirror.team import Team
 
 NOW_S, EARLIER_S = "extract(epoch FROM now())", f"extract(epoch FROM {EARLIER})"
-# The columns after the id, the rows, and their states.
+# For each shape of table: its columns after the id, its rows, and the states that a draft should give those rows.
 SHAPES = {
     "times instead of a state": (
         "locked_at timestamp, failed_at timestamp, run_at timestamp, attempts int, handler text, locked_by text",
@@ -118,7 +118,7 @@ def drafted(source: Source, **options: Any) -> Draft:
 
 
 def uncommented(source: Source, draft: Draft, folder: Path) -> Table:
-    """Check the file as it is written, and return its table with the SET lists in use."""
+    """Check the draft's file as written, then with its [write] keys uncommented. Return the table of the latter."""
     text, file = as_toml(draft), folder / "profile.toml"
     for version, lists in ((text, {}), (re.sub(r"(?m)^# (\w+ = )", r"\1", text), draft.profile.write)):
         file.write_text(version)
@@ -129,7 +129,7 @@ def uncommented(source: Source, draft: Draft, folder: Path) -> Table:
 
 
 def try_lists(team: Team, source: Source, table: Table) -> None:
-    """Take all unfinished rows through each list, under the checks of an action."""
+    """Apply each SET list under [write] to all unfinished rows, and check each changed row as an action does."""
     key = table.values["key"]
     keys = [one for (one,) in team.run(f"SELECT {key} FROM {table.name} t WHERE {table.unfinished}")]
     assert keys
@@ -141,7 +141,7 @@ def try_lists(team: Team, source: Source, table: Table) -> None:
 
 
 @pytest.mark.parametrize("kind", QUEUES)
-def test_a_draft_reads_each_queue_and_its_lists_suit_their_claim(
+def test_a_draft_reads_each_queue_and_its_park_and_requeue_suit_the_workers_claim(
     team: Team, source_at, tmp_path: Path, kind: str
 ) -> None:
     queue = QUEUES[kind]
@@ -160,7 +160,7 @@ def test_a_draft_reads_each_queue_and_its_lists_suit_their_claim(
 
 
 @pytest.mark.parametrize("shape", SHAPES)
-def test_a_draft_reads_and_writes_other_usual_shapes(team: Team, source: Source, tmp_path: Path, shape: str) -> None:
+def test_a_draft_reads_and_writes_common_table_shapes(team: Team, source: Source, tmp_path: Path, shape: str) -> None:
     columns, rows, states = SHAPES[shape]
     team.run(
         "DROP TABLE work_item; SET TimeZone = UTC;"
@@ -173,7 +173,7 @@ def test_a_draft_reads_and_writes_other_usual_shapes(team: Team, source: Source,
 
 
 @pytest.mark.parametrize(("of_type", "value"), [("int", "2"), ("step", "2"), ("text", "E'it''s\\n[write]\\x01\\\\'")])
-def test_strange_values_are_listed_and_strange_names_stay_text(
+def test_a_draft_lists_unknown_state_values_and_quotes_odd_names(
     team: Team, source: Source, tmp_path: Path, of_type: str, value: str
 ) -> None:
     team.run("CREATE DOMAIN step AS int CHECK (VALUE IN (-1, 0, 2))")
@@ -190,7 +190,9 @@ def test_strange_values_are_listed_and_strange_names_stay_text(
 
 
 @pytest.mark.parametrize(("tried", "limit"), [("now()", None), ("now() - interval '1 day'", "7")])
-def test_only_an_idle_row_suggests_a_limit(team: Team, source: Source, tried: str, limit: str | None) -> None:
+def test_a_draft_infers_max_attempts_only_from_an_idle_row(
+    team: Team, source: Source, tried: str, limit: str | None
+) -> None:
     team.run(
         "DROP TABLE work_item; CREATE TABLE jobs (id int PRIMARY KEY, tries int, last_try timestamptz, sent bool);"
         f" INSERT INTO jobs VALUES (1, 7, {tried})"
@@ -201,7 +203,9 @@ def test_only_an_idle_row_suggests_a_limit(team: Team, source: Source, tried: st
 
 
 @pytest.mark.parametrize(("of_type", "is_due"), [("timestamptz", True), ("timestamp", False)])
-def test_a_start_that_surely_lies_ahead_is_the_due_time(team: Team, source: Source, of_type: str, is_due: bool) -> None:
+def test_a_draft_takes_a_future_start_time_as_the_due_time_only_if_it_has_a_zone(
+    team: Team, source: Source, of_type: str, is_due: bool
+) -> None:
     team.run(
         f"DROP TABLE work_item; CREATE TABLE jobs (id int PRIMARY KEY, status text, start_time {of_type});"
         " INSERT INTO jobs VALUES (1, 'new', now() + interval '9 hours')"
@@ -220,7 +224,7 @@ def test_a_large_table_is_sampled_with_its_newest_rows(team: Team, source: Sourc
     assert (draft.is_sample, draft.counts["dead"], 0 < draft.counts["succeeded"] < 3000) == (True, 1, True)
 
 
-def test_an_unread_flag_and_an_unclear_unit_are_asked_about(team: Team, source: Source) -> None:
+def test_a_draft_asks_about_an_unused_flag_and_an_unclear_time_unit(team: Team, source: Source) -> None:
     team.run(f"""DROP TABLE work_item; CREATE TABLE jobs (id int PRIMARY KEY, status bool, attempts int, run_at bigint);
                  INSERT INTO jobs (id, run_at) VALUES (1, {NOW_S}), (2, {2**63 - 1})""")
     doubts = str(drafted(source).doubts)
@@ -237,7 +241,9 @@ def test_an_unread_flag_and_an_unclear_unit_are_asked_about(team: Team, source: 
         ("traceback text", "NULL", "error"),
     ],
 )
-def test_text_that_may_be_free_is_drafted_as_the_error(team: Team, source: Source, column, value, key) -> None:
+def test_a_column_that_may_hold_free_text_is_drafted_as_the_error(
+    team: Team, source: Source, column, value, key
+) -> None:
     team.run(f"CREATE TABLE jobs (id int PRIMARY KEY, status text, {column})")
     team.run(f"INSERT INTO jobs VALUES (1, 'failed', {value})")
     read = draft_of(source, find(source, "jobs", time_zone="")).profile.read

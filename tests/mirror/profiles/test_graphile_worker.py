@@ -27,7 +27,7 @@ def queue(request: pytest.FixtureRequest, team: Team, source: Source, tmp_path: 
         yield made
 
 
-def test_a_redrive_leaves_a_job_as_rescheduling_it_with_one_more_attempt_does(queue: GraphileWorker, attach) -> None:
+def test_a_redrive_equals_rescheduling_the_job_with_one_more_attempt(queue: GraphileWorker, attach) -> None:
     job, twin = (queue.add(FAILS, maxAttempts=25, priority=3, jobKey=key) for key in "ab")
     queue.call("rescheduleJobs", [job, twin], {"attempts": 24})
     queue.let_pass("30 days")
@@ -60,7 +60,9 @@ def test_a_job_that_was_replaced_or_removed_by_its_key_is_not_redriven(queue: Gr
 
 
 @each_version
-def test_a_job_that_holds_a_named_queue_is_not_taken_and_others_wait_their_turn(queue: GraphileWorker, attach) -> None:
+def test_a_job_that_holds_a_named_queue_cannot_be_revoked_and_blocks_a_redriven_job(
+    queue: GraphileWorker, attach
+) -> None:
     queue.work_off(failed := queue.add(FAILS, queueName="ledger"))
     queue.freeze_worker(holder := queue.add(queueName="ledger")).kill()
     attached = attach(profile=queue.profile)
@@ -86,7 +88,7 @@ def test_a_redriven_batch_repeats_only_the_parts_that_failed(queue: GraphileWork
     assert (set(queue.bank.effects), queue.bank.repeats, attached.alarms()) == ({f"{job}-a", f"{job}-b"}, 0, {})
 
 
-def test_its_rescue_after_four_hours_spares_a_job_that_was_taken(queue: GraphileWorker, attach) -> None:
+def test_graphile_workers_rescue_after_four_hours_spares_a_revoked_job(queue: GraphileWorker, attach) -> None:
     taken, rerun, single = (queue.add(maxAttempts=attempts) for attempts in (25, 25, 1))
     queue.freeze_worker(taken, rerun, single).kill()
     attached = attach(profile=queue.profile)
@@ -112,7 +114,7 @@ def test_a_frozen_workers_late_success_deletes_a_parked_job_and_raises_an_alarm(
     assert (list(queue.bank.effects), attached.alarms()) == ([succeeds], {succeeds: "vanished"})
 
 
-def test_a_reused_key_leaves_a_decision_alone_and_a_withdrawn_job_is_barred(queue: GraphileWorker, attach) -> None:
+def test_a_reused_job_key_keeps_a_verdict_and_a_withdrawn_job_cannot_be_redriven(queue: GraphileWorker, attach) -> None:
     queue.work_off(decided := queue.add(FAILS, jobKey="a"))
     queue.call("permanentlyFailJobs", [withdrawn := queue.add(jobKey="b", later=True)], "not wanted")
     attached = attach(profile=queue.profile)

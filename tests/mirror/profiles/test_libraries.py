@@ -40,7 +40,7 @@ def test_only_built_in_profiles_describe_a_library(tmp_path: Path) -> None:
     assert [mistake.key for mistake in read_profile(str(file))[1]] == ["library"]
 
 
-def test_the_profile_that_a_release_stored_is_unchanged(queue: Queue) -> None:
+def test_the_procrastinate_profile_that_an_earlier_release_stored_is_unchanged(queue: Queue) -> None:
     profile = read_profile("procrastinate")[0]
     assert profile.fingerprint == "d9281b7fc163f089fb0acdc36c32f41bc850ac68dddacd439781ce738ebe1378"
     released = replace(profile, table="public.procrastinate_jobs", library=None)
@@ -73,7 +73,9 @@ def test_an_unknown_schema_is_read_only_until_the_profile_is_passed_for_it(
     assert not given().changes(stored, folder=Path())
 
 
-def test_a_migration_just_before_the_lock_stops_the_write_and_the_promise(queue: Queue, attach, monkeypatch) -> None:
+def test_a_migration_just_before_the_lock_stops_the_action_and_the_promise_about_late_writes(
+    queue: Queue, attach, monkeypatch
+) -> None:
     taken, job = queue.running(), queue.running()
     queue.let_an_hour_pass()
     attached, lock = attach(profile=EXTENDS), Transaction.lock
@@ -110,7 +112,7 @@ def test_a_table_is_recognised_by_its_columns_and_further_queues_are_named(queue
     assert start(team).table.name == "public.work_item"
 
 
-def test_one_start_prints_all_that_another_schema_under_row_security_needs(queue: Queue, attach) -> None:
+def test_one_start_prints_all_grants_and_policies_for_a_schema_with_row_security(queue: Queue, attach) -> None:
     team = queue.team
     team.run("""
         ALTER SCHEMA public RENAME TO "Jobs"; SET search_path = "Jobs";
@@ -127,7 +129,7 @@ def test_one_start_prints_all_that_another_schema_under_row_security_needs(queue
     assert queue.of(job) == "aborted"
 
 
-def test_all_is_clear_only_if_the_policies_show_every_row(team: Team, attach) -> None:
+def test_the_overview_says_all_clear_only_if_the_policies_show_every_row(team: Team, attach) -> None:
     team.run("ALTER TABLE work_item ENABLE ROW LEVEL SECURITY")
     (printed,) = re.findall("CREATE POLICY.*;", "\n".join(start(team).notes))
     attached = attach()

@@ -34,7 +34,7 @@ def queue(request: pytest.FixtureRequest, team: Team, source: Source, tmp_path: 
 
 
 @each_version
-def test_jobs_show_as_they_are_and_a_redriven_one_runs_once_under_its_id(queue: Queue, attach) -> None:
+def test_jobs_show_their_true_state_and_a_redriven_job_runs_once_under_its_id(queue: Queue, attach) -> None:
     late = queue.freeze_worker(frozen := queue.add())
     queue.freeze_worker(killed := queue.add()).kill()
     scheduled = queue.add(later=True)
@@ -85,7 +85,7 @@ def test_a_user_of_one_tenant_gets_nothing_of_another(queue: Queue, attach) -> N
 
 
 @each_version
-def test_no_worker_runs_a_job_that_was_cancelled_or_has_happened(queue: Queue, attach) -> None:
+def test_no_worker_runs_a_job_that_was_cancelled_or_found_to_have_happened(queue: Queue, attach) -> None:
     queue.freeze_worker(happened := queue.add()).kill()
     cancelled = queue.add()
     queue.let_pass("2 hours")
@@ -100,7 +100,7 @@ def test_no_worker_runs_a_job_that_was_cancelled_or_has_happened(queue: Queue, a
 
 
 @each_version
-def test_the_start_says_what_the_queue_does_to_stuck_jobs(queue: Queue, source: Source) -> None:
+def test_the_start_up_notes_say_what_the_queue_itself_does_to_stuck_jobs(queue: Queue, source: Source) -> None:
     table = check_profile(source, recognise(source), acts=True)
     assert (table.profile.source, table.name, table.read_only) == (queue.library, queue.table, "")
     said = "\n".join(notes_on(source, table, acts=True))

@@ -25,7 +25,7 @@ def queue(request: pytest.FixtureRequest, team: Team, source: Source, tmp_path: 
         yield made
 
 
-def test_a_redrive_leaves_a_job_as_its_own_retry_or_resume_does(queue: PgBoss, attach) -> None:
+def test_a_redrive_leaves_a_job_as_the_retry_or_resume_of_pg_boss_does(queue: PgBoss, attach) -> None:
     queue.call("createQueue", "apart", {"partition": True})
     failed, failed_twin = (queue.failed("apart", priority=3) for _ in range(2))
     cancelled, cancelled_twin = queue.add(), queue.add()
@@ -44,7 +44,7 @@ def test_a_redrive_leaves_a_job_as_its_own_retry_or_resume_does(queue: PgBoss, a
 
 
 @each_version
-def test_its_maintenance_spares_taken_and_redriven_jobs(queue: PgBoss, attach) -> None:
+def test_the_maintenance_of_pg_boss_spares_revoked_and_redriven_jobs(queue: PgBoss, attach) -> None:
     redriven, forgotten = queue.failed(), queue.failed()
     taken, rerun, expired = queue.running(retryLimit=2), queue.running(retryLimit=2), queue.running()
     attached = attach(profile=queue.profile)
@@ -83,7 +83,7 @@ def test_a_heartbeat_extends_the_lease_and_is_no_new_claim(queue: PgBoss, attach
     assert [queue.row(attached, job).outcome_code for job in (beating, silent)] == [None, "heartbeat_lost"]
 
 
-def test_a_redrive_is_refused_while_the_policy_has_no_place_for_its_key(queue: PgBoss, attach) -> None:
+def test_a_redrive_is_refused_while_another_job_holds_the_singleton_key(queue: PgBoss, attach) -> None:
     queue.call("createQueue", "one", {"policy": "exclusive"})
     failed, holder = queue.failed("one", singletonKey="a"), queue.running("one", singletonKey="a")
     attached = attach(profile=queue.profile)
@@ -95,7 +95,7 @@ def test_a_redrive_is_refused_while_the_policy_has_no_place_for_its_key(queue: P
     assert queue.fetch("one") == [failed]
 
 
-def test_only_jobs_that_its_fetch_takes_are_claimable(queue: PgBoss, attach) -> None:
+def test_only_jobs_that_pg_boss_would_fetch_are_claimable(queue: PgBoss, attach) -> None:
     policies, jobs = ("singleton", "stately", "key_strict_fifo"), [queue.add()]
     queue.call("pauseQueue", "pay")
     for policy in policies:
@@ -157,7 +157,7 @@ def test_a_frozen_workers_late_write_is_rejected_while_its_job_is_parked(queue: 
 
     worker.wake()
     assert set(queue.bank.effects) == {parked[0], claimed[0]}, "nothing stops its calls"
-    if queue.package == "pg-boss":  # its work() checks the attempt, but a call with a bare id does not
+    if queue.package == "pg-boss":  # the latest work() checks the attempt, but a call with a bare id does not
         assert [queue.of(job, "state") for job in claimed] == ["active", "active"]
         for method, *jobs in zip(("complete", "fail"), parked, claimed, strict=True):
             queue.call(method, "pay", jobs)

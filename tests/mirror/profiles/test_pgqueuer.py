@@ -27,7 +27,7 @@ APP = Path(__file__).with_name("pgqueuer_app.py")
 
 @dataclass(frozen=True)
 class Application:
-    """Jobs are named by their ids, which count from 1."""
+    """Runs the workers of pgqueuer_app.py. Jobs are named by their ids, which count from 1."""
 
     team: Team
     url: str
@@ -69,7 +69,7 @@ def app(team: Team, cluster: Cluster, tmp_path: Path) -> Iterator[Application]:
         yield Application(team, url, bank, tmp_path, stack)
 
 
-def test_each_job_shows_truly_a_redriven_one_runs_once_and_a_late_write_is_accepted(app: Application, attach) -> None:
+def test_a_redriven_pgqueuer_job_runs_once_and_a_late_write_raises_an_alarm(app: Application, attach) -> None:
     done, failed, keyed, scheduled, killed, frozen, busy = "1234567"
     app.run("healthy", "pays", "fails", "fails with a key", "tomorrow").finish()
     app.freeze_worker().kill()
@@ -95,7 +95,7 @@ def test_each_job_shows_truly_a_redriven_one_runs_once_and_a_late_write_is_accep
     attached.act(keyed, "verdict", verdict="happened", evidence="a later job has paid it")
     app.run("mended").finish()
     attached.scan()
-    # Nobody took the frozen worker's job, so the queue itself ran it again.
+    # Nobody revoked the frozen worker's job, so pgqueuer itself ran it again.
     assert (sorted(app.bank.effects), app.bank.repeats) == ([done, failed, killed, frozen], 0)
     assert app.rows() == {keyed: "successful", scheduled: "queued", busy: "picked"}
     assert (attached.items()[keyed], attached.alarms()) == ("succeeded", {})

@@ -27,7 +27,7 @@ BUILT_IN = 'extends = "procrastinate"\n'
 QUARANTINING = f"""{BUILT_IN}read.state = '''CASE status WHEN 'todo' THEN 'queued' WHEN 'doing' THEN 'claimed'
     WHEN 'succeeded' THEN 'succeeded' WHEN 'failed' THEN 'quarantined' ELSE 'unknown' END'''
 """
-# The guide of earlier releases gave this view, so teams have it.
+# Teams that followed the guide of an earlier release have this view, so it must keep working.
 VIEW = """
 CREATE VIEW procrastinate_work AS
 SELECT j.id AS operation_id, j.task_name AS job_type, j.attempts, j.worker_id AS lease_owner, e.at AS updated_at,
@@ -66,7 +66,7 @@ def redrive(attached: Attached, job: str) -> None:
     attached.act(job, "redrive")
 
 
-def test_its_tables_are_recognised_without_a_privilege_and_in_any_schema(queue: Queue, source: Source) -> None:
+def test_procrastinate_is_recognised_without_a_privilege_and_in_any_schema(queue: Queue, source: Source) -> None:
     team = queue.team
     queue.create_tables('"Our.jobs"')
     team.run(f'REVOKE ALL ON ALL TABLES IN SCHEMA public, "Our.jobs" FROM {team.role}')
@@ -91,7 +91,7 @@ def test_tables_that_lack_what_the_profile_uses_do_not_fit(queue: Queue, source:
         check_profile(source, recognise(source), acts=True)
 
 
-def test_each_schema_that_its_migrations_make_since_3_1_is_known(queue: Queue, source: Source) -> None:
+def test_every_schema_of_procrastinate_since_3_1_is_known(queue: Queue, source: Source) -> None:
     queue.team.run("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
     known = {}
     for file in sorted(VENV.glob("lib/*/site-packages/procrastinate/sql/migrations/*.sql")):
@@ -106,7 +106,7 @@ def test_a_job_that_ended_badly_is_dead_unless_a_user_stopped_it(queue: Queue, s
     again = queue.retry(queue.finish(queue.abort(queue.running()), "failed"))
     assert queue.claim() == again
     expected = {
-        queue.finish(again, "aborted"): "dead",  # the request was for its earlier run
+        queue.finish(again, "aborted"): "dead",  # the request to abort was for the job's earlier run
         queue.finish(queue.running(), "aborted"): "dead",
         queue.finish(queue.running(), "failed"): "dead",
         queue.finish(queue.running(), "succeeded"): "succeeded",
@@ -119,7 +119,7 @@ def test_a_job_that_ended_badly_is_dead_unless_a_user_stopped_it(queue: Queue, s
     assert {job: row.state for job, row in rows(source, table, *expected).items()} == expected
 
 
-def test_only_jobs_that_its_claim_takes_are_long_due(queue: Queue, source: Source, table: Table) -> None:
+def test_only_jobs_that_a_worker_could_claim_count_as_overdue(queue: Queue, source: Source, table: Table) -> None:
     queue.running(lock="held")
     jobs = [queue.defer(lock="later", at="now() + interval '1 day'")]
     jobs += [queue.defer(lock=lock) for lock in ("", "held", "later", "free", "free", "urgent")]
@@ -157,7 +157,7 @@ def test_a_silent_workers_job_is_stalled_also_once_that_worker_is_pruned(queue: 
     assert queue.of(silent, "worker_id") is None
 
 
-def test_a_redrive_leaves_a_job_as_its_own_retry_does_and_respects_its_locks(queue: Queue, attach) -> None:
+def test_a_redrive_equals_procrastinates_own_retry_and_respects_its_locks(queue: Queue, attach) -> None:
     stalled, stalled_twin = queue.running(), queue.running()
     failed, failed_twin, single = (queue.finish(queue.running(lock="a", once=o), "failed") for o in ("", "", "b"))
     holder = queue.running(lock="a")
@@ -166,7 +166,7 @@ def test_a_redrive_leaves_a_job_as_its_own_retry_does_and_respects_its_locks(que
     attached.act(stalled, "revoke")
     attached.let_settle()
     attached.deny(stalled)
-    queue.call("unregister_worker_v1(1)")  # that voids no verdict
+    queue.call("unregister_worker_v1(1)")  # removing the worker must not void the verdict
     attached.scan()
     attached.act(stalled, "redrive")
     redrive(attached, failed)
@@ -217,8 +217,8 @@ def test_deleting_a_job_raises_an_alarm_only_if_it_was_unresolved(queue: Queue, 
     running, failed = queue.running(), queue.finish(queue.running(), "failed")
     queue.abort(queue.defer())
     attached = attach(profile=BUILT_IN)
-    queue.call(f"finish_job_v1({running}, 'succeeded', true)")  # delete_jobs
-    queue.team.run("DELETE FROM procrastinate_jobs WHERE status IN ('failed', 'cancelled')")  # remove_old_jobs
+    queue.call(f"finish_job_v1({running}, 'succeeded', true)")  # as a worker with `delete_jobs` does
+    queue.team.run("DELETE FROM procrastinate_jobs WHERE status IN ('failed', 'cancelled')")  # as remove_old_jobs does
     attached.scan()
     alarms = attached.ours.execute("SELECT operation_id, alarm FROM mirrored_row WHERE alarm IS NOT NULL")
     assert alarms.fetchall() == [(failed, "vanished")]

@@ -52,12 +52,12 @@ def mistakes(source: Source, read):
         "-- a",
     ],
 )
-def test_more_or_less_than_one_expression_is_refused(text: str) -> None:
+def test_sql_that_is_not_exactly_one_expression_is_refused(text: str) -> None:
     with pytest.raises(sql_text.BadSql):
         sql_text.expression(text)
 
 
-def test_strings_and_names_stay_as_they_are() -> None:
+def test_rewriting_a_profiles_sql_leaves_strings_and_names_unchanged() -> None:
     kept = """f(';  --)', "t.(", E'\\')', $x$ now(), $x$, ARRAY[1,2], snow(), at.b)"""
     assert sql_text.expression(f"\n {kept} -- why; not\n /* ) */") == kept
     assert sql_text.a_moment_later(kept) == sql_text.without_alias(kept) == kept
@@ -65,7 +65,7 @@ def test_strings_and_names_stay_as_they_are() -> None:
     assert sql_text.set_list('A = f(1, 2), "B" = DEFAULT') == '"a" = (f(1, 2)), "B" = DEFAULT'
 
 
-def test_a_file_reads_alike_as_windows_saves_it_and_as_it_is_stored(read) -> None:
+def test_a_profile_is_unchanged_by_windows_encodings_and_by_being_stored(read) -> None:
     profile, mistakes = read(MAILS.profile)
     assert (from_stored(profile.stored), mistakes) == (profile, [])
     for encoding in ("utf-8-sig", "utf-16"):
@@ -76,12 +76,12 @@ def test_a_file_reads_alike_as_windows_saves_it_and_as_it_is_stored(read) -> Non
         read("#" * (LIMIT_BYTES + 1))
 
 
-def test_the_manual_has_each_key() -> None:
+def test_the_reference_page_names_every_key_of_a_profile() -> None:
     text = (Path(__file__).parents[3] / "docs/reference/profiles.md").read_text()
     assert [key for key in (*READ, *WRITE) if f"`{key}`" not in text] == []
 
 
-def test_all_mistakes_are_named_at_once(team: Team, mistakes) -> None:
+def test_all_mistakes_of_a_profile_are_named_at_once(team: Team, mistakes) -> None:
     MAILS.create(team)
     team.run(f"CREATE SEQUENCE numbers; GRANT USAGE ON numbers TO {team.role}; UPDATE mails SET last_error = 'Ann'")
     found = mistakes("""
@@ -135,7 +135,7 @@ def test_a_write_to_the_payload_and_a_time_without_a_zone_are_mistakes(team: Tea
     assert mistakes(SALES.profile)[0].startswith("read.lease_expires_at: leaseExpiresAt has no time zone")
 
 
-def test_the_named_grants_are_all_that_a_role_needs(team: Team, source: Source, read, mistakes) -> None:
+def test_the_grants_that_a_refusal_prints_are_all_that_a_role_needs(team: Team, source: Source, read, mistakes) -> None:
     LETTERS.create(team)
     team.run(f"REVOKE ALL ON letters, lanes FROM {team.role}")
     found = mistakes(LETTERS.profile)

@@ -31,7 +31,7 @@ def truth(queue: Queue) -> dict[str, str]:
     "queue",
     [pytest.param(one, id=name) for name, one in QUEUES.items() if one is not CALLS],
 )
-def test_their_claim_skips_a_parked_row_and_takes_a_redriven_one_once(team: Team, attach, queue: Queue) -> None:
+def test_workers_skip_a_parked_row_and_claim_a_redriven_row_once(team: Team, attach, queue: Queue) -> None:
     attached = queue.attached(team, attach, profile=OF_GUIDE if queue is MAILS else queue.profile)
     assert shown(attached) == truth(queue)
 
@@ -58,7 +58,7 @@ def test_their_claim_skips_a_parked_row_and_takes_a_redriven_one_once(team: Team
     )
 
 
-def test_without_set_lists_only_decisions_are_offered_and_select_is_enough(team: Team, attach) -> None:
+def test_a_profile_without_writes_offers_only_decisions_and_needs_only_select(team: Team, attach) -> None:
     attached = CALLS.attached(team, attach, may_update=False)
     assert shown(attached) == truth(CALLS)
     before = team.run("SELECT xmin::text, xmax::text, * FROM calls").fetchall()
@@ -72,7 +72,7 @@ def test_without_set_lists_only_decisions_are_offered_and_select_is_enough(team:
     assert team.run("SELECT xmin::text, xmax::text, * FROM calls").fetchall() == before
 
 
-def test_a_row_that_its_error_quarantines_is_approved_by_two(team: Team, attach) -> None:
+def test_approving_a_row_that_its_error_quarantines_needs_a_second_approver(team: Team, attach) -> None:
     attached = MAILS.attached(team, attach)
     team.run(
         "INSERT INTO mails (id, status, last_error) VALUES (7, 'failed', 'Invalid address'), (8, 'failed', 'Invalid')"
