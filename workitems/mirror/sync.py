@@ -29,12 +29,13 @@ from fencewatch.workitems.mirror.writing.access_check import KeeperCheck
 
 log = logging.getLogger(__name__)
 
-WAKE_TRIES = 3  # so many connections to a server that may be asleep can fail before that is an error
-# The first scan reads each stuck row in full, which may take minutes. The second catches up on that time.
+WAKE_TRIES = 3  # connection attempts to a server that may be asleep, before a failure counts as an error
+# The number of initial scans with shorter pauses. The first reads each stuck row in full, which may take minutes. The
+# second catches up on what changed meanwhile.
 HURRIED_SCANS = 2
 KEYS_AT_ONCE = 1_000
-# Of the queued, failed and dead items that a scan has not listed, so many are looked up: those that needed an operator in
-# turns, and the others once, because somebody may be looking at one.
+# Limits on looking up the queued, failed and dead items that a scan has not listed. Items that have needed an operator
+# (MOST_KEPT) take turns. The others (MOST_PASSING) are looked up once, because somebody may be looking at one.
 MOST_KEPT, MOST_PASSING = 2_000, 200
 OFF_CLOCK_SECONDS = 25 * 60  # most time zones are at least half an hour apart
 
@@ -47,11 +48,11 @@ class Sync:
         self._reader = Reader(source, limits=limits)
         self._search = Search(source)
         self._cadence = Cadence(options.SCAN_EVERY_SECONDS)
-        self._may_sleep = False  # the team's server
+        self._may_sleep = False  # the team's server may have gone to sleep since the last scan
         self._check = KeeperCheck(source.address, say=say)
         self._error = self._read_only = ""
-        self._scans = 0  # failed ones too, so that a server in trouble gets the full pauses
-        self._taken = self._analyzed_at = 0  # in rows
+        self._scans = 0  # counts failed scans too, so that a server in trouble gets the full pauses
+        self._taken = self._analyzed_at = 0  # rows stored so far, and at the last ANALYZE
         self._newest = self._newest_seen_at = 0.0  # the latest updated_at of any scan, and when the last scan began
         self._is_behind = False
 
@@ -85,13 +86,14 @@ class Sync:
             self._may_sleep = True
 
     def poll(self, mirror: Mirror) -> None:
-        """Scan the table once, and store the result, or why there is none. Raises psycopg.Error if that fails too."""
+        """Scan the table once, and store the result or the error. Raises psycopg.Error if storing the error fails."""
         self._source.before_statement = partial(self._check.run_if_due, mirror)
         try:
             self._scan(mirror)
         except (psycopg.Error, CannotWatch) as raised:
             error = self._with_key(raised, mirror)
-            is_of_row = isinstance(raised, psycopg.DataError)  # an action reads only its own
+            # One bad row does not stop actions, which read only their own row.
+            is_of_row = isinstance(raised, psycopg.DataError)
             mirror.take_fault(cause_of(error), stops_actions=isinstance(error, CannotWatch) and not is_of_row)
             if cause_of(error) != self._error:
                 self._error = cause_of(error)
@@ -145,7 +147,7 @@ class Sync:
             unmet.difference_update(listed.versions, listed.passed)
             passes_dead = scan.known and scan.known.listed_dead is not None
             if not passes_dead and scan.dead - scan.decided > 2 * MANY and not table.is_view:
-                self._source.is_in_a_hurry = True  # later scans pass over them
+                self._source.is_in_a_hurry = True  # hurry only this scan: later ones pass over these dead rows
             if time.monotonic() - shown_at > REST_SECONDS:
                 mirror.take_scan(scan, server, began_at=server.read_at, is_complete=False)
                 shown_at = time.monotonic()
@@ -165,7 +167,7 @@ class Sync:
     def _is_off_clock(self, scan: Scan, *, began_at: float, end: Server) -> bool:
         """Return whether times without a zone seem to be in another zone than the one in which they are read.
 
-        A time that is later than all of the scans before was written since the last one began.
+        A timestamp that is later than any that earlier scans saw must have been written since the last scan began.
         """
         if not scan.table.without_zone(scan.table.profile.read.get("updated_at", "")):
             return False
@@ -175,10 +177,10 @@ class Sync:
         return self._is_behind or OFF_CLOCK_SECONDS < scan.newest + end.skew - end.read_at < 27 * 3600
 
     def _follow(self, mirror: Mirror, scan: Scan, server: Server, missed: list[Item]) -> None:
-        """Look up the items that the scan has not met, and the claims that may have been renewed since it met them.
+        """Look up the items that the scan has not seen, and the claims that may have been renewed since it saw them.
 
-        A row that it has not met has succeeded, has vanished, is beyond the limit of its state, or has moved to a part
-        of the table that was scanned already.
+        A row that the scan has not seen has succeeded, has vanished, is beyond the limit of its state, or has moved to
+        a part of the table that was scanned already.
         """
         random.shuffle(missed)
         limited = [item for item in missed if item.row_state in self._limits]

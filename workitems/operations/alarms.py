@@ -23,7 +23,7 @@ SELECT a.*, a.tenant_digest = ANY ((SELECT fencewatch.tenants_open_to('acknowled
 
 @dataclass(frozen=True)
 class Alarm:
-    """An alarm about one item. `at` is when a scan raised it, which tells it from the item's next alarm."""
+    """An alarm about one item. `at` is when a scan raised it, and distinguishes it from the item's next alarm."""
 
     kind: str  # `vanished` or `contradicted`
     at: datetime.datetime
@@ -36,7 +36,7 @@ class Alarm:
 
     @property
     def full(self) -> str:
-        """The item's digest, as in its address."""
+        """The item's full digest, as in the URL of its page."""
         return full(self.digest)
 
     @property
@@ -59,6 +59,6 @@ def open_alarms(
 
 
 def acknowledge(seen: Mapping[bytes, datetime.datetime], *, reason: str, token: UUID | None) -> ActionResult:
-    """End the alarms of these items that were raised at these times. It needs the permission in each tenant."""
+    """End the alarms that were raised for these items at these times. The user needs the permission in each tenant."""
     alarms = json.dumps({full(digest): at.isoformat() for digest, at in seen.items()})
     return submit_action(ACKNOWLEDGE.code, inputs={"alarms": alarms}, reason=reason, token=token, using=DASHBOARD)

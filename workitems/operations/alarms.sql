@@ -1,7 +1,8 @@
--- Alarms: an unresolved row has vanished, or a row was written after a decision (decisions.sql). Each stays until a
--- user acknowledges it. That changes nothing in the team's table, so it works on a read-only one too.
+-- Alarms: an unresolved row has vanished, or a row was written after a decision (mirror/store/decisions.sql). An alarm
+-- stays until a user acknowledges it. That changes nothing in the team's table, so it works on a read-only table too.
 
--- The newest alarms of each kind up to a time, in these tenants or all (null). The dashboard gets only its user's.
+-- The newest alarms of each kind up to a time, in these tenants or all (null). The dashboard gets only those of its
+-- user's tenants.
 CREATE OR REPLACE FUNCTION fencewatch.newest_alarms(of_tenants bytea[], kinds text[], until timestamptz, most int)
 RETURNS TABLE (kind text, at timestamptz, tenant_id text, operation_id text)
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
@@ -52,7 +53,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
        AND (session_user <> 'fencewatch_web' OR fencewatch.context_sees(w.tenant_digest))
 $$;
 
--- End the alarms that the user saw, with an audit entry for each item. One that was raised again since then stays.
+-- End the alarms that the user saw, with an audit entry for each item. An alarm that was raised again since then stays.
 CREATE OR REPLACE FUNCTION fencewatch.acknowledge(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE

@@ -1,5 +1,5 @@
--- A batch on a mirror, where each item needs a transaction of its own, and its row's lock first. The runner itself is
--- in operations/batch_runner.sql.
+-- Runs a batch on a mirror, where each item needs its own transaction, and its row must be locked first. A turn is the
+-- processing of one item. The runner itself is in batch_runner.sql.
 
 -- The item that run_batch will probably change in this transaction, or null. The keeper locks its row in an attached
 -- table first. A wrong guess costs only a second run of the step.
@@ -28,8 +28,9 @@ CREATE OR REPLACE FUNCTION fencewatch.is_past_first(b fencewatch.batch) RETURNS 
 LANGUAGE sql IMMUTABLE
 RETURN b.stage = 'running' AND b.ended_well + b.ended_badly >= b.first_items;
 
--- The turns for which a due batch on a mirror has room, once its first items have ended. The keeper gives each to
--- run_turn (catching_up.py). A batch that awaits answers has none: an answer must not wait for its write.
+-- The items that a due batch on a mirror may process now, once its first items have ended. The keeper passes each to
+-- run_turn (mirror/writing/catching_up.py). A batch that awaits answers gets none, because the write that follows an
+-- answer must not be delayed.
 CREATE OR REPLACE FUNCTION fencewatch.next_turns() RETURNS TABLE (batch_id uuid, place int, op_digest bytea)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_bitmapscan = off SET jit = off AS $$
@@ -47,9 +48,9 @@ BEGIN
     END IF;
 END $$;
 
--- Process one item of a batch. Returns 1, or 0 if the item is locked or has had its turn, or null if the batch may not
+-- Process one item of a batch. Returns 1, or 0 if the item is locked or already processed, or null if the batch may not
 -- go on. Two calls can overlap, because each locks the batch only at its end. Their writes to the attached table come
--- after that, and so one after the other.
+-- after that lock, and so run one after the other.
 CREATE OR REPLACE FUNCTION fencewatch.run_turn(software text, of_batch uuid, of_place int) RETURNS int
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_bitmapscan = off SET jit = off AS $$
@@ -62,7 +63,7 @@ BEGIN
       FROM fencewatch.batch q
      WHERE q.batch_id = of_batch AND fencewatch.is_past_first(q)
        AND EXISTS (SELECT FROM fencewatch.attachment a WHERE a.read_only = '')
-       FOR KEY SHARE SKIP LOCKED;   -- it excludes another keeper's run_batch
+       FOR KEY SHARE SKIP LOCKED;   -- this lock keeps out another keeper's run_batch
     IF NOT FOUND OR fencewatch.rights_expired() OR fencewatch.suspension() IS NOT NULL THEN
         RETURN NULL;
     END IF;
@@ -83,7 +84,7 @@ BEGIN
     END IF;
     PERFORM set_config('fencewatch.context', '', true);
     RETURN acted;
-EXCEPTION WHEN no_data_found THEN   -- it was paused or cancelled meanwhile, so the turn is rolled back
+EXCEPTION WHEN no_data_found THEN   -- the batch was paused or cancelled meanwhile, so the turn is rolled back
     RETURN NULL;
 END $$;
 

@@ -18,7 +18,7 @@ from fencewatch.workitems.operations.reveals import RevealedItem
 
 CHANGED = "The item has just changed. Reveal it again."
 GONE = "Its row is gone, or no longer has this tenant and id."
-# Such a database holds any bytes, and refuses to convert those that are not UTF-8.
+# An SQL_ASCII database stores any bytes, and refuses to convert those that are not UTF-8.
 _ENCODING = "CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END"
 
 
@@ -68,7 +68,7 @@ class RowTexts:
         return "tenant_id" in self._table.profile.read
 
     def read(self, field: str, item: RevealedItem, *, limit: int) -> Text:
-        """Return up to `limit` + 1 bytes of the `error` or the `payload`. The team's server cuts it."""
+        """Return up to `limit` + 1 bytes of the `error` or the `payload`. The team's server truncates the value."""
         read, value = self._table.profile.read, self._table.values
         if field == "error":
             return Text(*self._select(self._cut(read.get("error") or read.get("outcome_code", "NULL"), limit)))

@@ -27,7 +27,7 @@ class _Found(NamedTuple):
 def recognise(source: Reads, table: str = "") -> Profile | None:
     """Return the built-in profile that fits `table`, or else any table of the database, with that table's full name.
 
-    Of several tables it takes the one on the role's search_path. Raises CannotWatch or psycopg.Error.
+    If several tables fit, the one on the role's search_path wins. Raises CannotWatch or psycopg.Error.
     """
     found = _all_queues(source)
     if found and table:
@@ -37,7 +37,10 @@ def recognise(source: Reads, table: str = "") -> Profile | None:
 
 
 def locate(source: Reads, profile: Profile) -> Profile:
-    """Give a library's profile its table's schema, if the search_path lacks it. Raises CannotWatch or psycopg.Error."""
+    """Return a library's profile with its table's schema, which the search_path may lack.
+
+    Raises CannotWatch or psycopg.Error.
+    """
     if not profile.library:
         return profile
     if profile.table != read_profile(profile.library.name)[0].table and describe(source, profile.table):
@@ -46,7 +49,7 @@ def locate(source: Reads, profile: Profile) -> Profile:
 
 
 def other_queues(source: Reads, table: str) -> str:
-    """List the libraries' tables beside the one with this full name, or return "". Raises psycopg.Error."""
+    """List all tables of known queue libraries except `table`, a full name, or return "". Raises psycopg.Error."""
     return _listed([one for one in _all_queues(source) if one.profile.table != table])
 
 

@@ -41,7 +41,7 @@ class BadProfile(CannotWatch):
 
 
 class UnfitSchema(BadProfile):
-    """A library's schema is not known, and the SQL of its `profile` fails on it."""
+    """A library's schema is of an untested version, and the SQL of the library's `profile` fails on it."""
 
     def __init__(self, profile: Profile, mistakes: Sequence[Mistake]) -> None:
         super().__init__(profile, mistakes)
@@ -55,7 +55,7 @@ class UnfitSchema(BadProfile):
 def check_profile(source: Reads, profile: Profile, of_file: Sequence[Mistake] = (), *, acts: bool) -> Table:
     """Inspect the table, or raise BadProfile with the mistakes `of_file` and all others. Raises psycopg.Error too.
 
-    Only with `acts` do the SET lists count. A privilege that only they lack is no reason to refuse, because the table
+    The SET lists are checked only if `acts` is true. A missing privilege that only they need is not an error: the table
     is then read-only until it is granted.
     """
     mistakes = list(of_file)
@@ -78,7 +78,8 @@ def check_profile(source: Reads, profile: Profile, of_file: Sequence[Mistake] = 
     mistakes += _of_zones(table)
     if mistakes or grants.to_read:
         raise BadProfile(profile, mistakes, grants.to_read | grants.to_write)
-    if table.times_in_ids and not profile.time_zone:  # it is stored, so that the ids outlast a new default
+    # Store the zone, so that the ids stay the same if the server's default changes.
+    if table.times_in_ids and not profile.time_zone:
         ((zone,),) = source.read("SELECT current_setting('TimeZone')")
         profile = replace(profile, time_zone=zone)
     table = inspect(source, profile)
@@ -89,7 +90,8 @@ def _of_reads(source: Reads, table: Table, *, is_granted: bool) -> Iterator[Mist
     sound = set()
     for name, sql in table.profile.read.items():
         try:
-            # A WHERE takes no aggregate, and no function that returns rows. The CASE drops a domain.
+            # Repeating the expression in WHERE rejects aggregates and set-returning functions. The CASE turns a domain
+            # into its base type.
             of_no_row = f"SELECT CASE WHEN true THEN ({sql}) END FROM {table.name} t WHERE false AND ({sql}) IS NULL"
             ((found,),) = source.read(f"SELECT pg_typeof(({of_no_row}))::text", (), table.settings)
             if sql.upper() != "NULL" and found not in _TYPES.get(READ[name], [found]):
@@ -131,7 +133,8 @@ def _of_writes(source: Reads, table: Table) -> Iterator[Mistake]:
             elif known and known.is_not_null and value.upper() == "(NULL)":
                 yield Mistake(f"write.{name}", f"sets {column} to NULL, which that column does not take")
         try:
-            if not table.is_view:  # the server checks privileges last
+            # The server checks privileges last, so EXPLAIN finds other mistakes even without them.
+            if not table.is_view:
                 with contextlib.suppress(psycopg.errors.InsufficientPrivilege, *_SLOW):
                     source.read(f"EXPLAIN UPDATE {table.name} t SET {sql}", (), table.settings)
         except psycopg.Error as error:
@@ -140,7 +143,10 @@ def _of_writes(source: Reads, table: Table) -> Iterator[Mistake]:
 
 
 def _of_zones(table: Table) -> Iterator[Mistake]:
-    """Yield the first use of a time whose zone nobody has named. The server's says nothing of what a driver sets."""
+    """Yield a mistake for the first use of a timestamp without a zone, unless the profile names the zone.
+
+    The server's own zone is no guide, because a worker's driver may set another one.
+    """
     profile = table.profile
     used = {f"read.{name}": sql for name, sql in profile.read.items()}
     for key, sql in (used | {f"write.{name}": sql for name, sql in profile.write.items()}).items():
@@ -158,7 +164,7 @@ def _advice(name: str, found: str) -> str:
 
 
 def _cause(error: psycopg.Error) -> str:
-    """Return what the server says of a key's SQL. An error of the connection is raised again."""
+    """Return the server's message about a key's SQL. Connection errors and other transient ones are raised again."""
     if (error.sqlstate or "08").startswith(_PASSING):
         raise error
     if isinstance(error, psycopg.errors.ReadOnlySqlTransaction):

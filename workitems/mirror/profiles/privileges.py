@@ -13,7 +13,7 @@ _PART = r'"(?:[^"]|"")+"|\w+'
 _RELATION = rf"\s+(?:({_PART})\.)?({_PART})"
 _KEYWORDS = {"SELECT": "FROM|JOIN|UPDATE", "INSERT": r"INSERT\s+INTO", "UPDATE": "UPDATE", "DELETE": r"DELETE\s+FROM"}
 # The statements that let the role run the command $4 on the tables $2 of the schemas $1. A name without a schema is
-# sought in $3 first, which the search_path skips until the role may use it.
+# sought in the schema $3 first, because the search_path skips that schema until the role has USAGE on it.
 _LACKING = f"""
 WITH named AS (
     SELECT DISTINCT ON (w.schema, w.name) c.oid, c.relnamespace, format('%I.%I', n.nspname, c.relname) AS name
@@ -63,8 +63,8 @@ class Grants(NamedTuple):
 def missing_grants(source: Reads, table: Table) -> Grants:
     """Return what the role lacks for the table, for those that the profile names, and for those that triggers use.
 
-    Other tables are found by their names in the SQL, so one that a further function uses is missed. Policies count
-    only for a library's tables, because a team's own row security is there on purpose.
+    Other tables are found by their names in the SQL, so a table that only a called function uses is missed. Policies
+    are suggested only for a library's tables, because a team's own row security is there on purpose.
     """
     grants = Grants({}, {})
     for of_kind, needs in ((grants.to_read, _to_read(source, table)), (grants.to_write, _to_write(source, table))):

@@ -29,7 +29,7 @@ def built_in_names() -> list[str]:
 def read_profile(source: str) -> tuple[Profile, list[Mistake]]:
     """Read a file, or the built-in profile of this name. Return all that is well-formed, and the mistakes in the rest.
 
-    Raises CannotWatch if it is no TOML at all.
+    Raises CannotWatch if the file cannot be read or is not TOML.
     """
     values, mistakes = _parse(source), []
     library = None

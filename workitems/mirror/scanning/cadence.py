@@ -8,7 +8,7 @@ REST_SECONDS = 2  # the shortest interval, and the default
 
 
 class Cadence:
-    """Keeps `seconds` between scans. After a failure it tries sooner, with pauses that double up to that."""
+    """Keeps `seconds` between scans. After a failure it retries sooner, with pauses that double up to `seconds`."""
 
     def __init__(self, seconds: int, *, clock: Callable[[], float] = time.monotonic) -> None:
         self.seconds, self._clock = seconds, clock

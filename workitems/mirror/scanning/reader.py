@@ -19,12 +19,12 @@ from fencewatch.workitems.mirror.table.rows import BY_INDEX, BY_PAGES, OF_VIEW, 
 from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.states import State
 
-# Every claimed, unknown and quarantined row is listed. Of these states, only so many are, and the rest is counted.
+# Every claimed, unknown and quarantined row is listed. For the states below, rows beyond the limit are only counted.
 LIMITS: Mapping[str, int] = {State.QUEUED.value: 1_000, State.FAILED_TERMINAL.value: 1_000, DEAD: 1_000}
 FEW_QUEUED = 100
-MOST_DECIDED = 20_000  # dead rows that are listed beyond the limit, in place of decided ones
+MOST_DECIDED = 20_000  # the dead limit grows by one for each decided dead row, up to this many
 MANY = 10_000  # with more stuck rows, or unlisted dead ones, a scan passes over those that are unchanged
-SMALLEST, FIRST, LARGEST = 1, 256, 4096  # slice sizes in pages; an index slice has ROWS_OF_PAGE rows for each
+SMALLEST, FIRST, LARGEST = 1, 256, 4096  # slice sizes in pages; an index slice has ROWS_OF_PAGE rows per page
 ROWS_OF_PAGE = 8
 QUICK_SECONDS, SLOW_SECONDS = 0.1, 0.25  # slices grow after a quick statement, and shrink after a slow one
 TRIES = 3
@@ -46,7 +46,7 @@ class Listed(NamedTuple):
 
     versions: list[int]
     columns: list[list[str]]
-    passed: Sequence[int] = ()  # the versions of further rows, which the mirror has
+    passed: Sequence[int] = ()  # the versions of the rows that the scan passed over, because the mirror has them
 
     def without(self, known: set[int]) -> set[Key]:
         """Return the keys of the rows whose version is not in `known`."""
@@ -61,11 +61,11 @@ class Reader:
         self._source, self._limits = source, {**limits, UNDATED: limits[DEAD] + 1}
         self._most_dead = limits[DEAD]
         self._size = FIRST
-        self._unfinished = 0  # rows, in the last scan
+        self._unfinished = 0  # the number of unfinished rows in the last scan
         self._trusts_index = True
         self._known: Known | None = None
         self._queued: set[int] = set()  # the versions of the oldest queued rows, if they have reached their limit
-        self._has_more_dead = False  # than it lists, of those that are not old
+        self._has_more_dead = False  # there are more recent dead rows than a scan lists
         self._other_dead = 0  # the dead rows that the last scan has not listed, also malformed ones
 
     def read(self, scan: Scan) -> Iterator[Listed]:
@@ -85,14 +85,20 @@ class Reader:
         yield Listed([row.version for row in firsts], columns)
 
     def _limit_queued(self, scan: Scan) -> None:
-        """List few rows of a long queue that turns over between scans. They are done before anybody can look."""
+        """List only FEW_QUEUED rows of a long queue whose oldest rows have all changed since the last scan.
+
+        Such rows finish before anybody can look at them.
+        """
         oldest = scan.firsts[State.QUEUED] if State.QUEUED in scan.cut else []
         before, self._queued = self._queued, {row.version for row in oldest}
         if before and before.isdisjoint(self._queued):
             del oldest[FEW_QUEUED:]
 
     def _limit_dead(self, scan: Scan) -> set[str] | None:
-        """Settle which dead rows a whole scan lists. Return their places, if the next one may pass over the others."""
+        """Decide which dead rows the finished scan lists.
+
+        Return their ctids if the next scan may pass over the other dead rows, or else None.
+        """
         before = scan.known.listed_dead if scan.known else None
         undated, newest = scan.firsts.pop(UNDATED, []), scan.firsts.get(DEAD, [])
         if len(undated) < self._limits[UNDATED]:
@@ -101,7 +107,8 @@ class Reader:
         unlisted = scan.dead - len(listed)
         if unlisted > 0:
             scan.cut.add(DEAD)
-        died_unwritten = scan.passed_dead > self._other_dead  # by the clock, or by a change in another table
+        # Rows became dead without a write: by the clock, or by a change in another table.
+        died_unwritten = scan.passed_dead > self._other_dead
         self._other_dead = sum(items for group, (items, _) in scan.counts.items() if group.state == DEAD) - len(listed)
         self._has_more_dead = (
             len(newest) == self._limits[DEAD] or died_unwritten or (self._has_more_dead and before is not None)

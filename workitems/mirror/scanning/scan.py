@@ -9,9 +9,9 @@ from fencewatch.workitems.mirror.table.profile import DEAD
 from fencewatch.workitems.mirror.table.rows import MOST_TENANT_BYTES, has_identity
 from fencewatch.workitems.mirror.table.table import Table
 
-OLD_SECONDS = 7 * 24 * 3600  # a row that died so long before the table was first read is only counted
+OLD_SECONDS = 7 * 24 * 3600  # a row that died this long before the table was first read is only counted
 OVERDUE_SECONDS = 300  # as in fencewatch.take_scan
-# Dead rows without a time that were there before the first reading. They may all be old, so all or none are listed.
+# Dead rows that have no timestamp and predate the first scan. They may all be old, so either all or none are listed.
 UNDATED = "undated"
 _FLAW = """
 CASE WHEN state IS NULL THEN 'unmapped'
@@ -22,7 +22,7 @@ _IS_UTF8 = r"'^([\x01-\x7f]|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\x
 # The first condition finds the rows. The second tells partitions apart, and IS TRUE keeps it from becoming a join.
 _NOT_PASSED = """t.ctid = ANY (ARRAY(SELECT unnest(m.places) FROM fencewatch_met m))
     AND ((t.tableoid, t.ctid) IN (SELECT m.part, unnest(m.places) FROM fencewatch_met m)) IS TRUE"""
-# It names one version of a row as `version` does, but costs a fraction of that.
+# A stamp identifies one version of a row, as `version` does, but is much cheaper to compute.
 _STAMP = "hashtextextended(state || tenant_id || xid::text, hashtidextended(place, part::bigint))"
 _NEXT_XID = "pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
 
@@ -52,11 +52,11 @@ class Ranked(NamedTuple):
 
 
 class Known(NamedTuple):
-    """What the last scan has found. The next one passes over stuck and unlisted dead rows that nobody has written since."""
+    """The last scan's findings, with which the next scan passes over unchanged stuck rows and unlisted dead rows."""
 
     basis: tuple[object, ...]
     oldest_xid: int
-    listed_dead: set[str] | None  # their places; None if all dead rows are to be read
+    listed_dead: set[str] | None  # the ctids of the listed dead rows; None if all dead rows are to be read
     versions: Stamped
 
 
@@ -73,8 +73,8 @@ class Scan:
     stuck: int = 0  # claimed, unknown and quarantined rows so far
     passed_dead: int = 0
     pages: int = 0  # of the table, or of its largest partition
-    files: str = ""  # of the table. A rewrite changes them, and each row's place
-    oldest_xid: int = 0  # of the transactions that ran when it began
+    files: str = ""  # the table's file nodes. A rewrite changes them, and every row's ctid
+    oldest_xid: int = 0  # the oldest transaction that was running when the scan began
     newest: float = 0.0  # the latest updated_at
     has_index: bool = True
     share: float | None = 0.0  # the fraction of the table scanned so far, or None if unknown
@@ -144,9 +144,10 @@ SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= {M
 
 
 def _met(table: Table, known: Known, keys_of_slice: str, last: str) -> str:
-    """Return a WITH query that counts the slice's rows that need no reading, and collects the others' places.
+    """Return a WITH query that counts the slice's rows that need no reading, and collects the ctids of the others.
 
-    `state` is null for those others. A live lease may be in another table, so it is always read.
+    `state` is null for those others. A claim with a live lease is always read, because the lease may be in another
+    table.
     """
     places = ",".join(f'"{place}"' for place in known.listed_dead or ())
     is_unlisted = "false" if known.listed_dead is None else f"(t.ctid = ANY ('{{{places}}}'::tid[])) IS FALSE"

@@ -1,9 +1,9 @@
-"""The versions of the stuck rows that scans have read, by their stamps (scan.py)."""
+"""Maps the stamp of each stuck row that a scan has read (a cheap hash, see scan.py) to the row's version."""
 
 import struct
 from collections.abc import Collection, Iterable
 
-SLACK = 1.5  # entries for each mirrored row
+SLACK = 1.5  # how many entries per mirrored row may build up before pruning
 _BUCKETS = 4096
 _ENTRY = struct.Struct("8sq")  # a stamp and a version
 
@@ -11,7 +11,7 @@ _ENTRY = struct.Struct("8sq")  # a stamp and a version
 class Stamped:
     """A map from stamps to versions, in packed buckets, because a dict would take seven times the memory.
 
-    Scans hand it on, because building it anew would be most of their work.
+    Each scan hands the map to the next, because rebuilding it would be most of a scan's work.
     """
 
     def __init__(self) -> None:
@@ -38,6 +38,7 @@ class Stamped:
             for bucket in self._buckets:
                 newest = dict(_ENTRY.iter_unpack(bytes(bucket)))
                 bucket[:] = b"".join(_ENTRY.pack(*entry) for entry in newest.items() if entry[1] in mirrored)
-        if sum(map(len, self._buckets)) > most:  # under a mapping, a write may keep the version
+        # Under a mapping, a write may change the stamp but keep the version, so stale entries survive pruning.
+        if sum(map(len, self._buckets)) > most:
             for bucket in self._buckets:
                 bucket.clear()

@@ -51,7 +51,10 @@ def is_typed_by_column(*, using: str) -> bool:
 
 
 def why_not_served(*, using: str = "keeper") -> str | None:
-    """Return why this process must not serve the installation: only one of the two knows of an attached table."""
+    """Return why this process must not serve the installation, or None.
+
+    The process's settings and the database must agree on whether a table is attached.
+    """
     return why_not_matched(is_attached=fetch_value("SELECT fencewatch.is_attached()", using=using))
 
 
@@ -112,7 +115,7 @@ def attach(
 
 
 def _subject(before: Description | None, described: Description) -> dict[str, Any]:
-    """Return all of a description for its audit entry. What a profile changes stands under `was` and `is`."""
+    """Return the subject of the audit entry for `described`. A profile's changed keys go under `was` and `is`."""
     now = _audited(described)
     if before is None or not isinstance(described, Profile):
         return now

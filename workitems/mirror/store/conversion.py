@@ -14,7 +14,7 @@ from fencewatch.workitems.states import GAVE_UP, State
 from fencewatch.workitems.text.error_kinds import NO_CODE, is_token, shown_code
 
 _MOST_ATTEMPTS = 1_000_000_000
-_MOST_REFERENCE_BYTES = 2_500  # an index holds it
+_MOST_REFERENCE_BYTES = 2_500  # it must fit in an index entry
 _EARLIEST, _LATEST = 946_684_800.0, 221_845_219_200.0  # the years from 2000 to 8999, as in Fencewatch's work table
 
 
@@ -53,7 +53,10 @@ def as_gone(table: Table, item: Item, *, is_deleted: bool) -> dict[str, Any]:
 
 
 def _fault(table: Table, row: Row, code: str | None) -> str:
-    """Return what names the item's cause in place of its outcome `code`, or "" if that code does (labels.sql)."""
+    """Return the label that names the item's cause in place of its outcome `code`, or "" if none is needed.
+
+    See labels.sql.
+    """
     if row.state not in PARKED:
         return ""
     read, own = table.profile.read, row.outcome_code or ""
@@ -61,12 +64,12 @@ def _fault(table: Table, row: Row, code: str | None) -> str:
     has_text = "error" in read or not (is_declared or is_token(own))
     error = row.error_excerpt.decode(errors="replace") if row.error_excerpt and has_text else None
     shown = shown_code(code, error, is_declared=is_declared)
-    # With an `error`, rows that have the same code may differ in their kind.
+    # If the profile reads an `error`, rows with the same code may have different kinds of error.
     return shown or NO_CODE if "error" in read or not code == shown == shown_code(code) else ""
 
 
 def _may_have_acted(table: Table, row: Row) -> bool:
-    """Return False only for a row that was never claimed. Attempts do not show that, for some count only retries."""
+    """Return False only for a row that was never claimed. Zero attempts is no proof: some queues count only retries."""
     proves = (State.QUEUED, State.QUARANTINED, State.FAILED_TERMINAL) if table.mapped else (State.QUEUED,)
     if row.state not in proves or row.attempts:
         return True
@@ -82,7 +85,7 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
     marks = [*of_claims, *(name for name in ("error", "outcome_code") if name in profile.read)]
     marks += ["payload_hash"] * (row.payload_hash is not None) + [*STILL_CLOCKS] * ("fence" not in marks)
     marks += ["payload"] * (row.payload is not None)
-    # `state` may quarantine a row by its error, which a clean-up may set to null.
+    # `state` may derive "quarantined" from the row's error. A clean-up that clears the error must not look like a run.
     marks += ["own_state"] * (row.own_state != State.QUARANTINED or "error" not in marks)
     keys = {name: _short(sql[name], profile.time_zone * (name in STILL_CLOCKS)) for name in marks}
     facts = {
@@ -97,7 +100,8 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
         facts["why_not"] = row.why_not
     if profile.read.keys() >= {"payload", "payload_hash"}:
         facts["payload"] = row.payload
-    # Schema 20 marked `updated_at` under the running clock. Without a write since, that mark is one of these.
+    # Schema 20 hashed `updated_at` as evaluated with the real clock. If the row was not written since, that stored mark
+    # equals one of these three.
     if "fence" not in marks and row.updated_at and sql["updated_at"] != sql["updated_late"]:
         times = (row.updated_at, row.updated_early, row.updated_late)
         facts["former_marks"] = {_short(sql["updated_at"], profile.time_zone): list(map(_mark, times))}
@@ -113,7 +117,7 @@ def _short(*values: object) -> str:
 
 
 def moment(seconds: float | None, skew: float = 0.0) -> str | None:
-    """Return Unix seconds of the team's as a time of Fencewatch's, in ISO 8601."""
+    """Convert Unix seconds on the team's clock to an ISO 8601 time on Fencewatch's clock."""
     if seconds is None:
         return None
     return datetime.datetime.fromtimestamp(min(max(seconds + skew, _EARLIEST), _LATEST), datetime.UTC).isoformat()

@@ -1,8 +1,8 @@
--- What Fencewatch has decided about a row under a profile, and when a reading ends that. The team's table has no word
--- for "cancelled" or "taken from its worker", so an item keeps its own state while its row stays parked.
+-- Fencewatch's decisions about a row under a profile, and when a new reading of the row ends them. The team's table has
+-- no state for "cancelled" or "taken from its worker", so an item keeps its own state while its row stays parked.
 --
--- A row's `facts` (conversion.py) hold its `marks`: a hash of each value that a run would change, by a hash of the SQL
--- that reads it. So a changed profile loses only the marks that it reads in another way.
+-- A row's `facts` (conversion.py) hold its `marks`: a hash of each value that a run would change, keyed by a hash of
+-- the SQL that reads the value. So a changed profile loses only the marks whose SQL has changed.
 
 -- True if a row has not run since it was last read or written, as far as a reading can tell. A value that has become
 -- null is no evidence, because clean-ups do that.
@@ -66,7 +66,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND fencewatch.context_sees(w.tenant_digest)
 $$;
 
--- The number of dead rows that need nobody any more. They take no place from those that do.
+-- The number of dead rows that no longer need an operator. They do not count towards the limit of listed dead rows.
 CREATE OR REPLACE FUNCTION fencewatch.decided_dead() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT count(*) FROM fencewatch.mirrored_row m
@@ -76,7 +76,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
                  WHERE (w.tenant_id, w.operation_id) = (m.tenant_id, coalesce(m.item_operation, m.operation_id))))
 $$;
 
--- Leave a row with its item if its tenant has become null, as by a clean-up.
+-- If a row's tenant has become null, as after a clean-up, give it its item's tenant, so that it keeps that item.
 CREATE OR REPLACE FUNCTION fencewatch.with_known_tenants(given fencewatch.read_row[]) RETURNS fencewatch.read_row[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_agg(coalesce((SELECT jsonb_populate_record(r, jsonb_build_object('tenant_id', m.tenant_id))
@@ -88,7 +88,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
       FROM unnest(given) r
 $$;
 
--- Mark the first item with each operation id that one of these rows repeats.
+-- For each of these rows that repeats an operation id, set had_twin on the first item with that id.
 CREATE OR REPLACE FUNCTION fencewatch.note_repeated_ids(given fencewatch.read_row[]) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.mirrored_row m SET had_twin = true
@@ -99,8 +99,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
                                    WHERE r.item_operation <> r.operation_id))
 $$;
 
--- Give each row its item's operation id. A profile's own operation_id need not be unique, so each further row with an
--- id is named with its key.
+-- Give each row its item's operation id. A profile's operation_id need not be unique, so the second and later rows with
+-- the same id get their key appended to it.
 CREATE OR REPLACE FUNCTION fencewatch.with_item_names(given fencewatch.read_row[]) RETURNS fencewatch.read_row[]
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_agg(CASE WHEN (n.r).state <> 'gone' AND NOT (n.r).is_shared

@@ -1,6 +1,6 @@
 """Keeps each item with its row when a new profile describes the attached table, or refuses that profile.
 
-The rows decide, not the text: a renamed column or a reworded expression that reads the same ids passes.
+The check compares rows, not SQL text: a renamed column or a reworded expression passes if it reads the same ids.
 """
 
 import contextlib
@@ -29,9 +29,10 @@ _ITEMS = """
 SELECT item_id, tenant_id, operation_id, coalesce(item_operation, operation_id), row_key, version IS NULL
   FROM fencewatch.mirrored_row WHERE item_id > %s AND tombstone IS NULL ORDER BY item_id LIMIT %s
 """
-# An item that moves to a tenant may lose the longer name that shows it to have a twin.
+# A twin is another row with the same operation id. An item that moves to a tenant may lose the suffix of its name that
+# shows that it has a twin, so record that first.
 _MARK_TWINS = "UPDATE fencewatch.mirrored_row SET had_twin = true WHERE item_operation IS NOT NULL"
-# It has none only if the other rows with its operation id are known to be in other tenants.
+# Clear the flag again only if all other rows with the item's operation id are known to be in other tenants.
 _PART_TWINS = """
 UPDATE fencewatch.mirrored_row m SET had_twin = false
   FROM (SELECT item_id, count(*) OVER everywhere > 1 AND bool_and(tenant_id <> %s) OVER everywhere
@@ -57,7 +58,7 @@ class _Item(NamedTuple):
         return int(rest.removeprefix(" (row ").removesuffix(")")) if rest.startswith(" (row ") else 1
 
     def named_with_key(self) -> "_Item":
-        """Return the item under the name of a further row with its operation id (fencewatch.with_item_names)."""
+        """Return the item with its row's key appended to its name, as fencewatch.with_item_names does for a twin."""
         key = ",".join(self.row_key) if self.row_key else f"lost, item {self.item_id}"
         return self._replace(item_operation=f"{self.operation_id} (key {key})")
 
@@ -97,7 +98,7 @@ def follow(connection: psycopg.Connection[Any], source: Reads, table: Table) -> 
         if change.adds_tenant:
             connection.execute(_MARK_TWINS)
         expected = found = 0
-        has_tenant: set[bool] = set()  # of the rows that had one
+        has_tenant: set[bool] = set()  # for the rows that had a tenant: whether they still have one
         for items in _batches(connection):
             rows = change.rows_of(items)
             expected, found = expected + sum(not item.has_vanished for item in items), found + len(rows)
@@ -154,14 +155,17 @@ class _Change:
 
     @property
     def renamed(self) -> str:
-        """The profile's key, "table" or "key", whose former value names nothing now. Empty if both still do."""
+        """The profile's key, "table" or "key", whose former value names something that is gone. Empty if neither."""
         if self.before.table != self.table.name:
             return "table"
         return "" if self.table.relation.columns.keys() >= set(self._former_key) else "key"
 
     @cached_property
     def reworded(self) -> list[str]:
-        """The ids that may be read in another way. If any other differs, the row has changed, which a scan follows."""
+        """The ids that the new profile may read differently.
+
+        If any other id differs, the row itself has changed, and a scan will pick that up.
+        """
         is_same = self.keeps_key and not self.renamed and not self._changes_zone
         return [name for name in _IDS if not is_same or self._former_ids.get(name) != self.table.profile.read.get(name)]
 
@@ -197,7 +201,7 @@ class _Change:
         return bool(self.table.times_in_ids) and self.before.time_zone != self.table.profile.time_zone
 
     def _in_tenant(self, item: _Item, tenant_id: str) -> _Item:
-        """Return the item in its tenant, where its operation id may no longer be another row's too."""
+        """Return the item moved to `tenant_id`. It drops its name's suffix if it is the first there with its id."""
         if tenant_id == item.tenant_id or item.place > 1:
             return item._replace(tenant_id=tenant_id)
         is_first = (tenant_id, item.operation_id) not in self._arrived
@@ -218,7 +222,7 @@ class _Change:
     def require_tombstones(self, connection: psycopg.Connection[Any], *, is_proved: bool) -> None:
         """Raise CannotWatch if the rows of removed items would get other ids, and so come back without their decisions.
 
-        `is_proved`: the rows of some items have kept their ids.
+        `is_proved` is true if the rows of some items were found with their ids unchanged.
         """
         table, value = self.table, self.table.values
         statement = (
@@ -241,7 +245,7 @@ class _Change:
         if not keyed:
             return {}
         columns = [list(column) for column in zip(*(key for _, key in keyed), strict=True)]
-        try:  # the former key may have no index any more, so the statement gets as long as one on a view
+        try:  # the former key may no longer have an index, so allow the longer timeout of a view
             rows = self.source.read(self._statement, columns, OF_VIEW | self.table.settings)
         except psycopg.DataError:  # its message would quote a row
             key = self.renamed or " or ".join(f"read.{name}" for name in self.reworded)

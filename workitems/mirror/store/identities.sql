@@ -52,7 +52,7 @@ BEGIN
     END IF;
 END $$;
 
--- Let the former digests lead to the items. Sealed audit entries name them, so they do not expire.
+-- Make the items' former digests resolve to them. Sealed audit entries name those digests, so the links never expire.
 CREATE OR REPLACE FUNCTION fencewatch.follow_links(renamed fencewatch.renamed_item[]) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     UPDATE fencewatch.item_key k
@@ -100,7 +100,7 @@ BEGIN
       FROM unnest(renamed) r WHERE i.item_id = r.item_id;
 END $$;
 
--- An item's legal hold moves with it. One on its former tenant stays, and is repeated on its new one.
+-- An item's legal hold moves with the item. A hold on its former tenant stays, and is copied to its new tenant.
 CREATE OR REPLACE FUNCTION fencewatch.follow_holds(renamed fencewatch.renamed_item[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -126,7 +126,8 @@ CREATE POLICY owner_add_tenant ON work_event FOR UPDATE TO fencewatch_owner
     USING (current_setting('fencewatch.moves', true) = 'main'
            AND EXISTS (SELECT FROM attachment a WHERE coalesce(a.names -> 'columns' ->> 'tenant_id', '') = ''));
 
--- Rows without a tenant (table.NO_TENANT) may be anybody's, so only a role in all tenants shows them.
+-- Rows without a tenant (NO_TENANT in table/table.py) may belong to any tenant, so only a user with a role in all
+-- tenants sees them.
 CREATE OR REPLACE FUNCTION fencewatch.refuse_no_tenant() RETURNS trigger
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

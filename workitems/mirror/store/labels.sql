@@ -1,8 +1,8 @@
--- A row's labels: the kind of its error, and its profile's reasons against a write. They are no part of its version, so
--- a change of them voids nothing.
+-- A row's labels: the kind of its error, and its profile's reasons against a write. They are not part of the row's
+-- version, so a change of labels voids no verdict, check, request or batch.
 --
--- Where pages show something else than an item's outcome code, its `fault` has that (text/error_kinds.py), and alone
--- names its cause. The reasons are in `facts`, by the name of the SET list.
+-- If pages show a label other than the item's outcome code, the item's `fault` holds that label (text/error_kinds.py),
+-- and it alone names the item's cause. The reasons are in `facts`, keyed by the name of the SET list.
 
 -- The next rows whose labels are due (relabel_time), in the form of missed_items.
 CREATE OR REPLACE FUNCTION fencewatch.items_to_relabel(most int)
@@ -17,8 +17,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      LIMIT most
 $$;
 
--- Store the labels of a locked item's row, unless the mirror has another version of it. An item that has the outcome
--- code of an action is shown by that.
+-- Store the labels of a locked item's row, unless the mirror has another version of the row. If an action has set the
+-- item's outcome code, pages keep showing that code.
 CREATE OR REPLACE FUNCTION fencewatch.take_labels(r fencewatch.read_row, of_item bigint) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -38,7 +38,8 @@ BEGIN
      WHERE w.tenant_id = r.tenant_id AND w.operation_id = r.item_operation AND w.state = r.state AND w.fence = of_fence
        AND w.outcome_code IS NOT DISTINCT FROM r.outcome_code AND w.fault <> r.fault
     RETURNING w.job_type INTO of_type;
-    IF FOUND AND r.fault <> '' THEN   -- who has the cause of its outcome code gets that of its kind
+    -- Whoever has taken the cause for the outcome code also gets the cause for this error kind.
+    IF FOUND AND r.fault <> '' THEN
         INSERT INTO fencewatch.taken_cause
         SELECT (jsonb_populate_record(t, jsonb_build_object('because', '', 'fault', r.fault, 'notify_at', NULL))).*
           FROM fencewatch.taken_cause t

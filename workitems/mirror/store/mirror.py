@@ -23,7 +23,7 @@ class Mirror:
 
     def __init__(self, connection: psycopg.Connection[Any]) -> None:
         self._connection = connection
-        self._described = "{}"  # what `description` has returned last
+        self._described = "{}"  # the JSON of the description that was last loaded
 
     @classmethod
     @contextlib.contextmanager
@@ -48,7 +48,7 @@ class Mirror:
         return from_stored(json.loads(self._described))
 
     def first_read(self) -> FirstRead:
-        """Return when the table was first read. `take_server` notes it."""
+        """Return when the table was first read, as recorded by `take_server`."""
         return FirstRead(*self.call("SELECT * FROM fencewatch.first_read()")[0])
 
     def decided(self) -> int:
@@ -86,12 +86,12 @@ class Mirror:
         return [Item(*row) for row in self.call("SELECT * FROM fencewatch.items_to_relabel(%s::int)", most)]
 
     def close_tombstones(self, scan: Scan, versions: Collection[int]) -> None:
-        """Stop expecting the rows with these versions whose items were removed."""
+        """Stop expecting the rows that have these versions and whose items were removed (tombstones.sql)."""
         statement = "SELECT fencewatch.close_tombstones(%s::bigint[], %s::text[])"
         self.call(statement, array_text(list(versions)), array_text(sorted(scan.cut)))
 
     def take_server(self, server: Server) -> None:
-        """Store the team's server. If it is another one, or has gone back, this suspends all actions."""
+        """Store the identity of the team's server. If it is another server, or was restored, suspend all actions."""
         statement = "SELECT fencewatch.take_server(%s::jsonb, %s, to_timestamp(%s))"
         self.call(statement, json.dumps(server.identity), server.next_xid, server.read_at)
 
@@ -127,7 +127,7 @@ class Mirror:
     def take_scan(
         self, scan: Scan, server: Server, *, began_at: float, is_complete: bool, doubts: Sequence[str] = ()
     ) -> None:
-        """Store the status and the counts of a scan. Pages will judge leases as of the time at which `server` was read."""
+        """Store a scan's status and counts. Pages will judge leases as of the time at which `server` was read."""
         table = scan.table
         status = {
             "table_name": table.name,

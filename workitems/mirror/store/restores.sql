@@ -1,7 +1,7 @@
--- What a move of a row, or a restore of the team's database, takes back. Verdicts, checks, requests and batches are
--- bound to a fence. Here the fence is the team's, and may stay or go back while the row changes.
+-- Voids pending decisions when a row changes or the team's database is restored. Verdicts, checks, requests and batches
+-- are bound to a fence, but here the fence is the team's, and may stay the same or go back while the row changes.
 
--- Void what was decided about an item, as far as its new fence does not.
+-- Void those verdicts, checks, requests and batch entries of an item that its new fence does not void already.
 CREATE OR REPLACE FUNCTION fencewatch.void_for_row(item fencewatch.work_item) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -49,7 +49,8 @@ BEGIN
     END IF;
 END $$;
 
--- End that suspension, and return whether there was one. The setting fencewatch.reason is for the audit log.
+-- End the suspension of suspend_mirror, and return whether there was one. The setting fencewatch.reason is for the
+-- audit log.
 CREATE OR REPLACE FUNCTION fencewatch.resume_mirror() RETURNS boolean
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -66,8 +67,8 @@ BEGIN
     RETURN true;
 END $$;
 
--- Compare the team's server with the one that was read last, and suspend if it is another one, or has gone back. A part
--- of its identity that a service does not tell is left out.
+-- Compare the team's server with the one that was read last, and suspend actions if it is another server or its
+-- transaction ids have gone back. Parts of the identity that a hosting service does not reveal are not compared.
 CREATE OR REPLACE FUNCTION fencewatch.take_server(identity jsonb, their_next_xid bigint, read_at timestamptz)
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' AS $$

@@ -30,8 +30,8 @@ LANGUAGE sql STABLE
 RETURN least(w.lease_expires_at, w.claimed_at + (SELECT make_interval(secs => t.progress_seconds)
                                                    FROM fencewatch.job_type t WHERE t.name = w.job_type));
 
--- The rows to look up by key at the end of a scan: those with the versions that it has not met, those that share an
--- identity, and the claims that would have stalled while it ran.
+-- The rows to look up by key at the end of a scan: those whose versions the scan has not seen, those that share an
+-- identity, and the claims that would have stalled while the scan ran.
 CREATE OR REPLACE FUNCTION fencewatch.missed_items(versions bigint[], since timestamptz, until timestamptz)
 RETURNS TABLE (item_id bigint, tenant_id text, operation_id text, item_operation text, row_key text[], row_state text,
                is_kept boolean)
@@ -70,8 +70,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      WHERE m.item_id = of_item
 $$;
 
--- The number of changes to an item's row that its state and fence do not show: the team's own UPDATE, or a restore. It
--- is 0 again when the fence rises. An action names it, or means 0.
+-- An item's revision: the number of changes to its row that its state and fence do not show, such as the team's own
+-- UPDATE or a restore. It returns to 0 when the fence rises. An action names the revision that its user saw; the
+-- default is 0.
 CREATE OR REPLACE FUNCTION fencewatch.revision_of(of_item bytea) RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT m.moves::bigint
@@ -110,7 +111,8 @@ BEGIN
                    WHERE i IS NOT NULL AND NOT EXISTS (SELECT FROM fencewatch.tenant t WHERE t.tenant_id = i)
                    ORDER BY i LOOP
         PERFORM fencewatch.add_tenant(new_id, '', p[1], p[2]) FROM fencewatch.random_pads() p;
-        UPDATE fencewatch.mirrored_row m SET tenant_id = new_id   -- it was erased, and its rows are counted again
+        -- An erased tenant is back, so its tombstones count for it again.
+        UPDATE fencewatch.mirrored_row m SET tenant_id = new_id
          WHERE m.tombstone IS NOT NULL AND m.tenant_id = ''
            AND m.tombstone ->> 'tenant' = (SELECT fencewatch.salted(new_id, a) FROM fencewatch.attachment a);
     END LOOP;
@@ -127,8 +129,9 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
              LIMIT greatest(0, 500 - (SELECT count(*) FROM fencewatch.job_type))) n
 $$;
 
--- Store rows of the team's table. A locked item, and one with an open intent, is left to the next scan. An action that
--- holds the row's lock in the team's table names its item in `awaited`, and so waits for the action before it.
+-- Store rows of the team's table. A locked item, or one with an open intent, is left to the next scan. An action that
+-- holds the row's lock in the team's table passes its item as `awaited`, and so waits for the previous action on that
+-- item.
 CREATE OR REPLACE FUNCTION fencewatch.take_read_rows(rows jsonb, read_at timestamptz, awaited bytea) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' SET jit = off
 SET enable_seqscan = off AS $$
@@ -151,7 +154,8 @@ BEGIN
       WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(awaited)) FOR UPDATE;
     new_rows := fencewatch.without_item(given, a);
     IF cardinality(new_rows) > 0 THEN
-        PERFORM FROM fencewatch.tenant t   -- so that its erasure does not end without seeing the new items
+        -- Lock a tenant that is being erased, so that the erasure cannot end without seeing the new items.
+        PERFORM FROM fencewatch.tenant t
           WHERE t.tenant_id IN (SELECT r.tenant_id FROM unnest(new_rows) r) AND t.erased_since IS NOT NULL
             FOR KEY SHARE;
         PERFORM fencewatch.admit_mirrored_tenants(array_agg(DISTINCT r.tenant_id)) FROM unnest(new_rows) r;
@@ -192,8 +196,9 @@ RETURN CASE WHEN a.names -> 'columns' ->> 'job_type' <> ''
             THEN coalesce((SELECT t.name FROM fencewatch.job_type t WHERE t.name = r.job_type), 'legacy')
             ELSE fencewatch.type_of_row(r.operation_id, r.payload_ref) END;
 
--- The earliest time at which a row's claim can have begun. A claim need not set updated_at, but one that the last scan
--- did not show began after that scan did. The interval between scans does not count, or a new claim would look stalled.
+-- The earliest time at which a row's claim can have begun. A claim need not set updated_at, but a claim that the last
+-- scan did not show began after that scan began. The pause between scans is left out, or a new claim would look
+-- stalled.
 CREATE OR REPLACE FUNCTION fencewatch.claim_of_read_row(
     r fencewatch.read_row, read_at timestamptz, a fencewatch.attachment)
 RETURNS timestamptz
@@ -209,21 +214,22 @@ RETURNS boolean
 LANGUAGE sql IMMUTABLE
 RETURN state IN ('unknown', 'quarantined') OR state = 'claimed' AND (lease_until >= clock) IS NOT TRUE;
 
--- Since when a row without a time of its own has been claimable. One that the first scan finds may have waited long.
+-- Since when a row without an updated_at has been claimable. A row that the first scan finds may have waited for any
+-- length of time, hence -infinity.
 CREATE OR REPLACE FUNCTION fencewatch.due_since(r fencewatch.read_row, read_at timestamptz, a fencewatch.attachment)
 RETURNS timestamptz
 LANGUAGE sql IMMUTABLE
 RETURN CASE WHEN (r.facts -> 'is_due')::boolean AND r.updated_at IS NULL
             THEN CASE WHEN a.is_complete THEN read_at ELSE '-infinity' END END;
 
--- When to read a row's labels (labels.sql) again, or null. A reason may rest on another row, and a keeper from
--- before schema 24 sends no kind.
+-- When to read a row's labels (labels.sql) again, or null. A reason against a write may depend on another row, so it is
+-- reread each minute. A keeper from before schema 24 sends no error kind, so its rows are due at once.
 CREATE OR REPLACE FUNCTION fencewatch.relabel_time(r fencewatch.read_row) RETURNS timestamptz
 LANGUAGE sql VOLATILE
 RETURN CASE WHEN r.fault IS NULL THEN '-infinity'
             WHEN r.facts ? 'why_not' THEN clock_timestamp() + interval '1 minute' END;
 
--- Give these rows their items. A claim without a lease counts as stalled.
+-- Create the items for these rows. A claim without a lease counts as stalled.
 CREATE OR REPLACE FUNCTION fencewatch.take_new_rows(
     given fencewatch.read_row[], read_at timestamptz, a fencewatch.attachment)
 RETURNS void
@@ -258,7 +264,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
         SELECT i.*, n.operation_id AS their_operation, n.version, n.is_shared, n.is_kept, n.row_key, n.row_state,
                n.facts, fencewatch.due_since(n.whole, read_at, a) AS due_at,
                fencewatch.relabel_time(n.whole) AS relabel_at,
-               -- A profile's updated_at may be the row's creation. One that the last scan did not list has just run.
+               -- A profile's updated_at may be the row's creation time. A row that the last scan did not list has only
+               -- just run, so its settle time starts now.
                greatest(n.lease_expires_at, CASE WHEN n.facts IS NOT NULL AND a.is_complete THEN read_at END)
                AS lease_until
           -- The planner expects one row, and would nest loops for any join that it can make an inner one.
@@ -283,7 +290,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
       FROM made m
 $$;
 
--- Bring a locked item up to date with its row. Under a profile, the fence is a counter of ours, which each move raises.
+-- Bring a locked item up to date with its row. Under a profile, the fence is Fencewatch's own counter, which rises with
+-- each change of the row except a heartbeat.
 CREATE OR REPLACE FUNCTION fencewatch.take_known_row(
     r fencewatch.read_row, was fencewatch.work_item, read_at timestamptz, a fencewatch.attachment)
 RETURNS void
@@ -301,7 +309,7 @@ BEGIN
     SELECT * INTO m FROM fencewatch.mirrored_row o WHERE o.item_id = was.item_id;
     IF m.written_at >= read_at
        OR (m.version, m.is_shared) IS NOT DISTINCT FROM (r.version, r.is_shared)
-          AND (has_profile AND r.payload_hash <> was.payload_hash) IS NOT TRUE   -- it may be in another table
+          AND (has_profile AND r.payload_hash <> was.payload_hash) IS NOT TRUE   -- the payload may be in another table
           AND (r.facts -> 'payload' <> coalesce(m.facts -> 'payload', 'null')) IS NOT TRUE
        OR EXISTS (SELECT FROM fencewatch.intent i WHERE i.item_id = was.item_id) THEN
         RETURN;
@@ -318,7 +326,8 @@ BEGIN
                    facts = coalesce(r.facts, o.facts), is_shared = r.is_shared
              WHERE o.item_id = was.item_id;
             RETURN;
-        ELSIF is_same_run AND (m.is_decided OR was.closed) THEN   -- so does this one, but forms and verdicts do not
+        -- This decision stands too, but open forms and verdicts become void.
+        ELSIF is_same_run AND (m.is_decided OR was.closed) THEN
             r.state := 'unknown';
             r.outcome_code := was.outcome_code;
             r.fault := was.fault;
@@ -327,7 +336,7 @@ BEGIN
                         IS TRUE;
         went_back := r.facts #> '{fence,0}' = m.facts #> '{fence,0}'
                      AND (r.facts #>> '{fence,1}')::bigint < (m.facts #>> '{fence,1}')::bigint;
-        IF r.updated_at > read_at THEN   -- the time of a retry, for which the settle time must not wait
+        IF r.updated_at > read_at THEN   -- a future time is that of a retry, and must not delay the settle time
             r.updated_at := read_at;
         END IF;
         r.fence := was.fence + (NOT is_heartbeat)::int;
@@ -354,8 +363,9 @@ BEGIN
                lease_expires_at = CASE WHEN r.state = 'claimed'
                                        THEN coalesce(r.lease_expires_at, least(r.updated_at, read_at) - interval '1 ms')
                                   END,
-               -- The settle time counts from here, so a move that left updated_at alone counts as new. Under a
-               -- profile, lease_until sees to that, and a parked row keeps its age.
+               -- The settle time counts from updated_at, so a change that left the row's updated_at alone counts as
+               -- made now. Under a profile, lease_until restarts the settle time instead, so a parked row keeps its
+               -- age.
                updated_at = CASE WHEN r.updated_at > was.updated_at THEN r.updated_at
                                  WHEN is_heartbeat THEN was.updated_at
                                  WHEN has_profile AND is_same_run THEN least(was.updated_at, read_at)
@@ -487,7 +497,7 @@ BEGIN
              UNION ALL
             SELECT w.tenant_digest, w.state, -1, NULL FROM fencewatch.work_item w
              WHERE w.state = 'failed_terminal' AND 'failed_terminal' = ANY (cut)
-               AND (w.closed OR NOT w.closed)   -- each half has its index
+               AND (w.closed OR NOT w.closed)   -- always true, but lets the planner use the index for each value
                AND (SELECT m.is_open AND coalesce(m.row_state, w.state) = w.state FROM fencewatch.mirrored_row m
                      WHERE m.item_id = w.item_id)
              UNION ALL

@@ -1,6 +1,6 @@
--- When retention or an erasure removes an item, its row may stay in the team's table, still dead or failed. So its
--- mirrored_row stays as the row's tombstone: with the decision, and with salted hashes in place of the operation id and
--- the key. A scan passes over that row until it has run again. Then it is new work, and gets a new item.
+-- When retention or an erasure removes an item, its row may stay in the team's table, still dead or failed. So the
+-- item's mirrored_row stays as the row's tombstone: with the decision, and with salted hashes in place of the operation
+-- id and the key. A scan passes over that row until the row has run again. Then it is new work, and gets a new item.
 
 CREATE OR REPLACE FUNCTION fencewatch.salted(id text, a fencewatch.attachment) RETURNS text
 LANGUAGE sql STABLE
@@ -45,19 +45,22 @@ BEGIN
     RETURN CASE WHEN FOUND THEN OLD END;
 END $$;
 
--- Return the tombstones with a row's operation id, in its tenant. `is_own`: it is not that of another row with this id.
+-- Return the tombstones with a row's operation id, in its tenant. `is_own` is false for the tombstone of another row
+-- with the same id.
 CREATE OR REPLACE FUNCTION fencewatch.tombstones_of_row(r fencewatch.read_row, a fencewatch.attachment)
 RETURNS TABLE (m fencewatch.mirrored_row, is_own boolean)
 LANGUAGE sql STABLE
 BEGIN ATOMIC
     SELECT o, o.tombstone ->> 'key' = fencewatch.salted(coalesce(r.row_key::text, r.item_operation), a)
-              OR o.tombstone ->> 'key_columns' IS DISTINCT FROM a.names ->> 'key'   -- the keys do not compare
+              -- Keys of different columns cannot be compared.
+              OR o.tombstone ->> 'key_columns' IS DISTINCT FROM a.names ->> 'key'
       FROM fencewatch.mirrored_row o
      WHERE o.tombstone IS NOT NULL AND o.operation_id = fencewatch.salted(r.operation_id, a)
        AND (r.tenant_id = '(no tenant)' OR o.tombstone ->> 'tenant' = fencewatch.salted(r.tenant_id, a)) IS NOT FALSE;
 END;
 
--- True if a row has not run since its item was removed. The team may have written that it has ended.
+-- True if a row has not run since its item was removed. The team may have updated the row to the state that was
+-- decided.
 CREATE OR REPLACE FUNCTION fencewatch.still_rests(
     r fencewatch.read_row, m fencewatch.mirrored_row, a fencewatch.attachment)
 RETURNS boolean
@@ -77,8 +80,9 @@ BEGIN
            END;
 END $$;
 
--- Return the rows that need a new item. The tombstones of the others get their rows' versions, so that no scan reads
--- them again. One statement looks for items and tombstones, so it sees one of the two while an item is being removed.
+-- Return the rows that need a new item. For the other rows without an item, store the version in the tombstone, so that
+-- no scan reads them again. One statement looks for both items and tombstones, so it sees one of the two even while an
+-- item is being removed.
 CREATE OR REPLACE FUNCTION fencewatch.without_item(given fencewatch.read_row[], a fencewatch.attachment)
 RETURNS fencewatch.read_row[]
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -102,8 +106,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT array_agg(l.r) FROM lacking l WHERE l.buried IS NULL
 $$;
 
--- Hand on to these rows' new items what their tombstones know: that the row went back or ran after a decision, or that
--- another row had its operation id. A row's own tombstone has then served.
+-- Pass on to these rows' new items what their tombstones show: that the row's fence went back, that the row ran after a
+-- decision, or that another row had its operation id. Then delete each row's own tombstone.
 CREATE OR REPLACE FUNCTION fencewatch.inherit_from_tombstones(given fencewatch.read_row[], a fencewatch.attachment)
 RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
@@ -111,7 +115,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
       FROM unnest(given) r, fencewatch.tombstones_of_row(r, a) t
      WHERE EXISTS (SELECT FROM fencewatch.mirrored_row o WHERE o.tombstone IS NOT NULL)
        AND t.is_own AND NOT r.is_shared AND (t.m).tombstone ->> 'row' IS NULL
-       AND r.state <> 'queued'   -- nobody sees a succeeded row vanish, so this may be a new job with its id
+       AND r.state <> 'queued'   -- scans do not see a succeeded row vanish, so this may be a new job that reuses its id
        AND starts_with(fencewatch.salted(encode(r.payload_hash, 'hex'), a), (t.m).tombstone ->> 'payload')
        AND CASE WHEN r.facts IS NULL THEN r.fence < (t.m).fence
                 ELSE r.facts #> '{fence,0}' = (t.m).facts #> '{fence,0}'
@@ -135,8 +139,9 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
      WHERE o.item_id = n.item_id
 $$;
 
--- Stop expecting the rows with these versions, which a scan has not met. Without their keys, nobody can look them up.
--- One scan may miss a row that changes. If the next one misses it too, and its state is not `cut`, it has vanished.
+-- Stop expecting the rows with these versions, which a scan has not seen. A tombstone has no key by which to look them
+-- up. One scan may miss a row that changes. If the next scan misses it too, and its state is not in `cut`, the row has
+-- vanished.
 CREATE OR REPLACE FUNCTION fencewatch.close_tombstones(versions bigint[], cut text[]) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     UPDATE fencewatch.mirrored_row m SET tombstone = m.tombstone || '{"row": "vanished"}'
@@ -148,7 +153,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = of
      WHERE m.tombstone IS NOT NULL AND m.is_open AND m.version = v AND versions <> '{}'
 $$;
 
--- Return the items of a tenant's further rows with one operation id, each with the digest that this id alone has.
+-- Return the items of a tenant's rows that repeat another row's operation id, each with the digest of that bare id.
 CREATE OR REPLACE FUNCTION fencewatch.further_rows(of_tenant bytea) RETURNS TABLE (of_id bytea, op_digest bytea)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp ROWS 10 AS $$
     SELECT fencewatch.item_digest(k.inner_pad, k.outer_pad, m.tenant_id, m.operation_id), w.op_digest
@@ -162,8 +167,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp ROWS 10 AS $$
      WHERE m.tombstone ->> 'of_id' IS NOT NULL AND t.tenant_digest = of_tenant
 $$;
 
--- Compare rows, as a new profile names them, with the tombstones whose rows are still listed. Return how many rows find
--- one, and how many have the key of one but would not find it. The new profile is not stored yet.
+-- Compare rows, as a new profile names them, with the tombstones whose rows are still listed. Return how many rows
+-- match a tombstone, and how many have a tombstone's key but would not match it. The new profile is not stored yet.
 CREATE OR REPLACE FUNCTION fencewatch.match_tombstones(rows jsonb, OUT found bigint, OUT lost bigint)
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT count(*) FILTER (WHERE n.finds), count(*) FILTER (WHERE n.has_key AND NOT n.finds)
@@ -193,7 +198,8 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- A row that ran again has had two items with one digest. The second one's tombstone answers for both histories.
+-- A row that ran again has had two items with one digest. Move the first item's events to the second, whose tombstone
+-- then covers both histories.
 CREATE OR REPLACE FUNCTION fencewatch.hand_on_history() RETURNS trigger
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN

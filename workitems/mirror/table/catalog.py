@@ -27,8 +27,8 @@ _STAMP = """concat(
             FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 ORDER BY a.attnum),
     ARRAY(SELECT i.xmin FROM pg_index i WHERE i.indrelid = c.oid ORDER BY i.indexrelid),
     ARRAY(SELECT p.xmin FROM pg_policy p WHERE p.polrelid = c.oid ORDER BY p.polname))"""
-# The name is parsed as an SQL identifier first. If no such table exists, it is taken literally. With its schema, it
-# is $3 and $4, because to_regclass would need USAGE.
+# The name is parsed as an SQL identifier first. If no such table exists, it is taken literally. A name with a schema is
+# also passed as $3 (schema) and $4 (table), because to_regclass would need USAGE on that schema.
 _FIND = f"""
 SELECT format('%I.%I', n.nspname, c.relname), c.oid::bigint, c.relkind::text,
        (WITH RECURSIVE base (oid) AS (   -- the tables under a view
@@ -125,7 +125,7 @@ def find(source: Reads, table: str, *, time_zone: str = "") -> Relation | None:
 
 
 def is_current(source: Reads, relation: Relation) -> bool:
-    """Return whether the relation's name still means it, and no migration has altered it. Raises psycopg.Error."""
+    """Return whether the relation's name still refers to it, and no migration has altered it. Raises psycopg.Error."""
     statement = f"SELECT {_STAMP} FROM pg_class c WHERE c.oid = to_regclass($1)"
     return source.read(statement, [relation.name]) == [(relation.stamp,)]
 

@@ -181,7 +181,7 @@ def _in_one_trip(
 ) -> list[Any]:
     """Pipeline BEGIN, `statement` and COMMIT, so that the server never waits for this process inside a transaction."""
     errors: list[psycopg.Error] = []
-    # An error that left the block would make psycopg log the one that follows from it.
+    # Catch an error inside the pipeline block too: if it left the block, psycopg would log the follow-up error.
     with _noting(errors), connection.pipeline(), _noting(errors):
         connection.execute("BEGIN ISOLATION LEVEL READ COMMITTED READ ONLY")
         set_locally(connection, settings)

@@ -16,7 +16,10 @@ def may_hide_rows(table: Table) -> bool:
 
 
 def hidden_states(source: Reads, table: Table, rest: str, *, seconds: float = LONGEST_SECONDS) -> list[str]:
-    """Return the states of such rows among those that `rest` selects. Raises psycopg.Error, also after `seconds`."""
+    """Return the states of the hidden rows among those that `rest` selects.
+
+    Raises psycopg.Error, also if the query takes longer than `seconds`.
+    """
     statement = f"""
 SELECT DISTINCT state
   FROM (SELECT CASE WHEN ({table.unfinished}) IS NOT TRUE THEN coalesce({table.state}, 'not understood') END
@@ -28,7 +31,7 @@ SELECT DISTINCT state
 
 
 class Search:
-    """Goes through the table in steps, from its end, again and again. It stays at the pages that have such a row."""
+    """Searches for hidden rows in steps, from the table's end, over and over. It stays on pages that have one."""
 
     def __init__(self, source: Source) -> None:
         self._source = source
@@ -36,7 +39,7 @@ class Search:
         self._has_found = False
 
     def step(self, table: Table, *, pages: int) -> bool:
-        """Search the next few of the table's `pages`, and return whether such a row is known."""
+        """Search the next few of the table's `pages`, and return whether a hidden row is known."""
         if table.is_view or not may_hide_rows(table):
             return False
         self._end = min(self._end, pages) or pages
@@ -45,7 +48,8 @@ class Search:
         try:
             self._has_found = bool(hidden_states(self._source, table, chosen, seconds=2 * STEP_SECONDS))
             has_failed = False
-        except psycopg.Error:  # `unfinished` may be there to spare the scans just these rows
+        # `unfinished` may exist precisely to keep scans away from rows that fail or are slow to read.
+        except psycopg.Error:
             has_failed = True
         if not self._has_found:
             if not has_failed or self._size == 1:

@@ -1,4 +1,4 @@
-"""Turns a mapping of names into a profile. Such a table has a fence and all six states, so each action writes its row."""
+"""Turns a mapping into a profile. A mapped table has a fence and all six states, so each action writes its row."""
 
 import json
 import re
@@ -16,7 +16,7 @@ from fencewatch.workitems.states import State
 
 WRITTEN = ("state", "fence", "lease_owner", "lease_expires_at", "max_attempts", "outcome_code", "updated_at")
 TYPES = {NUMBER: ("smallint", "integer", "bigint", "numeric"), TIME: ("timestamp with time zone", WITHOUT_ZONE)}
-# The SET list that leads to each state. No file has `fail`, nor RAISE_FENCE, for a change that keeps the state.
+# The SET list that leads to each state. Only a mapping has `fail`, and RAISE_FENCE for a change that keeps the state.
 LIST_FOR = {"unknown": "park", "queued": "requeue", "succeeded": "succeed", "failed_terminal": "fail"}
 RAISE_FENCE = "raise_fence"
 _HASHED_AS_IS = (*TYPES[NUMBER], *TYPES[TIME], "bytea", "uuid")  # other types may have no hash function
@@ -31,7 +31,7 @@ class Mapped:
     names: Names
     columns: Mapping[str, Column]
     states: Mapping[str, str]
-    further_key: Sequence[Column] = ()  # what its unique key has besides the identity, such as a partition's date
+    further_key: Sequence[Column] = ()  # the other columns of the table's unique key, such as a partition's date
 
     @classmethod
     def of(cls, relation: Relation, names: Names) -> "Mapped":
@@ -42,7 +42,7 @@ class Mapped:
 
     @property
     def resolved(self) -> Names:
-        """The mapping with every column named, so that one which is later renamed is missed, and not passed over."""
+        """The mapping with every column named, so that renaming a column later is an error and not silently ignored."""
         columns = {name: self.columns[name].name if name in self.columns else "" for name in COLUMNS}
         return replace(self.names, table=self.relation.name, columns=columns)
 
@@ -102,7 +102,7 @@ class Mapped:
 
     @property
     def may_be_dead(self) -> str:
-        """The SQL condition for a failed row that may have acted, because its table has no word for doubt."""
+        """The SQL condition for a failed row that may have acted, because its table has no state for `unknown`."""
         renamed = {usual for yours, usual in self.names.states.items() if yours.lower() != usual}
         has_doubt = State.UNKNOWN in (*self.names.states.values(), *self.columns["state"].labels)
         if State.FAILED_TERMINAL not in renamed or has_doubt:
@@ -111,7 +111,10 @@ class Mapped:
         return f"(t.{code.quoted}::text IN ('abandoned', 'rejected')) IS NOT TRUE" if code else "true"
 
     def copied(self, item: Mapping[str, Any], *, outcome_code: str | None, max_attempts: int | None) -> dict[str, str]:
-        """Return an assignment for each of these two values of a row that its changed `item` replaces, by name."""
+        """Return the assignments that copy the changed `item`'s outcome code and attempt limit to its row, by name.
+
+        `outcome_code` and `max_attempts` are the row's present values.
+        """
         written, values = self.written, {}
         if item["outcome_code"] != (outcome_code or None) and "outcome_code" in written:
             values["outcome_code"] = _text_or_empty(written["outcome_code"], item["outcome_code"])

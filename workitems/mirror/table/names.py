@@ -55,7 +55,7 @@ class Names:
         )
 
     def over(self, earlier: "Names") -> "Names":
-        """Return `earlier`, changed by what this mapping names. An empty `table` names none."""
+        """Return `earlier`, overridden by what this mapping names. An empty `table` keeps the earlier one."""
         kept = {yours: usual for yours, usual in earlier.states.items() if usual not in self.states.values()}
         return Names(
             table=self.table or earlier.table,

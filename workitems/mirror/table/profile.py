@@ -20,7 +20,7 @@ READ = {
 }
 """The keys of `[read]`, with the kind of value of each."""
 LATE_WRITES = ("accepted", "rejected while parked", "rejected")
-DEAD = "dead"  # its queue gave up. Its item is unknown
+DEAD = "dead"  # the state of a row that its queue has given up on. The row's item is in the state unknown
 ROW_STATES = (*map(str, State), DEAD)
 PARKED = (DEAD, State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL)  # unless the row is claimable
 
@@ -30,12 +30,12 @@ class Library:
     """The queue library behind a built-in profile, from its section `[library]`. No SQL here is about a row."""
 
     name: str
-    columns: Sequence[str]  # that its table has in every version
+    columns: Sequence[str]  # the columns that the library's table has in every version
     known: str  # a condition: the profile was tested with this schema
     notes: Sequence[str]  # text expressions, to print at the start unless they are NULL
     has_lease: bool  # False if `lease_expires_at` is a mere time limit, which says nothing of the worker
-    goes_first: bool  # it is chosen among the queues of several libraries
-    gives_late_writes: bool  # False if the user's file declares them
+    goes_first: bool  # preferred if the database has the queues of several libraries
+    gives_late_writes: bool  # False if the user's file sets `late_writes` itself
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,12 +60,12 @@ class Profile:
 
     @property
     def tells_claims(self) -> bool:
-        """True if a new claim differs from a heartbeat. Attempts do not tell, because some count only retries."""
+        """True if the profile tells a new claim from a heartbeat. Attempts cannot: some queues count only retries."""
         return "fence" in self.read or "claim" in self.read
 
     @property
     def stored(self) -> dict[str, Any]:
-        """The profile as JSON. `read` is under `columns`, where SQL asks a mapping too what the table has."""
+        """The profile as JSON. `read` is stored as `columns`, so that SQL can query profiles and mappings alike."""
         return {
             "table": self.table,
             "key": list(self.key),

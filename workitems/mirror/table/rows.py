@@ -10,7 +10,7 @@ from fencewatch.workitems.mirror.table.table import NO_TENANT, Table
 BY_INDEX = {"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off"}
 BY_PAGES = {**BY_INDEX, "enable_indexscan": "off"}
 _BY_KEY = {"enable_seqscan": "off", "enable_hashjoin": "off", "enable_mergejoin": "off"}
-OF_VIEW = {"statement_timeout": "30s"}  # it cannot be read in slices
+OF_VIEW = {"statement_timeout": "30s"}  # a view cannot be read in slices, so it gets more time
 MOST_TENANT_BYTES, MOST_OPERATION_BYTES = 128, 2_500
 
 type Key = tuple[str, ...]  # the values of `Table.found_by`, as text
@@ -24,7 +24,7 @@ class Row(NamedTuple):
     state: str | None  # None if it is not understood
     lease_expires_at: float | None
     updated_at: float | None
-    updated_early: float | None  # table.STILL_CLOCKS
+    updated_early: float | None  # updated_at at two fixed times: see STILL_CLOCKS in table.py
     updated_late: float | None
     fence: int | None
     attempts: int | None
@@ -69,13 +69,13 @@ class Item(NamedTuple):
     is_kept: bool
 
     def key_in(self, table: Table) -> Key | None:
-        """Return the key by which to look up the row. None if it had vanished before the table got this key."""
+        """Return the key by which to look up the row. None if the row had vanished before the table got this key."""
         if table.mapped:
             return (self.tenant_id, self.operation_id)[-len(table.found_by) :]
         return tuple(self.row_key) if self.row_key and len(self.row_key) == len(table.key) else None
 
     def is_of(self, row: Row) -> bool:
-        """Return whether a row that this item's key has found is its own. Its tenant or its id may have changed."""
+        """Return whether `row`, found by this item's key, is the item's row. Its tenant or id may have changed."""
         if self.row_key is None or row.is_shared or self.item_operation.startswith(f"{self.operation_id} (row "):
             return (row.tenant_id, row.item_operation) == (self.tenant_id, self.item_operation)
         is_same = (row.operation_id, row.key) == (self.operation_id, self.row_key)
@@ -86,7 +86,7 @@ def look_up(source: Reads, table: Table, keys: Collection[Key]) -> list[Row]:
     """Return all rows that have one of these keys, and an identity that an item can have."""
     if not keys:
         return []
-    # A profile names columns without `t.`, so all other names in its reach have a prefix.
+    # A profile may name columns without `t.`, so this query's own names have the prefix fencewatch_ to avoid a clash.
     columns, value = dict(enumerate(table.found_by, start=1)), table.values
     same = " AND ".join(f"t.{column.quoted} = fencewatch_{n}::{column.type}" for n, column in columns.items())
     # Even a unique key may be repeated, by a table that inherits from this one.

@@ -21,7 +21,7 @@ SELECT date_part('epoch', CASE WHEN pg_last_wal_receive_lsn() <= pg_last_wal_rep
                                     AND EXISTS (SELECT FROM pg_stat_wal_receiver) THEN 'infinity'
                                ELSE coalesce(pg_last_xact_replay_timestamp(), pg_postmaster_start_time()) END)
 """
-# Some services refuse these functions, so each can be asked by itself.
+# Some hosting services refuse these functions, so each query can also be run separately.
 _PROBES = {
     "server": "SELECT system_identifier::text FROM pg_control_system()",
     "timeline": "SELECT CASE WHEN NOT pg_is_in_recovery() THEN left(pg_walfile_name(pg_current_wal_lsn()), 8) END",
@@ -40,10 +40,10 @@ class Server:
     identity: Mapping[str, str]  # server, timeline, database and table, as far as the service tells them
     run: str | None  # it changes with each restart and each crash
     next_xid: int
-    read_at: float  # a moment before it was read
-    skew: float  # what to add to a time of the team's, to get Fencewatch's
-    replayed_at: float  # up to when it has all commits; earlier than `read_at` only on a replica that lags
-    knows_lag: bool  # false on a replica that does not tell it, such as Aurora's
+    read_at: float  # a moment before the server was read
+    skew: float  # add this to a time on the team's clock to get the time on Fencewatch's
+    replayed_at: float  # the server has all commits up to this time; earlier than `read_at` only on a replica that lags
+    knows_lag: bool  # false on a replica that does not report its lag, such as Aurora's
 
     def is_same_as(self, identity: Mapping[str, str]) -> bool:
         """Return whether no known part of `identity` differs from this server's."""
@@ -58,7 +58,7 @@ def identify(source: Reads, table: Table, *, our_clock: Callable[[], float]) -> 
     answers = together[3:] if together else [_value(source, probe) for probe in _PROBES.values()]
     clock, next_xid, database, *_ = together or source.read(_CLOCK)[0]
     after = our_clock()
-    # The round trip counts as skew, so no lease looks expired, and no settle time over, before it is.
+    # The round trip counts as skew, so that no lease or settle time seems to end earlier than it does.
     skew = 0.0 if 0 <= after - clock < SAME_SECONDS else after - clock
     parts = dict(zip(_PROBES, answers, strict=True))
     run = parts.pop("run")

@@ -1,4 +1,4 @@
-"""Checks that a value of a profile is one SQL expression or one SET list, so that it cannot reach beyond its place."""
+"""Checks that a value of a profile is one SQL expression or SET list, so that it cannot alter the query around it."""
 
 import re
 from collections.abc import Iterator
@@ -23,7 +23,7 @@ _SOON = "(clock_timestamp() + interval '1 second')"
 
 
 class BadSql(ValueError):
-    """A text is more or less than one expression or list. The message continues a sentence about it."""
+    """A text is not exactly one expression or SET list. The message has no subject, as in "has a semicolon"."""
 
 
 def literal(text: str) -> str:
@@ -82,8 +82,8 @@ def without_alias(text: str) -> str:
 def a_moment_later(text: str) -> str:
     """Return an expression as the next transaction would evaluate it.
 
-    now() stands still in a transaction, so `run_at < now()` is false after `run_at = now()`. The second covers columns
-    that round their times.
+    now() is constant within a transaction, so `run_at < now()` is false after `run_at = now()`. One second is added for
+    columns that round their times.
     """
     return with_clock(text, _SOON)
 

@@ -18,7 +18,8 @@ from fencewatch.workitems.mirror.table.profile import ROW_STATES, WHY_NOT, Descr
 ONLY_TENANT = "main"  # the tenant id used for a table without tenants
 NO_TENANT = "(no tenant)"  # and for a row whose profile gives it none
 UNKNOWN_SCHEMA = "the queue has a schema that its profile was not tested with"
-# `updated_at` may count a due time once it has passed. Under a clock that stands still, only a write changes it.
+# A profile's `updated_at` may call now(), to count a due time once it has passed. Evaluate it at two fixed times, so
+# that only a write changes it.
 STILL_CLOCKS = {"updated_early": "to_timestamp(0)", "updated_late": "to_timestamp(2147483647)"}
 _LONGEST = {"payload_ref": 2000, "outcome_code": 100, "job_type": 100}  # characters, as in Fencewatch's work table
 # A traceback names its exception at one end or the other. Bytes are cut much faster than characters.
@@ -137,7 +138,8 @@ class Table:
         """The CREATE INDEX statement that makes scanning the unfinished rows cheap, or "" if none can be suggested."""
         if self.is_view or "unfinished" not in self.profile.read:
             return ""
-        how = "" if self.relation.kind == "p" else " CONCURRENTLY"  # PostgreSQL has that only for a single partition
+        # PostgreSQL cannot index a partitioned table concurrently.
+        how = "" if self.relation.kind == "p" else " CONCURRENTLY"
         key = ", ".join(column.quoted for column in self.key)
         return f"CREATE INDEX{how} ON {self.name} ({key}) WHERE {sql_text.without_alias(self.unfinished)};"
 
@@ -170,7 +172,7 @@ class Table:
         if "tenant_id" in read:
             values["tenant_id"] = f"coalesce(nullif({values['tenant_id']}, ''), '{NO_TENANT}')"
         values["version"] = self._version(values)  # before the payload, so that no scan reads payloads
-        if "payload" in read:  # a hash of the team's need not change with it
+        if "payload" in read:  # the team's own payload_hash need not change when the payload does
             payload = f"convert_to({self._text('payload')}, getdatabaseencoding())"
             digest = f"encode(sha256({payload}), 'hex')"
             values |= {"payload": digest} if "payload_hash" in read else {"payload_hash": digest}
@@ -188,8 +190,8 @@ class Table:
     def _version(self, values: dict[str, str]) -> str:
         """Return the SQL for a hash that changes with each write to the row, and with the profile.
 
-        A row without counters can run again and return to equal values, hence xmin. A lease in another table moves on
-        after the row's claim has ended, so it counts only while the row is claimed.
+        The hash includes xmin, because a row without counters can run again and return to the same values. A lease in
+        another table keeps changing after the row's claim has ended, so it counts only while the row is claimed.
         """
 
         def hashed(*names: str) -> str:

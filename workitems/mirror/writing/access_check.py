@@ -1,7 +1,8 @@
-"""Checks that an action could reach the team's table now. The scan cannot tell, for its connection outlives a password.
+"""Checks that an action could reach the team's table now.
 
-The keeper checks while it scans. Each web server follows it, with its own URL and from its own host, so that no check
-wakes a database that sleeps between scans.
+A scan does not prove that, because its open connection survives a change of password. The keeper checks while it scans.
+Each web server checks after the keeper has, with its own URL and from its own host, so that no check wakes a database
+that sleeps between scans.
 """
 
 import contextlib
@@ -44,7 +45,7 @@ def find_fault(address: Mapping[str, str], mirror: Mirror, *, is_keeper: bool = 
     try:
         with contextlib.closing(Transaction(address)) as theirs:
             table = inspect(theirs, from_stored(json.loads(described)))
-            if not is_keeper:  # for the keeper, another server is a restore
+            if not is_keeper:  # the keeper's scan handles another server as a restore
                 identity = {part: one for part, one in zip(("server", "database"), scanned, strict=True) if one}
                 if not identify(theirs, table, our_clock=mirror.clock).is_same_as(identity):
                     return Fault("other_url", f"its URL names {name_of(address)}")
@@ -84,7 +85,7 @@ class KeeperCheck:
         try:
             fault = find_fault(self._address, mirror, is_keeper=True)
             _store(mirror, KEEPER, self._address, fault)
-        except psycopg.Error as error:  # of Fencewatch's database: the scan must not take it for the team's
+        except psycopg.Error as error:  # an error of Fencewatch's database, which the scan must not blame on the team's
             log.error("the check of actions could not be stored: %s", cause_of(error))
             return
         if fault and fault != self.fault:
@@ -95,7 +96,7 @@ class KeeperCheck:
 
 
 def follow_keeper(mirror: Mirror, process: str) -> None:
-    """Report that this web server lives, and check its URL if the keeper has checked its own since the last time."""
+    """Record that this web server is running, and check its URL if a check is due (fencewatch.claim_access_check)."""
     if mirror.call("SELECT fencewatch.claim_access_check(%s)", process) == [(True,)]:
         try:
             address = parse_url(options.ATTACHED_URL)

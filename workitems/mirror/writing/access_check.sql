@@ -1,7 +1,8 @@
 -- The results of the checks that actions can reach the team's table (access_check.py). attachment.access_checks has an
 -- object for each process, with `seen_at` and `checked_at`, and during a fault its `code`, `detail` and `since`.
 
--- What a check must find. Zero rows: the table is read-only, and always was for this role, so no action is expected.
+-- The server, database and profile or mapping that a check must find. Returns no row if the table is read-only and
+-- always was for this role, because then no action is expected.
 CREATE OR REPLACE FUNCTION fencewatch.expected_access(of_writer text)
 RETURNS TABLE (server text, database text, names text)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -16,8 +17,8 @@ RETURN (SELECT coalesce(jsonb_object_agg(c.key, c.value), '{}') FROM jsonb_each(
          WHERE c.key = 'the keeper'
             OR (c.value ->> 'seen_at')::timestamptz > clock_timestamp() - interval '1 minute');
 
--- Note that a web server runs. Return true at first, once after each check of the keeper's, and during a fault after
--- pauses that double.
+-- Record that a web server is running, and return whether it should check now: on its first call, once after each of
+-- the keeper's checks, and during a fault after pauses that double.
 CREATE OR REPLACE FUNCTION fencewatch.claim_access_check(process text) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' AS $$
 DECLARE
@@ -47,7 +48,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_tim
                              THEN least((a.access_checks -> process ->> 'since')::timestamptz, clock_timestamp()) END))
 $$;
 
--- The keeper's fault, or else the oldest of a web server. Zero rows: there is none.
+-- The keeper's fault, or else the oldest fault of a web server. Returns no row if there is none.
 CREATE OR REPLACE FUNCTION fencewatch.access_fault()
 RETURNS TABLE (code text, detail text, process text, since timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -59,8 +60,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
      LIMIT 1
 $$;
 
--- Since when actions fail although the table is read. Zero rows: they do not, or a suspension explains it. This is
--- separate from common_troubles, because earlier releases have no description for it.
+-- Since when actions have failed although the table can be read. Returns no row if they work, or a suspension explains
+-- it. This is separate from common_troubles, because earlier releases have no description for this trouble.
 CREATE OR REPLACE FUNCTION fencewatch.cannot_act_since() RETURNS SETOF timestamptz
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT f.since FROM fencewatch.attachment a, fencewatch.access_fault() f

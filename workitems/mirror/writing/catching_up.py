@@ -16,7 +16,7 @@ from fencewatch.workitems.mirror.writing.writes import Unreachable, write_throug
 
 
 class CatchUp(contextlib.AbstractContextManager["CatchUp"]):
-    """Shares turns between the caller's thread, which has `session`, and a second one with connections of its own."""
+    """Splits a batch's items between the caller's thread, on `session`, and a second one with its own connections."""
 
     def __init__(self, session: Session, *, using: str) -> None:
         self._session, self._using = session, using
@@ -37,7 +37,7 @@ class CatchUp(contextlib.AbstractContextManager["CatchUp"]):
         self._second = None
 
     def run(self, *, stop: Callable[[], bool]) -> int:
-        """Take the turns for which a due batch has room, and return their number. Raises what `write_through` does."""
+        """Process the items that a due batch's pace allows, and return how many. Raises what `write_through` does."""
         turns = deque(fetch_all("SELECT batch_id, place, op_digest FROM fencewatch.next_turns()", using=self._using))
         if self._is_alone or len(turns) < 2:
             return self._take(turns, self._session, stop)
@@ -46,7 +46,8 @@ class CatchUp(contextlib.AbstractContextManager["CatchUp"]):
         taken = self._take(turns, self._session, stop)
         try:
             return taken + beside.result()
-        except Unreachable:  # the role may have no connection to spare. Its item waits for the next round
+        # The role may have no connection to spare. The second thread's item waits for the next round.
+        except Unreachable:
             self._is_alone = True
             return taken
 
@@ -67,5 +68,5 @@ class CatchUp(contextlib.AbstractContextManager["CatchUp"]):
                     break
                 taken += acted
         finally:
-            turns.clear()  # whatever ends one thread ends the other, after its present turn
+            turns.clear()  # when one thread stops, the other stops after its current item
         return taken

@@ -73,7 +73,7 @@ def check(table: Table, name: str, before: Row, after: Row, item: Mapping[str, A
 
 
 def foreseen(row: Row, verb: str, inputs: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return what `lists_for` needs of the item, for each state in which a requested action may leave it."""
+    """Return a stand-in item for `lists_for`, for each state in which a requested action may leave the item."""
     before = State.UNKNOWN if row.state in PARKED and verb not in ("approve", "reject") else row.state
     ended = [State.FAILED_TERMINAL] + [State.UNKNOWN] * (before != State.UNKNOWN)
     ends: dict[str, list[tuple[State, str | None]]] = {

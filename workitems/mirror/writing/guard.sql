@@ -21,7 +21,7 @@ BEGIN
     IF refused IS NOT NULL THEN
         RAISE EXCEPTION '%', refused USING ERRCODE = 'FW004';
     END IF;
-    -- The fence is the team's, so it carries no timeline of this server.
+    -- The fence belongs to the team's table, so it does not encode this server's timeline.
     NEW.fence := OLD.fence + 1;
     NEW.timeline_shift := (NEW.fence >> 32) - fencewatch.timeline();
     NEW.enqueue_timeline := fencewatch.timeline();

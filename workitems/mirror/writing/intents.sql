@@ -10,9 +10,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      LIMIT 1
 $$;
 
--- Describe the change that this transaction has made to the mirror, and not sent: the item after it, the version of the
--- row on which it rests, its event and its audit entry. It holds no raw id. The signature keeps the role that stores
--- intents from making up audit entries.
+-- Describe the change that this transaction has made to the mirror but not yet sent to the team's table: the item after
+-- the change, the row version that it is based on, its event and its audit entry. The description holds no raw id. The
+-- signature keeps the role that stores intents from making up audit entries.
 CREATE OR REPLACE FUNCTION fencewatch.unsent_change() RETURNS TABLE (change text, signature bytea)
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT c.change, fencewatch.change_signature(c.change)
@@ -87,8 +87,9 @@ BEGIN
     PERFORM set_config('fencewatch.unsent', '', true);
 END $$;
 
--- Note the row as a change has left it, so that no scan takes that change for a move. The row's outcome code may differ
--- from the action's, which its column may not hold. Under a profile, its attempts are what the SET list made of them.
+-- Record the row as an action has left it, so that no scan mistakes that write for a change by the team. The row's
+-- outcome code may differ from the action's, which the team's column may be unable to hold. Under a profile, the item
+-- takes the attempts that the SET list gave the row.
 CREATE OR REPLACE FUNCTION fencewatch.take_own_write(i fencewatch.intent) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -123,8 +124,8 @@ CREATE OR REPLACE FUNCTION fencewatch.note_failed_write(of_item bigint) RETURNS 
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s'
 AS $$ UPDATE fencewatch.mirrored_row m SET failed_at = clock_timestamp() WHERE m.item_id = of_item $$;
 
--- Note that a write or a lookup has found another row with this item's operation id. Scans do not list a row that has
--- succeeded, and the queue may delete it.
+-- Record that a write or a lookup has found another row with this item's operation id. Scans could miss that row: they
+-- do not list a row that has succeeded, and the queue may delete it.
 CREATE OR REPLACE FUNCTION fencewatch.note_shared_identity(of_item bigint) RETURNS void
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s'
 AS $$ UPDATE fencewatch.mirrored_row m SET had_twin = true WHERE m.item_id = of_item $$;

@@ -1,4 +1,4 @@
-"""Settles the intents of actions that were interrupted: asks the team's server whether each committed, and audits that."""
+"""Settles the intents of interrupted actions: asks the team's server whether each committed, and audits the answer."""
 
 import json
 import logging
@@ -44,7 +44,7 @@ def recover() -> None:
 
 
 def settle(mirror: Mirror, source: Source) -> None:
-    """Write the audit entry of each intent whose action is lost, and whose transaction has ended. Nothing is sent again."""
+    """Audit each intent whose action was interrupted and whose transaction has ended. Nothing is sent again."""
     intents = [Intent(*row) for row in mirror.call("SELECT * FROM fencewatch.open_intents()")]
     table = inspect(source, mirror.description())
     for intent in intents:
@@ -61,7 +61,7 @@ def settle(mirror: Mirror, source: Source) -> None:
 def _outcome(source: Source, table: Table, intent: Intent, key: Key | None, server: Server) -> str | None:
     """Return the audit outcome of an intent, or None while its transaction runs.
 
-    After a failover, a restore or a crash, another transaction may have the same id.
+    "committed" alone proves nothing: after a failover, a restore or a crash, another transaction may have the same id.
     """
     former = json.loads(intent.server)
     if not server.is_same_as(former["identity"]):

@@ -40,7 +40,7 @@ class Session:
         return self._ours
 
     def lock(self, item: Item, described: Description) -> tuple[Transaction, Table]:
-        """Lock the item's row in a new transaction. Return that, and the table as it is under the lock.
+        """Lock the item's row in a new transaction. Return the transaction, and the table as it is under the lock.
 
         Raises CannotWatch, TableRefused or psycopg.Error.
         """

@@ -55,7 +55,7 @@ class Transaction:
         self._connection.execute(f"BEGIN ISOLATION LEVEL READ COMMITTED; {_locally(**_SETTINGS)}; {_DURABLE}".encode())
 
     def read(self, statement: str, values: Sequence[Any] = (), settings: Mapping[str, str] | None = None) -> list[Any]:
-        """Run one statement that writes nothing, and return its rows. Its settings and its errors end with it."""
+        """Run one read-only statement, and return its rows. A savepoint confines its settings and errors."""
         try:
             self._connection.execute(f"SAVEPOINT r; {_locally(**settings or {}, transaction_read_only='on')}".encode())
             return self._connection.execute(statement.encode(), values).fetchall()
@@ -88,7 +88,8 @@ class Transaction:
         """
         lists = changes.lists_for(table, row, item)
         for n, (name, set_list) in enumerate(lists.items()):
-            # A twin may have run the operation, or may still, unless it has failed for good.
+            # Another row with this operation id may have run the operation, or may still, unless it has failed for
+            # good.
             if name == "requeue" and self.has_twin(table, row, counts_failed=False):
                 raise TableRefused("another row has its operation id", because="identity_shared")
             before, row = row, self._set(table, row, set_list, safe_for=() if n else lists)
@@ -97,7 +98,7 @@ class Transaction:
         return xid, row
 
     def rehearse(self, table: Table, row: Row, items: Sequence[Mapping[str, Any]]) -> None:
-        """Try `update` for each item, and roll it back. If the table takes none, raise what it does for the last."""
+        """Dry-run `update` for each item until one succeeds. If the table refuses all, raise the last one's error."""
         for item in items:
             passed_over = () if item is items[-1] else (TableRefused, psycopg.Error)
             with contextlib.suppress(*passed_over), self._connection.transaction(force_rollback=True):
@@ -107,7 +108,7 @@ class Transaction:
     def _set(self, table: Table, row: Row, set_list: str, *, safe_for: Collection[str]) -> Row:
         """Run one UPDATE, if the row is as it was read, and no reason has arisen against the lists in `safe_for`.
 
-        The lock does not hold the other rows and tables that a profile may read.
+        The row's lock does not ensure that, because a profile may also read other rows and tables.
         """
         names = ["state", "fence", "attempts", "payload_hash", "payload"]
         names.append("claim" if row.state == State.CLAIMED and table.profile.tells_claims else "version")
@@ -143,7 +144,7 @@ class Transaction:
         read, value = table.profile.read, table.values
         if table.mapped or "operation_id" not in read:  # the key has found all of them
             return False
-        # The ids are compared in their own types, so that the team's index serves.
+        # The ids are compared in their own types, so that the team's index can be used.
         of_row = f"FROM {table.name} t WHERE {_equal(table.key)}"
         twins = (
             f"SELECT 1 FROM {table.name} t WHERE ({read['operation_id']}) = (SELECT ({read['operation_id']}) {of_row})"
@@ -151,7 +152,8 @@ class Transaction:
         )
         if not counts_failed:
             twins += f" AND {value['state']} IS DISTINCT FROM 'failed_terminal'"
-        if (tenant := read.get("tenant_id")) and row.tenant_id != NO_TENANT:  # a row without one may be anybody's
+        # A row without a tenant may belong to any tenant.
+        if (tenant := read.get("tenant_id")) and row.tenant_id != NO_TENANT:
             of_type = f"SELECT typcategory = 'S' FROM pg_type WHERE oid = pg_typeof((SELECT ({tenant}) {of_row}))"
             ((is_text,),) = self.read(of_type, row.key)
             has_none = f"({tenant}) IS NULL" + f" OR ({tenant}) = ''" * is_text
@@ -181,7 +183,10 @@ class Transaction:
 
 @lru_cache
 def _locally(**settings: str) -> str:
-    """Return a statement that changes settings until the transaction ends. Without parameters, it can share a trip."""
+    """Return a statement that changes settings until the transaction ends.
+
+    It has no parameters, so it can share a round trip with other statements.
+    """
     calls = (f"set_config({sql.quote(name)}, {sql.quote(value)}, true)" for name, value in settings.items())
     return f"SELECT {', '.join(calls)}"
 

@@ -31,7 +31,8 @@ from fencewatch.workitems.mirror.writing.transaction import Transaction
 
 log = logging.getLogger(__name__)
 
-MOST_RUNS = 60  # of one step. Each further run follows from another item, and a step of a batch has up to 25.
+# How often one step may run. Each rerun is caused by another item, and a step of a batch has up to 25 items.
+MOST_RUNS = 60
 
 
 class Unconfirmed(FencewatchError):
@@ -62,11 +63,12 @@ def write_through[Result](
 ) -> Result:
     """Run `step` on the connection `using`, and repeat its change of one item in the attached table, if there is one.
 
-    `step` may be rolled back and run again, so it must have no effect outside that connection. It learns of what stands
-    in the way from `fencewatch.refusal`. `item` is the item that it is about, if known, or a function that finds it in
-    the step's transaction. If that item no longer has the `revision` that the user saw, the step finds it changed.
-    `asks` gives the actions that the step has requested. Their writes are tried and rolled back, so that the first user
-    learns of a refusal. Consecutive calls may share a `session`. Raises Unconfirmed, and with `can_wait`, Unreachable.
+    `step` may be rolled back and run again, so it must have no effect outside that connection. It learns of obstacles
+    in the team's table from `fencewatch.refusal`. `item` is the digest of the step's item, if known, or a function that
+    finds it in the step's transaction. If that item no longer has the `revision` that the user saw, the step finds it
+    changed. `asks` returns the actions for which the step has requested a second approver. Their writes are tried and
+    rolled back, so that the requester learns of a refusal. Consecutive calls may share a `session`. Raises Unconfirmed,
+    and with `can_wait`, Unreachable.
     """
     if not options.ATTACHED_URL:
         return step()
@@ -98,7 +100,7 @@ def write_through[Result](
 
 @dataclass(frozen=True, kw_only=True)
 class _Held:
-    """A row that is locked in the team's table, and equal to its item."""
+    """A row that is locked in the team's table, and whose item is up to date with it."""
 
     item: bytes
     item_id: int
@@ -109,11 +111,11 @@ class _Held:
 
 
 class _Write:
-    """The locked row of one step, and what stands in the way of its items."""
+    """The row that one step has locked, and the obstacles to changing the step's items."""
 
     def __init__(self, session: Session, *, can_wait: bool) -> None:
         self.obstacles: dict[int, str] = {}  # refusal codes, by item id
-        self._revisions: dict[bytes, int] = {}  # on which the decision about each item rests
+        self._revisions: dict[bytes, int] = {}  # by item, the revision that the decision is based on
         self._session, self._can_wait = session, can_wait
         self._held: _Held | None = None
 
@@ -144,7 +146,7 @@ class _Write:
             self._fail(item_id, item, error)
 
     def send(self, change: str, signature: bytes) -> bool:
-        """Commit the mirror's change in the team's table. Return False, with nothing sent, if the step must run again."""
+        """Commit the mirror's change in the team's table. Return False, with nothing sent, to rerun the step."""
         parts: dict[str, Any] = json.loads(change)
         held = self._held
         if not held or (held.item_id, held.row.version) != (parts["item"]["item_id"], parts["version"]):
@@ -176,7 +178,7 @@ class _Write:
         return True
 
     def would_take(self, asked: Sequence[Asked]) -> bool:
-        """Try the writes of requested actions. Return False if the table refuses all, so that the step must run again."""
+        """Dry-run the writes of requested actions. Return False if the table refuses all: the step must run again."""
         return not asked or any(map(self._rehearse, asked))
 
     def _rehearse(self, asked: Asked) -> bool:
@@ -210,7 +212,7 @@ class _Write:
             cause,
         )
         self.obstacles[item_id] = because
-        with contextlib.suppress(psycopg.Error):  # this action is refused without these notes too
+        with contextlib.suppress(psycopg.Error):  # the action is refused even if these notes cannot be stored
             self._mirror.call("SELECT fencewatch.note_failed_write(%s)", item_id)
             if because == "identity_shared":
                 self._mirror.call("SELECT fencewatch.note_shared_identity(%s)", item_id)
@@ -224,7 +226,7 @@ class _Write:
 
 
 def _obstacle(error: Exception) -> tuple[str, str]:
-    """Return the refusal code for an error, and its cause. A server's message about a row may quote it, and is left out."""
+    """Return the refusal code and the cause of an error. A server message that may quote a row is left out."""
     if not isinstance(error, psycopg.Error):
         return error.because if isinstance(error, TableRefused) else "read_only", cause_of(error)
     if isinstance(error, BUSY):

@@ -37,7 +37,7 @@ DOUBTS = {
     "vanished": "Unresolved rows have vanished",
     "contradicted": "Rows were written after a decision",
 }
-# Those of the scans themselves are health problems, which have their own.
+# What to do about each doubt. Doubts about the scans themselves are health problems, which have their own advice.
 NEXT_STEPS = {
     "row_security": "The dashboard shows only what Fencewatch's role may read.",
     "odd_rows": "The top of each dashboard page counts them.",
@@ -107,7 +107,7 @@ class Status:
     late_writes: str  # what the profile declares of an old worker's writes; empty under a mapping
     writes: Sequence[str]  # the keys of the profile's `[write]`
     scan_doubts: Sequence[str]  # the codes, of `DOUBTS`, that the scan itself has stored
-    database: str  # as database_name.py names it; empty until a scan has begun
+    database: str  # as mirror/table/database_name.py names it; empty until a scan has begun
     interval_seconds: int  # between two scans
     access_fault: Fault | None  # why actions fail, although they should work
     alarms: Mapping[str, int]  # the open ones, by kind
@@ -115,7 +115,7 @@ class Status:
 
     @property
     def fence_is_version(self) -> bool:
-        """True if an item's fence only counts its changes here, and is no number of the team's table."""
+        """True if an item's fence is Fencewatch's own count of its changes, and not a value from the team's table."""
         return self.has_profile
 
     @property
@@ -125,7 +125,7 @@ class Status:
 
     @property
     def other_rows(self) -> int:
-        """The number of rows in the other counts. Their states are not understood."""
+        """The number of rows in the counts that the banner omits. Their states are not understood."""
         return sum(count.items for count in self.counts[MAX_COUNTS:])
 
     @property
@@ -144,7 +144,7 @@ class Status:
 
     @property
     def is_seldom_read(self) -> bool:
-        """True if scans are so far apart that nobody may take the pages for live."""
+        """True if scans are so far apart that the pages must not be mistaken for live data."""
         return self.interval_seconds > SLOW_SECONDS
 
     @property
@@ -175,7 +175,7 @@ class Status:
 
     @property
     def parks_rows(self) -> bool:
-        """True if the table has no state for an unknown or ended item, so that its row is parked. A profile says how."""
+        """True if the table has no state for an unknown or ended item, so its row is parked as the profile says."""
         return self.has_profile
 
     @property
@@ -207,7 +207,7 @@ class Status:
         return repr((replace(self, age_seconds=0), self.is_stale))
 
     def advice(self, doubt: str) -> str:
-        """Return what follows from one of `doubts`."""
+        """Return the advice to show for one of `doubts`."""
         if doubt == "cannot_act" and self.access_fault:
             return f"{self.access_fault.reason.cause} {self.access_fault.reason.next_step}"
         return NEXT_STEPS.get(doubt, "Items may be old or missing.")
@@ -238,7 +238,7 @@ def status(*, using: str = DASHBOARD) -> Status:
     counts = [Count(*count) for count in fetch_all(_COUNTS, using=using)]
     *scan, access, alarms = fetch_row(_STATUS, using=using)
     found = Status(*scan, access and Fault(*access), json.loads(alarms or "{}"), counts)  # type: ignore[call-arg]
-    # A library that has migrated since the start may no longer do what the stored profile declares.
+    # If the library's schema was migrated since attaching, the stored profile's `late_writes` may no longer be true.
     return replace(found, late_writes=LATE_WRITES[0]) if found.read_only.startswith(UNKNOWN_SCHEMA) else found
 
 

@@ -23,7 +23,7 @@ def by_marks(evidence: Evidence) -> Lifecycle:
     stopped = [(stop.condition, stop.state)] if stop else []
     is_held, is_free, found.lease = lifecycle.holding(evidence, *HOLDING, "heartbeat", "started")
     held = [(is_held, "claimed")] if is_held else []
-    # A claim may count its attempt at once, so a held row is not dead by its count.
+    # A claim may count its attempt when it starts, so test for a held row before testing for used-up attempts.
     cases += stopped + held if dead or (stop and stop.state != "dead") else held + stopped
     waits = [one.is_unset for one in (done, cancelled) if one] + [stop.opposite if stop else ""]
     found.state = first_of(cases, "queued", between="\n    ")
@@ -34,7 +34,7 @@ def by_marks(evidence: Evidence) -> Lifecycle:
 
 
 def _endings(evidence: Evidence, found: Lifecycle) -> list[tuple[str, str]]:
-    """Return the cases of a row that has ended, and add what follows from them to `found`."""
+    """Return the (condition, state) pairs for rows that have ended. Also sets `found.moves` and `found.unfinished`."""
     done, dead, error = (evidence.mark(role) for role in ("done", "dead", "error"))
     if not done:
         fate = "waits for its next time" if lifecycle.is_recurring(evidence) else "is deleted"
@@ -66,7 +66,10 @@ def _endings(evidence: Evidence, found: Lifecycle) -> list[tuple[str, str]]:
 
 
 def _limit_reached(evidence: Evidence) -> str:
-    """Return the count at which rows seem to stay unfinished, or "". A queue that deletes rows keeps no dead ones."""
+    """Guess the attempt limit from the count at which rows stay unfinished, or return "".
+
+    There is no guess if no column marks a success: such a queue is assumed to delete its rows, also the dead ones.
+    """
     attempts, done = evidence.fields.get("attempts"), evidence.mark("done")
     if not attempts:
         return ""

@@ -14,7 +14,7 @@ _NEW_VALUE = "parked"
 
 
 class ByStatus:
-    """The values of the status by their meaning. Of several with one meaning, actions write the first."""
+    """Groups the status values by meaning. Of several values with one meaning, actions write the first."""
 
     def __init__(self, evidence: Evidence) -> None:
         self._evidence, self._status = evidence, evidence.fields["status"]
@@ -53,7 +53,7 @@ class ByStatus:
             is_held, is_free, lease = lifecycle.holding(evidence, *HOLDING)
         waiting = self._of("queued", RETRY) + self._retried
         cases = [(is_held, "claimed")] * bool(is_held) + ([(stop.condition, stop.state)] if stop else [])
-        if stop and stop.state == "unknown":  # postponed for ever, which may look like a lease
+        if stop and stop.state == "unknown":  # a row that is postponed for ever may look leased, so test for that first
             cases.reverse()
         arms = {
             value: f"'{_READ_AS.get(meaning, meaning)}'" for meaning in self._meant for value in self._meant[meaning]
@@ -110,7 +110,10 @@ class ByStatus:
         return [value for value in self._of(*_PARKING) if value not in self._retried]
 
     def _stop(self) -> Stop | None:
-        """Return what else ends a waiting row, if no status does. Failing that, add a status if the column takes one."""
+        """Return how a waiting row is stopped if no status value does that.
+
+        If no other column can stop it either, add a new status value, provided that the column accepts one.
+        """
         evidence, column = self._evidence, self._status.column
         if self._parking() and (self._meant["dead"] or not self._retried):
             return None
@@ -156,7 +159,7 @@ class ByStatus:
         return moves
 
     def _is_kept(self, column: str, value: str) -> bool:
-        """Return whether rows with this status have a value in a column, or without such rows, whether its name suits."""
+        """Return whether all rows with the status `value` have `column` set. Without such rows, guess from its name."""
         seen = self._evidence.sample.value(f"bool_and({column} IS NOT NULL) FILTER (WHERE {self._among([value])})")
         return bool(re.search("(?i)fin|end|complet", column) if seen is None else seen)
 

@@ -1,4 +1,4 @@
-"""Puts a draft together, and counts the rows as it reads them."""
+"""Assembles a draft profile, and counts the table's rows by the states that the draft gives them."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -42,14 +42,14 @@ class Draft:
     doubts: Sequence[str]
     counts: Mapping[str, int]  # of rows by state. Empty if they could not be counted
     is_sample: bool
-    grants: Sequence[str]  # that the SET lists would need
+    grants: Sequence[str]  # the GRANT statements that the SET lists would need
 
 
 def draft_of(source: Reads, relation: Relation, *, time_zone: str = "") -> Draft:
     """Draft the profile of a table that the role may read. Raises CannotWatch or psycopg.Error."""
     evidence = Evidence(source, relation, time_zone=time_zone or ASSUMED_ZONE)
     key = _key(evidence)
-    for role in ("owner", "token"):  # part of an identity, and so no claim's
+    for role in ("owner", "token"):  # a column of the key identifies the row, so it cannot describe a claim
         if role in evidence.fields and evidence.fields[role].column.name in key:
             del evidence.fields[role]
     lifecycle = ByStatus(evidence).lifecycle() if "status" in evidence.fields else by_marks(evidence)
@@ -102,7 +102,7 @@ def _read(evidence: Evidence, lifecycle: Lifecycle) -> dict[str, str]:
         "max_attempts": lifecycle.limit,
     }
     if read["outcome_code"] and _may_be_free_text(evidence, evidence.fields["outcome"]):
-        code = read.pop("outcome_code")  # it would be stored, unlike an error
+        code = read.pop("outcome_code")  # Fencewatch stores outcome codes but not errors, so read free text as an error
         read["error"] = f"nullif(concat_ws(': ', {code}, {read['error']}), '')" if read["error"] else code
     return {key: sql for key, sql in read.items() if sql}
 
@@ -114,7 +114,10 @@ def _may_be_free_text(evidence: Evidence, field: Field) -> bool:
 
 
 def _last_change(evidence: Evidence) -> str:
-    """Return the SQL for when a row last changed or fell due. Without the latter, it would at once be long due."""
+    """Return the SQL for when a row last changed or fell due.
+
+    Without the due time, a row that was scheduled long ago would look overdue as soon as it fell due.
+    """
     times = evidence.having("updated")
     if not (times and times[0].column.is_not_null):
         times += evidence.having("created", "locked", "started", "tried", "done", "dead", "cancelled")
@@ -130,7 +133,7 @@ def _last_change(evidence: Evidence) -> str:
 
 
 def _doubt_waiting(evidence: Evidence) -> None:
-    """Where no due time was found, ask about the times that a claim may wait for all the same."""
+    """If no due time was found, add a doubt that asks whether claims depend on one of the other time columns."""
     if evidence.having("due"):
         return
     known = {one.column.name for role, one in evidence.fields.items() if role != "tried"}

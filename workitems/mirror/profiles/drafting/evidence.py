@@ -1,4 +1,4 @@
-"""Collects what a table's definition and rows tell of how its workers use it."""
+"""Collects what a table's definition and rows reveal about how its workers use it."""
 
 import re
 from collections.abc import Iterable
@@ -44,7 +44,7 @@ _CAST = r"\)?(?:::[a-z ]+?)?"
 
 
 class Evidence:
-    """A table's columns by their roles, its definition and its rows. `doubts` collects what they leave open."""
+    """A table's columns by role, its definition and its rows. `doubts` collects the questions for the table's owner."""
 
     def __init__(self, source: Reads, relation: Relation, *, time_zone: str) -> None:
         self.relation = relation
@@ -65,7 +65,7 @@ class Evidence:
         return [self.fields[role] for role in roles if role in self.fields]
 
     def mark(self, *roles: str) -> Field | None:
-        """Return the first column of these roles that can be empty, so that a value in it says something."""
+        """Return the first column of these roles that can be empty, because only such a column can mark a state."""
         return next((field for field in self.having(*roles) if field.empty), None)
 
     def compared(self, conditions: Iterable[str], operators: str = "=|<>") -> list[str]:
@@ -76,7 +76,7 @@ class Evidence:
 
     @cached_property
     def allowed(self) -> list[str]:
-        """All values that the status can have, or none if its definition sets no limit."""
+        """All values that the status column allows, or an empty list if its definition does not restrict them."""
         status = self.fields["status"]
         return self.compared(self.declared("check", status), "=") or list(status.column.labels)
 
@@ -99,7 +99,7 @@ class Evidence:
 
     @cached_property
     def limit(self) -> str:
-        """The SQL for the most attempts of a row, from a column, an index or a check. Empty if none tells."""
+        """The SQL for a row's attempt limit, taken from a column, an index or a check. Empty if none gives it."""
         if "attempts" not in self.fields:
             return ""
         if "limit" in self.fields:
@@ -143,7 +143,7 @@ class Evidence:
         }
 
     def _check_marks(self) -> None:
-        """Keep a value that each new row gets from being read as its end or its claim."""
+        """Keep a column's default or blank value from being read as a sign that the row has ended or is claimed."""
         for role in ("done", "dead", "cancelled", "lease", "locked"):
             mark = self.fields.get(role)
             if not mark or mark.empty != "NULL":
@@ -157,7 +157,10 @@ class Evidence:
                 del self.fields[role]
 
     def _check_start(self) -> None:
-        """Take a start that lies ahead for the due time. One without a zone may only seem to, by some hours."""
+        """Treat the start column as the due time if some of its values are in the future.
+
+        A time without a zone gets a wider margin, because it may only seem to be some hours ahead.
+        """
         start = self.fields.get("started")
         if not start or "due" in self.fields:
             return

@@ -1,4 +1,4 @@
-"""Draft SQL for all kinds of tables: when a row is due, held or spent, and how it is parked without a state for that."""
+"""Drafts the SQL for when a row is due, held or out of attempts, and for parking it if no status does that."""
 
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -13,7 +13,7 @@ HOLDING = ("busy", "lease", "locked", "owner", "token")
 
 @dataclass(kw_only=True)
 class Lifecycle:
-    """How a table's rows move. `moves` has the assignments that reach the state of each SET list, if any do."""
+    """How a table's rows change state. `moves` has, for each SET list, the assignments that reach its target state."""
 
     state: str
     claimable: str
@@ -24,7 +24,7 @@ class Lifecycle:
 
 
 class Stop(NamedTuple):
-    """A way in which a row is out of its workers' reach."""
+    """A condition under which no worker claims a row, with the assignments that bring it about."""
 
     state: str
     condition: str
@@ -49,7 +49,7 @@ def is_due(evidence: Evidence) -> list[str]:
 
 
 def hides_while_held(evidence: Evidence) -> Field | None:
-    """Return the due time if a claim seems to move it ahead, so that it is the lease too."""
+    """Return the due time's column if a claim seems to move it ahead, so that it also serves as the lease."""
     due = evidence.fields.get("due")
     if not due or evidence.having("lease", "locked", "heartbeat"):
         return None
@@ -99,13 +99,13 @@ def holding(evidence: Evidence, *marks: str) -> tuple[str, str, str]:
 
 
 def final_mark(evidence: Evidence) -> Field | None:
-    """Return the column that marks a dead row, unless it may only tell of a failed attempt."""
+    """Return the column that marks a dead row, unless its name suggests that it may only mark a failed attempt."""
     dead = evidence.mark("dead")
     return dead if dead and not plain(dead.column.name).startswith(("fail", "isfail")) else None
 
 
 def spent(evidence: Evidence, limit: str) -> Stop | None:
-    """Return how a row runs out of attempts, if the table tells."""
+    """Return the Stop for a row that has run out of attempts, or None if the table shows no limit."""
     if left := evidence.fields.get("left"):
         return Stop("dead", f"{left} <= 0", f"{left} > 0", {left: "0"})
     if not limit:
@@ -120,7 +120,7 @@ def spent(evidence: Evidence, limit: str) -> Stop | None:
 
 
 def postponed(evidence: Evidence) -> Stop | None:
-    """Return how a row is parked by its due time, if it has one."""
+    """Return the Stop that parks a row by postponing it for ever, or None if the table has no due time."""
     due = evidence.fields.get("due")
     if due and is_recurring(evidence) and not due.column.is_not_null:
         return Stop("unknown", f"{due} IS NULL", "", {due: "NULL"})

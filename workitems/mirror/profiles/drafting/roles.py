@@ -55,7 +55,8 @@ def likely_tables(source: Reads) -> list[str]:
         roles = roles_of({column[0]: kinds_of(*column) for column in columns or ()})
         by_name = 3 * bool(TABLE_NAMES.search(table)) - 2 * bool(HISTORY_NAMES.search(table))
         scores[table] = by_name + sum(_WEIGHTS.get(role, 0) for role in roles)
-    least = min(_LEAST_SCORE, max([_LEAST_SCORE - 1, *scores.values()]))  # a weak one counts if none is better
+    # Accept a score just below the threshold if no table does better.
+    least = min(_LEAST_SCORE, max([_LEAST_SCORE - 1, *scores.values()]))
     return sorted((table for table in scores if scores[table] >= least), key=lambda table: -scores[table])
 
 

@@ -1,4 +1,4 @@
-"""Asks about the rows of a table of any size, in bounded time."""
+"""Runs queries on the rows of a table of any size in bounded time, by sampling a large table."""
 
 import contextlib
 from collections.abc import Mapping
@@ -17,7 +17,7 @@ SELECT (coalesce((SELECT sum(pg_relation_size(relid)) FROM pg_partition_tree($1:
 
 
 class Sample:
-    """All rows of a small table. Of a large or slow one, some pages from all over it and from its end."""
+    """All rows of a small table. For a large or slow table, pages from all over it plus its last pages."""
 
     def __init__(self, source: Reads, relation: Relation, settings: Mapping[str, str]) -> None:
         self._source, self._settings, self._name = source, settings, relation.name

@@ -55,7 +55,11 @@ def _stamped(evidence: Evidence, *roles: str) -> Assignments:
 
 
 def _one_more_attempt(evidence: Evidence, limit: str) -> Assignments:
-    """Raise the limit where possible, because the count may be what tells an old worker from a new one."""
+    """Return the assignments that allow one more attempt.
+
+    They raise the limit where possible, and leave the count alone, which may be what tells an old worker from a new
+    one.
+    """
     if left := evidence.fields.get("left"):
         return {left: f"greatest({left}, 1)"}
     if not limit:

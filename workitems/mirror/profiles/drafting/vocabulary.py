@@ -5,7 +5,7 @@ import re
 _AT = "(at|on|time|date|ts|timestamp|datetime)?(utc|ms|millis|unix|unixms|epoch|epochms)?"
 _HOLD = "(processing|worker|delivery|dispatch|relay)?(lease|leased|lock|locked|claim|claimed|reserved|reservation|held)"
 _DONE = "(processed|published|sent|delivered|done|handled|relayed|acked)"
-_HANDED = "(dispatched|consumed|executed)"  # beside a column for the end, this is only the beginning
+_HANDED = "(dispatched|consumed|executed)"  # if another column marks the end, these words mark only the start
 _DEAD = "(dead|deadletter|deadlettered|dlq|discarded|poisoned|exhausted|abandoned|gaveup|parked|permanentlyfailed)"
 _OF = "(job|task|work|run|event|message|delivery|processing|process|publish|send|dispatch|outbox|queue|execution|sync)"
 
@@ -99,7 +99,8 @@ ROLES = {
     ),
 }
 
-# FAILED is dead, unless the table shows that such rows are tried again. HANDED is claimed if it has a word for success.
+# FAILED counts as dead, unless the table shows that failed rows are retried. HANDED counts as claimed if the table has
+# another status for success.
 RETRY, FAILED, HANDED = "retry", "failed", "handed"
 STATES = {
     "queued": "pending queued available ready new todo waiting enqueued created received unprocessed unpublished unsent"
