@@ -151,14 +151,15 @@ class Sync:
             if time.monotonic() - shown_at > REST_SECONDS:
                 mirror.take_scan(scan, server, began_at=server.read_at, is_complete=False)
                 shown_at = time.monotonic()
-        doubts = ["hidden_rows"] * self._search.step(table, pages=scan.pages)
+        doubts = ["hidden_rows"] if self._search.step(table, pages=scan.pages) else []
         self._source.rest()
         end = identify(self._source, table, our_clock=mirror.clock)
         mirror.close_tombstones(scan, unmet)
         self._follow(mirror, scan, end, mirror.missed(unmet, since=server.replayed_at, until=end.replayed_at))
         if due := {key for item in mirror.to_relabel(most=KEYS_AT_ONCE) if (key := item.key_in(table))}:
             self._take(mirror, table, end, due)
-        doubts += ["off_clock"] * self._is_off_clock(scan, began_at=server.replayed_at, end=end)
+        if self._is_off_clock(scan, began_at=server.replayed_at, end=end):
+            doubts.append("off_clock")
         mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True, doubts=doubts)
         if table.read_only != self._read_only:
             self._read_only = table.read_only

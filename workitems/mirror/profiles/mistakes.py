@@ -35,7 +35,10 @@ class BadProfile(CannotWatch):
 
     def __init__(self, profile: Profile, mistakes: Sequence[Mistake], grants: Mapping[str, str] | None = None) -> None:
         lines = [*map(str, mistakes), *(f"{grant}  -- {key}" for grant, key in (grants or {}).items())]
-        what = " and ".join(["has mistakes"] * bool(mistakes) + ["needs privileges that the role lacks"] * bool(grants))
+        problems = ["has mistakes"] if mistakes else []
+        if grants:
+            problems.append("needs privileges that the role lacks")
+        what = " and ".join(problems)
         super().__init__("\n  ".join((f"the profile {profile.source} {what}:", *lines)))
         self.mistakes = [*mistakes, *(Mistake(key, f"needs {grant}") for grant, key in (grants or {}).items())]
 

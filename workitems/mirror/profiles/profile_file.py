@@ -82,9 +82,8 @@ def _parse(source: str) -> dict[str, Any]:
     except BadText as error:
         raise CannotWatch(f"{source} {error}") from None
     except toml.BadToml as error:
-        raise CannotWatch(
-            f"{source}{f', line {error.line}' * bool(error.line)}: this is not valid TOML. {error}"
-        ) from None
+        where = f"{source}, line {error.line}" if error.line else source
+        raise CannotWatch(f"{where}: this is not valid TOML. {error}") from None
 
 
 def _over(values: Mapping[str, Any], base: Mapping[str, Any]) -> dict[str, Any]:

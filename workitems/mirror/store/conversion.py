@@ -83,11 +83,16 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
     profile, sql = table.profile, table.values
     of_claims = [name for name in ("fence", "attempts", "claim") if name in profile.read]
     marks = [*of_claims, *(name for name in ("error", "outcome_code") if name in profile.read)]
-    marks += ["payload_hash"] * (row.payload_hash is not None) + [*STILL_CLOCKS] * ("fence" not in marks)
-    marks += ["payload"] * (row.payload is not None)
+    if row.payload_hash is not None:
+        marks.append("payload_hash")
+    if "fence" not in marks:
+        marks.extend(STILL_CLOCKS)
+    if row.payload is not None:
+        marks.append("payload")
     # `state` may derive "quarantined" from the row's error. A clean-up that clears the error must not look like a run.
-    marks += ["own_state"] * (row.own_state != State.QUARANTINED or "error" not in marks)
-    keys = {name: _short(sql[name], profile.time_zone * (name in STILL_CLOCKS)) for name in marks}
+    if row.own_state != State.QUARANTINED or "error" not in marks:
+        marks.append("own_state")
+    keys = {name: _short(sql[name], profile.time_zone if name in STILL_CLOCKS else "") for name in marks}
     facts = {
         "is_parked": row.is_parked,
         "is_due": row.state == State.QUEUED and row.is_claimable,

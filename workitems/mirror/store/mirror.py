@@ -141,7 +141,7 @@ class Mirror:
             "took_seconds": self.clock() - began_at,
             "share": scan.share,
             "is_complete": is_complete,
-            "doubts": [*doubts, *["lag_unknown"] * (not server.knows_lag)],
+            "doubts": list(doubts) if server.knows_lag else [*doubts, "lag_unknown"],
         }
         counts = [
             group._asdict() | {"items": items, "oldest_at": moment(oldest, server.skew)}

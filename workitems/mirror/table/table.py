@@ -234,7 +234,7 @@ def inspect(source: Reads, described: Description) -> Table:
         mapped = Mapped.of(relation, described)
         table = Table(relation=relation, profile=mapped.profile, mapped=mapped)
     else:
-        for mistake in key_mistakes(relation, described):
+        if mistake := next(key_mistakes(relation, described), None):
             raise CannotWatch(f"the profile's {mistake}")
         table = Table(relation=relation, profile=described)
     for column in table.key:

@@ -42,10 +42,10 @@ def lists_for(table: Table, row: Row, item: Mapping[str, Any]) -> dict[str, str]
     else:
         only_asks = state == item["state_before"] and not item["closed"]
         names = [] if row.is_parked or only_asks else ["park"]
-    for name in set(names) - write.keys():
-        raise TableRefused(f"the profile has no write.{name}", because="not_in_profile")
-    for name in row.why_not.keys() & names:
-        raise TableRefused(f"read.why_not_{name} gives a reason", because="unsafe_for_row")
+    if missing := set(names) - write.keys():
+        raise TableRefused(f"the profile has no write.{missing.pop()}", because="not_in_profile")
+    if unsafe := row.why_not.keys() & names:
+        raise TableRefused(f"read.why_not_{unsafe.pop()} gives a reason", because="unsafe_for_row")
     return {name: write[name] for name in names}
 
 
@@ -75,7 +75,7 @@ def check(table: Table, name: str, before: Row, after: Row, item: Mapping[str, A
 def foreseen(row: Row, verb: str, inputs: Mapping[str, Any]) -> list[dict[str, Any]]:
     """Return a stand-in item for `lists_for`, for each state in which a requested action may leave the item."""
     before = State.UNKNOWN if row.state in PARKED and verb not in ("approve", "reject") else row.state
-    ended = [State.FAILED_TERMINAL] + [State.UNKNOWN] * (before != State.UNKNOWN)
+    ended = [State.FAILED_TERMINAL] if before == State.UNKNOWN else [State.FAILED_TERMINAL, State.UNKNOWN]
     ends: dict[str, list[tuple[State, str | None]]] = {
         "redrive": [(State.QUEUED, None)],
         "approve": [(State.QUEUED, None)],

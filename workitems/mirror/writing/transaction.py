@@ -156,7 +156,7 @@ class Transaction:
         if (tenant := read.get("tenant_id")) and row.tenant_id != NO_TENANT:
             of_type = f"SELECT typcategory = 'S' FROM pg_type WHERE oid = pg_typeof((SELECT ({tenant}) {of_row}))"
             ((is_text,),) = self.read(of_type, row.key)
-            has_none = f"({tenant}) IS NULL" + f" OR ({tenant}) = ''" * is_text
+            has_none = f"({tenant}) IS NULL OR ({tenant}) = ''" if is_text else f"({tenant}) IS NULL"
             twins += f" AND (({tenant}) = (SELECT ({tenant}) {of_row}) OR {has_none})"
         try:
             return bool(self.read(f"{twins} LIMIT 1", row.key, table.settings))

@@ -131,7 +131,7 @@ class Status:
     @property
     def alarm_texts(self) -> Mapping[str, str]:
         """The number of alarms of each kind that has any, as `12` or `1,000+`."""
-        return {kind: f"{min(n, MAX_ALARMS):,}{'+' * (n > MAX_ALARMS)}" for kind, n in self.alarms.items()}
+        return {kind: f"{min(n, MAX_ALARMS):,}{'+' if n > MAX_ALARMS else ''}" for kind, n in self.alarms.items()}
 
     @property
     def is_stale(self) -> bool:

@@ -52,14 +52,16 @@ class ByStatus:
         else:
             is_held, is_free, lease = lifecycle.holding(evidence, *HOLDING)
         waiting = self._of("queued", RETRY) + self._retried
-        cases = [(is_held, "claimed")] * bool(is_held) + ([(stop.condition, stop.state)] if stop else [])
+        cases = [(is_held, "claimed")] if is_held else []
+        if stop:
+            cases.append((stop.condition, stop.state))
         if stop and stop.state == "unknown":  # a row that is postponed for ever may look leased, so test for that first
             cases.reverse()
         arms = {
             value: f"'{_READ_AS.get(meaning, meaning)}'" for meaning in self._meant for value in self._meant[meaning]
         }
         arms |= dict.fromkeys(waiting, first_of(cases, "queued"))
-        for went_well in evidence.having("went_well"):
+        if went_well := evidence.fields.get("went_well"):
             arms |= dict.fromkeys(self._meant["succeeded"], first_of([(went_well.is_set, "succeeded")], "dead"))
         state = "".join(f"\n    WHEN {self._sql(value)} THEN {sql}" for value, sql in arms.items())
         claimable = [self._among(waiting), *lifecycle.is_due(evidence), stop.opposite if stop else "", is_free]
@@ -100,8 +102,9 @@ class ByStatus:
                 f"Do workers try rows again that are {failed[0]}? The draft assumes so. If not, they are dead."
             )
             return True
+        hint = "An index suggests so, but not how often. " if is_polled else ""
         evidence.doubts.append(
-            f"Do workers try rows again that are {failed[0]}? {'An index suggests so, but not how often. ' * bool(is_polled)}"
+            f"Do workers try rows again that are {failed[0]}? {hint}"
             "The draft reads them as dead. If they do, correct read.state, read.claimable and write.park."
         )
         return False
@@ -153,9 +156,9 @@ class ByStatus:
                 if evidence.is_tied(one, value) and self._is_kept(str(one), value)
             ]
             moves["park"] |= stop.assignments if stop else {one: one.now for one in stamped}
-            for error in evidence.having("error"):
-                if error.column.category == "S" and evidence.is_tied(error, value):
-                    moves["park"][error] = f"coalesce({error}, 'parked')"
+            error = evidence.fields.get("error")
+            if error and error.column.category == "S" and evidence.is_tied(error, value):
+                moves["park"][error] = f"coalesce({error}, 'parked')"
         return moves
 
     def _is_kept(self, column: str, value: str) -> bool:
@@ -167,7 +170,8 @@ class ByStatus:
         if not self._meant["succeeded"]:
             return ""
         others = self._among(self._meant["succeeded"], operators=("<>", "NOT IN"))
-        others += "".join(f" OR {one.is_unset}" for one in self._evidence.having("went_well"))
+        if went_well := self._evidence.fields.get("went_well"):
+            others += f" OR {went_well.is_unset}"
         return others if self._status.column.is_not_null else f"{others} OR {self._status} IS NULL"
 
     def _doubt_values(self) -> None:
@@ -185,7 +189,7 @@ class ByStatus:
             lacking = " or ".join(state for state in ("queued", "claimed", "succeeded") if not self._meant[state])
             evidence.doubts.append(
                 f"No constraint lists the values of {name}. Does your code write others than those in read.state?"
-                + f" None was found for {lacking}." * bool(lacking)
+                + (f" None was found for {lacking}." if lacking else "")
             )
 
     def _of(self, *meanings: str) -> list[str]:

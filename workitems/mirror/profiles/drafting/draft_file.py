@@ -36,9 +36,9 @@ def as_toml(draft: Draft) -> str:
     for key in (key for key in _ABOUT if key in profile.read):
         lines += [_comment(_ABOUT[key]), f"{key} = {_string(profile.read[key], has_lines=True)}", ""]
     lines += [f"{key} = {_string(sql)}" for key, sql in profile.read.items() if key not in _ABOUT]
-    lines += [""] * bool(lines[-1]) + [
-        "[write]  # SET lists. Answer the questions above a line before you remove its #"
-    ]
+    if lines[-1]:
+        lines.append("")
+    lines.append("[write]  # SET lists. Answer the questions above a line before you remove its #")
     for name, question in QUESTIONS.items():
         proposed = f"{name} = {_string(profile.write[name])}" if name in profile.write else f"No {name} was found."
         lines += [_comment(question), f"# {proposed}", ""]

@@ -49,7 +49,8 @@ class Field:
     @property
     def now(self) -> str:
         """The SQL value that sets the column to the present time, or to true if it is a flag."""
-        unix = f"floor(extract(epoch FROM now()){f' * {self.per_second}' * (self.per_second > 1)})"
+        scale = f" * {self.per_second}" if self.per_second > 1 else ""
+        unix = f"floor(extract(epoch FROM now()){scale})"
         return {"N": unix, "S": _ISO_NOW, "B": "true"}.get(self.column.category, "now()")
 
     @property

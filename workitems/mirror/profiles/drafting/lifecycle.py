@@ -89,7 +89,7 @@ def holding(evidence: Evidence, *marks: str) -> tuple[str, str, str]:
             f"{timer.column.name} seems to be both lease and due time, so a lost worker's row shows as queued."
         )
         is_held = " AND ".join((f"{timer.time} > now()", *(f"{one} > 0" for one in evidence.having("attempts"))))
-        return is_held, f"{timer.time} <= now()" * ("lease" in evidence.fields), timer.time
+        return is_held, f"{timer.time} <= now()" if "lease" in evidence.fields else "", timer.time
     others = " or ".join(evidence.declared("locks")[:3]) or "another table"
     evidence.doubts.append(
         "Nothing shows that a worker holds a row, so none will show as stalled. That is right if workers only lock rows."
