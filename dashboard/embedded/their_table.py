@@ -6,7 +6,7 @@ import re
 import shlex
 import threading
 from argparse import ArgumentParser
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -15,10 +15,11 @@ from urllib.parse import unquote
 import psycopg
 from psycopg.conninfo import make_conninfo
 
+from fencewatch.dashboard.embedded.chosen_mapping import NamesLeftOut, check_names, require_time_zone
 from fencewatch.dashboard.embedded.chosen_profile import choose, is_spelling
 from fencewatch.dashboard.embedded.first_draft import POLICY_ERRORS, offer_draft
 from fencewatch.dashboard.embedded.table_notes import notes_on
-from fencewatch.workitems.mirror.profiles import built_in, proposal
+from fencewatch.workitems.mirror.profiles import built_in
 from fencewatch.workitems.mirror.profiles.mistakes import UnfitSchema, check_profile
 from fencewatch.workitems.mirror.scanning.reader import Reader
 from fencewatch.workitems.mirror.scanning.scan import Scan
@@ -26,7 +27,7 @@ from fencewatch.workitems.mirror.table.catalog import find
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, cause_of, parse_url
 from fencewatch.workitems.mirror.table.names import USUAL_TABLE, Names, names_of
 from fencewatch.workitems.mirror.table.profile import Description
-from fencewatch.workitems.mirror.table.table import Table
+from fencewatch.workitems.mirror.table.table import Table, inspect
 from fencewatch.workitems.text.times import duration_in
 
 LONGEST_CLAIM_SECONDS = 300
@@ -117,7 +118,8 @@ class Given:
                 if chosen:
                     table = chosen.check(source, acts=acts, say=notes.append)
                 else:
-                    table = self._without_profile(source, stored if isinstance(stored, Names) else None, acts=acts)
+                    mapping = stored if isinstance(stored, Names) else None
+                    table = self._without_profile(source, mapping, acts=acts, say=notes.extend)
             except UnfitSchema as unfit:
                 names = Names(table=unfit.profile.table, time_zone=unfit.profile.time_zone)
                 draft = offer_draft(source, names, acts=acts, command=self._command)
@@ -137,36 +139,29 @@ class Given:
         """Return --longest-claim, or its default for this table."""
         return self.longest_claim_seconds or (LONGEST_CLAIM_SECONDS if table.mapped else PROFILE_CLAIM_SECONDS)
 
-    def _without_profile(self, source: Source, stored: Names | None, *, acts: bool) -> Table:
-        is_open = not (stored or self.names.columns or self.names.states)
-        may_be_library = is_open and (self.names.table or not find(source, USUAL_TABLE))
+    def _without_profile(
+        self, source: Source, stored: Names | None, *, acts: bool, say: Callable[[list[str]], None]
+    ) -> Table:
+        """Accept the table by a built-in profile or a mapping. If neither fits and none is given, draft a profile."""
+        is_given = bool(stored or self.names.columns or self.names.states)
+        may_be_library = not is_given and (self.names.table or not find(source, USUAL_TABLE))
         if may_be_library and (profile := built_in.recognise(source, self.names.table)):
             return check_profile(source, replace(profile, time_zone=self.names.time_zone), acts=acts)
-        names = self.names.over(stored or Names())
         try:
-            return proposal.check(source, names, acts=acts)
-        except proposal.NeedsMapping as refusal:
-            if proposal.is_advisable(source, names, refusal.proposed, acts=acts, is_begun=not is_open):
-                raise CannotWatch(f"{refusal}\n{self._proposing(refusal.proposed)}") from None
-            lines = [] if is_open else [str(refusal)]
-            drafted = self.names if is_open else replace(names, table=refusal.proposed.table)
-        except POLICY_ERRORS:
-            if not is_open:
+            table = inspect(source, self.names.over(stored or Names()))
+            if table.resolved != stored:  # no guess stops a mapping that has been accepted
+                say(check_names(source, table, acts=acts, is_given=is_given))
+        except (CannotWatch, *POLICY_ERRORS) as refusal:
+            if not is_given:
+                cause = [str(refusal)] if isinstance(refusal, NamesLeftOut) else []
+                draft = offer_draft(source, self.names, acts=acts, command=self._command)
+                raise CannotWatch("\n".join((*cause, *draft))) from None
+            if stored or not isinstance(refusal, CannotWatch):
                 raise
-            lines, drafted = [], self.names
-        except CannotWatch as refusal:
-            if stored:
-                raise
-            if not is_open:
-                raise CannotWatch(f"{refusal}\nWithout --column and --state, this command drafts a profile.") from None
-            lines, drafted = [], self.names
-        raise CannotWatch("\n".join((*lines, *offer_draft(source, drafted, acts=acts, command=self._command))))
-
-    def _proposing(self, proposed: Names) -> str:
-        words = proposed.options
-        for usual, yours in self.names.columns.items():
-            words += ["--column", f"{usual}={yours}"] if usual == yours else []  # it may undo a stored name
-        return f"This mapping seems to fit. Check it, and then run:\n\n{self._command(words)}"
+            raise CannotWatch(f"{refusal}\nWithout --column and --state, this command drafts a profile.") from None
+        if acts:
+            require_time_zone(source, table)
+        return table
 
     def _command(self, options: Sequence[str]) -> str:
         """Return this command line with these `options` for the table, and without passwords."""

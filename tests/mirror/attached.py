@@ -14,7 +14,6 @@ from fencewatch.workitems.maintenance import batch_task as tasks
 from fencewatch.workitems.mirror.profiles.mistakes import check_profile
 from fencewatch.workitems.mirror.profiles.privileges import missing_grants
 from fencewatch.workitems.mirror.profiles.profile_file import read_profile
-from fencewatch.workitems.mirror.profiles.proposal import check
 from fencewatch.workitems.mirror.scanning.reader import LIMITS
 from fencewatch.workitems.mirror.store import identities
 from fencewatch.workitems.mirror.store.attachment import attach, is_typed_by_column
@@ -52,7 +51,7 @@ class Attached:
             read, mistakes = read_profile(str(file))
             self.table = check_profile(self.source, replace(read, **options), mistakes, acts=not is_temporary)
         else:
-            self.table = check(self.source, names_of(table, **options), acts=not is_temporary)
+            self.table = inspect(self.source, names_of(table, **options))
         if may_update:
             self.team.run(" ".join(missing_grants(self.source, self.table).to_write))
             self.table = inspect(self.source, self.table.resolved)

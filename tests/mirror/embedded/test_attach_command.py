@@ -186,21 +186,25 @@ def test_attach_starts_again_after_it_was_killed(shop: Team, folder: Folder) -> 
     assert "the embedded PostgreSQL has ended" in running.said
 
 
-def test_a_refusal_proposes_a_command_line_that_runs_as_printed(shop: Team, folder: Folder) -> None:
+def test_a_draft_comes_with_a_command_line_that_runs_as_printed(shop: Team, folder: Folder) -> None:
     shop.run(
         'UPDATE work_item SET state = upper(state); ALTER TABLE work_item RENAME state TO "Status";'
         ' ALTER TABLE work_item RENAME lease_expires_at TO "lockedUntil"; ALTER TABLE work_item RENAME TO "My Jobs"'
     )
     others = ["--user", "ada l", "--port", str(servers.free_port()), "--longest-claim", "90"]
     said = folder.refusal("attach", "--url", shop.url, *others)
-    assert ("sesame" in said, "The password of --url is left out" in said, folder.names) == (False, True, [])
+    assert ("sesame" in said, "The password of --url is left out" in said, folder.names) == (
+        False,
+        True,
+        ["profile.toml"],
+    )
     (line,) = re.findall(r"^  fencewatch attach (.*)$", said, re.MULTILINE)
     assert shlex.split(line)[:8] == ["--url", shop.url.replace(":sesame-open", ""), *others]
 
     (passwords := folder.path / "pgpass").write_text(f"*:*:*:{shop.role}:sesame-open\n")
     passwords.chmod(0o600)
     assert 'Attached to public."My Jobs".' in folder.attach(*shlex.split(line), PGPASSFILE=str(passwords)).said
-    folder.page("unknown")
+    wait_until(lambda: folder.ask("SELECT FROM work_item WHERE state = 'unknown'"), what="the unknown row is listed")
     assert "sesame" not in folder.file.read_text()
     assert folder.ask("SELECT DISTINCT progress_seconds FROM job_type") == [(90,)]
 

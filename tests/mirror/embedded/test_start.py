@@ -79,28 +79,6 @@ def test_a_refused_start_names_the_setting_that_a_row_security_policy_reads(team
     assert f'ALTER ROLE {team.role} SET "app.shop" = ' in refusal(team)
 
 
-@pytest.mark.parametrize(
-    ("change", "words", "is_mapped"),
-    [
-        ("ADD CHECK (status IN ('queued', 'done', 'failed', 'in_doubt'))", [], True),
-        ("ADD CHECK (status IN ('queued', 'done', 'in_doubt', 'retrying'))", [], False),
-        ("ADD CHECK (status IN ('queued', 'done'))", [], False),
-        ("ADD CHECK (status IN ('queued', 'done'))", ["--column", "state=status"], True),
-        ("ADD CHECK (status IN ('queued', 'done', 'failed'))", ["--column", "state=status"], False),
-        ("DROP fence", [], False),
-        ("DROP fence", ["--column", "fence=attempts"], False),
-    ],
-)
-def test_a_refused_start_proposes_a_mapping_if_one_fits_and_otherwise_drafts_a_profile(
-    team: Team, change: str, words: list[str], is_mapped: bool
-) -> None:
-    team.run(f"ALTER TABLE work_item RENAME state TO status; ALTER TABLE work_item {change}")
-    assert ("This mapping seems to fit" in refusal(team, *words), Path("profile.toml").exists()) == (
-        is_mapped,
-        not is_mapped,
-    )
-
-
 @pytest.mark.parametrize("flag", ["--adminurl ", "--adminurl=", "--u=", "--port ", "--port=", ""])
 def test_a_mistyped_option_shows_no_password(
     flag: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

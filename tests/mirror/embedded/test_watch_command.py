@@ -11,6 +11,7 @@ from playwright.sync_api import Page, expect
 
 from fencewatch.demo import servers
 from fencewatch.demo.descendants import all_processes, descendants
+from tests.fixtures.attach_folder import Folder
 from tests.fixtures.processes import WAIT_SECONDS, StartProcess, wait_until
 from tests.mirror.team import Team
 
@@ -49,14 +50,15 @@ def test_a_wrong_password_is_refused_before_anything_starts(team: Team, start: S
     assert folders(tmp_path) == []
 
 
-def test_a_refusal_proposes_the_whole_command_line_without_the_password(team: Team, start: Start) -> None:
+@pytest.mark.programs
+def test_a_draft_comes_with_the_whole_command_line_without_the_password(team: Team, tmp_path: Path) -> None:
     team.run("ALTER TABLE work_item RENAME state TO status")
-    process, log = start(team.url, "--user", "ann=acme")
-    assert process.wait(WAIT_SECONDS) == 1
-    url = re.escape(team.url.replace(":sesame-open", ""))
-    assert re.search(
-        rf"fencewatch watch --url {url} --port \d+ --person ann=acme --column state=status\n", log.read_text()
-    )
+    (folder := Folder(tmp_path / "ops")).path.mkdir()
+    port = servers.free_port()
+    said = folder.refusal("watch", "--url", team.url, "--port", str(port), "--user", "ann=acme", HOME=str(tmp_path))
+    url = team.url.replace(":sesame-open", "")
+    assert f"fencewatch watch --url {url} --port {port} --person ann=acme --profile profile.toml\n" in said
+    assert folder.names == ["profile.toml"]
 
 
 @pytest.mark.long

@@ -4,82 +4,12 @@ from typing import Any
 
 import pytest
 
-from fencewatch.workitems.mirror.profiles.proposal import NeedsMapping, check
 from fencewatch.workitems.mirror.store.attachment import attach as store_attachment
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Source
 from fencewatch.workitems.mirror.table.names import Names, names_of
+from fencewatch.workitems.mirror.table.table import inspect
 from tests.factories.items import add_job_type
-from tests.mirror.kinds import ROWS
 from tests.mirror.team import Team
-
-CAMEL = {
-    name: name.split("_")[0] + "".join(word.title() for word in name.split("_")[1:])
-    for name in ("tenant_id", "operation_id", "lease_expires_at", "updated_at", "max_attempts")
-}
-
-
-def renamed(**names: str) -> str:
-    return ";".join(f'ALTER TABLE work_item RENAME {usual} TO "{yours}"' for usual, yours in names.items())
-
-
-@pytest.mark.parametrize(
-    ("change", "options"),
-    [
-        (
-            f'{renamed(**CAMEL)}; ALTER TABLE work_item RENAME TO "WorkItem"',
-            '--table "WorkItem" ' + " ".join(f"--column {usual}={yours}" for usual, yours in CAMEL.items()),
-        ),
-        (
-            renamed(state="status", lease_expires_at="locked_until"),
-            "--column state=status --column lease_expires_at=locked_until",
-        ),
-        (
-            "UPDATE work_item SET state = upper(state); ALTER TABLE work_item ALTER state SET DEFAULT 'QUEUED'",
-            (
-                "--state queued=QUEUED --state claimed=CLAIMED --state succeeded=SUCCEEDED --state unknown=UNKNOWN"
-                " --state quarantined=QUARANTINED"
-            ),
-        ),
-        (
-            (
-                "DELETE FROM work_item; ALTER TABLE work_item ALTER state DROP DEFAULT,"
-                " ADD CHECK (state IN ('pending', 'running', 'done'))"
-            ),
-            "--state queued=pending --state claimed=running --state succeeded=done",
-        ),
-        (renamed(tenant_id="org_id", fence="epoch"), "--column tenant_id=org_id --column fence=epoch"),
-    ],
-    ids=["camel case", "status", "upper case", "other states in an empty table", "tenant and fence"],
-)
-@pytest.mark.parametrize("acts", [False, True], ids=["watch", "attach"])
-def test_a_refusal_proposes_options_that_fit(team: Team, source: Source, change: str, options: str, acts: bool) -> None:
-    team.run(f"{ROWS}; {change}")
-    with pytest.raises(NeedsMapping) as refusal:
-        check(source, Names(), acts=acts)
-    assert " ".join(refusal.value.proposed.options) == options
-    assert check(source, refusal.value.proposed, acts=acts).absent == []
-
-
-def test_only_acting_needs_a_similarly_named_column_mapped_or_dismissed(team: Team, source: Source) -> None:
-    team.run(renamed(max_attempts="maxAttempts"))
-    assert check(source, Names(), acts=False).absent == ["max_attempts"]
-    with pytest.raises(NeedsMapping, match="not mapped: maxAttempts"):
-        check(source, Names(), acts=True)
-    assert check(source, names_of("work_item", columns=["max_attempts="]), acts=True).absent == ["max_attempts"]
-
-
-def test_no_mapping_is_proposed_that_would_be_refused_too(team: Team, source: Source) -> None:
-    team.run(renamed(state="status", lease_expires_at="deadline"))
-    with pytest.raises(CannotWatch, match="has no column state") as refusal:
-        check(source, Names(), acts=True)
-    assert not isinstance(refusal.value, NeedsMapping)
-
-
-def test_no_table_is_proposed_if_two_fit_equally(team: Team, source: Source) -> None:
-    team.run("ALTER TABLE work_item RENAME TO jobs; CREATE SCHEMA old; CREATE TABLE old.jobs (LIKE jobs INCLUDING ALL)")
-    with pytest.raises(CannotWatch, match="there is no table work_item") as refusal:
-        check(source, Names(), acts=False)
-    assert not isinstance(refusal.value, NeedsMapping)
 
 
 def test_new_options_change_a_stored_mapping() -> None:
@@ -131,9 +61,9 @@ def test_a_table_without_a_fence_and_a_view_are_read_only(team: Team, attach, ch
 
 def test_row_security_under_a_view_counts_as_hiding_rows(team: Team, source: Source) -> None:
     team.run("CREATE VIEW shown WITH (security_invoker) AS SELECT * FROM work_item")
-    assert not check(source, Names(table="shown"), acts=False).relation.hides_rows
+    assert not inspect(source, Names(table="shown")).relation.hides_rows
     team.run("ALTER TABLE work_item ENABLE ROW LEVEL SECURITY")
-    assert check(source, Names(table="shown"), acts=False).relation.hides_rows
+    assert inspect(source, Names(table="shown")).relation.hides_rows
 
 
 @pytest.mark.parametrize(
@@ -176,14 +106,4 @@ def test_a_breaking_migration_stops_actions_and_its_column_is_named(team: Team, 
 def test_an_installation_with_work_of_its_own_cannot_attach_a_table(team: Team, source: Source, superuser) -> None:
     add_job_type()
     with pytest.raises(CannotWatch, match="has work of its own"):
-        store_attachment(superuser, check(source, Names(), acts=True))
-
-
-def test_acting_needs_the_zone_of_plain_timestamps_unless_the_session_has_utc(team: Team, source_at) -> None:
-    team.run("ALTER TABLE work_item ALTER lease_expires_at TYPE timestamp")
-    in_utc, in_tokyo = (source_at(f"{team.url}?options=-cTimeZone%3D{zone}") for zone in ("UTC", "Asia/Tokyo"))
-    assert check(in_utc, Names(), acts=True).read_only.startswith("the role")
-    with pytest.raises(NeedsMapping, match=r"lease_expires_at has no time zone.*--time-zone Asia/Tokyo") as refusal:
-        check(in_tokyo, Names(), acts=True)
-    assert refusal.value.proposed.options == ["--time-zone", "UTC"]
-    assert check(in_tokyo, refusal.value.proposed, acts=True).settings == {"TimeZone": "UTC"}
+        store_attachment(superuser, inspect(source, Names()))
