@@ -30,7 +30,7 @@ outage: ## let the payment API of the running demo fail for some seconds, so tha
 	@test -f .demo/env || { echo "No demo runs. Start it with \`make demo\`, and use another terminal for this."; exit 1; }
 	@. .demo/env && FENCEWATCH_DEMO=1 exec $(PYTHON) -m fencewatch.demo.outage
 
-test: $(if $(ARGS),venv,lint) ## the linters, and the main tests of protocol, actions, tenants, audit and attach; ARGS=tests/protocol runs only that folder's
+test: $(if $(ARGS),venv,lint) ## the linters, and the rules of attach: reading, writing, recovery and lookups; ARGS=tests/mirror runs only that folder's
 	@exec $(PYTEST) --tier core $(ARGS)
 
 test-system: system-packages .venv-fuzzer/installed .venv-procrastinate/installed ## all other tests that run on every commit; ARGS=tests/features/cluster

@@ -33,8 +33,6 @@ from fencewatch.workitems.queries.common import cursors
 from fencewatch.workitems.queries.work import find
 from tests.fixtures.processes import ROOT
 
-pytestmark = pytest.mark.system
-
 SMALL, TIMES = 2_048, 16  # bytes of the small input, and how many times larger the large one is
 MOST = 4 * TIMES  # quadratic work would take TIMES * TIMES
 ROUNDS = 3

@@ -135,6 +135,7 @@ def bodies(count: int) -> list[bytes]:
 
 
 @ON_EVERY_BROKER
+@pytest.mark.every_commit
 def test_an_intake_that_dies_before_or_after_its_commit_loses_and_repeats_no_message(
     tenants: tuple[str, str], broker_queue: BrokerQueue, run: Run, superuser: Any
 ) -> None:

@@ -41,6 +41,7 @@ def succeeded(superuser: Any) -> set[str]:
 
 @both_brokers
 @pytest.mark.parametrize(("moment", "times"), [("taken", 1), ("sent", 2)])
+@pytest.mark.every_commit
 def test_a_relay_that_is_killed_leaves_its_outcomes_to_another(
     broker: Broker,
     moment: str,

@@ -11,7 +11,7 @@ import pytest
 from fencewatch.demo.descendants import all_processes
 from tests.fixtures.processes import wait_until
 
-pytestmark = [pytest.mark.system, pytest.mark.programs]
+pytestmark = pytest.mark.programs
 
 OF_DRILL = """
 from django.conf import settings

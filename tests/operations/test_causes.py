@@ -19,8 +19,6 @@ from tests.factories.items import JOB_TYPE, add_job_type, guard_off, make_item
 from tests.factories.people import add_person
 from tests.factories.readers import context
 
-pytestmark = pytest.mark.system
-
 UNKNOWN = {"state": "unknown", "because": "", "fault": ""}
 
 

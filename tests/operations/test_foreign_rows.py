@@ -24,8 +24,6 @@ from tests.factories.people import add_person
 from tests.factories.plain_worker import CLAIM, COMPLETE, INSERT, claimed_by, declare, quarantined_by, swept
 from tests.factories.second_person import decide, request_verb
 
-pytestmark = pytest.mark.system
-
 LOOK_UP = {"reconciles": True}
 DROPS_REPEATS = {"target": "C", "key_window_seconds": 86400}
 

@@ -27,8 +27,6 @@ from tests.factories.people import add_person, signed_in
 from tests.factories.readers import context
 from tests.factories.second_factor import proved
 
-pytestmark = pytest.mark.system
-
 UNKNOWN = {"state": "unknown", "because": "", "fault": ""}
 UUID = "3f2b8c1e-5a47-4d09-9e61-7c0d2a4b6e88"
 IDS = ("text-1006", "Mixed_Case7", f"refund:{UUID}", "ada@example.org", "c2VjcmV0MQ==", "заказ-77", "order 4711")

@@ -23,8 +23,6 @@ from tests.factories.items import JOB_TYPE, add_job_type, guard_off, make_item, 
 from tests.factories.notice_receivers import Mailbox, mail_server, webhook
 from tests.factories.people import add_person
 
-pytestmark = pytest.mark.system
-
 UNKNOWN = {"state": "unknown", "because": "", "fault": ""}
 CANARY = "canary-order-4711"
 

@@ -19,8 +19,6 @@ from tests.factories.query_plans import count_scans
 from tests.factories.readers import context
 from tests.factories.second_person import decide, newest_request, send_request
 
-pytestmark = pytest.mark.system
-
 ROWS = 40_000
 
 

@@ -9,8 +9,6 @@ from tests.factories.people import add_person
 from tests.factories.searches import search_as
 from tests.fixtures.threads import start_until_it_waits
 
-pytestmark = pytest.mark.system
-
 TRY_LOCK = "pg_try_advisory_xact_lock("
 # The first caller waits for advisory lock 1 before it tries its own lock. Later callers overtake it.
 SLOW_TRY_LOCK = """

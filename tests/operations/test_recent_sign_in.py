@@ -32,8 +32,6 @@ from tests.factories.page_forms import press, start_batch, text
 from tests.factories.people import PASSWORD, add_person, digest_of, signed_in
 from tests.factories.second_factor import CODE, proved, set_clock, set_up
 
-pytestmark = pytest.mark.system
-
 STALE = ("refused", "sign_in_not_recent")
 STORED = "SELECT recent_sign_in_seconds FROM fencewatch.job_type WHERE name = %s"
 

@@ -20,8 +20,6 @@ from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, m
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.factories.tombstones import retire
 
-pytestmark = pytest.mark.system
-
 
 @pytest.fixture
 def ada(tenants: tuple[str, str]) -> Any:

@@ -21,8 +21,6 @@ from tests.factories.releases import Release
 from tests.factories.searches import RAW, search_as
 from tests.fixtures.threads import AtOnce
 
-pytestmark = pytest.mark.system
-
 UNKNOWN_IDS = [f"guess-{number}" for number in range(30)]
 TOO_MANY = Searched(outcome="refused", because="too_many")
 

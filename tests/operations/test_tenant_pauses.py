@@ -25,8 +25,6 @@ from tests.factories.people import add_person
 from tests.factories.plain_worker import CLAIM, INSERT
 from tests.factories.worker_reports import report, wait_minutes
 
-pytestmark = pytest.mark.system
-
 
 @pytest.fixture
 def ada(tenants):

@@ -176,7 +176,6 @@ def test_sixteen_producers_of_one_key_make_one_row(tenants: tuple[str, str], at_
     assert sorted(answer.outcome for answer in answers) == ["enqueued"] + ["replay"] * 15
 
 
-@pytest.mark.system
 def test_simultaneous_producers_of_the_same_ids_never_get_an_error(database: Any, tenants: tuple[str, str]) -> None:
     """
     A concurrent duplicate must be stopped by the primary key, not by another unique index, which would be an error.

@@ -13,8 +13,6 @@ from tests.factories.items import guard_off, let_leases_run_out
 from tests.factories.jobs import enqueue
 from tests.factories.limits import NAME, add, limited, pass_time
 
-pytestmark = pytest.mark.system
-
 FINISHED = 1_000
 COPIES = """
 INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref, job_type, available_at, tenant_digest,

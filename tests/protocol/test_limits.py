@@ -22,8 +22,6 @@ from tests.factories.jobs import enqueue, make_due
 from tests.factories.limits import NAME, add, limited, pass_time
 from tests.fixtures.processes import wait_until
 
-pytestmark = pytest.mark.system
-
 MINUTE = timedelta(minutes=1)
 
 

@@ -16,8 +16,6 @@ from tests.factories.items import add_job_type, enqueue, guard_off
 from tests.factories.statements import as_sent
 from tests.fixtures.cluster import TENANTS, Cluster, Database, point_aliases_at
 
-pytestmark = pytest.mark.system
-
 IN_FLIGHT = 2_000
 BATCH = 1_000
 

@@ -9,8 +9,6 @@ from fencewatch.workitems.protocol import Verb, Write
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, let_leases_run_out, row
 from tests.factories.many_items import fill
 
-pytestmark = pytest.mark.system
-
 both = pytest.mark.parametrize("verb", [Verb.WITHDRAW, Verb.DEFER])
 
 

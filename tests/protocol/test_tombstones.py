@@ -20,8 +20,6 @@ from tests.factories.people import add_person
 from tests.factories.tombstones import age_items, hour_goes_by, retire
 from tests.fixtures.threads import start_until_it_waits
 
-pytestmark = pytest.mark.system
-
 
 @pytest.fixture
 def retired(tenants: tuple[str, str], superuser: Any) -> Claim:

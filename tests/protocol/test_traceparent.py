@@ -11,8 +11,6 @@ from tests.factories.items import HASH, add_job_type, claim_one, enqueue, row
 from tests.factories.messages import message, take_in
 from tests.factories.people import add_person
 
-pytestmark = pytest.mark.system
-
 TRACE = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 OTHER = "00-0000000000000000a3ce929d0e0e4736-00f067aa0ba902b8-00"  # half a trace id, as older systems have it
 WRONG = [

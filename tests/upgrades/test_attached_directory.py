@@ -101,7 +101,7 @@ def half_rejected(operation: str, folder: Folder, team: Team, *, code: str) -> I
         servers.end(action, how=signal.SIGKILL)
 
 
-@pytest.mark.parametrize(("data_format", "schema"), [(4, 19), (5, 27)])
+@pytest.mark.parametrize(("data_format", "schema"), [pytest.param(4, 19, marks=pytest.mark.long), (5, 27)])
 def test_digests_a_verdict_a_request_an_intent_and_the_audit_log_outlast_the_upgrade(
     team: Team, folder: Folder, data_format: int, schema: int
 ) -> None:

@@ -27,8 +27,6 @@ from tests.factories.people import add_person, signed_in
 from tests.factories.reviews import NORTH, SOUTH, download, mark, past_entry, past_month, sign_off, sign_off_form
 from tests.fixtures.cluster import Cluster
 
-pytestmark = pytest.mark.system
-
 type Lines = list[dict[str, Any]]
 
 

@@ -20,8 +20,6 @@ from fencewatch.workitems.features.audit.signing_keys import BadKey, make_key, r
 from tests.factories.audit_log import add_entries, as_superuser_without_guards, cut_off_tail, run_command, write_entries
 from tests.fixtures.processes import ROOT
 
-pytestmark = pytest.mark.system
-
 
 # ---------------------------------------------------------------------------------------------------------------
 # Keys and notes

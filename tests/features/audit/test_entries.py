@@ -17,7 +17,7 @@ from tests.factories.query_plans import nodes
 from tests.factories.readers import add_people
 from tests.fixtures.cluster import Cluster, Database
 
-pytestmark = [pytest.mark.system, pytest.mark.xdist_group("a long log")]  # one runner, so that the log is made once
+pytestmark = pytest.mark.xdist_group("a long log")  # one runner, so that the log is made once
 
 LOG = """
 INSERT INTO audit_entry (at, verb, outcome, actor, tenant_digest, op_digest, batch)

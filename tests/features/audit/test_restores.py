@@ -29,8 +29,6 @@ from tests.factories.people import add_person, signed_in
 from tests.factories.restores import restore, suspend
 from tests.fixtures.cluster import Database, signed_in_as
 
-pytestmark = pytest.mark.system
-
 REWRITE_SEAL_2 = (
     "UPDATE audit_entry SET outcome = 'refused' WHERE entry_id = 4",
     "UPDATE audit_leaf l SET leaf = fencewatch.entry_leaf(e) FROM audit_entry e WHERE e.entry_id = l.entry_id",

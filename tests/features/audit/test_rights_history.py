@@ -22,8 +22,6 @@ from fencewatch.workitems.features.audit.rights_history import Rights, rights_cs
 from tests.factories.audit_log import as_superuser_without_guards
 from tests.factories.people import add_person
 
-pytestmark = pytest.mark.system
-
 LONG_AGO, FAR_AHEAD = (datetime.datetime(year, 1, 1, tzinfo=datetime.UTC) for year in (2000, 2999))
 INSTANT = datetime.timedelta(microseconds=1)
 

@@ -70,6 +70,7 @@ def shop(request: pytest.FixtureRequest, server: Server, charges: list[str], tmp
     return made
 
 
+@pytest.mark.every_commit
 def test_nothing_can_double_a_refund(
     shop: Shop,
     charges: list[str],

@@ -14,6 +14,8 @@ from tests.factories.lookups import Provider
 from tests.fixtures.attach_folder import words
 from tests.mirror.refunds import RECIPE, Keeper, add, work
 
+pytestmark = pytest.mark.system
+
 
 @pytest.fixture
 def provider(system, team):
@@ -73,6 +75,7 @@ BOTH = pytest.mark.parametrize(("was", "verb"), [("unknown", "redrive"), ("quara
 
 
 @BOTH
+@pytest.mark.smoke
 def test_a_late_effect_ends_the_item_and_the_approver_is_told(start, team, provider, was, verb):
     attached, _ = start(was)
     request(attached, verb)
@@ -118,6 +121,7 @@ def test_a_lookup_that_answers_too_late_runs_nothing_and_is_not_reused(start, te
 
 
 @pytest.mark.parametrize("change", ["fence = fence + 1", "payload_hash = 'other'"])
+@pytest.mark.smoke
 def test_the_row_is_unlocked_during_the_lookup_and_a_change_voids_the_approval(start, team, provider, change):
     attached, _ = start()
     request(attached, "redrive")
@@ -126,6 +130,7 @@ def test_the_row_is_unlocked_during_the_lookup_and_a_change_voids_the_approval(s
     assert (attached.agree().status_code, state(team)) == (409, "unknown")
 
 
+@pytest.mark.smoke
 def test_an_approval_waits_for_the_settle_time(start, team):
     attached, _ = start("quarantined", hours=0)
     request(attached, "approve")
