@@ -16,18 +16,16 @@ class NamesLeftOut(CannotWatch):
     """The table seems to have other names for columns or states that its mapping lacks."""
 
 
-def check_names(source: Reads, table: Table, *, acts: bool, is_given: bool) -> list[str]:
+def check_names(source: Reads, table: Table, *, acts: bool) -> list[str]:
     """Return a warning about the names that a mapping seems to leave out. Raises NamesLeftOut or psycopg.Error.
 
-    A table is refused if its finished rows would look unfinished. With `acts`, it is also refused if a redrive would write a
-    state that no worker claims, or if a usual name is only spelled differently. Unless the user has given a mapping, every
-    look-alike is then a cause, because nobody has checked the table's names.
+    A name that leaves little doubt is refused with `acts`, because an action would write the wrong value, or leave one out.
+    Without `acts`, only that of the finished rows is, because they would all look unfinished.
     """
     found = look_alikes(source, table.mapped) if table.mapped else []
     if not found:
         return []
-    harms_actions = not is_given or any(one.usual == State.QUEUED or one.is_same_word for one in found)
-    if any(one.usual == State.SUCCEEDED for one in found) or (acts and harms_actions):
+    if any(one.is_plain and (acts or one.usual == State.SUCCEEDED) for one in found):
         raise NamesLeftOut(_advice(table, found))
     return [f"Warning: {_advice(table, found)}"]
 

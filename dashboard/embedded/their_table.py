@@ -150,7 +150,7 @@ class Given:
         try:
             table = inspect(source, self.names.over(stored or Names()))
             if table.resolved != stored:  # no guess stops a mapping that has been accepted
-                say(check_names(source, table, acts=acts, is_given=is_given))
+                say(check_names(source, table, acts=acts))
         except (CannotWatch, *POLICY_ERRORS) as refusal:
             if not is_given:
                 cause = [str(refusal)] if isinstance(refusal, NamesLeftOut) else []

@@ -37,10 +37,10 @@ def test_an_action_on_an_unchanged_item_is_not_called_stale(ada, tenants, superu
     claim = make_item(State.CLAIMED, tenants[0])
     plant("work_item", body)
     result = act_on(ada, verb, claim)
-    assert (result.outcome, result.because, row(tenants[0])["state"]) == ("refused", "internal_error", "claimed")
+    assert (result.outcome, result.because, row(tenants[0])["state"]) == ("refused", "action_failed", "claimed")
     assert errors(caplog) == [f"the action {verb} failed for no known reason: {cause}"]
     entries = superuser.execute("SELECT outcome, outcome_reason FROM audit_entry WHERE verb = %s", [verb])
-    assert entries.fetchall() == [("refused", "internal_error")]
+    assert entries.fetchall() == [("refused", "action_failed")]
 
 
 def test_a_refusal_with_a_reason_is_no_error(ada, tenants, caplog):
@@ -52,7 +52,7 @@ def test_a_refusal_with_a_reason_is_no_error(ada, tenants, caplog):
 def test_an_action_on_a_job_type_reports_a_broken_rule(tenants, plant, caplog):
     add_job_type()
     plant("job_type")
-    assert pause(add_person("olga", None), None, JOB_TYPE).because == "internal_error"
+    assert pause(add_person("olga", None), None, JOB_TYPE).because == "action_failed"
     assert errors(caplog) == ["the action hold failed for no known reason: a planted rule"]
 
 
@@ -61,7 +61,7 @@ def test_a_request_stays_open_after_an_internal_error(ada, tenants, superuser, p
     make_item(State.CLAIMED, tenants[0])
     request, ben = second_person.request_verb(ada, "revoke", tenants[0]), add_person("ben", tenants[0])
     plant("work_item")
-    assert second_person.decide(ben, request).because == "internal_error"
+    assert second_person.decide(ben, request).because == "action_failed"
     assert len(errors(caplog)) == 1
     superuser.execute("DROP FUNCTION planted CASCADE")
     assert second_person.decide(ben, request).outcome == "applied"
@@ -73,5 +73,5 @@ def test_the_keeper_logs_an_internal_error_of_a_batch(ada, tenants, superuser, p
     batches.start(ada, batch)
     plant("work_item")
     batches.run(superuser=superuser)
-    assert batches.results(superuser, batch) == [("refused", "internal_error")]
+    assert batches.results(superuser, batch) == [("refused", "action_failed")]
     assert errors(caplog) == ["the action revoke failed for no known reason: a planted rule"]

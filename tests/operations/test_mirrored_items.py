@@ -67,7 +67,7 @@ def test_a_lookup_proves_nothing_about_a_row_with_a_twin(ada, tenant, superuser,
     superuser.execute(f"UPDATE mirrored_row SET {twin} WHERE operation_id = 'op-1'")
     assert answer_waiting_run(verdict, evidence=given, job_type="payouts") == "unknown"
     found, evidence = last_answer(superuser)
-    assert "another row" in evidence.pop("but")
+    assert ("another row" in evidence.pop("but"), evidence.pop("shared")) == (True, "operation_id")
     assert (found, evidence, superuser.execute("TABLE double_effect").rowcount) == ("cannot_tell", kept, 0)
     look_up(ada, tenant, "op-2")
     assert last_answer(superuser)[0] == "did_not_happen"
@@ -80,16 +80,34 @@ def test_a_lookup_that_cannot_tell_about_a_twin_keeps_its_own_reason(ada: Any, t
     assert last_answer(superuser) == ("cannot_tell", {"but": "the provider is down"})
 
 
-def test_a_shared_value_counts_until_the_lookup_is_declared_anew(ada: Any, tenant: str, superuser: Any) -> None:
+@pytest.mark.parametrize(
+    ("operation_id", "named_by", "verdict"),
+    [
+        ("op-1", "charge", "cannot_tell"),
+        ("op-1", "amount and charge", "cannot_tell"),
+        ("op-1", "key", "did_not_happen"),
+        ("op-2", "charge", "did_not_happen"),
+    ],
+)
+def test_a_column_that_an_item_once_shared_never_names_it_again(
+    ada, tenant, superuser, operation_id, named_by, verdict
+):
     assert perform(ada, "reconcile", tenant).outcome == "applied"
     answer_waiting_run("cannot_tell", evidence={"shared": "charge"}, job_type="payouts")
-    verdicts = []
-    for operation_id in ("op-1", "op-2"):
-        look_up(ada, tenant, operation_id)
-        verdicts.append(last_answer(superuser)[0])
     superuser.execute("UPDATE job_type SET declared_at = clock_timestamp() WHERE name = 'payouts'")
-    look_up(ada, tenant)
-    assert [*verdicts, last_answer(superuser)[0]] == ["cannot_tell", "did_not_happen", "did_not_happen"]
+    assert perform(ada, "reconcile", tenant, operation_id).outcome == "applied"
+    answer_waiting_run("did_not_happen", evidence={"named_by": named_by}, job_type="payouts")
+    assert last_answer(superuser)[0] == verdict
+
+
+@pytest.mark.parametrize(("evidence", "tries"), [({"shared": "charge"}, 0), ({"but": "the provider is down"}, 1)])
+def test_the_schedule_does_not_ask_again_by_a_shared_id(ada, tenant, superuser, evidence, tries):
+    assert perform(ada, "reconcile", tenant).outcome == "applied"
+    answer_waiting_run("cannot_tell", evidence=evidence, job_type="payouts")
+    planned = (
+        "SELECT FROM work_item w JOIN job_type t ON t.name = w.job_type, next_ask(w, t) WHERE operation_id = 'op-1'"
+    )
+    assert superuser.execute(planned).rowcount == tries
 
 
 def test_an_attached_table_offers_only_the_actions_that_are_known_to_work_there(tenant: str, superuser: Any) -> None:

@@ -299,7 +299,7 @@ BEGIN
             THEN 'changed_meanwhile'
             ELSE fencewatch.refusal(press.verb, press.item) END);
         IF press.because IS NULL THEN
-            press.because := 'internal_error';
+            press.because := 'action_failed';
             RAISE WARNING 'the action % failed for no known reason: %', press.verb,
                 coalesce(press.error, 'it changed no row') USING ERRCODE = 'FW007';
         END IF;

@@ -21,8 +21,8 @@ _BECAUSE = {
     "reason_names_the_item": "The reason contains an item's real id, which must not be in the log. Use its digest"
     " instead.",
     "changed_meanwhile": "It changed after you opened the page, so nothing was done. Check it again, then decide.",
-    "internal_error": "Nothing was done, because of an error in Fencewatch. It is not your fault. The log of the dashboard, or"
-    " for a batch of the keeper, has the cause. Please report it.",
+    "action_failed": "This is an error in Fencewatch, not yours. The dashboard's log has the cause, or for a batch the"
+    " keeper's log. Please report it.",
     "not_seen": "Something happened to it that your page did not show yet. Check it again, then decide.",
     "position_lost": "The database has failed over to another server since you opened the page. It may lack what the"
     " page showed. Check it again, then decide.",

@@ -2,7 +2,8 @@
 -- answers about an item of a tenant that the user does not see.
 
 -- The items that have an open alarm, double effect or approval request, or a reconcile under their current fence.
--- `was_asked_in_vain`: a user's own lookup could not tell. `is_too_early`: it found nothing before the settle time.
+-- `was_asked_in_vain`: a user's own lookup could not tell, or none can, because another row has the item's id.
+-- `is_too_early`: the lookup found nothing before the settle time.
 CREATE OR REPLACE FUNCTION fencewatch.open_matters(of_items bytea[])
 RETURNS TABLE (op_digest bytea, has_alarm boolean, has_double boolean, has_request boolean, was_asked_in_vain boolean,
                is_too_early boolean, settles_at timestamptz)
@@ -10,7 +11,8 @@ LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp A
 BEGIN
     RETURN QUERY
     SELECT w.op_digest, m.is_open IS TRUE, d.is_open IS TRUE, q.is_open IS TRUE,
-           (r.verdict = 'cannot_tell' AND r.started_by IS NOT NULL) IS TRUE,
+           (r.verdict = 'cannot_tell'
+            AND (r.started_by IS NOT NULL OR r.evidence ? 'shared' OR fencewatch.has_twin_row(w.item_id))) IS TRUE,
            (r.verdict = 'cannot_tell' AND r.evidence ? 'settle_time') IS TRUE,
            CASE WHEN r.verdict IS NOT NULL
                 THEN fencewatch.settles_at(w, coalesce((SELECT t.settle_seconds FROM fencewatch.job_type t

@@ -55,7 +55,8 @@ LANGUAGE sql STABLE BEGIN ATOMIC
      CROSS JOIN (SELECT (count(*) FILTER (WHERE r.started_by IS NULL))::int AS asked,
                         max(coalesce(r.ended_at, r.expires_at)) AS asked_last,
                         (array_agg(r.verdict ORDER BY r.run_id DESC))[1] AS verdict,
-                        bool_or(r.by_person) AS by_person
+                        bool_or(r.by_person) AS by_person,
+                        bool_or(r.evidence ? 'shared') AS has_shared_id
                    FROM fencewatch.reconcile_run r
                   WHERE r.item_id = w.item_id
                     AND r.started_at >= w.updated_at
@@ -75,6 +76,7 @@ LANGUAGE sql STABLE BEGIN ATOMIC
        AND fencewatch.can_be_asked(w, t)
        AND before.asked < rule.at_most
        AND before.by_person IS NOT TRUE
+       AND before.has_shared_id IS NOT TRUE   -- no later answer could prove anything (asked_by_shared_id)
        AND before.verdict IS DISTINCT FROM 'did_not_happen'
        AND greatest(due.at, clock_timestamp())
            < greatest(w.updated_at, t.declared_at, settled.at) + interval '24 hours';
@@ -254,9 +256,10 @@ BEGIN
             'with at most 8,000 characters of evidence' USING ERRCODE = 'FW002';
     END IF;
     SELECT * INTO run FROM fencewatch.reconcile_run r WHERE r.run_id = of_run;
-    IF of_verdict <> 'cannot_tell' AND fencewatch.asked_by_shared_id(run) THEN
+    IF of_verdict <> 'cannot_tell' AND fencewatch.asked_by_shared_id(run.item_id, proof) THEN
         proof := coalesce(proof, '{}') - '{proof,effects_found}'::text[] || jsonb_strip_nulls(jsonb_build_object(
             'but', 'another row has or had the same id, so the answer may be about that row',
+            'shared', coalesce(proof ->> 'named_by', 'operation_id'),
             'open_records', CASE of_verdict WHEN 'happened' THEN coalesce(fencewatch.effects_found(proof), 1) END));
         of_verdict := 'cannot_tell';
     END IF;
@@ -333,14 +336,15 @@ BEGIN
     RETURN state_now;
 END $$;
 
--- True if another row has or had the id by which a run has asked: the operation id, or a column that an earlier run of
--- the same lookup found `shared` (features/foreign/lookup.py).
-CREATE OR REPLACE FUNCTION fencewatch.asked_by_shared_id(run fencewatch.reconcile_run) RETURNS boolean
+-- True if another row has or had the id by which a lookup has asked. That is the operation id, or the columns in the
+-- answer's `named_by`, if an earlier lookup of this item found one of them `shared` (features/foreign/lookup.py).
+CREATE OR REPLACE FUNCTION fencewatch.asked_by_shared_id(of_item bigint, proof jsonb) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT fencewatch.has_twin_row(run.item_id)
+    SELECT fencewatch.has_twin_row(of_item)
            OR EXISTS (SELECT FROM fencewatch.reconcile_run r
-                        JOIN fencewatch.job_type t ON t.name = run.job_type
-                       WHERE r.item_id = run.item_id AND r.evidence ? 'shared' AND r.asked_at >= t.declared_at)
+                       WHERE r.item_id = of_item
+                         AND string_to_array(r.evidence ->> 'shared', ' and ')
+                             && string_to_array(proof ->> 'named_by', ' and '))
 $$;
 
 -- True if a run looked up a foreign worker's item before its settle time was over. Such a lookup cannot fence off calls

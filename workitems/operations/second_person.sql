@@ -229,7 +229,7 @@ BEGIN
       FROM fencewatch.act(of_verb => r.verb, of_item => r.op_digest, seen_state => r.state, seen_fence => r.fence,
                           of_subject => NULL, given => r.input - 'by_token', body => NULL, why => r.why,
                           proof => r.proof, of_token => gen_random_uuid(), of_batch => NULL) a;
-    IF press.outcome = 'busy' OR press.because IN ('no_fresh_check', 'internal_error') THEN
+    IF press.outcome = 'busy' OR press.because IN ('no_fresh_check', 'action_failed') THEN
         UPDATE fencewatch.second_person_request q
            SET ended_at = NULL, ended_xid = NULL, ended_by = NULL, ended_why = NULL, ended_as = NULL
          WHERE q.request_id = r.request_id;

@@ -63,7 +63,10 @@ def test_an_overtaken_check_in_suspends_a_new_epoch_that_its_mark_contradicts(su
     assert (overtaken.result(), suspension()) == ("went_back", "went_back")
 
 
-def test_a_suspension_by_hand_during_a_restore_holds_for_the_new_epoch(superuser):
+@pytest.mark.parametrize("was_suspended", [False, True])
+def test_a_suspension_by_hand_during_a_restore_holds_for_the_new_epoch(superuser, was_suspended):
+    if was_suspended:
+        suspend(superuser)
     with superuser.transaction():
         superuser.execute(START_EPOCH, ["lossy"])
         by_hand = start_until_it_waits(epochs.suspend, superuser)

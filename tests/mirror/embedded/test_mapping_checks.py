@@ -66,14 +66,15 @@ def test_the_usual_table_starts_although_it_has_further_columns_and_states(team)
     [
         (renamed(max_attempts="maxAttempts"), "--column max_attempts=maxAttempts", False),
         (CHECKED.format("'pending', 'succeeded'"), "--state queued=pending", False),
-        (CHECKED.format("'queued', 'Sent'"), "--state succeeded=Sent", True),
+        (CHECKED.format("'queued', 'Done'"), "--state succeeded=Done", True),
+        (renamed(lease_owner="locked_by"), "--column lease_owner=locked_by", False),
         (
             f"{ROWS}; UPDATE work_item SET state = upper(state); ALTER TABLE work_item ALTER state SET DEFAULT 'QUEUED'",
             " ".join(f"--state {one}={one.upper()}" for one in State if one != State.FAILED_TERMINAL),
             True,
         ),
     ],
-    ids=["camel case", "queued", "succeeded", "upper case"],
+    ids=["camel case", "queued", "succeeded", "owner", "upper case"],
 )
 def test_a_mapping_that_would_do_harm_is_refused_until_the_advice_is_followed(team, change, options, refuses_watch):
     team.run(f"{change}; {renamed(state='status')}")
@@ -84,11 +85,19 @@ def test_a_mapping_that_would_do_harm_is_refused_until_the_advice_is_followed(te
     assert advised(said) == words
 
 
-def test_a_given_mapping_starts_with_a_warning_about_other_look_alikes(team):
-    team.run(renamed(state="status", lease_owner="locked_by"))
-    table, notes = start(team, *STATUS)
-    assert (table.absent, advised(notes[0])) == (["lease_owner"], ["--column", "lease_owner=locked_by"])
-    assert "not mapped" not in str(start(team, *STATUS, "--column", "lease_owner=").notes)
+@pytest.mark.parametrize("words", [(), ("--column", "fence=fence")], ids=["the URL alone", "a given mapping"])
+@pytest.mark.parametrize(
+    ("change", "option", "dismissal"),
+    [
+        (renamed(attempts="retry_count"), "--column attempts=retry_count", "--column=attempts="),
+        (CHECKED.format("'scheduled', 'succeeded'"), "--state queued=scheduled", "--state=queued=queued"),
+        (CHECKED.format("'queued', 'sent'"), "--state succeeded=sent", "--state=succeeded=succeeded"),
+    ],
+)
+def test_a_name_that_leaves_doubt_gets_only_a_warning(team, words, change, option, dismissal):
+    team.run(change)
+    assert advised(start(team, *words).notes[0]) == option.split()
+    assert "not mapped" not in str(start(team, *words, dismissal).notes)
 
 
 def test_a_stored_mapping_starts_whatever_its_table_has_gained_since(team):

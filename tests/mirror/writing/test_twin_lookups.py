@@ -1,5 +1,7 @@
 """A lookup proves nothing about a row whose id another row has or had: the record may be that other row's."""
 
+import re
+
 import pytest
 
 from fencewatch.workitems.features.foreign import runner
@@ -28,6 +30,7 @@ operation_id = "charge"
 requeue = "state = 'queued'"
 succeed = "state = 'succeeded'"
 """
+BY_TENANT = RECIPE.replace("={operation_id}", "={operation_id}&account={tenant_id}")
 WHY = "another row has or had the same id"
 
 
@@ -48,6 +51,11 @@ def states(team):
     return [state for (state,) in team.run("SELECT state FROM refunds WHERE id > 0 ORDER BY id")]
 
 
+def next_step(attached, operation):
+    (step,) = re.findall(r'data-step="(\w+)"', attached.ada.get(attached.page(operation)).text)
+    return step
+
+
 def ask_again(attached, keeper, operation):
     attached.scan()
     attached.act(operation, "reconcile")
@@ -60,7 +68,7 @@ def test_an_unpaid_row_stays_unknown_after_a_paid_row_with_its_id_is_deleted(tea
     keeper = Keeper(attached := attach(profile=PROFILE))
     keeper.ask()
     assert (verdicts(attached), states(team)) == ([DOUBT], ["succeeded", "dead"])
-    assert WHY in attached.text(attached.page("ch_1"))
+    assert (WHY in attached.text(attached.page("ch_1")), next_step(attached, "ch_1")) == (True, "verdict")
 
     team.run("DELETE FROM refunds WHERE id = 1")
     ask_again(attached, keeper, "ch_1")
@@ -76,6 +84,7 @@ def test_a_shared_id_is_remembered_although_the_provider_was_down(team, attach, 
     provider.is_down = True
     keeper = Keeper(attached := attach(profile=PROFILE))
     keeper.ask()
+    assert next_step(attached, "ch_1") == "verdict"
     team.run("DELETE FROM refunds WHERE id = 1")
     provider.is_down = False
     ask_again(attached, keeper, "ch_1")
@@ -109,8 +118,7 @@ def test_the_same_id_in_another_tenant_does_not_count_as_shared(team, attach, pr
     team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'succeeded', 'globex'), (2, 'ch_1', 'dead', 'acme')")
     if is_paid:
         provider.refund("ch_1")
-    by_tenant = RECIPE.replace("={operation_id}", "={operation_id}&account={tenant_id}")
-    Keeper(attached := attach(profile=PROFILE), by_tenant).ask()
+    Keeper(attached := attach(profile=PROFILE), BY_TENANT).ask()
     assert verdicts(attached) == [verdict]
 
 
@@ -126,17 +134,32 @@ def test_a_slow_search_for_rows_with_the_same_id_asks_for_an_index(team, attach,
     assert "read.operation_id needs an index" in attached.text(attached.page("ch_1"))
 
 
-def test_a_lookup_by_another_column_remembers_that_a_row_shared_it(team, attach, provider):
+def by_charge(attach, recipe=RECIPE):
+    """A keeper whose lookup names the row 2 by a column that is not its operation id."""
+    recipe = recipe.replace("{operation_id}", "{charge}").replace('operation_prefix = "ch_"', 'operation_prefix = "2"')
+    return Keeper(attach(profile=PROFILE.replace('operation_id = "charge"', "")), recipe), recipe
+
+
+def test_a_lookup_by_another_column_remembers_a_twin_also_after_its_file_is_edited(team, attach, provider):
     team.run("INSERT INTO refunds VALUES (1, 'ch_1', 'succeeded'), (2, 'ch_1', 'dead')")
     provider.refund("ch_1")
-    by_charge = RECIPE.replace("{operation_id}", "{charge}").replace(
-        'operation_prefix = "ch_"', 'operation_prefix = "2"'
-    )
-    keeper = Keeper(attached := attach(profile=PROFILE.replace('operation_id = "charge"', "")), by_charge)
+    keeper, recipe = by_charge(attach)
     keeper.ask()
     team.run("DELETE FROM refunds WHERE id = 1")
-    ask_again(attached, keeper, "2")
+    edited = Keeper(attached := keeper.attached, recipe.replace('"5m"', '"4m"'))
+    attached.scan()
+    edited.ask()
     assert (verdicts(attached), states(team)) == ([DOUBT, DOUBT], ["dead"])
+    assert next_step(attached, "2") == "verdict"
+
+
+@pytest.mark.parametrize(("tenant", "verdict"), [("NULL", DOUBT), ("''", DOUBT), ("'globex'", YES)])
+def test_a_lookup_by_another_column_takes_a_row_without_a_tenant_for_a_twin(team, attach, provider, tenant, verdict):
+    team.run(f"INSERT INTO refunds VALUES (1, 'ch_1', 'succeeded', {tenant}), (2, 'ch_1', 'dead', 'acme')")
+    provider.refund("ch_1")
+    keeper, _ = by_charge(attach, BY_TENANT)
+    keeper.ask()
+    assert verdicts(keeper.attached) == [verdict]
 
 
 def test_under_a_mapping_a_deleted_row_with_the_same_id_is_remembered(team, attach, provider):

@@ -47,9 +47,13 @@ END $$;
 -- Suspend the newest epoch, for a reason that no new epoch removes, such as an operator's command.
 CREATE OR REPLACE FUNCTION fencewatch.suspend(because text) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    newest int;
 BEGIN
     LOOP
-        EXIT WHEN fencewatch.suspend_epoch((SELECT max(e.number) FROM fencewatch.epoch e), because);
+        -- Wait for a start_epoch also if the epoch is suspended, because the next one will not be.
+        SELECT e.number INTO newest FROM fencewatch.epoch e ORDER BY e.number DESC LIMIT 1 FOR NO KEY UPDATE;
+        EXIT WHEN fencewatch.suspend_epoch(newest, because);
     END LOOP;
 END $$;
 

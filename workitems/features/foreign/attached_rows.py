@@ -13,7 +13,7 @@ from fencewatch.workitems.mirror.store.mirror import Mirror
 from fencewatch.workitems.mirror.table.catalog import WITH_ZONE, WITHOUT_ZONE
 from fencewatch.workitems.mirror.table.connection import parse_url
 from fencewatch.workitems.mirror.table.rows import look_up
-from fencewatch.workitems.mirror.table.table import Table, inspect
+from fencewatch.workitems.mirror.table.table import NO_TENANT, Table, inspect
 from fencewatch.workitems.mirror.writing.changes import TableRefused
 from fencewatch.workitems.mirror.writing.transaction import Transaction
 from fencewatch.workitems.protocol import Claim
@@ -117,7 +117,11 @@ class _Search:
         return self._rows(f"greatest({self._times})", f"({rows}) t WHERE {fits} LIMIT {4 if side == '<>' else _SAMPLE}")
 
     def has_twins(self, wanted: Values) -> bool:
-        return len(self._read(f"SELECT 1 FROM {self.table.name} t WHERE {self._equal(wanted)} LIMIT 2")) > 1
+        same = self._equal({name: value for name, value in wanted.items() if name != "tenant_id"})
+        if "tenant_id" in wanted:  # a row without a tenant may be anybody's
+            tenant = f"coalesce(nullif({self._value('tenant_id')}, ''), '{NO_TENANT}')"
+            same += f" AND {tenant} IN ({self._given(wanted['tenant_id'])}, '{NO_TENANT}')"
+        return len(self._read(f"SELECT 1 FROM {self.table.name} t WHERE {same} LIMIT 2")) > 1
 
     def has_operation_twin(self, key: Sequence[str]) -> bool:
         rows = look_up(self._theirs, self.table, [tuple(key)])

@@ -85,20 +85,20 @@ class LookUp:
         found, owner = self.find(row.values), self.reader.ownership
         is_unclear = found.answer.verdict == Verdict.CANNOT_TELL
         names = owner.identity | owner.account
+        named_by = "" if "operation_id" in owner.identity else " and ".join(sorted(owner.identity))
         try:
             # Twins are sought after the answer, which may be a new one's, and also without one: a queue deletes old rows.
             rows.note_twin(row)
-            if "operation_id" not in owner.identity and all(map(row.values.get, names)) and rows.is_shared(row, names):
-                shared = " and ".join(sorted(owner.identity))
-                doubt = _doubt(found, f"another row has the same {shared}", ownership.ADVICE)
-                return replace(doubt, evidence={**doubt.evidence, "shared": shared})
+            if named_by and all(map(row.values.get, names)) and rows.is_shared(row, names):
+                doubt = _doubt(found, f"another row has the same {named_by}", ownership.ADVICE)
+                return replace(doubt, evidence={**doubt.evidence, "shared": named_by})
             if is_unclear:
                 return found.answer
-            if found.answer.verdict == Verdict.DID_NOT_HAPPEN:
-                return self._proved(found, row, rows)
-            return self._counted(found, row, rows)
+            is_absent = found.answer.verdict == Verdict.DID_NOT_HAPPEN
+            answer = self._proved(found, row, rows) if is_absent else self._counted(found, row, rows)
         except SourceError as error:
             return found.answer if is_unclear else _doubt(found, str(error))
+        return replace(answer, evidence={**answer.evidence, "named_by": named_by}) if named_by else answer
 
     def find(self, values: Values) -> Finding:
         """Ask the target once about a row with these values."""

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from fencewatch.workitems.mirror.profiles.drafting.evidence import Evidence
 from fencewatch.workitems.mirror.profiles.drafting.fields import Field
 from fencewatch.workitems.mirror.profiles.drafting.roles import kinds_of, roles_of
-from fencewatch.workitems.mirror.profiles.drafting.vocabulary import FAILED, STATES, plain
+from fencewatch.workitems.mirror.profiles.drafting.vocabulary import FAILED, PLAIN_NAMES, STATES, plain
 from fencewatch.workitems.mirror.table.connection import Reads
 from fencewatch.workitems.mirror.table.mapping import Mapped, fits
 from fencewatch.workitems.mirror.table.names import COLUMNS
@@ -33,9 +33,9 @@ class LookAlike:
     yours: str
 
     @property
-    def is_same_word(self) -> bool:
-        """True if only case and separators set it apart, as in `maxAttempts`."""
-        return plain(self.yours) == plain(self.usual)
+    def is_plain(self) -> bool:
+        """True if the name leaves little doubt, or is the usual one in another spelling, such as `maxAttempts`."""
+        return plain(self.yours) in (plain(self.usual), *PLAIN_NAMES.split())
 
 
 def look_alikes(source: Reads, mapped: Mapped) -> list[LookAlike]:

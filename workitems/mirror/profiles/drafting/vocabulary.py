@@ -121,6 +121,16 @@ STATES = {
     "quarantined": "quarantined quarantine invalid",
     "failed_terminal": "failedterminal cancelled canceled skipped ignored suppressed superseded willnotsend rejected",
 }
+# A start refuses a mapping that leaves out a column or a state with one of these names, and only warns of the others above.
+# Never add one, because a start that works today must keep working.
+PLAIN_NAMES = (
+    "tenant orgid organizationid organisationid workspaceid teamid fencingtoken fencetoken leaseepoch attempt attemptcount"
+    " tries maxtries attemptlimit lockedby leasedby claimedby workerid worker resultcode payloaddigest payloadsha256"
+    " payloadreference payloadurl"
+    " pending todo new ready waiting available enqueued running processing inprogress doing leased locked started active"
+    " done completed complete success successful finished failed dead failure discarded"
+    " needsreview indoubt ambiguous uncertain invalid"
+)
 TABLE_NAMES = re.compile("job|task|queue|outbox|inbox|work|deliver|webhook|message|event|run", re.IGNORECASE)
 HISTORY_NAMES = re.compile(r'(attempt|log|history|archive|execution)s?"?$', re.IGNORECASE)
 
