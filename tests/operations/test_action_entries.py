@@ -95,3 +95,11 @@ def test_retention_may_delete_a_reason_but_never_rewrite_it(ada, claim, superuse
             superuser.execute("UPDATE audit_text SET reason = 'another'")
         assert refused.value.sqlstate == "FW003"
         assert superuser.execute("DELETE FROM audit_text WHERE reason = %s", [WHY]).rowcount == 1
+
+
+def test_an_ordinary_redrive_is_not_entered_as_safe_to_repeat(ada, tenants, superuser):
+    claim = parked(tenants[0], target="B")
+    reconcile_with(ada, claim, "did_not_happen")
+    assert act_on(ada, "redrive", claim).outcome == "applied"
+    entries = superuser.execute("SELECT subject -> 'safe_to_repeat' FROM audit_entry WHERE verb = 'redrive'")
+    assert entries.fetchall() == [(None,)]

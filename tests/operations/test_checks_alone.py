@@ -123,6 +123,7 @@ def test_checks_of_several_items_do_not_affect_each_other(
 ) -> None:
     assert [press(sue, "check", key) for key in similar_items] == [("applied", None)] * 3
     assert press(sue, "check", similar_items[0]) == ("refused", "check_runs")
+    assert superuser.execute("SELECT FROM audit_entry WHERE outcome_reason = 'check_runs'").rowcount == 1
     superuser.execute("UPDATE payload_check SET expires_at = clock_timestamp()")
     assert take("host/1/chk") is None, "the check has expired"
     assert press(sue, "check", similar_items[0]) == ("applied", None)

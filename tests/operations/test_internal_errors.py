@@ -4,6 +4,7 @@ import logging
 
 import pytest
 
+from fencewatch.workitems import protocol
 from fencewatch.workitems.states import State
 from tests.factories import batches, second_person
 from tests.factories.actions import act_on
@@ -34,6 +35,7 @@ def errors(caplog):
 @pytest.mark.parametrize(("body", "cause"), [(RAISES, "a planted rule"), ("RETURN NULL", "it changed no row")])
 def test_an_action_on_an_unchanged_item_is_not_called_stale(ada, tenants, superuser, plant, caplog, verb, body, cause):
     add_job_type()
+    protocol.begin(make_item(State.CLAIMED, tenants[0], "bystander"))
     claim = make_item(State.CLAIMED, tenants[0])
     plant("work_item", body)
     result = act_on(ada, verb, claim)

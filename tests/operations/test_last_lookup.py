@@ -6,14 +6,14 @@ import psycopg
 import pytest
 
 from fencewatch.dashboard.people.access import operator_context
-from fencewatch.workitems.operations import approvals, last_lookup
+from fencewatch.workitems.operations import approvals, last_check, last_lookup
 from fencewatch.workitems.states import State
-from tests.factories.actions import act, act_on, answer_waiting_run, check_payload_now, seen
-from tests.factories.items import add_job_type, claim_one, guard_off, make_item, row
+from tests.factories.actions import act, act_on, age_items, answer_waiting_run, check_payload_now, seen
+from tests.factories.items import add_job_type, claim_one, guard_off, make_item, parked, row
 from tests.factories.late_outcomes import deny
 from tests.factories.people import add_person
-from tests.factories.plain_worker import declare, swept
-from tests.factories.reconciles import schedule, take
+from tests.factories.plain_worker import declare, quarantined_by, swept
+from tests.factories.reconciles import land, schedule, take
 from tests.factories.second_person import answer_last_lookup, decide, request_verb
 
 
@@ -132,3 +132,55 @@ def test_the_approval_of_a_rejected_item_has_the_conditions_of_a_redrive(ada, te
     check_payload_now(pia, claim.op_digest, tenants[0])
     assert decide(pit, request_verb(pia, "approve", tenants[0])).state_now == "queued"
     assert claim_one().cleared
+
+
+def test_the_wait_for_it_leaves_no_audit_entry(denied, ada, ben, tenants, superuser):
+    denied()
+    request = request_verb(ada, "redrive", tenants[0])
+    entries = superuser.execute("TABLE audit_entry").rowcount
+    assert (agree(ben, request)[0], superuser.execute("TABLE audit_entry").rowcount) == ("lookup_runs", entries)
+
+
+def test_its_answer_serves_if_the_stored_one_expires_meanwhile(denied, ada, ben, tenants, superuser):
+    denied()
+    _, run = agree(ben, request := request_verb(ada, "redrive", tenants[0]))
+    answer_last_lookup("did_not_happen")
+    superuser.execute("UPDATE reconcile_run SET asked_at = asked_at - interval '2 days' WHERE purpose IS NULL")
+    assert (agree(ben, request, run)[0], row(tenants[0])["state"]) == (None, "queued")
+
+
+def test_only_a_last_lookup_takes_a_new_open_record_for_doubt(denied, ada, tenants, superuser):
+    act(ada, "reconcile", denied(), seen(tenants[0]))
+    answer_waiting_run("did_not_happen", evidence={"open_records": 1}, job_type="payouts")
+    assert superuser.execute("SELECT verdict FROM reconcile_run").fetchall() == [("did_not_happen",)] * 2
+
+
+def test_no_other_run_counts_for_an_item_that_is_quarantined_under_the_same_fence(denied, ada, tenants, superuser):
+    act(ada, "reconcile", denied(), seen(tenants[0]))
+    run = take(job_type="payouts")
+    with guard_off(superuser):
+        superuser.execute("UPDATE work_item SET state = 'quarantined'")
+    assert land(run, "cannot_tell", None) is None
+    assert superuser.execute("SELECT ended_as FROM reconcile_run ORDER BY run_id DESC").fetchone() == ("overtaken",)
+
+
+@pytest.mark.parametrize(("foreign_claims", "state"), [(False, "queued"), (True, "unknown")])
+def test_the_schedule_redrives_no_item_that_needs_it(tenants, superuser, foreign_claims, state):
+    """After a failover, a foreign worker's lost claim may have acted at a system that the reconciler does not know."""
+    parked(tenants[0], target="B", auto_redrives=1, foreign_claims=foreign_claims)
+    with guard_off(superuser):
+        superuser.execute("UPDATE work_item SET enqueue_timeline = 0")
+    age_items(superuser, seconds=3600)
+    schedule()
+    assert answer_waiting_run("did_not_happen") == state
+
+
+def test_the_wait_for_a_last_payload_check_leaves_no_audit_entry(foreign, tenants, superuser):
+    declare({"reads_payloads": True})
+    digest, pia = quarantined_by(foreign, tenants[0]), add_person("pia", tenants[0], role="approver")
+    check_payload_now(pia, digest, tenants[0], job_type="payouts")
+    request, entries = request_verb(pia, "approve", tenants[0]), "SELECT FROM audit_entry WHERE outcome <> 'applied'"
+    with operator_context(add_person("pit", tenants[0], role="approver").pk, writes=True):
+        last_check.ask_for()
+        answer = approvals.decide(request, "agree", reason="read it", token=uuid4())
+    assert (answer.outcome, answer.because, superuser.execute(entries).rowcount) == ("busy", "check_runs", 0)

@@ -187,3 +187,16 @@ def test_an_item_whose_row_is_gone_is_not_reconciled(superuser: Any) -> None:
         superuser.execute("ALTER TABLE work_item DROP CONSTRAINT state_known")  # only a mirror has this state
         superuser.execute("UPDATE work_item SET state = 'gone' WHERE operation_id = 'op-1'")
         assert refusals(superuser, "reconcile") == ["gone", None]
+
+
+def test_a_job_type_that_a_column_names_is_safe_to_repeat_only_if_a_file_declares_that(tenant, superuser):
+    def is_safe():
+        return superuser.execute("SELECT is_safe_to_repeat(op_digest) FROM work_item").fetchone()[0]
+
+    declare({"target": "E", "side_effect": "idempotent"})
+    superuser.execute("UPDATE job_type SET operation_prefix = 'mail-' WHERE name = 'payouts'")
+    assert not is_safe()
+    superuser.execute("""UPDATE attachment SET names = '{"columns": {"job_type": "kind"}}'""")
+    assert is_safe()
+    superuser.execute("UPDATE job_type SET declared_at = NULL")
+    assert not is_safe()

@@ -14,7 +14,7 @@ from fencewatch.workitems.operations.actions import ExpectedState
 from fencewatch.workitems.operations.perform import perform_action
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State
-from tests.factories.actions import WHY, act, reconcile_with, seen
+from tests.factories.actions import WHY, act, act_on, reconcile_with, seen
 from tests.factories.actions import audit_entries as entries_of
 from tests.factories.items import add_job_type, claim_one, enqueue, fail_over, make_item, parked, row
 from tests.factories.people import add_person
@@ -242,3 +242,9 @@ def test_a_clearance_by_two_persons_survives_an_early_revoke_but_no_failover(
     assert act(ada, "revoke", again.op_digest, seen(tenants[0])).state_now == "queued"
     last = claim_one()
     assert (last.cleared, last.must_reconcile) == (not failed_over, failed_over)
+
+
+def test_a_harmless_job_is_queued_again_although_it_has_begun(ada, tenants):
+    add_job_type(target="E")
+    protocol.begin(claim := make_item(State.CLAIMED, tenants[0]))
+    assert act_on(ada, "revoke", claim).state_now == "queued"

@@ -134,6 +134,7 @@ REFUSED: dict[str, list[Write]] = {
         REDRIVE.with_changes(max_attempts="max_attempts + 1"),
         REDRIVE.with_changes(cleared_for_attempt="attempts + 2"),
         APPROVE.with_changes(attempts="attempts + 1"),
+        APPROVE.with_changes(cleared_for_attempt="attempts + 1"),
         APPROVE.with_changes(max_attempts="max_attempts + 2"),
         APPROVE_UNBEGUN.with_changes(unspent_attempts="unspent_attempts + 2"),
         APPROVE_UNBEGUN.with_changes(state="'failed_terminal'"),

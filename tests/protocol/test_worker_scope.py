@@ -82,6 +82,15 @@ def test_a_role_learns_only_of_its_own_tenants_pauses(group: tuple[str, str], wo
         assert connection.execute("SELECT held_work()").fetchone() == ([f"test.job/{digest_of_tenant(work[0]).hex()}"],)
 
 
+def test_a_role_learns_nothing_of_another_tenants_history(group, work, superuser) -> None:
+    allow_worker(role=group[0], tenant_id=work[0])
+    protocol.claim(job_type="test.job", worker="host/1/aaaa", limit=2)
+    items = superuser.execute("SELECT w::text FROM work_item w ORDER BY tenant_id = %s DESC", [work[0]]).fetchall()
+    asked = """SELECT is_first_takeover(jsonb_populate_record(%s::work_item, '{"runs_alone": false}'))"""
+    with psycopg.connect(group[1], autocommit=True) as connection:
+        assert [connection.execute(asked, item).fetchone() for item in items] == [(True,), (False,)]
+
+
 def test_a_role_sees_its_tenants_only(group: tuple[str, str], work: tuple[str, str]) -> None:
     allow_worker(role=group[0], tenant_id=work[0])
     with psycopg.connect(group[1], autocommit=True) as connection:
