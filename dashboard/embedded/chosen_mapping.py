@@ -19,8 +19,8 @@ class NamesLeftOut(CannotWatch):
 def check_names(source: Reads, table: Table, *, acts: bool) -> list[str]:
     """Return a warning about the names that a mapping seems to leave out. Raises NamesLeftOut or psycopg.Error.
 
-    A name that leaves little doubt is refused with `acts`, because an action would write the wrong value, or leave one out.
-    Without `acts`, only that of the finished rows is, because they would all look unfinished.
+    With `acts`, a name that leaves little doubt refuses the mapping, because an action would write the wrong value, or leave
+    one out. Without `acts`, only an unmapped state for success does, because all finished rows would look unfinished.
     """
     found = look_alikes(source, table.mapped) if table.mapped else []
     if not found:
@@ -48,5 +48,8 @@ def _advice(table: Table, found: Sequence[LookAlike]) -> str:
     if any(one.option == "--column" for one in found):
         sentences.append("To leave a column out, write --column NAME= with nothing after it.")
     if failed := [one.yours for one in found if not one.usual]:
-        sentences.append(f"A row that is {failed[0]} is unknown if it may have acted, and otherwise failed_terminal.")
+        unknown, final = (shlex.quote(f"{state}={failed[0]}") for state in (State.UNKNOWN, State.FAILED_TERMINAL))
+        sentences.append(
+            f"If a row that is {failed[0]} may have acted, write --state {unknown}, or else --state {final}."
+        )
     return printable(" ".join(sentences))

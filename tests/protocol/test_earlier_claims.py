@@ -1,4 +1,4 @@
-"""What a claim learns about earlier ones (earlier_claims.sql). Each case differs in one fact from the one before."""
+"""The SQL functions that decide whether an item's earlier claim may have had an effect (earlier_claims.sql)."""
 
 import json
 

@@ -52,6 +52,10 @@ def test_a_failed_row_is_never_guessed_to_be_final(team):
     said = refusal(team)
     assert advised(said) == ["--state", "succeeded=done", "--state", "unknown=in_doubt"]
     assert "WHEN 'failed' THEN 'dead'" in Path("profile.toml").read_text()
+    choices = re.findall(r"--state (\w+=failed)", said)
+    assert choices == ["unknown=failed", "failed_terminal=failed"]
+    for choice in choices:
+        assert "not mapped" not in str(start(team, *advised(said), "--state", choice).notes)
 
 
 def test_the_usual_table_starts_although_it_has_further_columns_and_states(team):

@@ -4,7 +4,7 @@ import json
 import os
 import re
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,12 +14,11 @@ from psycopg.conninfo import make_conninfo
 from fencewatch.demo import servers
 from tests.factories.node_team import Program
 from tests.factories.payment_provider import Provider, provider
-from tests.fixtures.attach_folder import Folder
 from tests.fixtures.cluster import Cluster
 from tests.fixtures.processes import wait_until
 from tests.mirror.attached import Attached
 from tests.mirror.procrastinate_queue import VENV
-from tests.mirror.starting import grant_as_printed, start
+from tests.mirror.starting import approved_by_two_users, grant_as_printed, start
 from tests.mirror.team import Team
 from tests.mirror.tenants import assert_apart
 
@@ -156,13 +155,6 @@ def test_tenants_are_kept_apart_and_an_unknown_migration_stops_actions(project: 
 def test_a_quarantined_task_is_approved_and_runs_once(project: Project, tmp_path: Path) -> None:
     (task,) = project.enqueue(FAILS)
     project.work()
-    grant_as_printed(project.team, "public")
-    tmp_path.chmod(0o711)
-    (tmp_path / "ops").mkdir()
-    (tmp_path / "ops/profile.toml").write_text(QUARANTINING)
-    with closing(Folder(tmp_path / "ops")) as folder:
-        running = folder.attach("--url", project.team.url, "--user=ada", "--user=ben", "--profile=profile.toml")
-        running.user("ada").act(folder.page(task), "approve", second=running.user("ben"))
+    with approved_by_two_users(project.team, task, profile=QUARANTINING, below=tmp_path):
         project.work()
-        wait_until(lambda: folder.ask("SELECT state FROM work_item") == [("succeeded",)], what="a scan sees the run")
     assert (list(project.bank.effects), project.bank.repeats, project.of(task)) == ([task], 0, "SUCCESSFUL")

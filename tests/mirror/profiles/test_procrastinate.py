@@ -1,7 +1,6 @@
 """The built-in profile of procrastinate, on that library's own tables, functions and workers."""
 
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -14,12 +13,10 @@ from fencewatch.workitems.mirror.store.attachment import set_longest_claim
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Source
 from fencewatch.workitems.mirror.table.rows import Row, look_up
 from fencewatch.workitems.mirror.table.table import Table, inspect
-from tests.fixtures.attach_folder import Folder
 from tests.fixtures.cluster import Cluster
-from tests.fixtures.processes import wait_until
 from tests.mirror.attached import Attached, words
 from tests.mirror.procrastinate_queue import VENV, Queue, procrastinate_queue
-from tests.mirror.starting import grant_as_printed
+from tests.mirror.starting import approved_by_two_users
 from tests.mirror.team import Team
 from tests.mirror.tenants import assert_apart
 
@@ -251,12 +248,6 @@ def test_a_quarantined_job_is_approved_and_runs_once(queue: Queue, tmp_path: Pat
     job = queue.defer(fails_once=True)
     queue.worker("healthy")
     queue.wait_for(job, "failed")
-    grant_as_printed(queue.team, "public")
-    tmp_path.chmod(0o711)
-    (tmp_path / "ops").mkdir()
-    (tmp_path / "ops/profile.toml").write_text(QUARANTINING)
-    with closing(Folder(tmp_path / "ops")) as folder:
-        running = folder.attach("--url", queue.team.url, "--user=ada", "--user=ben", "--profile=profile.toml")
-        running.user("ada").act(folder.page(job), "approve", second=running.user("ben"))
-        wait_until(lambda: folder.ask("SELECT state FROM work_item") == [("succeeded",)], what="a scan sees the run")
+    with approved_by_two_users(queue.team, job, profile=QUARANTINING, below=tmp_path):
+        queue.wait_for(job, "succeeded")
     assert (list(queue.bank.effects), queue.bank.repeats, queue.of(job)) == ([job], 0, "succeeded")

@@ -80,14 +80,15 @@ class LookUp:
         """Query the target system for whether a row's operation happened, and return the verdict.
 
         This does not wait for an earlier worker's call that may still be in flight. The database enforces that wait,
-        the job type's `settle_time`, later. It also takes no verdict about a row whose id another row has or had.
+        the job type's `settle_time`, later. The database also discards a verdict about a row whose id another row has or had.
         """
         found, owner = self.find(row.values), self.reader.ownership
         is_unclear = found.answer.verdict == Verdict.CANNOT_TELL
         names = owner.identity | owner.account
         named_by = "" if "operation_id" in owner.identity else " and ".join(sorted(owner.identity))
         try:
-            # Twins are sought after the answer, which may be a new one's, and also without one: a queue deletes old rows.
+            # Search for rows with the same id after the request, because such a row may have paid during it. Search also
+            # if the answer is unclear, because the queue may delete that row before the next lookup.
             rows.note_twin(row)
             if named_by and all(map(row.values.get, names)) and rows.is_shared(row, names):
                 doubt = _doubt(found, f"another row has the same {named_by}", ownership.ADVICE)

@@ -86,7 +86,7 @@ class Profile:
 
 
 class Mistake(NamedTuple):
-    """What is wrong with one key of a profile, such as `read.state`."""
+    """A validation error in a profile: the key, such as `read.state`, and the message."""
 
     key: str
     cause: str
