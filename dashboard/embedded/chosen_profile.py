@@ -53,6 +53,9 @@ def choose(option: str, names: Names, stored: Description | None, *, folder: Pat
     """
     earlier = stored if isinstance(stored, Profile) else None
     source = option or (earlier.source if earlier else "")
+    if earlier and source == earlier.source and _is_shadowed(earlier, folder):
+        source = f"./{source}"
+        earlier = replace(earlier, source=source)
     if not source:
         return None
     if names.columns or names.states:
@@ -83,6 +86,12 @@ def choose(option: str, names: Names, stored: Description | None, *, folder: Pat
         kept_table=kept,
         is_file_missing=is_missing,
     )
+
+
+def _is_shadowed(stored: Profile, folder: Path) -> bool:
+    """Return whether a profile was read from a file whose name a built-in profile has got since."""
+    is_built_in = stored.library is not None and stored.library.name == stored.source
+    return stored.source in built_in_names() and not is_built_in and (folder / stored.source).is_file()
 
 
 def is_spelling(table: str, *, of: str) -> bool:

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from fencewatch.workitems.mirror.profiles.profile_file import built_in_names, read_profile
+from fencewatch.workitems.mirror.profiles.profile_file import built_in_names, rank_of, read_profile
 from fencewatch.workitems.mirror.table.catalog import describe
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads
 from fencewatch.workitems.mirror.table.profile import Profile
@@ -27,13 +27,15 @@ class _Found(NamedTuple):
 def recognise(source: Reads, table: str = "") -> Profile | None:
     """Return the built-in profile that fits `table`, or else any table of the database, with that table's full name.
 
-    If several tables fit, the one on the role's search_path wins. Raises CannotWatch or psycopg.Error.
+    If several tables fit, the library of the lowest rank wins, and then the table on the role's search_path. Raises
+    CannotWatch or psycopg.Error.
     """
     found = _all_queues(source)
     if found and table:
         named = describe(source, table)
         found = [one for one in found if named and one.profile.table == named.name]
-    return _only([one for one in found if one.profile.library and one.profile.library.goes_first] or found)
+    lowest = min((rank_of(one.profile.source) for one in found), default=0)
+    return _only([one for one in found if rank_of(one.profile.source) == lowest])
 
 
 def locate(source: Reads, profile: Profile) -> Profile:

@@ -26,6 +26,14 @@ def built_in_names() -> list[str]:
     return sorted(path.stem for path in _BUILT_IN.glob("*.toml"))
 
 
+def rank_of(name: str) -> int:
+    """Return a built-in profile's rank. Of the queues that one database has, that with the lowest rank is attached.
+
+    A new library gets a higher rank than all released ones, so that a command line keeps its meaning.
+    """
+    return int(_parse(name)["library"]["rank"])
+
+
 def read_profile(source: str) -> tuple[Profile, list[Mistake]]:
     """Read a file, or the built-in profile of this name. Return all that is well-formed, and the mistakes in the rest.
 
@@ -70,7 +78,6 @@ def _library(name: str, section: Mapping[str, Any], *, gives_late_writes: bool) 
         known=sql_text.expression(section["known"]),
         notes=[sql_text.expression(note) for note in section["notes"]],
         has_lease=section.get("has_lease", True),
-        goes_first=section.get("goes_first", False),
         gives_late_writes=gives_late_writes,
     )
 

@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any, NamedTuple
 
 from fencewatch.workitems.mirror.table.names import COLUMNS, TEXT, Names
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import WORKER_LOST, State
 
 CONDITION = "a condition"
 WRITE = ("park", "requeue", "succeed")
@@ -15,7 +15,7 @@ WHY_NOT = {name: f"why_not_{name}" for name in WRITE}
 """For each SET list, the key of `[read]` that gives the reason why it is unsafe for a row."""
 READ = {
     **COLUMNS,
-    **dict.fromkeys(("claimable", "unfinished"), CONDITION),
+    **dict.fromkeys(("claimable", "unfinished", "invalid_payload"), CONDITION),
     **dict.fromkeys(("claim", "error", "payload", *WHY_NOT.values()), TEXT),
 }
 """The keys of `[read]`, with the kind of value of each."""
@@ -23,6 +23,8 @@ LATE_WRITES = ("accepted", "rejected while parked", "rejected")
 DEAD = "dead"  # the state of a row that its queue has given up on. The row's item is in the state unknown
 ROW_STATES = (*map(str, State), DEAD)
 PARKED = (DEAD, State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL)  # unless the row is claimable
+# During a rolling upgrade, a process of an earlier release cannot read a stored library that lacks these keys.
+_FORMER_KEYS = {"goes_first": False}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -34,7 +36,6 @@ class Library:
     known: str  # a condition: the profile was tested with this schema
     notes: Sequence[str]  # text expressions, to print at the start unless they are NULL
     has_lease: bool  # False if `lease_expires_at` is a mere time limit, which says nothing of the worker
-    goes_first: bool  # preferred if the database has the queues of several libraries
     gives_late_writes: bool  # False if the user's file sets `late_writes` itself
 
 
@@ -58,6 +59,21 @@ class Profile:
             return replace(self, allows_unknown_schema=False)
         return replace(self, late_writes=LATE_WRITES[0]) if self.library and self.library.gives_late_writes else self
 
+    def expression(self, name: str) -> str:
+        """Return the SQL that evaluates a key of `[read]`.
+
+        `invalid_payload` may name the profile's `error`, and turns a dead row into a quarantined one. A row whose
+        worker may still run stays dead, because only a redrive asks whether that worker has exited.
+        """
+        sql = self.read[name]
+        if name == "invalid_payload" and "error" in self.read:
+            return f"SELECT ({sql}) FROM (SELECT ({self.read['error']})::text AS error) fencewatch_row"
+        if name == "state" and "invalid_payload" in self.read:
+            is_lost = f"({self.read.get('outcome_code', 'NULL')})::text = ANY ('{{{','.join(WORKER_LOST)}}}')"
+            of_dead = f"CASE WHEN ({is_lost}) IS NOT TRUE AND ({self.expression('invalid_payload')}) THEN 'quarantined'"
+            return f"CASE ({sql})::text WHEN '{DEAD}' THEN {of_dead} ELSE '{DEAD}' END ELSE ({sql})::text END"
+        return sql
+
     @property
     def tells_claims(self) -> bool:
         """True if the profile tells a new claim from a heartbeat. Attempts cannot: some queues count only retries."""
@@ -74,7 +90,7 @@ class Profile:
             "late_writes": self.late_writes,
             "time_zone": self.time_zone,
             "source": self.source,
-            **({"library": asdict(self.library)} if self.library else {}),
+            **({"library": asdict(self.library) | _FORMER_KEYS} if self.library else {}),
             **({"allows_unknown_schema": True} if self.allows_unknown_schema else {}),
         }
 
@@ -104,10 +120,11 @@ def from_stored(stored: Mapping[str, Any]) -> Description:
     if "key" not in stored:
         return Names.from_stored(stored)
     same = {name: stored[name] for name in ("table", "write", "late_writes", "time_zone", "source")}
+    library = {name: value for name, value in stored.get("library", {}).items() if name not in _FORMER_KEYS}
     return Profile(
         key=tuple(stored["key"]),
         read=stored["columns"],
-        library=Library(**stored["library"]) if "library" in stored else None,
+        library=Library(**library) if library else None,
         allows_unknown_schema="allows_unknown_schema" in stored,
         **same,
     )

@@ -131,7 +131,8 @@ class Table:
     @property
     def unfinished(self) -> str:
         """The SQL condition for this table's rows that have not succeeded, used in scans and in the suggested index."""
-        return self.profile.read.get("unfinished") or f"{self._text('state')} IS DISTINCT FROM 'succeeded'"
+        read = self.profile.read
+        return read.get("unfinished") or f"({read['state']})::text IS DISTINCT FROM 'succeeded'"
 
     @property
     def index(self) -> str:
@@ -154,7 +155,7 @@ class Table:
         reasons = (f"'{name}', nullif(left({self._text(key)}, 300), '')" for name, key in WHY_NOT.items())
         values = {name: self._value(name) for name in COLUMNS} | {
             "state": self.state,
-            "own_state": f"{column[1]}::text" if column else state,
+            "own_state": f"{column[1]}::text" if column else f"({read['state']})::text",
             "is_claimable": f"(({read['claimable']}) IS TRUE)",
             "claim": f"hashtextextended({self._text('claim')}, 0)",
             "error": f"hashtextextended({self._text('error')}, 0)",
@@ -208,7 +209,7 @@ class Table:
         return f"hash_record_extended(ROW({always}, {written}, {by_state}), {seed})"
 
     def _text(self, name: str) -> str:
-        return f"({self.profile.read.get(name, 'NULL')})::text"
+        return f"({self.profile.expression(name) if name in self.profile.read else 'NULL'})::text"
 
     def _value(self, name: str) -> str:
         sql = self.profile.read.get(name)
