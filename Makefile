@@ -1,5 +1,5 @@
 .DEFAULT_GOAL := help
-.PHONY: help venv wheel demo outage test test-system test-long test-endurance hosts soak bench bench-pages bench-attach mutate lint types style imports bytecode templates migrations
+.PHONY: help venv wheel demo demo-attach outage test test-system test-long test-endurance hosts soak bench bench-pages bench-attach mutate lint types style imports bytecode templates migrations
 .PHONY: bench-guest bench-reports bench-tests format manifest lock check sizing system-packages
 
 PYTHON := .venv/bin/python
@@ -22,7 +22,11 @@ venv: ## create .venv from the hash-locked requirements
 system-packages: ## as root, install the Debian packages that tests need and this machine lacks
 	@sh deploy/system_packages.sh
 
-demo: ## run the demo until Ctrl-C; FRESH=1 deletes its data first, PORT=8000 chooses the port
+demo-attach: ## run `fencewatch attach` on a shop with an incident, until Ctrl-C; LOOKUP=1 adds a job types file, PORT=8100 chooses the port
+	$(BOOTSTRAP) demo
+	@exec $(PYTHON) -m fencewatch.demo.attached .demo-attach $(if $(filter-out 0,$(LOOKUP)),--lookup) $(if $(PORT),--port $(PORT))
+
+demo: ## run the demo of Fencewatch's own queue until Ctrl-C; FRESH=1 deletes its data first, PORT=8000 chooses the port
 	$(BOOTSTRAP) demo
 	@FENCEWATCH_DEMO=1 exec $(PYTHON) manage.py demo $(if $(filter-out 0,$(FRESH)),--fresh) $(if $(PORT),--port $(PORT))
 

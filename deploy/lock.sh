@@ -10,7 +10,8 @@ resolve() {
         --no-header --no-annotate \
         --no-emit-index-url --no-emit-find-links "$@"
 }
-compile() { resolve --generate-hashes --output-file "$@"; }
+# Oban's dependency erlpack has no wheel, and would need a compiler. deploy/demo/attached/erlpack.py stands in for it.
+compile() { resolve --generate-hashes --no-emit-package erlpack --output-file "$@"; }
 compile uv.txt uv.in
 compile dev.txt dev.in "$@"
 # The smaller sets get the versions that the tests use.

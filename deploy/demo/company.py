@@ -39,6 +39,7 @@ PEOPLE = (
     Person(username="omar", role="operator"),
     Person(username="alma", role="administrator"),
 )
+FIRST_USER = "omar"  # the login that the demo tells a newcomer to start with
 # Users who only appear on the page of people, and have no password.
 GUEST = Person(username="gustav", role="viewer", tenants=("borealis-us", "cygnus-apac"))  # his role has an end date
 LEAVER = Person(username="lena", role="viewer", tenants=("cygnus-apac",))  # her account is closed

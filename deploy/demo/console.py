@@ -10,7 +10,8 @@ from typing import TextIO
 
 import psycopg
 
-from fencewatch.demo.company import PEOPLE, TENANTS
+from fencewatch.dashboard.embedded.installation import how_to_sign_in
+from fencewatch.demo.company import FIRST_USER, PEOPLE, TENANTS
 from fencewatch.demo.effects import Effects
 
 
@@ -76,16 +77,15 @@ class Console:
         self.say(f"{start}{seconds:6.1f} s")
 
     def welcome(self, *, url: str, provider: str, folder: str, passwords: Mapping[str, str]) -> None:
-        """Print the dashboard's URL, the users with their passwords, and the URL of the payment provider's report."""
+        """Print the dashboard's URL with one login, then the other logins and the payment provider's report."""
         labels = {tenant.tenant_id: tenant.label for tenant in TENANTS}
         rows = [("user", "role", "sees", "password")]
-        for person in PEOPLE:
+        for person in (one for one in PEOPLE if one.username != FIRST_USER):
             sees = ", ".join(labels[tenant] for tenant in person.tenants) or "all tenants"
             rows.append((person.username, person.role, sees, passwords[person.username]))
         widths = [max(len(row[column]) for row in rows) for column in range(4)]
-        self.say()
-        self.say(f"Fencewatch runs at {url}")
-        self.say()
+        self.say(how_to_sign_in(url, {FIRST_USER: passwords[FIRST_USER]}))
+        self.say(f"{FIRST_USER} operates all tenants. To try other roles:")
         for row in rows:
             self.say("  " + "   ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip())
         self.say()

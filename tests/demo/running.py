@@ -36,6 +36,14 @@ class Demo:
         return self.output_file.read_text()
 
 
+def first_login(said: str) -> tuple[str, str]:
+    """The name and the password that a demo prints after its address. No other login may come before them."""
+    found = re.search(r"Open http://\S+\n  and sign in as (\S+) with the password (\S+)\n\n", said)
+    assert found is not None, said
+    assert not re.search("(?i)sign in|with the password|  password$", said[: found.start()])
+    return found[1], found[2]
+
+
 def command(*, folder: Path, port: int) -> tuple[list[str], dict[str, str]]:
     """The demo's command line, and an environment without other settings of Fencewatch."""
     named = ("FENCEWATCH_", "CELERY_", "DJANGO_")

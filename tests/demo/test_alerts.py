@@ -9,7 +9,14 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.demo.prometheus import prometheus
-from tests.demo.running import Demo, assert_many_are_unknown, begin_outage, faults_suspended, schedule_suspended
+from tests.demo.running import (
+    Demo,
+    assert_many_are_unknown,
+    begin_outage,
+    faults_suspended,
+    first_login,
+    schedule_suspended,
+)
 from tests.factories.dashboard import queries
 from tests.fixtures.processes import WAIT_SECONDS
 
@@ -51,11 +58,10 @@ def wait(happened: Callable[[], object], what: str, *, seconds: float) -> None:
 
 def follow_runbook(page: Page, address: str, demo: Demo) -> None:
     """Do what the steps under "What to do" say, by the names that stand there."""
-    row = re.search(r"^  (\S+) +operator +all tenants +(\S+)$", demo.text(), re.MULTILINE)
-    assert row is not None
+    name, password = first_login(demo.text())
     page.goto(address)
-    page.fill("input[name=username]", row[1])
-    page.fill("input[name=password]", row[2])
+    page.fill("input[name=username]", name)
+    page.fill("input[name=password]", password)
     page.keyboard.press("Enter")
     expect(page.locator("h1")).to_have_text("Many outcomes are unknown")
     names = page.locator("#what-to-do + ol strong").all_inner_texts()

@@ -22,6 +22,7 @@ from tests.demo.running import (
     begin_outage,
     command,
     faults_suspended,
+    first_login,
     schedule_suspended,
 )
 from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
@@ -145,12 +146,11 @@ def wait_for_everything(demo: Demo, started: set[int]) -> set[str]:
 
 
 def assert_a_printed_user_signs_in(demo: Demo) -> None:
-    row = re.search(r"^  (\S+) +operator +all tenants +(\S+)$", demo.text(), re.MULTILINE)
-    assert row is not None
+    name, password = first_login(demo.text())
     with httpx.Client(base_url=demo.exports["FENCEWATCH_URL"], follow_redirects=True, timeout=60) as browser:
         token = re.search(r'name="csrfmiddlewaretoken" value="([^"]+)"', browser.get("/sign-in/").text)
         assert token is not None
-        form = {"username": row[1], "password": row[2], "csrfmiddlewaretoken": token[1]}
+        form = {"username": name, "password": password, "csrfmiddlewaretoken": token[1]}
         answer = browser.post("/sign-in/", data=form, headers={"Referer": str(browser.base_url)})
         assert (answer.status_code, answer.url.path) == (200, "/")
         assert browser.get("/work/?state=unknown").status_code == 200
@@ -158,11 +158,10 @@ def assert_a_printed_user_signs_in(demo: Demo) -> None:
 
 def clear_outage(demo: Demo, page: Page) -> None:
     """Sign in as a printed user and clear all unknown payouts: on a phone, without script, by keyboard alone."""
-    row = re.search(r"^  (\S+) +operator +all tenants +(\S+)$", demo.text(), re.MULTILINE)
-    assert row is not None
+    name, password = first_login(demo.text())
     page.goto(demo.exports["FENCEWATCH_URL"])
-    page.fill("input[name=username]", row[1])
-    page.fill("input[name=password]", row[2])
+    page.fill("input[name=username]", name)
+    page.fill("input[name=password]", password)
     page.keyboard.press("Enter")
 
     cause = page.locator(".causes tr.s-unknown", has_text="payout.send").first

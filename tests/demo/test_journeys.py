@@ -51,7 +51,9 @@ class User:
         self.page.context.clear_cookies()
         self.page.goto(self.demo.exports["FENCEWATCH_URL"])
         self.write("[name=username]", name)
-        self.write("[name=password]", re.search(rf"^  {name} .* (\S+)$", self.demo.text(), re.MULTILINE)[1])
+        self.write(
+            "[name=password]", re.search(rf"^  (?:and sign in as )?{name} .* (\S+)$", self.demo.text(), re.MULTILINE)[1]
+        )
         self.use("main button[type=submit]")
         self.sees("h1", "Overview")
 

@@ -153,7 +153,7 @@ def test_the_pages_answer_on_the_oldest_python_of_conda_forge(public_folder: Pat
     """It is built for an old Linux, so its modules lack some constants and functions."""
     programs = from_conda_forge(f"python={PROJECT['requires-python'].removeprefix('>=')}", public_folder / "python")
     python = programs / "python"
-    run(UV, "pip", "install", "--python", python, "--requirement", ROOT / "requirements/dev.txt")
+    run(UV, "pip", "install", "--python", python, "--no-deps", "--requirement", ROOT / "requirements/dev.txt")
     run_tests(python, ON_CONDA_FORGE, PYTHONPATH=str(ROOT / "deploy/package"))
 
 
