@@ -29,9 +29,14 @@ from fencewatch.dashboard.embedded.processes import (
 from fencewatch.dashboard.embedded.serving import until_signal
 
 HERE = Path(__file__).parent
+INCIDENT = """\
+Starting a shop on Oban, in the middle of an incident. Each start begins it anew.
+  Its mail server was down, charges have failed, a sync has a bug, a customer's webhooks keep failing, and a worker was
+  killed. This shop has turned Oban's rescue and pruning down, so that all of that waits for you."""
 USERS = ("ada", "ben")
 # The shop's data is made anew at each start, so it need not survive a crash.
 POSTGRES = {"fsync": "off", "synchronous_commit": "off", "wal_level": "minimal", "max_wal_senders": "0", "jit": "off"}
+_ABOUT_IGNORE_FILES = re.compile(r"^Added \S+ to \S+ignore, .*\n", re.MULTILINE)
 _LOGIN = re.compile(r"^Sign in as (\S+) with the password (\S+)\. .*\n", re.MULTILINE)
 
 type Programs = Mapping[str, tuple[subprocess.Popen[bytes], Path]]
@@ -49,7 +54,7 @@ def run(folder: Path, *, port: int, has_lookup: bool) -> None:
         if port_is_taken(port):
             raise ServerFailed(f"Port {port} is taken. Choose another one: make demo-attach PORT={port + 1}")
         _erase(folder)
-        print("Starting a shop with an incident. Each start begins it anew.", flush=True)
+        print(INCIDENT, flush=True)
         server = start_postgres(folder=folder / "shop", settings=POSTGRES)
         stack.callback(server.stop)
         password, provider_port = _fill(server), free_port()
@@ -110,12 +115,12 @@ def _fill(server: Postgres) -> str:
 
 
 def _environment(**variables: str) -> dict[str, str]:
-    """Return the caller's variables, without those that could point a program at another database.
-
-    FENCEWATCH_NOTICES stays, so that notifications can be tried.
-    """
-    foreign = re.compile(r"(?!FENCEWATCH_NOTICES$)(FENCEWATCH_|DJANGO_|OBAN_|PG)")
-    return {name: value for name, value in os.environ.items() if not foreign.match(name)} | variables
+    """Return the caller's variables, without those that could point a program at another database."""
+    ours = ("FENCEWATCH_", "DJANGO_", "OBAN_", "PG")
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(ours)}
+    if file := os.environ.get("FENCEWATCH_NOTICES"):  # so that notifications can be tried
+        kept["FENCEWATCH_NOTICES"] = os.path.abspath(file)
+    return kept | variables
 
 
 def _wait(programs: Programs, *, until: Callable[[], bool]) -> None:
@@ -129,13 +134,16 @@ def _wait(programs: Programs, *, until: Callable[[], bool]) -> None:
 def _welcome(said: str, *, url: str, provider_url: str, folder: Path) -> None:
     """Print what `attach` has `said`, but its logins last, with one to start with."""
     (first, password), *others = _LOGIN.findall(said)
-    print(_LOGIN.sub("", said).partition("The dashboard is at")[0].rstrip())
+    command = os.path.relpath(Path(sys.executable).with_name("fencewatch"), folder / "ops")
+    print(_ABOUT_IGNORE_FILES.sub("", _LOGIN.sub("", said)).partition("The dashboard is at")[0].rstrip())
     print(how_to_sign_in(url, {first: password}))
     for name, password in others:
         print(f"Where a second person must agree, sign in as {name} with the password {password}")
-    print(f"The provider counts effects and repeats at {provider_url}/ and lists payments at {provider_url}/report.csv")
+    print(
+        f"The provider counts new effects and repeats at {provider_url}/ and lists payments at {provider_url}/report.csv"
+    )
     print(f"Look a job's charge up at {provider_url}/charges?reference=ID")
-    print(f"Other commands, such as `fencewatch doctor`, work in {os.path.relpath(folder / 'ops')}.")
+    print(f"Run other commands so: cd {os.path.relpath(folder / 'ops')} && {command} doctor")
     print("Ctrl-C stops the demo.", flush=True)
 
 

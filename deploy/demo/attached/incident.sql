@@ -2,7 +2,8 @@
 SET LOCAL TimeZone = 'UTC';   -- as Oban's columns are
 
 CREATE FUNCTION pg_temp.traceback(line int, code text, error text) RETURNS text
-RETURN format(E'Traceback (most recent call last):\n  File "shop.py", line %s, in process\n    %s\n%s\n', line, code, error);
+RETURN format(E'Traceback (most recent call last):\n  File "shop.py", line %s, in process\n    %s\n%s\n',
+              line, code, error);
 
 -- Each line stands for `jobs` jobs, evenly spread from `first` to `last` minutes ago.
 CREATE TEMPORARY TABLE past (worker, jobs, first, last, state, attempt, max_attempts, variant, error) AS VALUES
@@ -15,16 +16,17 @@ CREATE TEMPORARY TABLE past (worker, jobs, first, last, state, attempt, max_atte
     ('DailyReport',        1,  600,  0, 'completed', 1, 1, '', NULL),
     -- The mail server refused connections for half an hour.
     ('SendEmail', 5000, 70, 40, 'discarded', 3, 3, '', pg_temp.traceback(
-        37, '(await call("/emails", job, {"to": job.args["to"]})).raise_for_status()',
+        41, '(await call("/emails", job, {"to": job.args["to"]})).raise_for_status()',
         'httpx.ConnectError: [Errno 111] Connection refused')),
     -- Some cards were declined. Then the payment provider became slow, and then its gateway failed.
     ('ChargeCard', 150, 180, 5, 'discarded', 1, 1, 'overdrawn', pg_temp.traceback(
-        30, 'raise CardDeclined(response.json()["reason"])', 'shop.CardDeclined: insufficient funds')),
+        32, 'raise CardDeclined(response.json()["reason"])', 'shop.CardDeclined: insufficient funds')),
     ('ChargeCard', 90, 35, 25, 'discarded', 1, 1, 'visa', pg_temp.traceback(
-        28, 'response = await call("/charges", job, {"card": job.args["card"], "cents": job.args["cents"]})',
+        30, 'response = await call("/charges", job, {"card": job.args["card"], "cents": job.args["cents"]})',
         'httpx.ReadTimeout')),
     ('ChargeCard', 60, 25, 20, 'discarded', 1, 1, 'visa', pg_temp.traceback(
-        31, 'response.raise_for_status()', 'httpx.HTTPStatusError: Server error ''502 Bad Gateway'' for url ''/charges''')),
+        33, 'response.raise_for_status()',
+        'httpx.HTTPStatusError: Server error ''502 Bad Gateway'' for url ''/charges''')),
     -- These meet the bug in SyncCustomer as soon as the worker starts.
     ('SyncCustomer', 12, 0, 0, 'available', 0, 1, '', NULL),
     -- worker-2 was killed.
@@ -32,7 +34,7 @@ CREATE TEMPORARY TABLE past (worker, jobs, first, last, state, attempt, max_atte
     ('ResizeImage', 4, 15, 15, 'executing', 1, 3, '', NULL),
     -- One customer's endpoint has been down for 35 minutes. The worker goes on trying, once a minute.
     ('DeliverWebhook', 40, 1, 0, 'retryable', 35, 1000, 'globex', pg_temp.traceback(
-        50, '(await call(f"/webhooks/{job.args[''endpoint'']}", job, {})).raise_for_status()',
+        58, '(await call(f"/webhooks/{job.args[''endpoint'']}", job, {})).raise_for_status()',
         'httpx.HTTPStatusError: Server error ''503 Service Unavailable'' for url ''/webhooks/globex'''));
 
 INSERT INTO oban_jobs (worker, state, attempt, max_attempts, args, errors, attempted_by, inserted_at, scheduled_at,
@@ -42,7 +44,8 @@ SELECT 'shop.' || worker, state::oban_job_state, attempt, max_attempts,
            WHEN 'SendEmail' THEN jsonb_build_object('order', n, 'to', format('customer%s@example.com', n))
            WHEN 'ChargeCard' THEN jsonb_build_object('order', n, 'card', variant, 'cents', 500 + n * 7919 % 19500)
            WHEN 'SyncCustomer' THEN jsonb_build_object('customer', jsonb_strip_nulls(jsonb_build_object(
-               'email', format('customer%s@example.com', n), 'company', CASE WHEN variant <> '' THEN 'Company ' || n % 500 END)))
+               'email', format('customer%s@example.com', n),
+               'company', CASE WHEN variant <> '' THEN 'Company ' || n % 500 END)))
            WHEN 'DeliverWebhook' THEN jsonb_build_object('order', n, 'endpoint', variant)
            WHEN 'ResizeImage' THEN jsonb_build_object('image', format('uploads/%s.jpg', n))
            ELSE '{}' END,
@@ -76,4 +79,5 @@ CREATE INDEX ON provider.calls (reference);
 
 -- The role for Fencewatch, with the privileges that `fencewatch attach` asks for.
 CREATE ROLE ops LOGIN;
-GRANT SELECT, UPDATE (state, max_attempts, meta, scheduled_at, cancelled_at, completed_at, discarded_at) ON oban_jobs TO ops;
+GRANT SELECT, UPDATE (state, max_attempts, meta, scheduled_at, cancelled_at, completed_at, discarded_at)
+   ON oban_jobs TO ops;

@@ -14,8 +14,9 @@ import psycopg
 
 from fencewatch.demo.world.loopback import JsonHandler, LoopbackServer
 
-COUNTS = """
-SELECT service, count(*), count(*) - count(DISTINCT reference)
+# The effects since the demo started, and how many of all effects repeat another one.
+_COUNTS = """
+SELECT service, count(*) FILTER (WHERE at > pg_postmaster_start_time()), count(*) - count(DISTINCT reference)
   FROM provider.calls WHERE status = 'succeeded' GROUP BY service ORDER BY service
 """
 _RECORD = "INSERT INTO provider.calls (service, reference, status) VALUES (%s, %s, %s) RETURNING id"
@@ -27,6 +28,8 @@ SELECT reference || ',' || status FROM provider.calls
 
 
 class Handler(JsonHandler):
+    """Answers one request. All requests share the connection `database`."""
+
     database: psycopg.Connection[Any]
 
     def ask(self, statement: LiteralString, *values: str) -> list[Any]:
@@ -53,7 +56,7 @@ class Handler(JsonHandler):
             lines = ["reference,status", *(line for (line,) in self.ask(_PAYMENTS))]
             self.send(200, "\n".join(lines).encode(), "text/csv")
         else:
-            counts = {service: {"effects": effects, "repeats": again} for service, effects, again in self.ask(COUNTS)}
+            counts = {service: {"effects": effects, "repeats": again} for service, effects, again in self.ask(_COUNTS)}
             self.answer(200 if url.path == "/" else 404, dict(counts))
 
     def do_DELETE(self) -> None:

@@ -22,8 +22,10 @@ async def call(path: str, job: Job, body: dict[str, Any]) -> httpx.Response:
     return await provider.post(path, json={"reference": str(job.id), **body})
 
 
-@worker(max_attempts=1)  # the provider has no idempotency keys, so a retry could charge twice
+@worker(max_attempts=1)
 class ChargeCard:
+    """Charges an order's card. It has one attempt, because the provider would charge a repeat again."""
+
     async def process(self, job: Job) -> None:
         response = await call("/charges", job, {"card": job.args["card"], "cents": job.args["cents"]})
         if response.status_code == httpx.codes.PAYMENT_REQUIRED:
@@ -33,12 +35,16 @@ class ChargeCard:
 
 @worker(max_attempts=3)
 class SendEmail:
+    """Confirms an order to its customer."""
+
     async def process(self, job: Job) -> None:
         (await call("/emails", job, {"to": job.args["to"]})).raise_for_status()
 
 
 @worker(max_attempts=1)
 class SyncCustomer:
+    """Copies a customer to the CRM."""
+
     async def process(self, job: Job) -> None:
         company = job.args["customer"]["company"]  # the bug: private customers have none
         (await call("/contacts", job, {"company": company})).raise_for_status()
@@ -46,6 +52,8 @@ class SyncCustomer:
 
 @worker(max_attempts=1000)
 class DeliverWebhook:
+    """Tells a customer's system about an order, and tries again each minute until that answers."""
+
     async def process(self, job: Job) -> None:
         (await call(f"/webhooks/{job.args['endpoint']}", job, {})).raise_for_status()
 
@@ -55,12 +63,16 @@ class DeliverWebhook:
 
 @worker(max_attempts=3)
 class ResizeImage:
+    """Makes the thumbnails of an upload."""
+
     async def process(self, job: Job) -> None:
         (await call("/images", job, {"image": job.args["image"]})).raise_for_status()
 
 
 @worker(max_attempts=1, cron="@daily")
 class DailyReport:
+    """Mails the day's figures to the shop's owner."""
+
     async def process(self, job: Job) -> None:
         (await call("/emails", job, {"to": "owner@shop.example"})).raise_for_status()
 
@@ -93,4 +105,5 @@ async def run() -> None:
 
 
 def main() -> None:
+    """Run the shop until it is stopped."""
     asyncio.run(run())
