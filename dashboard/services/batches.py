@@ -23,11 +23,13 @@ from fencewatch.workitems.verbs import VERBS
 
 type Seen = tuple[str, int]  # an item's state and fence
 
+BARRED = ("not_permitted", "read_only", "not_in_profile")  # the user, or the attached table, rules the action out
+
 
 class NotMade(Exception):
     """No batch was made, for the reason `because`.
 
-    It is `no_items`, `no_such_item`, `not_permitted`, `token_reused`, or `changed_meanwhile` with the `changed` digests.
+    It is `no_items`, `no_such_item`, `token_reused`, one of `BARRED`, or `changed_meanwhile` with the `changed` digests.
     """
 
     def __init__(self, because: str, changed: Sequence[bytes] = ()) -> None:
@@ -100,8 +102,8 @@ def create(caller: Caller, verb: str, selection: Selection, *, once: Once | None
     """
 
     def share(person: Person) -> tuple[bool, Collection[bytes], Batch | None]:
-        if not inbox.permitted([verb]):
-            raise NotMade("not_permitted")
+        if because := inbox.refusals([verb])[verb]:
+            raise NotMade(because)
         earlier = batches.made_with(once.token, user_id=person.user_id) if once else None
         return any(selection.steps(person)), owned_digests([*selection.seen]), earlier
 

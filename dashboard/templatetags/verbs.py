@@ -25,7 +25,7 @@ VERDICT_DOES = {
     "cannot_tell": "The item is closed as unresolved",
 }
 # Only the team's own statements keep a worker from a mirrored row, so these promise less.
-_MIRROR_DOES = {"revoke": "ends the claim in your table", "reject": "ends it without another attempt"}
+_MIRROR_DOES = {"revoke": "ends the claim in your table"}
 VERDICTS = {"happened": "it happened", "did_not_happen": "it did not happen", "cannot_tell": "not known"}
 
 REQUEST_STATUS = {"overtaken": "outdated", "void": "no longer valid"}

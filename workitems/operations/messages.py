@@ -77,9 +77,10 @@ _BECAUSE = {
     "table_refused": "The table refused the change by a constraint, trigger or policy, so nothing was done. The"
     " dashboard's log names it.",
     "unsafe_for_row": "The table's profile rules this out for this row. The item's page says why.",
-    "not_in_profile": "The table's profile lacks the line under [write] that this needs.",
+    "not_in_profile": "The table's profile lacks the key that this needs: write.requeue to run again or approve, and"
+    " write.park to take, cancel or reject.",
     "lease_not_expired": "Its lease has not run out. The table's profile cannot tell a heartbeat from a new claim, so"
-    " only a row with an expired lease can be taken.",
+    " only a row with an expired lease can be taken. With read.claim or read.fence, any row can.",
     "exit_not_confirmed": "Confirm that the worker has exited. If it is only frozen, the effect can happen twice.",
     "state_not_reached": "After the profile's write, read.state would not be the state that this action leads to, so"
     " nothing was done. Correct the profile.",

@@ -121,7 +121,7 @@ ON_PAYLOADS = (
     Verb(
         code="reject",
         button="Reject",
-        does="ends it; it never runs",
+        does="refuses its payload; it becomes unknown if it may have acted, and else ends",
         done="Rejected",
         effect="Ends the item as `failed_terminal`, or as `unknown` if an earlier claim may have acted.",
         condition="The item is quarantined, or its first run waits.",
@@ -137,7 +137,7 @@ ON_PAYLOADS = (
         allows_second_approver=True,
         allows_batch=True,
         works_on_mirror=True,
-        command="end an item that waits for its producer team",
+        command="refuse the payload of an item that waits for its producer team",
     ),
     Verb(
         code="reveal",

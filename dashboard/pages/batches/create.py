@@ -48,8 +48,8 @@ def new(request: Any) -> HttpResponse:
             messages.warning(request, "There are no such items any more, so nothing was begun.")
             return SeeOther(f"{reverse('work')}?{selection.chosen_by.get('query', '')}".rstrip("?"))
         with request_context(request):
-            if refused.because == "not_permitted":
-                return page(request, "batches/batch_refused", {"why": refusal_message("not_permitted")}, status=403)
+            if refused.because in batches.BARRED:
+                return page(request, "batches/batch_refused", {"why": refusal_message(refused.because)}, status=403)
             return missing(request)
     if len(made) == 1 and not (caller.sharding and caller.sharding.is_partial):
         return SeeOther(reverse("batch", args=[one.batch_id for one in made.values()]))

@@ -167,8 +167,6 @@ def closing_form(
 def _why_not(offer: Offer, item: Item) -> str:
     """Turn the offer's refusal code into a message that suggests only next steps which this item's page offers."""
     because, set_list = offer.because, "requeue" if offer.verb in ("redrive", "approve") else "park"
-    if because == "not_in_profile":
-        return f"{refusal_message(because)} Its key is {set_list}."
     if because == "unsafe_for_row":
         return reason_against_write(item.digest, set_list) or refusal_message(because)
     if because == "not_understood" and item.facts.is_foreign:

@@ -42,6 +42,7 @@ def group_context(request: PersonRequest, group: Members) -> dict[str, Any]:
         "differences": DifferencesTable(diagnosis),
         "members": MembersTable(group.members, exclude=[name for name, is_shown in shown.items() if not is_shown]),
         "all_begun": all_begun,
+        "unknown_if_rejected": 0 if group.facts.is_safe_to_repeat else sum(begun),
         "traits": list(_traits(group, many_tenants=many_tenants)),
         "primary": primary,
         "choices": [VERBS[verb] for verb in sorted(allowed, key=lambda verb: verb != primary)],

@@ -65,6 +65,7 @@ def inbox_context(request: PersonRequest, found: Inbox) -> dict[str, Any]:
         "at": found.at,
         "may_see_to": inbox.may_see_to(),
         "many_tenants": len(names) > 1,
+        "how_to_quarantine": None if found.groups else inbox.how_to_quarantine(),
         "conflicts": lines(found.conflicts),
         "rejected": lines(found.rejected),
     }

@@ -5,12 +5,12 @@ import functools
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.current_database import shown_name
-from fencewatch.workitems.db.statements import fetch_all, fetch_value, statements
+from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value, statements
 from fencewatch.workitems.queries.common.cause_labels import NO_CODE
 from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.common.payload_checks import CheckRun, newest_checks
@@ -26,6 +26,22 @@ SHOWN = 100  # items per page of a group
 HOPS = 2_000  # maximum groups scanned, across all tenants
 
 _SQL = Path(__file__).with_name("inbox.sql")
+# Each action, with the codes by which an attached table bars it for all rows, and by which this user is barred from it.
+_BARS = """
+SELECT v, (SELECT CASE WHEN a.read_only <> '' THEN 'read_only' ELSE 'not_in_profile' END
+             FROM fencewatch.attachment a WHERE fencewatch.table_bars(v)),
+       CASE WHEN %(job_type)s::text IS NOT NULL THEN fencewatch.refused_everywhere(v, %(job_type)s)
+            WHEN NOT EXISTS (SELECT FROM fencewatch.verb_right r JOIN fencewatch.membership m USING (role)
+                              WHERE r.verb = v AND m.user_id = (SELECT fencewatch.context_user()))
+            THEN 'not_permitted' END
+  FROM unnest(%(verbs)s::text[]) v
+"""
+_WITHOUT_QUARANTINE = """
+SELECT CASE WHEN names ->> 'source' = names #>> '{library,name}' THEN names ->> 'source' ELSE '' END,
+       names -> 'columns' ? 'error', coalesce(names #>> '{columns,payload}', 'payload')
+  FROM fencewatch.attachment
+ WHERE names ? 'key' AND NOT names -> 'columns' ? 'invalid_payload' AND names #>> '{columns,state}' !~ 'quarantined'
+"""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -178,23 +194,32 @@ def members(scope: Scope, group: GroupName) -> Members:
     )
 
 
-def refusals(verbs: Sequence[str], *, job_type: str) -> Mapping[str, str | None]:
-    """Map each action in `verbs` to the code for why this user may not perform it. None if any tenant permits it."""
-    asked = (
-        "SELECT v, coalesce(fencewatch.refused_everywhere(v, %(job_type)s),"
-        " (SELECT 'read_only' FROM fencewatch.attachment a WHERE a.read_only <> '')) FROM unnest(%(verbs)s::text[]) v"
-    )
-    return dict(fetch_all(asked, {"verbs": list(verbs), "job_type": job_type}, using=DASHBOARD))
+def refusals(verbs: Sequence[str], *, job_type: str | None = None) -> Mapping[str, str | None]:
+    """Map each action in `verbs` to the code for why this user may not perform it. None if any tenant permits it.
+
+    Without a `job_type`, producer teams do not count.
+    """
+    found = fetch_all(_BARS, {"verbs": list(verbs), "job_type": job_type}, using=DASHBOARD)
+    return {verb: of_user or of_table for verb, of_table, of_user in found}
 
 
 def permitted(verbs: Sequence[str]) -> set[str]:
     """Return those of the actions in `verbs` that this user's roles permit in any tenant. A read-only mirror has none."""
-    asked = (
-        "SELECT DISTINCT r.verb FROM fencewatch.verb_right r JOIN fencewatch.membership m USING (role)"
-        " WHERE r.verb = ANY (%(verbs)s::text[]) AND m.user_id = (SELECT fencewatch.context_user())"
-        " AND NOT fencewatch.table_bars(r.verb)"
-    )
-    return {verb for (verb,) in fetch_all(asked, {"verbs": list(verbs)}, using=DASHBOARD)}
+    return {verb for verb, because in refusals(verbs).items() if because is None}
+
+
+class HowToQuarantine(NamedTuple):
+    """What the inbox needs to show an example of `read.invalid_payload` for the attached table."""
+
+    extends: str  # the built-in profile, unless the table has a file already
+    has_error: bool
+    payload: str  # the SQL that reads a row's payload
+
+
+def how_to_quarantine() -> HowToQuarantine | None:
+    """Return None unless a table is attached under a profile that does not mention quarantine."""
+    found = fetch_row(_WITHOUT_QUARANTINE, using=DASHBOARD) if is_mirror() else None
+    return HowToQuarantine(*found) if found else None
 
 
 def teams_to_show(own: tuple[str, ...]) -> tuple[str, ...]:
