@@ -137,7 +137,8 @@ format: venv ## format code and templates
 manifest: venv ## write the generated files: the catalog, checksums of migrations, the public surface, tables in the documents
 	@FENCEWATCH_TEST_WRITE_MANIFEST=1 $(PYTHON) -m pytest -n 0 -q tests/db/guards/test_drift.py -k fresh_database  # the next step reads it
 	@FENCEWATCH_TEST_WRITE_MANIFEST=1 exec $(PYTHON) -m pytest -n 0 -q \
-		tests/upgrades/test_released_schemas.py tests/docs tests/conventions/test_actions.py -k 'checksums or documents'
+		tests/upgrades/test_released_schemas.py tests/docs tests/conventions/test_actions.py \
+		tests/mirror/libraries/test_documents.py -k 'checksums or documents'
 	@git --no-pager diff --stat workitems/db/guards/manifest.txt
 
 check: venv ## run Django's deployment check on the settings in the environment

@@ -29,9 +29,3 @@ def headings_of(page: Path) -> set[str]:
     """The anchors of a page's headings, as GitHub makes them."""
     titles = re.findall(r"^#+ (.+)$", prose_of(page), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
-
-
-def put_between(page: Path, marker: str, text: str) -> str:
-    """The page's text with `text` between `<!-- marker: begin … -->` and `<!-- marker: end -->`."""
-    marked = re.compile(rf"(<!-- {marker}: begin[^>]*-->\n).*?(<!-- {marker}: end -->)", re.DOTALL)
-    return marked.sub(lambda found: f"{found[1]}\n{text}\n{found[2]}", page.read_text())

@@ -5,7 +5,8 @@ import re
 
 from fencewatch.workitems.conf import environment
 from fencewatch.workitems.features.project import unknown_settings
-from tests.docs.pages import ROOT, put_between
+from tests.docs.pages import ROOT
+from tests.factories.generated_text import put_between
 
 PAGE = ROOT / "docs/reference/configuration.md"
 VARIABLE = re.compile(r"""["'{]((?:FENCEWATCH|CELERY)_[A-Z_]+)\b""")

@@ -3,7 +3,8 @@
 import os
 
 from fencewatch.workitems.features.alerting.metrics.exposition import METRICS
-from tests.docs.pages import ROOT, put_between
+from tests.docs.pages import ROOT
+from tests.factories.generated_text import put_between
 
 PAGE = ROOT / "docs/reference/metrics.md"
 

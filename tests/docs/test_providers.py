@@ -10,7 +10,8 @@ from fencewatch.compat import statuses
 from fencewatch.providers import Adyen, PayPal, Stripe
 from fencewatch.workitems.features.presets.operations import UNRECORDED, UNSEEN, Operation
 from fencewatch.workitems.features.presets.preset import Preset
-from tests.docs.pages import ROOT, put_between
+from tests.docs.pages import ROOT
+from tests.factories.generated_text import put_between
 
 
 def quoted(words: str) -> str:

@@ -4,8 +4,9 @@ import os
 
 import pytest
 
-from tests.docs.pages import ROOT, put_between
+from tests.docs.pages import ROOT
 from tests.docs.reference import commands, error_codes, python_api, routes, tables
+from tests.factories.generated_text import put_between
 
 PAGES = {"python-api": python_api, "commands": commands, "routes": routes, "tables": tables, "error-codes": error_codes}
 

@@ -141,6 +141,13 @@ class Attached:
     def deny(self, operation: str) -> None:
         self.act(operation, "verdict", verdict="did_not_happen", evidence="no such payment on the statement")
 
+    def redrive(self, *operations: str) -> None:
+        """Let the settle time pass, record that these did not happen, and run them again."""
+        self.let_settle()
+        for operation in operations:
+            self.deny(operation)
+            self.act(operation, "redrive")
+
     def start_batch(self, verb: str, operations: list[str], **given: Any) -> Any:
         assert self.ada
         batch = batches.preview(self.people["ada"], verb, [self.digest(one) for one in operations], **given)

@@ -1,6 +1,5 @@
 """A team's table in a database of its own, a role that may only read it, and a mirror of it in the test's database."""
 
-import secrets
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
@@ -8,7 +7,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import psycopg
 import pytest
 from django.conf import settings
 from django.test import override_settings
@@ -18,23 +16,16 @@ from fencewatch.workitems.mirror.store.mirror import Mirror
 from fencewatch.workitems.mirror.table import connection
 from fencewatch.workitems.mirror.table.connection import Source
 from tests.factories.plain_table import KEY, TABLE
-from tests.fixtures.cluster import ADDRESS, Cluster, Database
+from tests.fixtures.cluster import Cluster, Database
 from tests.mirror.attached import Attached
 from tests.mirror.own_servers import OwnServers, own_servers
-from tests.mirror.team import Team
+from tests.mirror.team import Team, team_database
 
 
 @pytest.fixture(scope="session")
 def their_database(cluster: Cluster) -> Iterator[Team]:
-    name = f"team_{secrets.token_hex(4)}"
-    cluster.dba.execute(f"CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8'".encode())
-    cluster.dba.execute(f"CREATE ROLE {name} LOGIN PASSWORD 'sesame-open'".encode())
-    with psycopg.connect(cluster.superuser_url, dbname=name, autocommit=True) as superuser:
-        superuser.execute(f"ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO {name}".encode())
-        superuser.execute(f"ALTER DEFAULT PRIVILEGES GRANT USAGE ON SCHEMAS TO {name}".encode())
-        yield Team(superuser=superuser, role=name, url=f"postgresql://{name}:sesame-open@{ADDRESS}/{name}")
-    cluster.dba.execute(f"DROP DATABASE {name} WITH (FORCE)".encode())
-    cluster.dba.execute(f"DROP ROLE {name}".encode())
+    with team_database(cluster) as made:
+        yield made
 
 
 @pytest.fixture

@@ -2,17 +2,12 @@
 
 import re
 from argparse import ArgumentParser
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from fencewatch.dashboard.embedded.their_table import Checked, Given, add_mapping_options
 from fencewatch.workitems.mirror.table.connection import CannotWatch, parse_url
-from tests.fixtures.attach_folder import Folder
-from tests.fixtures.processes import wait_until
 from tests.mirror.team import Team
 
 
@@ -40,17 +35,3 @@ def grant_as_printed(team: Team, schema: str) -> str:
     team.run(printed := refusal(team).partition("\n")[2])
     assert not re.search("GRANT|POLICY|read-only|Warning", " ".join(start(team).notes))
     return printed
-
-
-@contextmanager
-def approved_by_two_users(team: Team, operation: str, *, profile: str, below: Path) -> Iterator[None]:
-    """Run `fencewatch attach` with the printed grants, and approve a job. After the block, wait until the job has succeeded."""
-    grant_as_printed(team, "public")
-    below.chmod(0o711)
-    with closing(Folder(below / "ops")) as folder:
-        folder.path.mkdir()
-        (folder.path / "profile.toml").write_text(profile)
-        running = folder.attach("--url", team.url, "--user=ada", "--user=ben", "--profile=profile.toml")
-        running.user("ada").act(folder.page(operation), "approve", second=running.user("ben"))
-        yield
-        wait_until(lambda: folder.ask("SELECT state FROM work_item") == [("succeeded",)], what="a scan sees the run")

@@ -1,9 +1,14 @@
 """A team's own table, and the changes that its programs make."""
 
+import secrets
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
 import psycopg
+
+from tests.fixtures.cluster import ADDRESS, Cluster
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -26,3 +31,17 @@ class Team:
             " (SELECT (%(state)s <> 'queued')::int, %(state)s IN ('claimed', 'unknown')) s (tried, leased)",
             {"tenant": tenant, "name": name or state, "state": state, "rows": rows, "lease": lease},
         )
+
+
+@contextmanager
+def team_database(cluster: Cluster) -> Iterator[Team]:
+    """A new database, and a role that may read each table that is created in it."""
+    name = f"team_{secrets.token_hex(4)}"
+    cluster.dba.execute(f"CREATE DATABASE {name} TEMPLATE template0 ENCODING 'UTF8'".encode())
+    cluster.dba.execute(f"CREATE ROLE {name} LOGIN PASSWORD 'sesame-open'".encode())
+    with psycopg.connect(cluster.superuser_url, dbname=name, autocommit=True) as superuser:
+        superuser.execute(f"ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO {name}".encode())
+        superuser.execute(f"ALTER DEFAULT PRIVILEGES GRANT USAGE ON SCHEMAS TO {name}".encode())
+        yield Team(superuser=superuser, role=name, url=f"postgresql://{name}:sesame-open@{ADDRESS}/{name}")
+    cluster.dba.execute(f"DROP DATABASE {name} WITH (FORCE)".encode())
+    cluster.dba.execute(f"DROP ROLE {name}".encode())

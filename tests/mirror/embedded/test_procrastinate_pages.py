@@ -5,33 +5,26 @@ from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path
 
-import psycopg
 import pytest
 from playwright.sync_api import Page, expect
 
 from fencewatch.demo import servers
 from tests.factories.guide_reader import WAIT_MS, Person, shows
-from tests.factories.payment_provider import answer
 from tests.fixtures import attach_folder
 from tests.fixtures.attach_folder import Folder
-from tests.fixtures.cluster import Cluster
 from tests.fixtures.processes import ROOT, wait_until
 from tests.fixtures.wheels import build_wheel, install
-from tests.mirror.procrastinate_queue import Queue, procrastinate_queue
+from tests.mirror.libraries.bank import FAILS, HANGS
+from tests.mirror.procrastinate_queue import Queue
 from tests.mirror.team import Team
 
 GUIDE = (ROOT / "docs/start/attach.md").read_text()
-LET_SETTLE = """
-SET LOCAL ROLE fencewatch_owner; SET LOCAL fencewatch.syncs = 'on';
-UPDATE fencewatch.work_item SET updated_at = updated_at - interval '1 hour' WHERE state = 'unknown';
-UPDATE fencewatch.mirrored_row SET lease_until = lease_until - interval '1 hour' WHERE row_state <> 'claimed'
-"""
 
 
 @pytest.fixture
-def queue(team: Team, cluster: Cluster, tmp_path: Path) -> Iterator[Queue]:
+def queue(team: Team, tmp_path: Path) -> Iterator[Queue]:
     """A procrastinate queue on whose tables the team's role has no privilege."""
-    with procrastinate_queue(team, cluster, tmp_path) as made:
+    with Queue.installed(team, tmp_path) as made:
         team.run(f"REVOKE ALL ON ALL TABLES IN SCHEMA public FROM {team.role}")
         yield made
 
@@ -47,18 +40,18 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Folder]:
         yield made
 
 
+@pytest.mark.long
 @pytest.mark.browser
 def test_the_url_alone_leads_to_one_payment_for_a_killed_a_failed_and_a_frozen_job(
     queue: Queue, folder: Folder, new_page: Callable[..., Page]
 ) -> None:
-    frozen, late = queue.defer(), queue.freeze_worker()
-    killed = queue.kill_worker()
-    queue.bank.answers.append(answer(503))
-    failed, long = queue.defer(), queue.defer("export")
-    queue.worker("healthy")
-    queue.wait_for(failed, "failed")
-    queue.wait_for(long, "doing")
-    queue.let_an_hour_pass()
+    late = queue.freeze_worker(frozen := queue.enqueue())
+    queue.freeze_worker(killed := queue.enqueue()).kill()
+    failed, long = queue.enqueue(FAILS), queue.enqueue(HANGS)
+    queue.worker()
+    wait_until(lambda: queue.bank.runs[long], what="the healthy worker runs the long job")
+    queue.wait_for_end(failed)
+    queue.let_pass("1 hour")
     beating = "SELECT FROM procrastinate_workers WHERE last_heartbeat > now() - interval '1 minute'"
     wait_until(lambda: queue.team.run(beating).rowcount, what="the healthy worker has sent a heartbeat")
 
@@ -80,11 +73,10 @@ def test_the_url_alone_leads_to_one_payment_for_a_killed_a_failed_and_a_frozen_j
         ada.choose("Take from worker")
     version = queue.of(frozen, "xmin")
     late.wake()
-    assert "Job was not found or not in" in late.said, "it has tried to write"
-    assert (queue.of(frozen), queue.of(frozen, "xmin"), list(queue.bank.effects)) == ("aborted", version, [frozen])
+    assert "Job was not found or not in" in late.log.read_text(), "it has tried to write"
+    assert (queue.of(frozen), queue.of(frozen, "xmin"), list(queue.bank.payments)) == ("aborted", version, [frozen])
 
-    with psycopg.connect(folder.variables["FENCEWATCH_OWNER_DATABASE_URL"]) as ours:
-        ours.execute(LET_SETTLE)
+    folder.let_settle()
     ada.page.goto(pages[frozen])
     ada.choose("Record verdict", option="It happened", evidence="the bank lists the payment")
     for job in (killed, failed):
@@ -95,13 +87,13 @@ def test_the_url_alone_leads_to_one_payment_for_a_killed_a_failed_and_a_frozen_j
         ada.choose("Run again")
         assert queue.of(job) in ("aborted", "failed")
         ben.agree()
-        queue.wait_for(job, "succeeded")
+        queue.wait_for_end(job)
     shows(ada.page.locator("#item"), "Succeeded")
 
-    assert (list(queue.bank.effects), queue.bank.repeats) == ([frozen, killed, failed], 0)
+    assert queue.bank.payments == [frozen, killed, failed]
     statuses = dict(queue.team.run("SELECT id::text, status FROM procrastinate_jobs").fetchall())
     assert statuses == {frozen: "succeeded", killed: "succeeded", failed: "succeeded", long: "doing"}
-    shows(ada.find(long), "export")
+    shows(ada.find(long), "Claimed")
     expect(ada.page.locator("#item")).not_to_contain_text("Stalled")
     assert "Traceback" not in running.said
 

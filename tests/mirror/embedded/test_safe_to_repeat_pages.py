@@ -9,20 +9,20 @@ from playwright.sync_api import expect
 from tests.factories.guide_reader import WAIT_MS, Person
 from tests.fixtures.attach_folder import Folder
 from tests.fixtures.processes import wait_until
-from tests.mirror.procrastinate_queue import procrastinate_queue
+from tests.mirror.procrastinate_queue import Queue
 
 
 @pytest.mark.browser
 @pytest.mark.parametrize("jobs", [30, pytest.param(1000, marks=pytest.mark.long)])
-def test_three_clicks_redrive_all_failed_jobs_of_a_safe_type(team, cluster, tmp_path, new_page, jobs: int) -> None:
+def test_three_clicks_redrive_all_failed_jobs_of_a_safe_type(team, tmp_path, new_page, jobs: int) -> None:
     (ops := tmp_path / "ops").mkdir()
     (ops / "job-types.toml").write_text('[job_types.pay]\ntarget = "safe to repeat"\n')
-    with procrastinate_queue(team, cluster, tmp_path) as queue, closing(Folder(ops)) as folder:
+    with Queue.installed(team, tmp_path) as queue, closing(Folder(ops)) as folder:
         for kind in ("TABLES", "SEQUENCES"):
             team.run(f"GRANT ALL ON ALL {kind} IN SCHEMA public TO {team.role}")
         other = queue.finish(queue.running(task="export"), "failed")
         failed = [queue.finish(queue.running(), "failed") for _ in range(jobs)]
-        queue.worker("healthy")
+        queue.worker()
         running = folder.attach("--url", team.url, "--user", "ada", "--job-types", "job-types.toml")
         page = new_page()
         Person(page=page, url=running.url, guide="").sign_in("ada", running.passwords["ada"])
@@ -34,8 +34,8 @@ def test_three_clicks_redrive_all_failed_jobs_of_a_safe_type(team, cluster, tmp_
         page.get_by_role("button", name=re.compile(f"Run again: {jobs:,} items")).click()
 
         for done in range(10, jobs + 1, 10):
-            wait_until(lambda done=done: len(queue.bank.effects) >= done, what=f"{done} jobs have run again")
-        assert (sorted(queue.bank.effects), queue.bank.repeats, queue.of(other)) == (sorted(failed), 0, "failed")
+            wait_until(lambda done=done: len(queue.bank.payments) >= done, what=f"{done} jobs have run again")
+        assert (sorted(queue.bank.payments), queue.of(other)) == (sorted(failed), "failed")
         audited = "SELECT count(*) FROM audit_entry WHERE verb = 'redrive' AND subject ? 'safe_to_repeat'"
         wait_until(lambda: folder.ask(audited) == [(jobs,)], what="each has its audit entry")
         page.close()

@@ -16,7 +16,7 @@ from tests.factories.payment_provider import Provider, provider
 from tests.fixtures.cluster import Cluster
 from tests.fixtures.processes import ROOT, wait_until
 from tests.mirror.attached import Attached
-from tests.mirror.procrastinate_queue import VENV
+from tests.mirror.libraries.adapter import VENV
 from tests.mirror.team import Team
 
 pytestmark = pytest.mark.programs

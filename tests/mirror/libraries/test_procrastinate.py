@@ -13,17 +13,13 @@ from fencewatch.workitems.mirror.store.attachment import set_longest_claim
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Source
 from fencewatch.workitems.mirror.table.rows import Row, look_up
 from fencewatch.workitems.mirror.table.table import Table, inspect
-from tests.fixtures.cluster import Cluster
-from tests.mirror.attached import Attached, words
-from tests.mirror.procrastinate_queue import VENV, Queue, procrastinate_queue
-from tests.mirror.starting import approved_by_two_users
+from tests.mirror.attached import words
+from tests.mirror.libraries.adapter import VENV
+from tests.mirror.libraries.bank import FAILS
+from tests.mirror.procrastinate_queue import Queue
 from tests.mirror.team import Team
-from tests.mirror.tenants import assert_apart
 
 BUILT_IN = 'extends = "procrastinate"\n'
-QUARANTINING = f"""{BUILT_IN}read.state = '''CASE status WHEN 'todo' THEN 'queued' WHEN 'doing' THEN 'claimed'
-    WHEN 'succeeded' THEN 'succeeded' WHEN 'failed' THEN 'quarantined' ELSE 'unknown' END'''
-"""
 # Teams that followed the guide of an earlier release have this view, so it must keep working.
 VIEW = """
 CREATE VIEW procrastinate_work AS
@@ -38,8 +34,8 @@ SELECT j.id AS operation_id, j.task_name AS job_type, j.attempts, j.worker_id AS
 
 
 @pytest.fixture
-def queue(team: Team, cluster: Cluster, tmp_path: Path) -> Iterator[Queue]:
-    with procrastinate_queue(team, cluster, tmp_path) as made:
+def queue(team: Team, tmp_path: Path) -> Iterator[Queue]:
+    with Queue.installed(team, tmp_path) as made:
         yield made
 
 
@@ -55,12 +51,6 @@ def rows(source: Source, table: Table, *jobs: str) -> dict[str, Row]:
 def long_due(source: Source, table: Table) -> int:
     list(Reader(source).read(scan := Scan(table=table)))
     return sum(items for group, (items, _) in scan.counts.items() if group.flaw == "overdue")
-
-
-def redrive(attached: Attached, job: str) -> None:
-    attached.let_settle()
-    attached.deny(job)
-    attached.act(job, "redrive")
 
 
 def test_procrastinate_is_recognised_without_a_privilege_and_in_any_schema(queue: Queue, source: Source) -> None:
@@ -109,7 +99,7 @@ def test_a_job_that_ended_badly_is_dead_unless_a_user_stopped_it(queue: Queue, s
         queue.finish(queue.running(), "succeeded"): "succeeded",
         queue.finish(queue.abort(queue.running()), "aborted"): "failed_terminal",
         queue.retry(queue.abort(queue.running())): "failed_terminal",
-        queue.abort(queue.defer()): "failed_terminal",
+        queue.abort(queue.enqueue()): "failed_terminal",
         queue.abort(queue.running()): "claimed",
         queue.retry(queue.running()): "queued",
     }
@@ -118,10 +108,11 @@ def test_a_job_that_ended_badly_is_dead_unless_a_user_stopped_it(queue: Queue, s
 
 def test_only_jobs_that_a_worker_could_claim_count_as_overdue(queue: Queue, source: Source, table: Table) -> None:
     queue.running(lock="held")
-    jobs = [queue.defer(lock="later", at="now() + interval '1 day'")]
-    jobs += [queue.defer(lock=lock) for lock in ("", "held", "later", "free", "free", "urgent")]
-    jobs += [queue.defer(lock="urgent", priority=1), queue.defer(at="now() + interval '1 hour'")]
-    queue.let_an_hour_pass()
+    jobs = [queue.enqueue(lock="later", later=True)]
+    jobs += [queue.enqueue(lock=lock) for lock in (None, "held", "later", "free", "free", "urgent")]
+    jobs += [queue.enqueue(lock="urgent", priority=1), queue.enqueue(later=True)]
+    queue.let_pass("1 hour")
+    queue.let_pass("23 hours", jobs[-1])
     claimable = {job for job, row in rows(source, table, *jobs).items() if row.is_claimable}
     assert (len(claimable), long_due(source, table)) == (4, 3), "the last one has only just become due"
     assert set(iter(queue.claim, "")) == claimable
@@ -142,7 +133,7 @@ def test_a_new_claim_of_the_same_worker_differs_from_a_heartbeat(queue: Queue, s
 def test_a_silent_workers_job_is_stalled_also_once_that_worker_is_pruned(queue: Queue, watch, how: dict) -> None:
     queue.team.run(VIEW)
     healthy, silent = queue.running(), queue.running()
-    queue.let_an_hour_pass()
+    queue.let_pass("1 hour")
     attached = watch(scans=False, **how)
     set_longest_claim(connections["owner"].connection, seconds=21_600)
     for seconds in (7_200, 600):
@@ -156,9 +147,9 @@ def test_a_silent_workers_job_is_stalled_also_once_that_worker_is_pruned(queue: 
 
 def test_a_redrive_equals_procrastinates_own_retry_and_respects_its_locks(queue: Queue, attach) -> None:
     stalled, stalled_twin = queue.running(), queue.running()
-    failed, failed_twin, single = (queue.finish(queue.running(lock="a", once=o), "failed") for o in ("", "", "b"))
+    failed, failed_twin, single = (queue.finish(queue.running(lock="a", once=o), "failed") for o in (None, None, "b"))
     holder = queue.running(lock="a")
-    queue.let_an_hour_pass()
+    queue.let_pass("1 hour")
     attached = attach(profile=BUILT_IN)
     attached.act(stalled, "revoke")
     attached.let_settle()
@@ -166,7 +157,7 @@ def test_a_redrive_equals_procrastinates_own_retry_and_respects_its_locks(queue:
     queue.call("unregister_worker_v1(1)")  # removing the worker must not void the verdict
     attached.scan()
     attached.act(stalled, "redrive")
-    redrive(attached, failed)
+    attached.redrive(failed)
     same = "(status, attempts, abort_requested, scheduled_at <= now(), lock, priority, queue_name, args)"
     for job, twin in ((stalled, stalled_twin), (failed, failed_twin)):
         assert queue.of(job, same) == queue.of(queue.retry(twin), same)
@@ -174,7 +165,7 @@ def test_a_redrive_equals_procrastinates_own_retry_and_respects_its_locks(queue:
     queue.finish(holder, "succeeded")
     assert list(iter(queue.claim, "")) == [failed]
 
-    waiting = queue.defer(once="b")
+    waiting = queue.enqueue(once="b")
     attached.deny(single)
     refusal = attached.send(attached.form(single, "redrive"))
     assert refusal.status_code == 422, words(refusal)
@@ -185,8 +176,8 @@ def test_a_redrive_equals_procrastinates_own_retry_and_respects_its_locks(queue:
 
 def test_a_profile_adds_ids_from_the_arguments_to_a_queue_in_another_schema(queue: Queue, attach) -> None:
     queue.create_tables('"Our.jobs"')
-    jobs = [queue.finish(queue.running(shop="north", order=one), one) for one in ("failed", "aborted")]
-    jobs += [queue.finish(queue.running(), "aborted"), queue.defer(shop="south", order="waiting")]
+    jobs = [queue.finish(queue.running({"shop": "north", "order": one}), one) for one in ("failed", "aborted")]
+    jobs += [queue.finish(queue.running(), "aborted"), queue.enqueue({"shop": "south", "order": "waiting"})]
     attached = attach(
         profile=f"""{BUILT_IN}table = '"Our.jobs".procrastinate_jobs'
         [read]
@@ -197,22 +188,16 @@ def test_a_profile_adds_ids_from_the_arguments_to_a_queue_in_another_schema(queu
     tenants = dict(attached.ours.execute("SELECT operation_id, tenant_id FROM work_item").fetchall())
     assert tenants == {"failed": "north", "aborted": "north", "3": "(no tenant)", "waiting": "south"}
     attached.act("waiting", "abandon")
-    redrive(attached, "3")
+    attached.redrive("3")
     for order in ("failed", "aborted"):
         attached.act(order, "verdict", verdict="happened", evidence="it is on the statement")
     assert list(iter(queue.claim, "")) == ["3"]
     assert [queue.of(job) for job in jobs] == ["succeeded", "succeeded", "doing", "aborted"]
 
 
-def test_a_user_of_one_tenant_gets_nothing_of_another(queue: Queue, attach) -> None:
-    queue.team.run("SELECT setval('procrastinate_jobs_id_seq', 770077007700)")
-    north, south = (queue.finish(queue.running(shop=shop), "failed") for shop in ("north", "south"))
-    assert_apart(attach(profile=f"""{BUILT_IN}read.tenant_id = "args->>'shop'" """), north=north, south=south)
-
-
 def test_deleting_a_job_raises_an_alarm_only_if_it_was_unresolved(queue: Queue, attach) -> None:
     running, failed = queue.running(), queue.finish(queue.running(), "failed")
-    queue.abort(queue.defer())
+    queue.abort(queue.enqueue())
     attached = attach(profile=BUILT_IN)
     queue.call(f"finish_job_v1({running}, 'succeeded', true)")  # as a worker with `delete_jobs` does
     queue.team.run("DELETE FROM procrastinate_jobs WHERE status IN ('failed', 'cancelled')")  # as remove_old_jobs does
@@ -222,32 +207,15 @@ def test_deleting_a_job_raises_an_alarm_only_if_it_was_unresolved(queue: Queue, 
 
 
 @pytest.mark.programs
-def test_a_frozen_workers_late_write_is_rejected_only_while_its_job_is_parked(queue: Queue, attach) -> None:
-    parked, claimed, waiting = ([queue.defer(), queue.defer(times_out=True)] for _ in range(3))
-    scheduled = queue.defer(at="now() + interval '1 day'")
-    worker = queue.freeze_worker()
-    queue.let_an_hour_pass()
+def test_a_frozen_worker_can_write_again_once_its_job_is_redriven(queue: Queue, attach) -> None:
+    claimed, waiting = ([queue.enqueue(), queue.enqueue(FAILS, retries=True)] for _ in range(2))
+    worker = queue.freeze_worker(*claimed, *waiting)
+    queue.let_pass("1 hour")
     attached = attach(profile=BUILT_IN)
-    assert (attached.items()[scheduled], long_due(attached.source, attached.table)) == ("queued", 0)
     assert attached.table.profile.late_writes == "rejected while parked"
-    for job in parked + claimed + waiting:
-        attached.act(job, "revoke")
     for job in claimed + waiting:
-        redrive(attached, job)
+        attached.act(job, "revoke")
+    attached.redrive(*claimed, *waiting)
     assert [queue.claim(), queue.claim()] == claimed
-    versions = [queue.of(job, "xmin") for job in parked]
-
     worker.wake()
-    assert [queue.of(job, "xmin") for job in parked] == versions
     assert [queue.of(job) for job in claimed + waiting] == ["succeeded", "todo"] * 2
-    assert set(queue.bank.effects) == {parked[0], claimed[0], waiting[0]}, "nothing stops its calls"
-
-
-@pytest.mark.programs
-def test_a_quarantined_job_is_approved_and_runs_once(queue: Queue, tmp_path: Path) -> None:
-    job = queue.defer(fails_once=True)
-    queue.worker("healthy")
-    queue.wait_for(job, "failed")
-    with approved_by_two_users(queue.team, job, profile=QUARANTINING, below=tmp_path):
-        queue.wait_for(job, "succeeded")
-    assert (list(queue.bank.effects), queue.bank.repeats, queue.of(job)) == ([job], 0, "succeeded")

@@ -12,8 +12,9 @@ from fencewatch.workitems.mirror.table.profile import Description, from_stored
 from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA
 from fencewatch.workitems.mirror.writing.transaction import Transaction
 from tests.factories.plain_table import KEY, TABLE
-from tests.fixtures.cluster import Cluster
-from tests.mirror.procrastinate_queue import Queue, procrastinate_queue
+from tests.mirror.libraries.graphile_worker import GraphileWorker
+from tests.mirror.libraries.oban import ElixirOban
+from tests.mirror.procrastinate_queue import Queue
 from tests.mirror.starting import given, grant_as_printed, refusal, start
 from tests.mirror.team import Team
 
@@ -24,9 +25,9 @@ MIGRATE = "CREATE FUNCTION procrastinate_finish_job_v2() RETURNS int RETURN 1"
 
 
 @pytest.fixture
-def queue(team: Team, cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Queue]:
+def queue(team: Team, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Queue]:
     monkeypatch.chdir(tmp_path)
-    with procrastinate_queue(team, cluster, tmp_path) as made:
+    with Queue.installed(team, tmp_path) as made:
         yield made
 
 
@@ -77,7 +78,7 @@ def test_a_migration_just_before_the_lock_stops_the_action_and_the_promise_about
     queue: Queue, attach, monkeypatch
 ) -> None:
     taken, job = queue.running(), queue.running()
-    queue.let_an_hour_pass()
+    queue.let_pass("1 hour")
     attached, lock = attach(profile=EXTENDS), Transaction.lock
     attached.act(taken, "revoke")
     promise = "cannot write to the row while it is parked"
@@ -144,3 +145,32 @@ def test_the_overview_says_all_clear_only_if_the_policies_show_every_row(team: T
         attached.scan()
         text = attached.text()
         assert ("All clear" in text, "Row security may hide" not in text) == (is_clear, is_clear), statement
+
+
+@pytest.mark.programs
+def test_an_earlier_library_and_a_stored_profile_win_over_oban(team: Team, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    with ElixirOban.installed(team, tmp_path):
+        oban = stored_by(team)
+        assert oban.source == "oban"
+        with GraphileWorker.installed(team, tmp_path):  # its table is not even on the search path
+            grant_as_printed(team, "graphile_worker")
+            assert stored_by(team).source == "graphile-worker"
+            assert stored_by(team, "--table", "oban_jobs") == stored_by(team, stored=oban) == oban
+
+
+def test_a_stored_file_is_still_read_once_a_built_in_profile_has_its_name(team: Team, tmp_path: Path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with ElixirOban.installed(team, tmp_path):
+        Path("oban").write_text('table = "oban_jobs"\nkey = ["id"]\nread = { state = "\'dead\'", claimable = "false" }')
+        stored = replace(stored_by(team, "--profile", "./oban"), source="oban")
+        for words in ([], ["--profile", "oban"]):
+            assert stored_by(team, *words, stored=stored) == stored
+        assert not given().changes(stored, folder=Path())
+
+
+def test_a_stored_library_has_the_keys_that_format_5_wrote_and_reads() -> None:
+    profile = read_profile("procrastinate")[0]
+    library = profile.stored["library"]
+    assert library.keys() == {"name", "columns", "known", "notes", "has_lease", "goes_first", "gives_late_writes"}
+    assert from_stored(profile.stored | {"library": library | {"goes_first": True}}).library == profile.library

@@ -1,39 +1,57 @@
-"""The built-in profile of pg-boss, beside that library's own retry, policies, flows and maintenance."""
+"""What the profile of pg-boss does beyond the contract, beside that library's own retry, policies, flows and maintenance."""
 
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 
-from fencewatch.workitems.mirror.table.connection import Source
-from tests.mirror.node_queues import (
-    PG_BOSS,
-    PgBoss,
-    assert_refused,
-    node_queue,
-    redrive,
-)
+from tests.mirror.libraries import pg_boss
+from tests.mirror.libraries.bank import FAILS
+from tests.mirror.starting import start
 from tests.mirror.team import Team
 
-each_version = pytest.mark.parametrize("queue", PG_BOSS, indirect=True)
 pytestmark = pytest.mark.programs
 
 
+class PgBoss(pg_boss.PgBoss):
+    """The test fetches and fails jobs in place of a worker."""
+
+    def fetch(self, name: str = "pay") -> list[str]:
+        return [job["id"] for job in self.call("fetch", name, {"batchSize": 100})]
+
+    def running(self, to: str = "pay", **options: Any) -> str:
+        job = self.enqueue(to=to, **options)
+        assert self.fetch(to) == [job]
+        return job
+
+    def failed(self, to: str = "pay", **options: Any) -> str:
+        self.call("fail", to, job := self.running(to, **options), {"message": "declined"})
+        return job
+
+    def supervise(self) -> None:
+        """Let pg-boss expire and delete jobs now."""
+        self.call("maintain" if self.version == "10" else "supervise")
+
+
+each_version = pytest.mark.parametrize("queue", PgBoss.cases(), indirect=True)
+
+
 @pytest.fixture
-def queue(request: pytest.FixtureRequest, team: Team, source: Source, tmp_path: Path) -> Iterator[PgBoss]:
-    with node_queue(getattr(request, "param", "pg-boss"), team, source, tmp_path) as made:
+def queue(request: pytest.FixtureRequest, team: Team, tmp_path: Path) -> Iterator[PgBoss]:
+    with PgBoss.installed(team, tmp_path, getattr(request, "param", "")) as made:
         yield made
 
 
 def test_a_redrive_leaves_a_job_as_the_retry_or_resume_of_pg_boss_does(queue: PgBoss, attach) -> None:
     queue.call("createQueue", "apart", {"partition": True})
     failed, failed_twin = (queue.failed("apart", priority=3) for _ in range(2))
-    cancelled, cancelled_twin = queue.add(), queue.add()
+    cancelled, cancelled_twin = queue.enqueue(), queue.enqueue()
     queue.let_pass("2 days")
     attached = attach(profile=queue.profile)
     attached.act(cancelled, "abandon")
     attached.scan()
-    redrive(attached, failed, cancelled)
+    attached.redrive(failed, cancelled)
     queue.call("retry", "apart", failed_twin)
     for method in ("cancel", "resume"):
         queue.call(method, "pay", cancelled_twin)
@@ -52,7 +70,7 @@ def test_the_maintenance_of_pg_boss_spares_revoked_and_redriven_jobs(queue: PgBo
     queue.let_pass("30 days")
     queue.team.run(f"UPDATE pgboss.job SET keep_until = now() + interval '1 day' WHERE id = '{rerun}'")
     attached.scan()
-    redrive(attached, redriven)
+    attached.redrive(redriven)
     queue.supervise()
     attached.scan()
     assert set(queue.fetch()) == {redriven, rerun}
@@ -63,11 +81,11 @@ def test_the_maintenance_of_pg_boss_spares_revoked_and_redriven_jobs(queue: PgBo
     assert "worker_exited" in attached.form(expired, "redrive")[1]
 
 
-def test_a_cancelled_job_that_was_scheduled_can_be_redriven(queue: PgBoss, attach) -> None:
-    job, attached = queue.add(later=True), attach(profile=queue.profile)
-    attached.act(job, "abandon")
-    redrive(attached, job)
-    assert queue.fetch() == [job]
+@each_version
+def test_the_start_says_how_many_queues_retry_and_what_is_deleted(queue: PgBoss, source) -> None:
+    queue.call("updateQueue", "letters", {"retryLimit": 0})
+    said = "\n".join(start(queue.team).notes)
+    assert (said.count("Queues with retries: 1."), said.count("resolved or not")) == (1, 1), said
 
 
 def test_a_heartbeat_extends_the_lease_and_is_no_new_claim(queue: PgBoss, attach) -> None:
@@ -89,22 +107,23 @@ def test_a_redrive_is_refused_while_another_job_holds_the_singleton_key(queue: P
     attached = attach(profile=queue.profile)
     attached.let_settle()
     attached.deny(failed)
-    assert_refused(queue, attached, failed, "redrive")
+    assert attached.send(attached.form(failed, "redrive")).status_code == 422
+    assert queue.of(failed, "state") == "failed"
     queue.call("complete", "one", holder)
     attached.act(failed, "redrive")
     assert queue.fetch("one") == [failed]
 
 
 def test_only_jobs_that_pg_boss_would_fetch_are_claimable(queue: PgBoss, attach) -> None:
-    policies, jobs = ("singleton", "stately", "key_strict_fifo"), [queue.add()]
+    policies, jobs = ("singleton", "stately", "key_strict_fifo"), [queue.enqueue()]
     queue.call("pauseQueue", "pay")
     for policy in policies:
         queue.call("createQueue", policy, {"policy": policy})
     waits_its_turn = queue.failed("singleton", singletonKey="held")
     holders = [queue.running(policy, singletonKey="held") for policy in policies]
-    jobs += [queue.add(to=policy, singletonKey=key) for policy in policies for key in ("held", "free")]
+    jobs += [queue.enqueue(to=policy, singletonKey=key) for policy in policies for key in ("held", "free")]
     attached = attach(profile=queue.profile)
-    redrive(attached, waits_its_turn)
+    attached.redrive(waits_its_turn)
     queue.let_pass("5 minutes")
     claimable = [job for job in (*jobs, waits_its_turn) if queue.row(attached, job).is_claimable]
     assert claimable == jobs[2::2] == [job for name in ("pay", *policies) for job in queue.fetch(name)]
@@ -115,17 +134,14 @@ def test_only_jobs_that_pg_boss_would_fetch_are_claimable(queue: PgBoss, attach)
 
 
 @each_version
-def test_a_job_with_a_copy_in_a_dead_letter_queue_is_not_redriven(queue: PgBoss, attach) -> None:
-    queue.call("createQueue", "letters")
+def test_a_taken_job_gets_no_copy_in_a_dead_letter_queue_and_can_be_redriven(queue: PgBoss, attach) -> None:
     queue.call("updateQueue", "pay", {"deadLetter": "letters"})
     copied, taken = queue.failed(), queue.running()
     queue.let_pass("2 hours")
     attached = attach(profile=queue.profile)
     attached.act(taken, "revoke")
-    redrive(attached, taken)
-    attached.deny(copied)
-    assert "dead letter queue" in queue.row(attached, copied).why_not["requeue"]
-    assert_refused(queue, attached, copied, "redrive")
+    attached.redrive(taken)
+    assert queue.row(attached, copied).why_not.keys() == {"requeue"}
     assert (queue.fetch(), len(queue.fetch("letters"))) == ([taken], 1)
 
 
@@ -143,23 +159,24 @@ def test_a_flow_goes_on_once_its_failed_job_is_found_to_have_happened(queue: PgB
 
 
 @each_version
-def test_a_frozen_workers_late_write_is_rejected_while_its_job_is_parked(queue: PgBoss, attach) -> None:
-    parked, claimed = ([queue.add(), queue.add({"fails": "late"})] for _ in range(2))
-    worker = queue.freeze_worker(*parked, *claimed)
+def test_a_frozen_worker_can_write_again_once_its_job_is_redriven(queue: PgBoss, attach) -> None:
+    jobs = [queue.enqueue(), queue.enqueue(FAILS)]
+    worker = queue.freeze_worker(*jobs)
     queue.let_pass("2 hours")
     attached = attach(profile=queue.profile)
     assert attached.table.profile.late_writes == "rejected while parked"
-    for job in parked + claimed:
+    for job in jobs:
         attached.act(job, "revoke")
-    redrive(attached, *claimed)
-    assert set(queue.fetch()) == set(claimed)
-    versions = [queue.of(job, "xmin") for job in parked]
+    versions = [queue.of(job, "xmin") for job in jobs]
+    for method, job in zip(("complete", "fail"), jobs, strict=True):
+        queue.call(method, "pay", job)
+    assert [queue.of(job, "xmin") for job in jobs] == versions
+    attached.redrive(*jobs)
+    assert set(queue.fetch()) == set(jobs)
 
     worker.wake()
-    assert set(queue.bank.effects) == {parked[0], claimed[0]}, "nothing stops its calls"
-    if queue.package == "pg-boss":  # the latest work() checks the attempt, but a call with a bare id does not
-        assert [queue.of(job, "state") for job in claimed] == ["active", "active"]
-        for method, *jobs in zip(("complete", "fail"), parked, claimed, strict=True):
-            queue.call(method, "pay", jobs)
-    assert [queue.of(job, "xmin") for job in parked] == versions
-    assert [queue.of(job, "state") for job in claimed] == ["completed", "failed"]
+    if queue.version == "12":  # its work() checks the attempt, but a call with a bare id does not
+        assert [queue.of(job, "state") for job in jobs] == ["active", "active"]
+        for method, job in zip(("complete", "fail"), jobs, strict=True):
+            queue.call(method, "pay", job)
+    assert [queue.of(job, "state") for job in jobs] == ["completed", "failed"]

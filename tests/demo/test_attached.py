@@ -1,0 +1,143 @@
+"""`make demo-attach` as a person runs it: the incident is there, a browser settles a charge, and Ctrl-C ends all."""
+
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import httpx
+import psycopg
+import pytest
+from playwright.sync_api import Page, expect
+
+from fencewatch.demo import servers
+from fencewatch.demo.descendants import all_processes, descendants
+from tests.demo.running import first_login
+from tests.factories.guide_reader import WAIT_MS, Person, passwords_in, shows
+from tests.fixtures.attach_folder import Folder
+from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
+
+pytestmark = [pytest.mark.programs, pytest.mark.browser]
+
+GUIDE = (ROOT / "docs/start/attach.md").read_text()
+TROUBLE = r"""
+SELECT worker, CASE state WHEN 'discarded' THEN substring(errors -> -1 ->> 'error' FROM '(\w+)(?::[^\n]*)?\n$') END,
+       CASE WHEN attempt > 3 THEN 'retrying' ELSE state::text END, count(*)
+  FROM oban_jobs WHERE state = 'discarded' OR attempt > 3 OR attempted_by[1] = 'worker-2' GROUP BY 1, 2, 3
+"""
+INCIDENT = {
+    ("shop.SendEmail", "ConnectError", "discarded", 5000),
+    ("shop.ChargeCard", "CardDeclined", "discarded", 150),
+    ("shop.ChargeCard", "ReadTimeout", "discarded", 90),
+    ("shop.ChargeCard", "HTTPStatusError", "discarded", 60),
+    ("shop.SyncCustomer", "KeyError", "discarded", 12),
+    ("shop.ChargeCard", None, "executing", 3),
+    ("shop.ResizeImage", None, "executing", 4),
+    ("shop.DeliverWebhook", None, "retrying", 40),
+}
+TIMED_OUT = """
+SELECT id::text, (SELECT count(*) FROM provider.calls WHERE reference = j.id::text) FROM oban_jobs j
+ WHERE errors -> 0 ->> 'error' LIKE '%ReadTimeout%' ORDER BY j.id
+"""
+
+
+@dataclass(frozen=True)
+class Shop:
+    process: subprocess.Popen[bytes]
+    folder: Path
+    port: int
+
+    @property
+    def said(self) -> str:
+        return self.folder.with_suffix(".txt").read_text()
+
+    def ask(self, statement: str) -> list:
+        (port,) = re.findall(r"ops@127\.0\.0\.1:(\d+)/shop", self.said)
+        password = (self.folder / "shop/superuser-password").read_text()
+        with psycopg.connect(f"postgresql://postgres:{password}@127.0.0.1:{port}/shop") as connection:
+            return connection.execute(statement.encode()).fetchall()
+
+    def provider(self, path: str) -> dict:
+        return httpx.get(re.findall(r"repeats at (\S+)/ ", self.said)[0] + path, trust_env=False).json()
+
+    def signed_in(self, page: Page, name: str) -> Person:
+        person = Person(page=page, url=f"http://127.0.0.1:{self.port}", guide=GUIDE)
+        person.sign_in(name, passwords_in(self.said)[name])
+        return person
+
+
+def command(folder: Path, port: int, *options: str) -> list[str]:
+    return [sys.executable, "-m", "fencewatch.demo.attached", str(folder), "--port", str(port), *options]
+
+
+@pytest.fixture
+def start(tmp_path: Path) -> Iterator[Callable[..., Shop]]:
+    folder, started = tmp_path / "demo", []
+
+    def start(*options: str) -> Shop:
+        folder.with_suffix(".txt").unlink(missing_ok=True)
+        port = servers.free_port()
+        started.append(servers.spawn(command(folder, port, *options), log=folder.with_suffix(".txt")))
+        shop = Shop(started[-1], folder, port)
+        wait_until(lambda: "Ctrl-C stops the demo" in shop.said, what="it is ready", process=shop.process)
+        return shop
+
+    yield start
+    for process in started:
+        servers.end(process, seconds=WAIT_SECONDS)
+    for data in (folder / "shop", folder / "ops/fencewatch-data"):
+        servers.erase_postgres(folder=data)
+
+
+def test_two_users_settle_a_timed_out_charge_by_the_url_alone_and_it_is_paid_once(start, new_page) -> None:
+    shop = start()
+    assert first_login(shop.said)[0] == "ada"
+    assert not re.search("--profile|--job-types|GRANT|Warning", shop.said)
+    wait_until(lambda: set(shop.ask(TROUBLE)) == INCIDENT, what="the syncs have failed", process=shop.process)
+    assert shop.ask("SELECT count(*) > 100000 FROM oban_jobs WHERE state = 'completed'") == [(True,)]
+    payments = dict(shop.ask(TIMED_OUT))
+    assert sorted(payments.values()) == [0] * 60 + [1] * 30
+    unpaid = next(job for job in payments if not shop.provider(f"/charges?reference={job}")["data"])
+
+    ada, ben = (shop.signed_in(new_page(), name) for name in ("ada", "ben"))
+    expect(ada.page.locator(".causes tr", has_text="ReadTimeout")).to_contain_text("90", timeout=WAIT_MS)
+    shows(ada.find(unpaid), "ReadTimeout")
+    Folder(shop.folder / "ops").let_settle()
+    ada.page.reload()
+    ada.choose("Record verdict", option="It did not happen", evidence="the provider lists no such charge")
+    ada.choose("Run again")
+    ben.agree()
+    shows(ada.page.locator("#item"), "Succeeded")
+    assert dict(shop.ask(TIMED_OUT)) == payments | {unpaid: 1}
+    assert shop.provider("/")["charges"]["repeats"] == 0
+
+    second = subprocess.run(command(shop.folder, servers.free_port()), capture_output=True, text=True, check=False)
+    assert (second.returncode, second.stderr.partition(".")[0]) == (1, "This demo already runs")
+    programs = set(descendants(shop.process.pid))
+    shop.process.send_signal(signal.SIGINT)
+    assert shop.process.wait(WAIT_SECONDS) == 0
+    assert (len(programs) > 5, programs & all_processes().keys(), "Traceback" in shop.said) == (True, set(), False)
+
+
+@pytest.mark.long
+def test_a_second_start_with_the_lookup_settles_all_timed_out_charges_and_pays_each_once(start, new_page) -> None:
+    servers.end(start().process, seconds=WAIT_SECONDS)
+    shop = start("--lookup")
+    ada, ben = (shop.signed_in(new_page(), name) for name in ("ada", "ben"))
+    cause = ada.page.locator(".causes tr", has_text="ReadTimeout")
+    expect(cause).to_be_visible(timeout=WAIT_MS)
+    Folder(shop.folder / "ops").let_settle()
+    ada.page.reload()
+    cause.get_by_role("button", name="Reconcile and run again").click()
+    ada.page.fill("[name=reason]", "The provider answers again")
+    ada.page.get_by_role("button", name="Request a second approver").click()
+    shows(ada.page.locator(".answer"), "Started")
+    ben.page.goto(ada.page.url)
+    ben.page.fill("[name=reason]", "So it does")
+    ben.page.get_by_role("button", name="Agree").click()
+    shows(ben.page.locator(".batch h2"), "Finished")
+    wait_until(lambda: all(paid for _, paid in shop.ask(TIMED_OUT)), what="the worker has charged the rest")
+    assert [paid for _, paid in shop.ask(TIMED_OUT)] == [1] * 90

@@ -1,0 +1,56 @@
+// A team's application on pg-boss or graphile-worker: node node_app.cjs PACKAGE, and the arguments of ../adapter.py.
+// Its client calls the library's method of the given name.
+const { createInterface } = require('node:readline')
+const { Pool } = require('pg')
+
+const [name, connectionString, role, bank, concurrency] = process.argv.slice(2)
+
+class ValidationError extends Error {
+  name = 'ValidationError'
+}
+
+async function pay (id, payload) {
+  const answer = await fetch(`${bank}/${id}`, { method: 'POST', body: JSON.stringify(payload) })
+  const text = await answer.text()
+  if (answer.status === 422) throw new ValidationError(text)
+  if (!answer.ok) throw new Error(text)
+}
+
+async function pgBoss (library) {
+  const boss = new (library.PgBoss ?? library.default)({ connectionString, supervise: false, schedule: false, max: 2 })
+  await boss.start()
+  for (let n = 0; role === 'worker' && n < concurrency; n++) {
+    await boss.work('pay', { pollingIntervalSeconds: 0.5 }, ([job]) => pay(job.id, job.data))
+  }
+  return boss
+}
+
+function graphileWorker (library) {
+  const silent = new library.Logger(() => () => {})
+  if (role === 'client') return library.makeWorkerUtils({ connectionString, logger: silent })
+  const task = (data, { job }) =>
+    Array.isArray(data) ? data.map(part => pay(`${job.id}-${part.name}`, part)) : pay(job.id, data)
+  return library.run({
+    // stop() would end a pool of its own while outcomes still wait for a connection.
+    pgPool: new Pool({ connectionString, allowExitOnIdle: true, max: 3 }),
+    concurrency: Number(concurrency),
+    taskList: { pay: task },
+    parsedCronItems: [],
+    noHandleSignals: true,
+    preset: { worker: { pollInterval: 200, minResetLockedInterval: 200, maxResetLockedInterval: 300 } }
+  })
+}
+
+async function main () {
+  const library = await import(require.resolve(name))
+  const starting = (name.startsWith('pg-boss') ? pgBoss : graphileWorker)(library)
+  if (role === 'worker') return process.once('SIGTERM', async () => (await starting).stop())
+  const client = await starting
+  for await (const line of createInterface({ input: process.stdin })) {
+    const [method, ...values] = JSON.parse(line, (key, value) => key === 'runAt' ? new Date(value) : value)
+    console.log(JSON.stringify(await client[method](...values) ?? null))
+  }
+  process.exit()
+}
+
+main()

@@ -1,0 +1,38 @@
+"""The adapter of pg-boss."""
+
+from tests.mirror.libraries.adapter import Adapter, Limit, node_with
+
+DAY = 24 * 60 * 60
+
+
+class PgBoss(Adapter):
+    name, table, versions = "pg-boss", "pgboss.job", ("12", "11", "10")
+    next_schema = "UPDATE pgboss.version SET version = 999"
+    shop = "data->>'shop'"
+    limits = (
+        Limit(
+            write="requeue",
+            what="run a job again that went to a dead letter queue",
+            because="its copy there could run too",
+            page_says="copied this job to a dead letter queue",
+            options={"deadLetter": "letters"},
+        ),
+    )
+    tested_with = "10.4, 11.1, 12.40"
+    itself = (
+        "reruns an expired job that has retries left; deletes failed jobs after 7 days, or archives them after 12 hours"
+        " in version 10"
+    )
+
+    def install(self):
+        for name in ("pay", "letters"):
+            self.call("createQueue", name)
+
+    def enqueue(self, payload=None, *, later=False, retries=False, to="pay", **options):
+        usual = {"retryLimit": 2, "retryDelay": DAY} if retries else {"retryLimit": 0}
+        job = self.call("send", to, payload or {}, usual | ({"startAfter": DAY} if later else {}) | options)
+        assert job, "the queue's policy has dropped it"
+        return job
+
+    def program(self):
+        return node_with(self.name, self.name if self.version == self.versions[0] else f"{self.name}-{self.version}")

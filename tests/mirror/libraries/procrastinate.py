@@ -1,0 +1,32 @@
+"""The adapter of procrastinate."""
+
+import json
+
+from tests.mirror.libraries.adapter import APPS, VENV, Adapter, python_with
+
+
+class Procrastinate(Adapter):
+    name, table, versions = "procrastinate", "public.procrastinate_jobs", ("3.10",)
+    next_schema = "CREATE FUNCTION procrastinate_finish_job_v2() RETURNS int RETURN 1"
+    invalid_payload = "args->>'amount' = ''"  # it stores no error
+    shop = "args->>'shop'"
+    tested_with = "3.10; the schemas from 3.1 are known"
+    itself = "reruns or deletes only if you set that up"
+
+    def install(self):
+        python_with("procrastinate")
+        (file,) = VENV.glob("lib/*/site-packages/procrastinate/sql/schema.sql")
+        self.team.run(file.read_text())
+
+    def enqueue(self, payload=None, *, later=False, retries=False, task="pay", priority=0, lock=None, once=None):
+        """`once` is the job's queueing lock."""
+        job = "'default', %s, %s, %s, %s, %s, CASE WHEN %s THEN now() + interval '1 day' END"
+        arguments = json.dumps((payload or {}) | ({"retries": True} if retries else {}))
+        ((ids,),) = self.team.superuser.execute(
+            f"SELECT procrastinate_defer_jobs_v1(ARRAY[ROW({job})::procrastinate_job_to_defer_v1])",
+            [task, priority, lock, once, arguments, later],
+        )
+        return str(ids[0])
+
+    def program(self):
+        return [*python_with("procrastinate"), APPS / "procrastinate_app.py"], {}

@@ -1,0 +1,279 @@
+"""What Fencewatch must do on every built-in queue, with that queue's own workers.
+
+Each action is tried on a job in each state, one by one and as a batch. The bank counts how often each job has run.
+"""
+
+import re
+from collections.abc import Iterator
+from contextlib import closing
+
+import pytest
+
+from fencewatch.workitems.mirror.profiles.profile_file import built_in_names, read_profile
+from fencewatch.workitems.mirror.table.profile import WHY_NOT, WRITE
+from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA
+from tests.fixtures.attach_folder import Folder, words
+from tests.fixtures.processes import wait_until
+from tests.mirror.libraries import ADAPTERS, LIBRARIES
+from tests.mirror.libraries.adapter import Adapter
+from tests.mirror.libraries.bank import CUSTOMER
+from tests.mirror.libraries.incident import STATES, Incident
+from tests.mirror.libraries.lookups import declare_lookup
+from tests.mirror.libraries.on_call import OnCall
+from tests.mirror.starting import grant_as_printed, start
+from tests.mirror.team import team_database
+from tests.mirror.tenants import assert_apart
+
+pytestmark = [pytest.mark.programs, pytest.mark.usefixtures("source_at")]
+
+HELD, WAITING = {"healthy", "killed", "frozen"}, {"scheduled", "retrying"}
+STALLED = HELD - {"healthy"}
+AT_FIRST = (
+    dict.fromkeys(HELD, "claimed")
+    | dict.fromkeys(WAITING, "queued")
+    | {"dead": "unknown", "quarantined": "quarantined"}
+)
+
+
+def each_version():
+    """Each version's tests go to one runner, because they share its workers."""
+    for adapter in ADAPTERS:
+        for version in adapter.versions:
+            name = f"{adapter.name}-{version}"
+            marks = [pytest.mark.xdist_group(name), *([] if version == adapter.versions[0] else [pytest.mark.long])]
+            yield pytest.param((adapter, version), id=name, marks=marks)
+
+
+one_by_one_and_in_batches = pytest.mark.parametrize("on_call", ["one by one", "in batches"], indirect=True)
+
+
+@pytest.fixture(scope="module", params=list(each_version()))
+def incident(request: pytest.FixtureRequest, cluster, tmp_path_factory) -> Iterator[Incident]:
+    """The team's role has only the privileges that a start asks for, and a time zone other than the workers'."""
+    adapter, version = request.param
+    tests = [one for one in request.session.items if "jobs" in getattr(one, "fixturenames", ())]
+    with team_database(cluster) as team, adapter.installed(team, tmp_path_factory.mktemp("queue"), version) as queue:
+        # Long ids, which no page has by chance.
+        team.run(f"SELECT setval(pg_get_serial_sequence('{queue.table}', 'id'), 770077007700)")
+        team.run(f"ALTER ROLE {team.role} SET timezone = 'America/Los_Angeles'")
+        grant_as_printed(team, queue.schema)
+        yield Incident(queue, tests=max(1, sum(one.callspec.params.get("incident") == request.param for one in tests)))
+
+
+@pytest.fixture
+def queue(incident: Incident) -> Adapter:
+    return incident.queue
+
+
+@pytest.fixture
+def jobs(incident: Incident) -> Iterator[dict[str, str]]:
+    made = incident.jobs()
+    assert made.keys() == set(STATES) - incident.queue.lacks.keys()
+    yield made
+    incident.queue.bank.open(made["healthy"])
+
+
+@pytest.fixture
+def attach_queue(queue: Adapter, attach):
+    return lambda more="": attach(of=queue.team, profile=queue.profile + more, may_update=False)
+
+
+@pytest.fixture
+def on_call(request: pytest.FixtureRequest, queue: Adapter, jobs, attach_queue) -> OnCall:
+    attached = attach_queue(f'read.invalid_payload = "{queue.invalid_payload}"')
+    in_batches = getattr(request, "param", "") == "in batches"
+    return OnCall(attached, jobs, version=lambda job: queue.of(job, "xmin"), in_batches=in_batches)
+
+
+def assert_runs_once_more(incident: Incident, on_call: OnCall, expected: set[str]) -> None:
+    """Let two days pass, and assert that exactly these jobs have run once more than they had when the test began."""
+    queue, jobs = incident.queue, on_call.jobs
+    first_runs = {name: int(name != "scheduled") for name in jobs}
+    for name in expected:
+        incident.wait_for_runs(jobs[name], runs=first_runs[name] + 1)
+    queue.wait_for_end(*(jobs[name] for name in expected))
+    states = on_call.states()
+    assert {name for name in expected if states[name] in ("succeeded", "gone")} == expected
+    assert on_call.attached.alarms() == {}
+    # A job that nobody has touched would rightly run by then.
+    decided = [jobs[name] for name in jobs if states[name] not in ("queued", "claimed")]
+    queue.let_pass("2 days", *decided)
+    incident.drain()
+    assert {name: queue.bank.runs[job] - first_runs[name] for name, job in jobs.items()} == {
+        name: int(name in expected) for name in jobs
+    }
+
+
+def changed(on_call: OnCall) -> dict[str, str]:
+    """The state of each item that is no longer in its first one."""
+    return {name: state for name, state in on_call.states().items() if state != AT_FIRST[name]}
+
+
+def take_stalled_and_let_settle(on_call: OnCall) -> set[str]:
+    """Return the jobs that are then unknown."""
+    assert on_call.do("take", but="healthy") == STALLED
+    on_call.attached.let_settle()
+    return STALLED | {"dead"}
+
+
+def test_each_job_shows_its_true_state_and_goes_its_way_if_nobody_acts(incident, queue, on_call) -> None:
+    attached, jobs = on_call.attached, on_call.jobs
+    assert changed(on_call) == {}
+    answers = {name: attached.ada.get(attached.page(job)) for name, job in jobs.items()}
+    steps = {name: re.findall(r'data-step="(\w+)"', answer.text)[0] for name, answer in answers.items()}
+    assert {name for name in jobs if steps[name] == "revoke"} == STALLED
+    assert (steps["healthy"], steps["dead"], steps["quarantined"]) == ("its_worker", "settle_time", "approve")
+    pages = {name: words(answer) for name, answer in answers.items()}
+    assert all(re.search(r"(?i)\bpay\b", text) and CUSTOMER not in text for text in pages.values())
+    assert ("HTTP 503" in pages["dead"]) == ("error" in queue.read)
+    assert not any(queue.row(attached, jobs[name]).is_claimable for name in jobs)
+    (group,) = set(re.findall(r'href="(/inbox/items/[^"]+)"', attached.ada.get("/inbox/").text))
+    in_inbox = attached.ada.get(group.replace("&amp;", "&")).text
+    assert {name for name, job in jobs.items() if attached.page(job) in in_inbox} == {"quarantined"}
+
+    waiting = WAITING & jobs.keys()
+    queue.let_pass("2 days", *(jobs[name] for name in waiting))
+    queue.bank.open(jobs["healthy"])
+    queue.wait_for_end(jobs["healthy"])
+    assert_runs_once_more(incident, on_call, waiting)
+    assert changed(on_call).keys() == {"healthy", *waiting}
+
+
+@one_by_one_and_in_batches
+def test_a_job_that_happened_succeeds_without_another_run(incident, queue, on_call) -> None:
+    unknown = take_stalled_and_let_settle(on_call)
+    queue.bank.payments += [on_call.jobs[name] for name in unknown]
+    assert on_call.do("happened") == unknown
+    assert changed(on_call) == dict.fromkeys(unknown, "succeeded")
+    marks_rows = "succeed" in on_call.attached.table.profile.write
+    assert {queue.row(on_call.attached, on_call.jobs[name]).state == "succeeded" for name in unknown} == {marks_rows}
+    assert_runs_once_more(incident, on_call, set())
+
+
+@one_by_one_and_in_batches
+def test_a_job_that_is_closed_as_unresolved_never_runs_again(incident, on_call) -> None:
+    assert on_call.do("take") == HELD
+    assert on_call.do("cannot tell") == set(), "a call may still be running"
+    on_call.attached.let_settle()
+    assert on_call.do("cannot tell") == STALLED | {"dead"}, "the lease of the healthy job has not run out"
+    assert on_call.do("redrive") == set()
+    assert changed(on_call) == dict.fromkeys(HELD, "unknown")
+    assert_runs_once_more(incident, on_call, set())
+
+
+@one_by_one_and_in_batches
+def test_a_job_that_did_not_happen_runs_once_more(incident, on_call) -> None:
+    waiting = WAITING & on_call.jobs.keys()
+    assert on_call.do("cancel") == waiting
+    unknown = waiting | take_stalled_and_let_settle(on_call)
+    assert on_call.do("did not happen") == unknown
+    assert on_call.do("redrive") == unknown
+    assert_runs_once_more(incident, on_call, unknown)
+
+
+@one_by_one_and_in_batches
+def test_a_cancelled_job_never_runs(incident, on_call) -> None:
+    waiting = WAITING & on_call.jobs.keys()
+    assert on_call.do("cancel") == waiting
+    unknown = waiting | take_stalled_and_let_settle(on_call)
+    assert on_call.do("did not happen") == unknown
+    assert on_call.do("cancel") == unknown
+    assert changed(on_call) == dict.fromkeys(unknown, "failed_terminal")
+    assert_runs_once_more(incident, on_call, set())
+
+
+@one_by_one_and_in_batches
+def test_a_reconcile_ends_the_job_that_paid_and_lets_the_others_run(incident, queue, on_call, monkeypatch) -> None:
+    declare_lookup(on_call, queue.bank, queue.row(on_call.attached, on_call.jobs["dead"]).job_type, monkeypatch)
+    unknown = take_stalled_and_let_settle(on_call)
+    queue.bank.payments.append(on_call.jobs["killed"])
+    assert on_call.do("reconcile") == unknown
+    assert changed(on_call) == {"killed": "succeeded", "frozen": "unknown"}
+    assert on_call.do("redrive") == {"dead", "frozen"}
+    assert_runs_once_more(incident, on_call, {"dead", "frozen"})
+
+
+@one_by_one_and_in_batches
+def test_an_approved_job_runs_once_more(incident, on_call) -> None:
+    assert on_call.do("approve") == {"quarantined"}
+    assert_runs_once_more(incident, on_call, {"quarantined"})
+
+
+@one_by_one_and_in_batches
+def test_a_rejected_job_is_unknown_until_it_is_cancelled_and_never_runs_again(incident, on_call) -> None:
+    assert on_call.do("reject") == {"quarantined"}
+    assert changed(on_call) == {"quarantined": "unknown"}
+    on_call.jobs = {"quarantined": on_call.jobs["quarantined"]}
+    on_call.attached.let_settle()
+    assert on_call.do("did not happen") == {"quarantined"}
+    assert (on_call.do("redrive"), on_call.do("cancel")) == (set(), {"quarantined"})
+    assert changed(on_call) == {"quarantined": "failed_terminal"}
+    assert_runs_once_more(incident, on_call, set())
+
+
+def test_a_frozen_workers_late_write_is_rejected_as_declared_or_else_raises_an_alarm(incident, queue, attach_queue):
+    attached, sleeper = attach_queue(), incident.sleeper
+    late = [sleeper.succeeds, sleeper.fails]
+    for job in late:
+        attached.act(job, "revoke")
+    versions = {job: queue.of(job, "xmin") for job in late}
+    sleeper.worker.wake()
+    attached.scan()
+    assert [job in queue.bank.payments for job in late] == [True, False], "nothing stops its calls"
+    overwritten = {job for job in late if queue.of(job, "xmin") != versions[job]}
+    assert attached.alarms().keys() == overwritten
+    assert not overwritten or attached.table.profile.late_writes == "accepted"
+
+
+def test_the_pages_refuse_what_a_profile_declares_that_it_cannot_do(incident, queue, attach_queue) -> None:
+    profile = read_profile(queue.name)[0]
+    limited = {name for name in WRITE if name not in profile.write or WHY_NOT[name] in profile.read}
+    assert {limit.write for limit in queue.limits} == limited
+    jobs = {limit.what: incident.job_with(limit) for limit in queue.limits}
+    attached = attach_queue()
+    attached.let_settle()
+    for limit in queue.limits:
+        job = jobs[limit.what]
+        if limit.write == "requeue":
+            attached.deny(job)
+        assert limit.page_says in attached.text(attached.page(job))
+        for in_batches in (False, True) if limit.write != "succeed" else ():
+            on_call = OnCall(attached, {"job": job}, version=lambda job: queue.of(job, "xmin"), in_batches=in_batches)
+            assert on_call.do({"park": "take", "requeue": "redrive"}[limit.write]) == set()
+
+
+def test_a_user_of_one_tenant_gets_nothing_of_another(incident, queue, attach_queue) -> None:
+    north, south = (incident.dead_job({"shop": shop}) for shop in ("north", "south"))
+    assert_apart(attach_queue(f'read.tenant_id = "{queue.shop}"'), north=north, south=south)
+
+
+def test_the_real_command_leads_from_the_url_alone_to_one_more_run(incident, queue, jobs, tmp_path) -> None:
+    (tmp_path / "ops").mkdir()
+    with closing(Folder(tmp_path / "ops")) as folder:
+        running = folder.attach("--url", queue.team.url, "--user=ada", "--user=ben")
+        ada, ben, page = running.user("ada"), running.user("ben"), folder.page(jobs["killed"])
+        ada.act(page, "revoke")
+        folder.let_settle()
+        ada.act(page, "verdict", verdict="did_not_happen", evidence="it is not on the statement")
+        ada.act(page, "redrive", second=ben)
+        state = ("SELECT state FROM work_item WHERE operation_id = %s", jobs["killed"])
+        wait_until(lambda: folder.ask(*state)[0][0] in ("succeeded", "gone"), what="a scan sees the run")
+    incident.drain()
+    assert (queue.bank.runs[jobs["killed"]], queue.bank.payments.count(jobs["killed"])) == (2, 1)
+    assert f"It is read by the profile {queue.name}." in running.said
+    assert re.search("reruns.*deletes", running.said, re.DOTALL), "it says what the queue does to stuck jobs"
+    assert not re.search("GRANT|Warning|Traceback", running.said)
+
+
+@pytest.mark.parametrize("adapter", ADAPTERS, ids=lambda adapter: f"{adapter.name}-{adapter.versions[0]}")
+def test_an_unknown_schema_is_read_only_until_the_profile_is_named(adapter: type[Adapter], team, tmp_path) -> None:
+    with adapter.installed(team, tmp_path) as queue:
+        grant_as_printed(team, queue.schema)
+        team.run(queue.next_schema)
+        assert start(team).table.read_only.startswith(UNKNOWN_SCHEMA)
+        named = start(team, "--profile", queue.name).table
+        assert (named.read_only, named.profile.late_writes) == ("", "accepted")
+
+
+def test_each_built_in_profile_has_an_adapter() -> None:
+    assert sorted(library.name for library in LIBRARIES) == built_in_names()
