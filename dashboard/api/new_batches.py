@@ -18,6 +18,7 @@ from fencewatch.dashboard.services.batches import NotMade, Once
 from fencewatch.dashboard.services.filters import pairs_in
 from fencewatch.workitems.operations import batches as operations
 from fencewatch.workitems.operations.actions import ActionResult
+from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.common.scope import CAP, BadFilter
 from fencewatch.workitems.verbs import FOR_MANY
 
@@ -61,7 +62,7 @@ def create_batch(request: ApiRequest, body: NewBatch, key: str | None = KEY) -> 
     try:
         made = batches.create(caller, body.verb, selection, once=once)
     except NotMade as refused:
-        raise _problem(refused) from None
+        raise _problem(refused, body.verb) from None
     previews = []
     for name, one in made.items():
         with caller.on_shard(name):
@@ -85,10 +86,11 @@ def _selection(body: NewBatch) -> batches.Selection:
     return batches.by_filter(body.filter.filters(), query=urlencode(pairs_in(body.filter.query())), limit=body.limit)
 
 
-def _problem(refused: NotMade) -> Problem:
+def _problem(refused: NotMade, verb: str) -> Problem:
     if refused.because == "no_items":
         return Problem(422, "no_items", "No item matches, so no batch was made.")
     if changed := [digest.hex() for digest in refused.changed]:
         detail = f"{len(changed):,} of the items changed after you read them. Read them again, and use a new key."
         return Problem(409, refused.because, detail, changed=changed[:CHANGES_SHOWN])
-    return problem_of(ActionResult(outcome="refused", because=refused.because))
+    answer = ActionResult(outcome="refused", because=refused.because)
+    return problem_of(answer, message=refusal_message(refused.because, verb=verb))

@@ -51,7 +51,7 @@ def perform(
         current = current_digest(person, digest)
         answer = perform_action(verb, current, expected, inputs)
         if answer.outcome != "applied":
-            return _not_applied(person, current, answer, inputs)
+            return _not_applied(person, verb, current, answer, inputs)
         _wake_for(verb)
         is_unchecked = "payload" in inputs and not approvals.known_versions(current)
         return ActionReport(answer=answer, message=UNCHECKED_PAYLOAD if is_unchecked else "")
@@ -75,7 +75,7 @@ def request_approval(
         current = current_digest(person, digest)
         answer = request_second_approval(verb, current, expected, inputs)
         if answer.outcome != "applied":
-            return _not_applied(person, current, answer, inputs)
+            return _not_applied(person, verb, current, answer, inputs)
         sent = approval_requests.sent_with(expected.token) if expected.token else None
         return ActionReport(answer=answer, request_id=sent.request_id if sent else None)
 
@@ -144,11 +144,11 @@ def current_digest(person: Person, digest: bytes) -> bytes:
     return find.current_digest(person.scope, digest) or digest
 
 
-def _not_applied(person: Person, digest: bytes, answer: ActionResult, inputs: Inputs) -> ActionReport:
+def _not_applied(person: Person, verb: str, digest: bytes, answer: ActionResult, inputs: Inputs) -> ActionReport:
     item = read_item(person.scope, digest) if answer.because == "locked" else None
     if item and item.state is State.CLAIMED and item.facts.target == Target.A:
         return ActionReport(answer=answer, message=locked_by_worker(is_stalled=item.stalled))
-    return ActionReport(answer=answer, message=explain_refusal(answer, digest, inputs))
+    return ActionReport(answer=answer, message=explain_refusal(answer, digest, inputs, verb=verb))
 
 
 def _wake_for(verb: str) -> None:

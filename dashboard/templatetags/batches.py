@@ -177,7 +177,7 @@ def became(part: Part | Any, batch: Batch) -> str:
         return f"It had changed: {now}. Nothing was done"
     if (part.result, part.because) == ("done", "unknown") and batch.verb != "verdict":
         return "It may have acted, so it is unknown"
-    return _SENTENCES.get((part.result, part.because)) or refusal_message(part.because)
+    return _SENTENCES.get((part.result, part.because)) or refusal_message(part.because, verb=batch.verb)
 
 
 @register.simple_tag
@@ -198,7 +198,7 @@ def will_be(forecast: str, batch: Batch, length: str = "") -> str:
         if batch.verb == "redrive":
             return f"{_ASKS_FIRST}; the others run again (redrive)."
         return f"{_ASKS_FIRST}."
-    return refusal_message(forecast) if forecast else "Not examined yet"
+    return refusal_message(forecast, verb=batch.verb) if forecast else "Not examined yet"
 
 
 def _filter_word(name: str, text: str) -> str:

@@ -31,14 +31,14 @@ def request_second_approval(
     return submit_item_action("request", op_digest, expected, subject=verb, **parts, using=using)
 
 
-def explain_refusal(answer: ActionResult, op_digest: bytes, inputs: Inputs) -> str:
+def explain_refusal(answer: ActionResult, op_digest: bytes, inputs: Inputs, *, verb: str = "") -> str:
     """Return a message saying why an action was refused, with any errors in its submitted payload or operation id."""
     body = inputs.get("payload")
     if answer.because == "payload_unfit" and isinstance(body, bytes) and len(body) <= LIMIT_BYTES:
         return invalid_payload_message(payload_faults(op_digest, body))
     if answer.because == "operation_unfit" and (fault := _problem_with_id(inputs)):
         return f"The new operation id has {fault}. Enter the id alone, or type it again."
-    return refusal_message(answer.because)
+    return refusal_message(answer.because, verb=verb)
 
 
 def _problem_with_id(inputs: Inputs) -> str:

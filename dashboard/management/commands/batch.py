@@ -81,7 +81,7 @@ class Command(UserCommand):
             except batches.NotMade as refused:
                 if refused.because == "no_items":
                     raise CommandError("there are no such items. No batch was created.") from None
-                raise CommandError(refusal_message(refused.because), returncode=REFUSED) from None
+                raise CommandError(refusal_message(refused.because, verb=options["verb"]), returncode=REFUSED) from None
             return self._show(caller, made.batch_id, as_json=options["json"])
 
     def _decide(self, caller: Caller, options: dict[str, Any]) -> int:

@@ -49,7 +49,9 @@ def new(request: Any) -> HttpResponse:
             return SeeOther(f"{reverse('work')}?{selection.chosen_by.get('query', '')}".rstrip("?"))
         with request_context(request):
             if refused.because in batches.BARRED:
-                return page(request, "batches/batch_refused", {"why": refusal_message(refused.because)}, status=403)
+                return page(
+                    request, "batches/batch_refused", {"why": refusal_message(refused.because, verb=verb)}, status=403
+                )
             return missing(request)
     if len(made) == 1 and not (caller.sharding and caller.sharding.is_partial):
         return SeeOther(reverse("batch", args=[one.batch_id for one in made.values()]))

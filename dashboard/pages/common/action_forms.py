@@ -15,7 +15,7 @@ from django.utils.dateparse import parse_datetime
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.models import ActionToken
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, Offer
-from fencewatch.workitems.operations.messages import refusal_message
+from fencewatch.workitems.operations.messages import refusal_message, set_list_of
 from fencewatch.workitems.operations.perform import Inputs
 from fencewatch.workitems.queries.inbox import inbox
 from fencewatch.workitems.queries.work.double_effects import may_close_double
@@ -166,12 +166,12 @@ def closing_form(
 
 def _why_not(offer: Offer, item: Item) -> str:
     """Turn the offer's refusal code into a message that suggests only next steps which this item's page offers."""
-    because, set_list = offer.because, "requeue" if offer.verb in ("redrive", "approve") else "park"
+    because = offer.because
     if because == "unsafe_for_row":
-        return reason_against_write(item.digest, set_list) or refusal_message(because)
+        return reason_against_write(item.digest, set_list_of(offer.verb)) or refusal_message(because)
     if because == "not_understood" and item.facts.is_foreign:
         return "The payload is invalid. Correct the file of job types, or let your producer enqueue a new operation."
-    return refusal_message(because)
+    return refusal_message(because, verb=offer.verb)
 
 
 def inapplicable_actions(item: Item, offers: Sequence[Offer]) -> tuple[tuple[str, str], ...]:

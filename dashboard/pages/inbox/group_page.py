@@ -64,7 +64,7 @@ def _reasons(group: Members, diagnosis: Diagnosis, codes: dict[str, str | None])
         codes |= {verb: because or "unregistered" for verb, because in codes.items() if verb != "reject"}
     if facts.has_unread_payloads:
         del codes["check"]  # the page's diagnosis says why
-    reasons = {verb: refusal_message(because) for verb, because in codes.items()}
+    reasons = {verb: refusal_message(because, verb=verb) for verb, because in codes.items()}
     if diagnosis.invalid == diagnosis.total and not (group.more or facts.has_unread_payloads or reasons["approve"]):
         reasons["approve"] = "No payload is valid."
     return reasons

@@ -11,6 +11,7 @@ from fencewatch.workitems.mirror.writing.transaction import Transaction
 from tests.factories.api_client import Api, api_of, problem
 from tests.factories.people import add_person
 from tests.mirror.attached import WHY
+from tests.mirror.queues import RUNS
 from tests.mirror.team import Team
 
 
@@ -121,3 +122,12 @@ def test_an_attached_table_has_no_retention_rule_for_payloads(attach) -> None:
     assert {line.split()[0] for line in out.getvalue().splitlines() if line} & {"work", "payload"} == {"work"}
     with pytest.raises(CommandError, match="stores no payloads"):
         call_command("retention", "set", "payload", "--days=30", "--owner=payments", "--reason=policy")
+
+
+def test_an_action_and_a_batch_name_the_key_that_the_profile_lacks(team: Team, attach) -> None:
+    attached, api = RUNS.attached(team, attach, profile=RUNS.profile.partition("[write]")[0]), operator()
+    digest = attached.digest("3").hex()
+    seen = api.seen(digest)
+    listed = {"verb": "revoke", "items": [{"digest": digest, "state": seen["state"], "fence": seen["fence"]}]}
+    for answer in (api.post(f"items/{digest}/revoke", seen), api.post("batches", listed)):
+        assert (problem(answer), answer.json()["detail"].endswith("write.park.")) == ((422, "not_in_profile"), True)

@@ -120,7 +120,8 @@ def test_each_action_works_without_a_key_or_names_it(team: Team, attach, monkeyp
                 continue
             refused.add((action, job))
             said = attached.text("/inbox/") if left_out == "read.invalid_payload" else on_call.refusals[job]
-            assert re.search(rf"{left_out.split()[0]}\b", said), (action, job, said)
+            named = set(re.findall(r"\b(?:write\.\w+|read\.(?:claim|fence|invalid_payload))\b", said))
+            assert named == set(left_out.split()), (action, job, said)
     assert refused == NEEDS.get(left_out, set())
     assert runs == [job for action, job, state in STEPS if state == "queued" and (action, job) not in refused]
     claimed = team.superuser.execute(CLAIM, [[job for _, job, _ in STEPS]]).fetchall()
