@@ -53,7 +53,7 @@ def choose(option: str, names: Names, stored: Description | None, *, folder: Pat
     """
     earlier = stored if isinstance(stored, Profile) else None
     source = option or (earlier.source if earlier else "")
-    if earlier and source == earlier.source and _is_shadowed(earlier, folder):
+    if earlier and source == earlier.source and _is_shadowed(earlier) and (not option or (folder / source).is_file()):
         source = f"./{source}"
         earlier = replace(earlier, source=source)
     if not source:
@@ -88,10 +88,11 @@ def choose(option: str, names: Names, stored: Description | None, *, folder: Pat
     )
 
 
-def _is_shadowed(stored: Profile, folder: Path) -> bool:
+def _is_shadowed(stored: Profile) -> bool:
     """Return whether a profile was read from a file whose name a built-in profile has got since."""
-    is_built_in = stored.library is not None and stored.library.name == stored.source
-    return stored.source in built_in_names() and not is_built_in and (folder / stored.source).is_file()
+    # Data format 4 stored its only built-in profile without a library.
+    built_in = stored.library.name if stored.library else "procrastinate"
+    return stored.source in built_in_names() and stored.source != built_in
 
 
 def is_spelling(table: str, *, of: str) -> bool:

@@ -134,7 +134,7 @@ def test_a_second_start_with_the_lookup_settles_all_timed_out_charges_and_pays_e
     cause.get_by_role("button", name="Reconcile and run again").click()
     ada.page.fill("[name=reason]", "The provider answers again")
     ada.page.get_by_role("button", name="Request a second approver").click()
-    shows(ada.page.locator(".answer"), "Started")
+    shows(ada.page.locator("[data-applied]"), "Started")
     ben.page.goto(ada.page.url)
     ben.page.fill("[name=reason]", "So it does")
     ben.page.get_by_role("button", name="Agree").click()

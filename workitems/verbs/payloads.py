@@ -121,7 +121,7 @@ ON_PAYLOADS = (
     Verb(
         code="reject",
         button="Reject",
-        does="refuses its payload; it becomes unknown if it may have acted, and else ends",
+        does="refuses its payload; it ends, or becomes unknown if it may have acted",
         done="Rejected",
         effect="Ends the item as `failed_terminal`, or as `unknown` if an earlier claim may have acted.",
         condition="The item is quarantined, or its first run waits.",

@@ -32,7 +32,7 @@ HERE = Path(__file__).parent
 INCIDENT = """\
 Starting a shop on Oban, in the middle of an incident. Each start begins it anew.
   Its mail server was down, charges have failed, a sync has a bug, a customer's webhooks keep failing, and a worker was
-  killed. This shop has turned Oban's rescue and pruning down, so that all of that waits for you."""
+  killed. This shop delays Oban's rescue and pruning by weeks, so nothing is rerun or deleted meanwhile."""
 USERS = ("ada", "ben")
 # The shop's data is made anew at each start, so it need not survive a crash.
 POSTGRES = {"fsync": "off", "synchronous_commit": "off", "wal_level": "minimal", "max_wal_senders": "0", "jit": "off"}
@@ -143,7 +143,7 @@ def _welcome(said: str, *, url: str, provider_url: str, folder: Path) -> None:
         f"The provider counts new effects and repeats at {provider_url}/ and lists payments at {provider_url}/report.csv"
     )
     print(f"Look a job's charge up at {provider_url}/charges?reference=ID")
-    print(f"Run other commands so: cd {os.path.relpath(folder / 'ops')} && {command} doctor")
+    print(f"To run another command: cd {os.path.relpath(folder / 'ops')} && {command} doctor")
     print("Ctrl-C stops the demo.", flush=True)
 
 

@@ -79,5 +79,4 @@ CREATE INDEX ON provider.calls (reference);
 
 -- The role for Fencewatch, with the privileges that `fencewatch attach` asks for.
 CREATE ROLE ops LOGIN;
-GRANT SELECT, UPDATE (state, max_attempts, meta, scheduled_at, cancelled_at, completed_at, discarded_at)
-   ON oban_jobs TO ops;
+GRANT SELECT, UPDATE (state, max_attempts, scheduled_at, cancelled_at, completed_at, discarded_at) ON oban_jobs TO ops;

@@ -2,12 +2,15 @@
 
 An adapter installs the library's tables, enqueues a job, and names the program of its application, in apps/:
 
-    PROGRAM DATABASE_URL worker BANK_URL CONCURRENCY    runs jobs, and at SIGTERM finishes those that it has and exits
-    PROGRAM DATABASE_URL client                         only if the adapter uses `call`
+    PROGRAM DATABASE_URL worker BANK_URL CONCURRENCY
+    PROGRAM DATABASE_URL client    (only if the adapter uses `call`)
+
+At SIGTERM a worker prints that it stops or is shutting down, finishes the jobs that it has, and exits.
 """
 
 import json
 import os
+import re
 import secrets
 import signal
 import subprocess
@@ -23,7 +26,7 @@ from urllib.parse import quote, urlencode
 import pytest
 
 from fencewatch.demo import servers
-from fencewatch.workitems.mirror.profiles.profile_file import read_profile
+from fencewatch.workitems.mirror.profiles.profile_file import invalid_payload_example, read_profile
 from fencewatch.workitems.mirror.table.rows import Row, look_up
 from tests.fixtures.npm import node_modules
 from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
@@ -94,6 +97,7 @@ class Worker:
         """Let a frozen worker make its calls, try to store their outcomes, and exit without taking another job."""
         for how in (signal.SIGTERM, signal.SIGCONT):
             os.killpg(self.process.pid, how)
+        wait_until(lambda: re.search("(?i)stop|shutting down", self.log.read_text()), what=f"it stops (see {self.log})")
         self.bank.open(self.gate)
         assert self.process.wait(WAIT_SECONDS) == 0, self.log.read_text()
 
@@ -105,7 +109,6 @@ class Adapter(ABC):
     table: str  # with its schema
     versions: Sequence[str]  # that run the contract: the first on every commit, and the others as long tests
     next_schema: str  # SQL after which the schema is none that the profile knows
-    invalid_payload = "error ~ 'ValidationError[:)]'"
     shop: str  # SQL for the payload's key `shop`
     limits: Sequence[Limit] = ()
     lacks: Mapping[str, str] = {}  # the states of the contract that the library does not have, each with the reason
@@ -155,6 +158,11 @@ class Adapter(ABC):
     @property
     def profile(self) -> str:
         return f'extends = "{self.name}"\n'
+
+    @property
+    def invalid_payload(self) -> str:
+        """The condition that the inbox and the manual give as their example."""
+        return invalid_payload_example(self.name)
 
     @property
     def url(self) -> str:

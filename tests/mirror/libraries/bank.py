@@ -1,7 +1,7 @@
 """The bank that every job of the contract calls. It counts the runs, and decides how each of them ends.
 
 A job only sends its id and its payload, and raises the answer's text unless it is a success. The payload's `first_run`
-says what becomes of the job's first run. Each later run pays.
+says what becomes of the job's first run. Each later run pays, unless `later_runs` says otherwise.
 """
 
 import json
@@ -38,7 +38,7 @@ class Bank:
     def run(self, job: str, payload: dict, *, gate: str) -> tuple[int, str]:
         with self._lock:
             self.runs[job] += 1
-            fate = payload.get("first_run") if self.runs[job] == 1 else None
+            fate = payload.get("first_run") if self.runs[job] == 1 else payload.get("later_runs")
         if gate or fate == "hangs":
             self._gate(gate or job).wait()
         if fate in _ERRORS:

@@ -8,12 +8,11 @@ from tests.mirror.libraries.adapter import Adapter, Limit, node_with
 class GraphileWorker(Adapter):
     name, table, versions = "graphile-worker", "graphile_worker._private_jobs", ("18", "17", "16")
     next_schema = "INSERT INTO graphile_worker.migrations (id) VALUES (999)"
-    invalid_payload = "error LIKE 'invalid amount%'"  # it stores only the message
     shop = "payload->>'shop'"
     limits = (
         Limit(
             write="park",
-            what="take a job in a named queue from its worker",
+            what="take a job in a named queue",
             because="that queue would stay locked",
             page_says="also holds a named queue",
             state="killed",
@@ -21,16 +20,16 @@ class GraphileWorker(Adapter):
         ),
         Limit(
             write="requeue",
-            what="run a job again that was changed after it was added",
-            because="a newer job may have replaced it",
+            what="rerun a job that was changed later",
+            because="a newer one may have replaced it",
             page_says="a newer job with its key may have replaced it",
             options={"jobKey": "invoice"},
             then=lambda queue: queue.enqueue(later=True, jobKey="invoice"),
         ),
         Limit(
             write="succeed",
-            what="mark a row as done when you record that it happened",
-            because="graphile-worker does that by deleting it",
+            what="mark a row as done",
+            because="it would have to be deleted",
             page_says="Only Fencewatch records it, even if it happened",
         ),
     )

@@ -12,10 +12,10 @@ class PgBoss(Adapter):
     limits = (
         Limit(
             write="requeue",
-            what="run a job again that went to a dead letter queue",
+            what="rerun a job that went to a dead letter queue",
             because="its copy there could run too",
             page_says="copied this job to a dead letter queue",
-            options={"deadLetter": "letters"},
+            options={"to": "pay-or-letter"},
         ),
     )
     tested_with = "10.4, 11.1, 12.40"
@@ -27,6 +27,7 @@ class PgBoss(Adapter):
     def install(self):
         for name in ("pay", "letters"):
             self.call("createQueue", name)
+        self.call("createQueue", "pay-or-letter", {"deadLetter": "letters", "retryLimit": 0})
 
     def enqueue(self, payload=None, *, later=False, retries=False, to="pay", **options):
         usual = {"retryLimit": 2, "retryDelay": DAY} if retries else {"retryLimit": 0}

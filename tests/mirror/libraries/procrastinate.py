@@ -8,7 +8,6 @@ from tests.mirror.libraries.adapter import APPS, VENV, Adapter, python_with
 class Procrastinate(Adapter):
     name, table, versions = "procrastinate", "public.procrastinate_jobs", ("3.10",)
     next_schema = "CREATE FUNCTION procrastinate_finish_job_v2() RETURNS int RETURN 1"
-    invalid_payload = "args->>'amount' = ''"  # it stores no error
     shop = "args->>'shop'"
     tested_with = "3.10; the schemas from 3.1 are known"
     itself = "reruns or deletes only if you set that up"

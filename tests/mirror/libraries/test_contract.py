@@ -81,6 +81,8 @@ def attach_queue(queue: Adapter, attach):
 @pytest.fixture
 def on_call(request: pytest.FixtureRequest, queue: Adapter, jobs, attach_queue) -> OnCall:
     attached = attach_queue(f'read.invalid_payload = "{queue.invalid_payload}"')
+    # However slow the machine is, only `let_settle` ends the settle time.
+    attached.declare(f'[job_types."{queue.row(attached, jobs["dead"]).job_type}"]\nsettle_time = "30m"')
     in_batches = getattr(request, "param", "") == "in batches"
     return OnCall(attached, jobs, version=lambda job: queue.of(job, "xmin"), in_batches=in_batches)
 
@@ -209,6 +211,21 @@ def test_a_rejected_job_is_unknown_until_it_is_cancelled_and_never_runs_again(in
     assert (on_call.do("redrive"), on_call.do("cancel")) == (set(), {"quarantined"})
     assert changed(on_call) == {"quarantined": "failed_terminal"}
     assert_runs_once_more(incident, on_call, set())
+
+
+def test_a_redrive_grants_a_dead_job_one_run_even_if_that_fails_too(incident, queue, attach_queue) -> None:
+    job = incident.dead_job({"later_runs": "fails"})
+    attached = attach_queue()
+    attached.redrive(job)
+    incident.wait_for_runs(job, runs=2)
+    queue.wait_for_end(job)
+    attached.scan()
+    assert (queue.row(attached, job).state, attached.items()[job], attached.alarms()) == ("dead", "unknown", {})
+    attached.let_settle()
+    assert attached.form(job, "redrive") is None, "the verdict was about the first run"
+    queue.let_pass("2 days", job)
+    incident.drain()
+    assert queue.bank.runs[job] == 2
 
 
 def test_a_frozen_workers_late_write_is_rejected_as_declared_or_else_raises_an_alarm(incident, queue, attach_queue):

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from fencewatch.workitems.mirror.profiles.profile_file import read_profile
+from fencewatch.workitems.mirror.profiles.profile_file import invalid_payload_example, read_profile
 from tests.factories.generated_text import put_between
 from tests.fixtures.processes import ROOT
 from tests.mirror.libraries import LIBRARIES
@@ -16,12 +16,12 @@ def table_of_queues() -> str:
         "|---|---|---|---|---|",
     ]
     for library in LIBRARIES:
-        limits = " ".join(f"You cannot {limit.what}, because {limit.because}." for limit in library.limits)
+        limits = "; ".join(f"{limit.what} ({limit.because})" for limit in library.limits)
         name = f"[{library.title or library.name}](../reference/queues.md#{library.name})"
         cells = (
             name,
             library.tested_with,
-            f"all, with limits. {limits}" if limits else "all",
+            f"all, but you cannot {limits}" if limits else "all",
             read_profile(library.name)[0].late_writes,
             library.itself,
         )
@@ -42,4 +42,4 @@ def test_the_documents_have_the_generated_table_of_queues() -> None:
 def test_the_reference_has_the_conditions_that_the_contract_uses(library) -> None:
     text = (ROOT / "docs/reference/queues.md").read_text()
     assert f"`{library.shop}`" in text or f'"{library.shop}"' in text
-    assert library.invalid_payload in text
+    assert invalid_payload_example(library.name) in text

@@ -43,7 +43,8 @@ def test_the_rescue_and_the_pruner_spare_a_taken_job(queue: Oban, attach) -> Non
     queue.work_off(rerun)
     queue.let_pass("2 days")
     queue.call("prune")
-    assert (queue.bank.payments, queue.of(rerun, "state"), queue.of(taken, "state")) == ([rerun], None, "suspended")
+    assert (queue.bank.payments, queue.of(rerun, "state"), queue.of(taken, "state")) == ([rerun], None, "discarded")
+    assert queue.of(taken, "scheduled_at > now()"), "some of Elixir's pruners go by that column"
 
 
 def test_a_job_that_oban_gave_up_while_it_ran_is_not_quarantined_and_asks_for_its_workers_exit(queue: Oban, attach):
@@ -80,6 +81,23 @@ def test_elixirs_schemas_from_12_to_15_are_known(team: Team, tmp_path: Path) -> 
             if start(team).table.is_known:
                 known.append(version)
     assert known == [12, 13, 14, 15]
+
+
+@pytest.mark.usefixtures("source_at")
+def test_a_teams_own_comment_on_pythons_table_is_no_version(queue: Oban) -> None:
+    queue.team.run("COMMENT ON TABLE oban_jobs IS 'Background jobs'")
+    assert start(queue.team).table.is_known
+
+
+def test_a_taken_job_that_oban_retries_is_an_ordinary_job_again(queue: Oban, attach) -> None:
+    queue.freeze_worker(job := queue.enqueue({"later_runs": "fails"})).kill()
+    attached = attach(profile=queue.profile)
+    attached.act(job, "revoke")
+    assert queue.row(attached, job).state == "unknown"
+    queue.call("retry", job)
+    queue.work_off(job)
+    attached.scan()
+    assert (queue.row(attached, job).state, attached.alarms()) == ("dead", {job: "contradicted"})
 
 
 def test_pythons_worker_runs_a_job_that_is_redriven_in_elixirs_table(team: Team, tmp_path: Path, attach) -> None:

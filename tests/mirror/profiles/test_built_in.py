@@ -167,6 +167,9 @@ def test_a_stored_file_is_still_read_once_a_built_in_profile_has_its_name(team: 
         for words in ([], ["--profile", "oban"]):
             assert stored_by(team, *words, stored=stored) == stored
         assert not given().changes(stored, folder=Path())
+        Path("oban").unlink()
+        assert stored_by(team, stored=stored) == stored
+        assert stored_by(team, "--profile", "oban", stored=stored).library.name == "oban"
 
 
 def test_a_stored_library_has_the_keys_that_format_5_wrote_and_reads() -> None:

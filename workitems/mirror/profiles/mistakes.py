@@ -2,7 +2,7 @@
 
 import contextlib
 import re
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import psycopg
@@ -90,29 +90,8 @@ def check_profile(source: Reads, profile: Profile, of_file: Sequence[Mistake] = 
 
 
 def _of_reads(source: Reads, table: Table, *, is_granted: bool) -> Iterator[Mistake]:
-    # `invalid_payload` comes last, because it may name `error`. `state` is tried without it.
-    plain = {name: sql for name, sql in table.profile.read.items() if name != "invalid_payload"}
-    sound = yield from _of_expressions(source, table, plain, is_granted=is_granted)
-    if "state" in sound:
-        with contextlib.suppress(*_SLOW):
-            yield from _of_states(source, replace(table, profile=replace(table.profile, read=plain)), sound)
-    if "invalid_payload" not in table.profile.read or "error" in plain.keys() - sound:
-        return
-    if "error" in sql_text.names_in(table.profile.read["invalid_payload"]) - {*plain, *table.relation.columns}:
-        yield Mistake(
-            "read.invalid_payload", "names error, but the profile has no read.error. Test the payload instead"
-        )
-    else:
-        condition = {"invalid_payload": table.profile.expression("invalid_payload")}
-        yield from _of_expressions(source, table, condition, is_granted=is_granted)
-
-
-def _of_expressions(
-    source: Reads, table: Table, expressions: Mapping[str, str], *, is_granted: bool
-) -> Generator[Mistake, None, set[str]]:
-    """Yield the mistakes in these values of `[read]`, and return the keys of those that work."""
     sound = set()
-    for name, sql in expressions.items():
+    for name, sql in table.profile.read.items():
         try:
             # Repeating the expression in WHERE rejects aggregates and set-returning functions. The CASE turns a domain
             # into its base type.
@@ -128,7 +107,10 @@ def _of_expressions(
         except psycopg.Error as error:
             if is_granted or not isinstance(error, psycopg.errors.InsufficientPrivilege):
                 yield Mistake(f"read.{name}", _cause(error))
-    return sound
+    if "state" in sound:
+        read = {name: sql for name, sql in table.profile.read.items() if name in sound}  # `state` may use other keys
+        with contextlib.suppress(*_SLOW):
+            yield from _of_states(source, replace(table, profile=replace(table.profile, read=read)), sound)
 
 
 def _of_states(source: Reads, table: Table, sound: set[str]) -> Iterator[Mistake]:

@@ -34,6 +34,11 @@ def rank_of(name: str) -> int:
     return int(_parse(name)["library"]["rank"])
 
 
+def invalid_payload_example(name: str) -> str:
+    """Return an example of `read.invalid_payload` for a built-in profile's table."""
+    return str(_parse(name)["library"]["invalid_payload_example"])
+
+
 def read_profile(source: str) -> tuple[Profile, list[Mistake]]:
     """Read a file, or the built-in profile of this name. Return all that is well-formed, and the mistakes in the rest.
 

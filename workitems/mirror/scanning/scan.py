@@ -154,7 +154,7 @@ def _met(table: Table, known: Known, keys_of_slice: str, last: str) -> str:
     # The age of a very old, frozen row may be negative.
     state = f"""
 CASE WHEN age(t.xmin) NOT BETWEEN 0 AND (SELECT age('{known.oldest_xid % 2**32}'::xid)) THEN
-CASE ({table.profile.expression("state")})::text
+CASE ({table.profile.state})::text
      WHEN 'unknown' THEN 'unknown'
      WHEN 'quarantined' THEN 'quarantined'
      WHEN 'claimed' THEN CASE WHEN ({table.profile.read.get("lease_expires_at", "NULL")}) < now() THEN 'claimed' END
@@ -200,7 +200,7 @@ def _sign(table: Table) -> str:
     """Return the SQL for what is notable about a row in its state: that it is due, or a flaw."""
     value = table.values
     return f"""
-CASE ({table.profile.expression("state")})::text
+CASE ({table.profile.state})::text
      WHEN 'claimed' THEN CASE WHEN {value["lease_expires_at"]} IS NULL THEN 'no_lease' END
      WHEN 'queued' THEN CASE WHEN {value["is_claimable"]} THEN 'due'
                              WHEN {value["attempts"]} >= {value["max_attempts"]} THEN 'no_attempts' END

@@ -59,20 +59,18 @@ class Profile:
             return replace(self, allows_unknown_schema=False)
         return replace(self, late_writes=LATE_WRITES[0]) if self.library and self.library.gives_late_writes else self
 
-    def expression(self, name: str) -> str:
-        """Return the SQL that evaluates a key of `[read]`.
+    @property
+    def state(self) -> str:
+        """The SQL of `read.state`, in which a dead row is quarantined if `read.invalid_payload` is true for it.
 
-        `invalid_payload` may name the profile's `error`, and turns a dead row into a quarantined one. A row whose
-        worker may still run stays dead, because only a redrive asks whether that worker has exited.
+        A row whose worker may still run stays dead, because only a redrive asks whether that worker has exited.
         """
-        sql = self.read[name]
-        if name == "invalid_payload" and "error" in self.read:
-            return f"SELECT ({sql}) FROM (SELECT ({self.read['error']})::text AS error) fencewatch_row"
-        if name == "state" and "invalid_payload" in self.read:
-            is_lost = f"({self.read.get('outcome_code', 'NULL')})::text = ANY ('{{{','.join(WORKER_LOST)}}}')"
-            of_dead = f"CASE WHEN ({is_lost}) IS NOT TRUE AND ({self.expression('invalid_payload')}) THEN 'quarantined'"
-            return f"CASE ({sql})::text WHEN '{DEAD}' THEN {of_dead} ELSE '{DEAD}' END ELSE ({sql})::text END"
-        return sql
+        state, is_invalid = self.read["state"], self.read.get("invalid_payload")
+        if is_invalid is None:
+            return state
+        is_lost = f"({self.read.get('outcome_code', 'NULL')})::text = ANY ('{{{','.join(WORKER_LOST)}}}')"
+        of_dead = f"CASE WHEN ({is_lost}) IS NOT TRUE AND ({is_invalid}) THEN 'quarantined' ELSE '{DEAD}' END"
+        return f"CASE ({state})::text WHEN '{DEAD}' THEN {of_dead} ELSE ({state})::text END"
 
     @property
     def tells_claims(self) -> bool:

@@ -125,14 +125,13 @@ class Table:
 
     @property
     def state(self) -> str:
-        """The SQL for a row's state, which is NULL if it is not understood. It needs no other key of the profile."""
-        return f"CASE {self._text('state')} {' '.join(f"WHEN '{one}' THEN '{one}'" for one in ROW_STATES)} END"
+        """The SQL for a row's state, which is NULL if it is not understood."""
+        return f"CASE ({self.profile.state})::text {' '.join(f"WHEN '{one}' THEN '{one}'" for one in ROW_STATES)} END"
 
     @property
     def unfinished(self) -> str:
         """The SQL condition for this table's rows that have not succeeded, used in scans and in the suggested index."""
-        read = self.profile.read
-        return read.get("unfinished") or f"({read['state']})::text IS DISTINCT FROM 'succeeded'"
+        return self.profile.read.get("unfinished") or f"{self._text('state')} IS DISTINCT FROM 'succeeded'"
 
     @property
     def index(self) -> str:
@@ -155,7 +154,7 @@ class Table:
         reasons = (f"'{name}', nullif(left({self._text(key)}, 300), '')" for name, key in WHY_NOT.items())
         values = {name: self._value(name) for name in COLUMNS} | {
             "state": self.state,
-            "own_state": f"{column[1]}::text" if column else f"({read['state']})::text",
+            "own_state": f"{column[1]}::text" if column else state,
             "is_claimable": f"(({read['claimable']}) IS TRUE)",
             "claim": f"hashtextextended({self._text('claim')}, 0)",
             "error": f"hashtextextended({self._text('error')}, 0)",
@@ -199,7 +198,7 @@ class Table:
             return f"hash_record_extended(ROW({', '.join(values[name] for name in names)}), 0)"
 
         by_state = (
-            f"CASE {self._text('state')} WHEN 'claimed' THEN {hashed('lease_expires_at', 'lease_owner', 'claim')}"
+            f"CASE ({self.profile.state})::text WHEN 'claimed' THEN {hashed('lease_expires_at', 'lease_owner', 'claim')}"
             f" WHEN 'queued' THEN {values['is_claimable']}::int"
             " WHEN 'dead' THEN 2 WHEN 'unknown' THEN 3 WHEN 'quarantined' THEN 4 WHEN 'failed_terminal' THEN 5 END"
         )
@@ -209,7 +208,7 @@ class Table:
         return f"hash_record_extended(ROW({always}, {written}, {by_state}), {seed})"
 
     def _text(self, name: str) -> str:
-        return f"({self.profile.expression(name) if name in self.profile.read else 'NULL'})::text"
+        return f"({self.profile.read.get(name, 'NULL')})::text"
 
     def _value(self, name: str) -> str:
         sql = self.profile.read.get(name)

@@ -11,6 +11,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, fetch_value, statements
+from fencewatch.workitems.mirror.profiles.profile_file import built_in_names, invalid_payload_example
 from fencewatch.workitems.queries.common.cause_labels import NO_CODE
 from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.common.payload_checks import CheckRun, newest_checks
@@ -37,8 +38,7 @@ SELECT v, (SELECT CASE WHEN a.read_only <> '' THEN 'read_only' ELSE 'not_in_prof
   FROM unnest(%(verbs)s::text[]) v
 """
 _WITHOUT_QUARANTINE = """
-SELECT CASE WHEN names ->> 'source' = names #>> '{library,name}' THEN names ->> 'source' ELSE '' END,
-       names -> 'columns' ? 'error', coalesce(names #>> '{columns,payload}', 'payload')
+SELECT coalesce(names #>> '{library,name}', ''), names ->> 'source'
   FROM fencewatch.attachment
  WHERE names ? 'key' AND NOT names -> 'columns' ? 'invalid_payload' AND names #>> '{columns,state}' !~ 'quarantined'
 """
@@ -209,17 +209,20 @@ def permitted(verbs: Sequence[str]) -> set[str]:
 
 
 class HowToQuarantine(NamedTuple):
-    """What the inbox needs to show an example of `read.invalid_payload` for the attached table."""
+    """What the inbox says of `read.invalid_payload`. Both fields are empty for a table of the team's own."""
 
-    extends: str  # the built-in profile, unless the table has a file already
-    has_error: bool
-    payload: str  # the SQL that reads a row's payload
+    extends: str  # the built-in profile, unless a file extends it already
+    example: str
 
 
 def how_to_quarantine() -> HowToQuarantine | None:
     """Return None unless a table is attached under a profile that does not mention quarantine."""
     found = fetch_row(_WITHOUT_QUARANTINE, using=DASHBOARD) if is_mirror() else None
-    return HowToQuarantine(*found) if found else None
+    if not found:
+        return None
+    library, source = found
+    example = invalid_payload_example(library) if library in built_in_names() else ""
+    return HowToQuarantine(extends=library if source == library else "", example=example)
 
 
 def teams_to_show(own: tuple[str, ...]) -> tuple[str, ...]:

@@ -19,8 +19,9 @@ async function pay (id, payload) {
 async function pgBoss (library) {
   const boss = new (library.PgBoss ?? library.default)({ connectionString, supervise: false, schedule: false, max: 2 })
   await boss.start()
-  for (let n = 0; role === 'worker' && n < concurrency; n++) {
-    await boss.work('pay', { pollingIntervalSeconds: 0.5 }, ([job]) => pay(job.id, job.data))
+  const queues = role === 'worker' ? [...Array(Number(concurrency)).fill('pay'), 'pay-or-letter'] : []
+  for (const queue of queues) {
+    await boss.work(queue, { pollingIntervalSeconds: 0.5 }, ([job]) => pay(job.id, job.data))
   }
   return boss
 }
@@ -44,7 +45,12 @@ function graphileWorker (library) {
 async function main () {
   const library = await import(require.resolve(name))
   const starting = (name.startsWith('pg-boss') ? pgBoss : graphileWorker)(library)
-  if (role === 'worker') return process.once('SIGTERM', async () => (await starting).stop())
+  if (role === 'worker') {
+    return process.once('SIGTERM', async () => {
+      (await starting).stop()
+      setImmediate(console.log, 'stopping')
+    })
+  }
   const client = await starting
   for await (const line of createInterface({ input: process.stdin })) {
     const [method, ...values] = JSON.parse(line, (key, value) => key === 'runAt' ? new Date(value) : value)

@@ -30,6 +30,7 @@ async def work() -> None:
     options = {"leadership": False, "stager": {"interval": 0.2}, "shutdown_grace_period": None}
     async with Oban(pool=pool, queues={"default": concurrency}, **options):
         await ends.wait()
+        print("stopping", flush=True)
     await pool.close()
 
 

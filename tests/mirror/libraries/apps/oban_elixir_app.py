@@ -46,3 +46,4 @@ while not stops:
         running.append(Thread(target=execute, args=fetched))
         running[-1].start()
     time.sleep(0.1)
+print("stopping", flush=True)
