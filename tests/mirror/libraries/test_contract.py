@@ -128,6 +128,7 @@ def test_each_job_shows_its_true_state_and_goes_its_way_if_nobody_acts(incident,
     pages = {name: words(answer) for name, answer in answers.items()}
     assert all(re.search(r"(?i)\bpay\b", text) and CUSTOMER not in text for text in pages.values())
     assert ("HTTP 503" in pages["dead"]) == ("error" in queue.read)
+    assert {name for name in HELD if queue.row(attached, jobs[name]).lease_expires_at < queue.now()} == STALLED
     assert not any(queue.row(attached, jobs[name]).is_claimable for name in jobs)
     (group,) = set(re.findall(r'href="(/inbox/items/[^"]+)"', attached.ada.get("/inbox/").text))
     in_inbox = attached.ada.get(group.replace("&amp;", "&")).text
