@@ -11,7 +11,8 @@ SEARCHED = re.compile(r"^\| .+ \| `([^`]+)` \| `([^`]+)` \|$", re.MULTILINE)
 
 
 def test_every_link_leads_to_a_file_and_a_heading() -> None:
-    links = [(page, link) for page in PAGES for link in LINK.findall(prose_of(page)) if not link.startswith("https://")]
+    texts = {page: re.sub(r"`[^`\n]+`", "code", prose_of(page)) for page in PAGES}  # a pattern may look like a link
+    links = [(page, link) for page in PAGES for link in LINK.findall(texts[page]) if not link.startswith("https://")]
     assert links
     broken = [f"{name_of(page)}: {link}" for page, link in links if not _leads_somewhere(link, page)]
     assert not broken, f"these links lead to no file or no heading: {broken}"
