@@ -51,7 +51,7 @@ one_by_one_and_in_batches = pytest.mark.parametrize("on_call", ["one by one", "i
 def incident(request: pytest.FixtureRequest, cluster, tmp_path_factory) -> Iterator[Incident]:
     """The team's role has only the privileges that a start asks for, and a time zone other than the workers'."""
     adapter, version = request.param
-    tests = [one for one in request.session.items if "jobs" in getattr(one, "fixturenames", ())]
+    tests = [one for one in request.session.items if one.path == request.path and "jobs" in one.fixturenames]
     with team_database(cluster) as team, adapter.installed(team, tmp_path_factory.mktemp("queue"), version) as queue:
         # Long ids, which no page has by chance.
         team.run(f"SELECT setval(pg_get_serial_sequence('{queue.table}', 'id'), 770077007700)")
