@@ -42,6 +42,9 @@ TIMED_OUT = """
 SELECT id::text, (SELECT count(*) FROM provider.calls WHERE reference = j.id::text) FROM oban_jobs j
  WHERE errors -> 0 ->> 'error' LIKE '%ReadTimeout%' ORDER BY j.id
 """
+RUNNING = (
+    "SELECT FROM oban_jobs WHERE state IN ('available', 'executing') AND errors -> 0 ->> 'error' LIKE '%ReadTimeout%'"
+)
 
 
 @dataclass(frozen=True)
@@ -131,13 +134,20 @@ def test_a_second_start_with_the_lookup_settles_all_timed_out_charges_and_pays_e
     expect(cause).to_be_visible(timeout=WAIT_MS)
     Folder(shop.folder / "ops").let_settle()
     ada.page.reload()
-    cause.get_by_role("button", name="Reconcile and run again").click()
-    ada.page.fill("[name=reason]", "The provider answers again")
-    ada.page.get_by_role("button", name="Request a second approver").click()
-    shows(ada.page.locator("[data-applied]"), "Started")
-    ben.page.goto(ada.page.url)
-    ben.page.fill("[name=reason]", "So it does")
-    ben.page.get_by_role("button", name="Agree").click()
-    shows(ben.page.locator(".batch h2"), "Finished")
-    wait_until(lambda: all(paid for _, paid in shop.ask(TIMED_OUT)), what="the worker has charged the rest")
+    button = cause.get_by_role("button", name=re.compile("run again", re.IGNORECASE))
+    expect(button).to_be_visible(timeout=WAIT_MS)
+    while button.count():  # a batch skips an item that an automatic lookup has changed since the preview
+        button.click()
+        ada.page.fill("[name=reason]", "The provider answers again")
+        ada.page.get_by_role("button", name="Request a second approver").click()
+        shows(ada.page.locator("[data-applied]"), "Started")
+        ben.page.goto(ada.page.url)
+        ben.page.fill("[name=reason]", "So it does")
+        ben.page.get_by_role("button", name="Agree").click()
+        shows(ben.page.locator(".batch h2"), "Finished")
+        wait_until(lambda: not shop.ask(RUNNING), what="the worker has run the charges")
+        if all(paid for _, paid in shop.ask(TIMED_OUT)):
+            break
+        ada.page.reload()
+        button = ada.page.get_by_role("button", name="Try the other")
     assert [paid for _, paid in shop.ask(TIMED_OUT)] == [1] * 90
