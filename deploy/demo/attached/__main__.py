@@ -34,7 +34,7 @@ Starting a shop on Oban, in the middle of an incident. Each start begins it anew
   Its mail server was down, charges have failed, a sync has a bug, a customer's webhooks keep failing, and a worker was
   killed. This shop delays Oban's rescue and pruning by weeks, so nothing is rerun or deleted meanwhile."""
 USERS = ("ada", "ben")
-# The shop's data is made anew at each start, so it need not survive a crash.
+# Each start recreates the shop's database, so these settings trade durability for speed.
 POSTGRES = {"fsync": "off", "synchronous_commit": "off", "wal_level": "minimal", "max_wal_senders": "0", "jit": "off"}
 _ABOUT_IGNORE_FILES = re.compile(r"^Added \S+ to \S+ignore, .*\n", re.MULTILINE)
 _LOGIN = re.compile(r"^Sign in as (\S+) with the password (\S+)\. .*\n", re.MULTILINE)
@@ -128,7 +128,7 @@ def _wait(programs: Programs, *, until: Callable[[], bool]) -> None:
         for name, (process, log) in programs.items():
             if process.poll() is not None:
                 raise ServerFailed(f"{name} has ended. {log} ends with:\n{last_lines(log, lines=10)}")
-        time.sleep(0.1)
+        time.sleep(0.1)  # between two polls of the programs
 
 
 def _welcome(said: str, *, url: str, provider_url: str, folder: Path) -> None:

@@ -1,4 +1,4 @@
-"""What a queue library supplies to the contract, and what the contract builds from that.
+"""The base class of the test adapters, one for each queue library, with helpers that start, freeze and kill workers.
 
 An adapter installs the library's tables, enqueues a job, and names the program of its application, in apps/:
 

@@ -1,4 +1,4 @@
-"""What Fencewatch must do on every built-in queue, with that queue's own workers.
+"""Contract tests: the same scenarios run against each built-in queue library and its real workers.
 
 Each action is tried on a job in each state, one by one and as a batch. The bank counts how often each job has run.
 """

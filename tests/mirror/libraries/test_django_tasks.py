@@ -1,4 +1,4 @@
-"""What the profile of django-tasks-db does beyond the contract."""
+"""Tests that apply only to django-tasks-db: Django's view of a changed task, and a late write after a rerun."""
 
 import re
 from collections.abc import Iterator

@@ -1,4 +1,4 @@
-"""What the profile of graphile-worker does beyond the contract, beside that library's own retry, job keys and rescue."""
+"""Tests that apply only to graphile-worker: its retry, job keys, named queues and rescue of locked jobs."""
 
 from collections.abc import Iterator
 from pathlib import Path

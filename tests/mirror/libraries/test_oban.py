@@ -1,4 +1,4 @@
-"""What the profile of Oban does beyond the contract, beside that library's own retry, rescue and pruner."""
+"""Tests that apply only to Oban: its retry, rescue, pruner and schema versions."""
 
 from collections.abc import Iterator
 from pathlib import Path

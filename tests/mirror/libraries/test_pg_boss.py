@@ -1,4 +1,4 @@
-"""What the profile of pg-boss does beyond the contract, beside that library's own retry, policies, flows and maintenance."""
+"""Tests that apply only to pg-boss: its retry, queue policies, flows, dead letters and maintenance."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -209,7 +209,7 @@ def permitted(verbs: Sequence[str]) -> set[str]:
 
 
 class HowToQuarantine(NamedTuple):
-    """What the inbox says of `read.invalid_payload`. Both fields are empty for a table of the team's own."""
+    """The example of `read.invalid_payload` that an empty inbox shows. Only built-in queues have one."""
 
     extends: str  # the built-in profile, unless a file extends it already
     example: str

@@ -45,5 +45,5 @@ while not stops:
     for fetched in database.execute(FETCH, [int(paying.CONCURRENCY) - len(running)]).fetchall():
         running.append(Thread(target=execute, args=fetched))
         running[-1].start()
-    time.sleep(0.1)
+    time.sleep(0.1)  # the worker's polling interval
 print("stopping", flush=True)
