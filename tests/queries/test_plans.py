@@ -172,8 +172,7 @@ def test_a_cause_reads_only_its_oldest_items_along_indexes(user_id: int) -> None
                 reader.history()
                 reader.requests()
     assert causes.keys() >= {"unknown", "quarantined", "stalled"}
-    faults = "work_item_fault_of_tenant"  # PostgreSQL 16 may read a tenant's quarantined items along this one
-    assert indexes_of(found) <= {CAUSE, CAUSE_OF_TENANT, WAITING, OF_TENANT, IN_FLIGHT, QUEUED, faults}
+    assert indexes_of(found) <= {CAUSE, CAUSE_OF_TENANT, WAITING, OF_TENANT, IN_FLIGHT, QUEUED}
 
 
 @pytest.mark.parametrize("user_id", [EVERYBODY, BOTH])

@@ -71,7 +71,7 @@ def test_batch_items_share_connections_and_inspection_but_no_transaction(team: T
     started(attached, "reject", first=5)
     once = [spy(monkeypatch, *one) for one in ((their_row, "connect"), (Mirror, "connected"), (session, "inspect"))]
     steps = spy(monkeypatch, batch_task, "fetch_row")
-    theirs = f"SELECT state FROM pg_stat_activity WHERE usename = '{team.role}' AND state ^@ 'idle'"
+    theirs = f"SELECT state FROM pg_stat_activity WHERE usename = '{team.role}'"
     run_with(attached, lambda: states.update(team.run(theirs)))
     assert ([one.call_count for one in once], steps.call_count, states) == ([1, 1, 1], 5, {("idle",)})
     assert team.run("SELECT DISTINCT xmin::text FROM work_item WHERE fence = 2").rowcount == 5
