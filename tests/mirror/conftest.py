@@ -30,8 +30,11 @@ def their_database(cluster: Cluster) -> Iterator[Team]:
 
 @pytest.fixture
 def team(their_database: Team) -> Team:
-    """The team's database with an empty table in the usual shape, and no schema or setting of an earlier test."""
+    """The team's database with an empty table in the usual shape, and nothing of an earlier test."""
     their_database.run("RESET ALL")
+    # The server goes on with a statement whose client has given up.
+    running = f"FROM pg_stat_activity WHERE usename = '{their_database.role}' AND state = 'active'"
+    their_database.run(f"SELECT pg_terminate_backend(pid, 5000) {running}")
     schemas = "SELECT quote_ident(nspname) FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema$)'"
     for (schema,) in their_database.run(schemas).fetchall():
         their_database.run(f"DROP SCHEMA {schema} CASCADE")
