@@ -31,6 +31,7 @@ QUEUED, IN_FLIGHT = "work_item_queued", "work_item_in_flight"
 WAITING, OF_TENANT = "work_item_attention", "work_item_attention_of_tenant"
 BACKLOG, DONE, DONE_OF_TENANT = "work_item_backlog_of_tenant", "work_item_done", "work_item_done_of_tenant"
 CAUSE, CAUSE_OF_TENANT = "work_item_cause", "work_item_cause_of_tenant"
+FAULT, FAULT_OF_TENANT = "work_item_fault", "work_item_fault_of_tenant"
 CLOSED, CLOSED_OF_TENANT = "work_item_closed", "work_item_closed_of_tenant"
 PENDING = "work_item_pending"
 
@@ -172,7 +173,10 @@ def test_a_cause_reads_only_its_oldest_items_along_indexes(user_id: int) -> None
                 reader.history()
                 reader.requests()
     assert causes.keys() >= {"unknown", "quarantined", "stalled"}
-    assert indexes_of(found) <= {CAUSE, CAUSE_OF_TENANT, WAITING, OF_TENANT, IN_FLIGHT, QUEUED}
+    # The quarantined cause has a code and a fault, so the index by either serves it. An index that starts with the
+    # tenant would be read whole for a user of all tenants.
+    own = {CAUSE, FAULT, WAITING} if user_id == EVERYBODY else {CAUSE_OF_TENANT, FAULT_OF_TENANT, OF_TENANT}
+    assert indexes_of(found) <= own | {IN_FLIGHT, QUEUED}
 
 
 @pytest.mark.parametrize("user_id", [EVERYBODY, BOTH])
