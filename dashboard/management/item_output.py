@@ -72,6 +72,6 @@ def item_as_text(item: Item, offers: Sequence[Offer], status: Status | None = No
         until = f", valid until {run.valid_until:%H:%M:%S} UTC" if run.valid_until else ""
         lines.append(f"Reconcile with fence {fence_option(run.fence)}: {run.verdict or run.status}{until}")
     possible = [offer for offer in offers if offer.because != "not_offered"]
-    lines += [f"  {offer.verb}: {refusal_message(offer.because) or 'available'}" for offer in possible]
+    lines += [f"  {offer.verb}: {refusal_message(offer.because, verb=offer.verb) or 'available'}" for offer in possible]
     lines += mirror_as_lines(status)
     return "\n".join(map(one_line, lines))

@@ -77,7 +77,8 @@ _BECAUSE = {
     "table_refused": "The table refused the change by a constraint, trigger or policy, so nothing was done. The"
     " dashboard's log names it.",
     "unsafe_for_row": "The table's profile rules this out for this row. The item's page says why.",
-    "not_in_profile": "The table's profile lacks the line under [write] that this needs.",
+    "not_in_profile": "The table's profile lacks the key that this needs: write.requeue to run again or approve, and"
+    " write.park to take, cancel or reject.",
     "lease_not_expired": "Its lease has not run out. The table's profile cannot tell a heartbeat from a new claim, so"
     " only a row with an expired lease can be taken. With read.claim or read.fence, any row can.",
     "exit_not_confirmed": "Confirm that the worker has exited. If it is only frozen, the effect can happen twice.",
@@ -106,10 +107,10 @@ _BECAUSE |= {
 def refusal_message(because: str | None, *, verb: str = "") -> str:
     """Return the message for a refusal code. An unknown code is returned with spaces for underscores.
 
-    Given the refused action, `verb`, the message names the key that a profile lacks for it.
+    Given the refused action, `verb`, the message names only the key that a profile lacks for it.
     """
     if because == "not_in_profile" and verb:
-        return f"{_BECAUSE[because]} Its key is write.{set_list_of(verb)}."
+        return f"The table's profile lacks write.{set_list_of(verb)}, which this needs."
     return "" if because is None else _BECAUSE.get(because, because.replace("_", " "))
 
 

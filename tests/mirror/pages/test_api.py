@@ -124,10 +124,14 @@ def test_an_attached_table_has_no_retention_rule_for_payloads(attach) -> None:
         call_command("retention", "set", "payload", "--days=30", "--owner=payments", "--reason=policy")
 
 
-def test_an_action_and_a_batch_name_the_key_that_the_profile_lacks(team: Team, attach) -> None:
+def test_an_action_a_batch_and_the_command_name_the_key_that_the_profile_lacks(team: Team, attach, monkeypatch) -> None:
+    lacks_park = "The table's profile lacks write.park, which this needs."
     attached, api = RUNS.attached(team, attach, profile=RUNS.profile.partition("[write]")[0]), operator()
     digest = attached.digest("3").hex()
     seen = api.seen(digest)
     listed = {"verb": "revoke", "items": [{"digest": digest, "state": seen["state"], "fence": seen["fence"]}]}
     for answer in (api.post(f"items/{digest}/revoke", seen), api.post("batches", listed)):
-        assert (problem(answer), answer.json()["detail"].endswith("write.park.")) == ((422, "not_in_profile"), True)
+        assert (problem(answer), answer.json()["detail"]) == ((422, "not_in_profile"), lacks_park)
+    monkeypatch.setenv("FENCEWATCH_TOKEN", api.token)
+    call_command("work", "show", digest, stdout=(out := io.StringIO()))
+    assert f"revoke: {lacks_park}" in out.getvalue()

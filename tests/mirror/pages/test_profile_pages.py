@@ -112,7 +112,7 @@ def test_an_action_that_the_profile_bars_is_explained_and_not_suggested(team: Te
     attached.let_settle()
     assert "is only frozen" in in_sight("4")  # the page warns although the table counts no attempts
     attached.deny("4")
-    assert f"Run again: {refusal_message('not_in_profile')} Its key is write.requeue." in in_sight("4")
+    assert "Run again: The table's profile lacks write.requeue, which this needs." in in_sight("4")
     assert not re.findall(".{30}(?:[Rr]un it again|should run again)", in_sight("4"))
 
 
