@@ -30,7 +30,7 @@ def their_database(cluster: Cluster) -> Iterator[Team]:
 
 @pytest.fixture
 def team(their_database: Team) -> Team:
-    """The team's database with an empty table in the usual shape, and nothing of an earlier test."""
+    """The team's database with an empty table in the usual shape, and no earlier test's schema or running statement."""
     their_database.run("RESET ALL")
     # The server goes on with a statement whose client has given up.
     running = f"FROM pg_stat_activity WHERE usename = '{their_database.role}' AND state = 'active'"
