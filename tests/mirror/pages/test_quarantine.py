@@ -1,12 +1,12 @@
 """One condition sends dead rows to the inbox, whose pages say what Reject does and how to correct a payload."""
 
 import html
+import json
 import re
 
 import pytest
 
 from fencewatch.workitems.mirror.profiles.mistakes import BadProfile
-from fencewatch.workitems.operations.messages import refusal_message
 from tests.fixtures.attach_folder import words
 from tests.mirror.attached import Attached
 from tests.mirror.libraries.oban import ElixirOban
@@ -14,6 +14,26 @@ from tests.mirror.queues import RUNS
 
 CORRECTING = "Do not enqueue a corrected payload yet"
 TRACEBACK = 'Traceback (most recent call last):\n  File "a.py", line 1, in pay\n    with suppress(ValidationError):\n'
+INVALID, TIMEOUT = f"{TRACEBACK}ValidationError: no amount\n", f"{TRACEBACK}TimeoutError\n"
+HANDLING = "\nDuring handling of the above exception, another exception occurred:\n\n"
+# The errors of a job's attempts, by the name of the case.
+ONLY_INVALID = {
+    "with a module": [f"{TRACEBACK}pydantic_core.ValidationError: 1 validation error\namount\n  Field required\n"],
+    "in each attempt": [INVALID, INVALID],
+}
+MAY_HAVE_ACTED = {
+    "handled": [INVALID + HANDLING + TIMEOUT],
+    "handled before a group": [f"{INVALID}{HANDLING}  + Exception Group Traceback (most recent call last):\n  | Exc"],
+    "raised while handling a timeout": [TIMEOUT + HANDLING + INVALID],
+    "only in quoted code": [TIMEOUT],
+    "only in the message": ["** (Req.TransportError) timeout, after a Shop.ValidationError: no name"],
+    "in the message's second line": [f"{TRACEBACK}RuntimeError: HTTP 500:\nValidationError: receipt\n"],
+    "about the provider's answer": [f"{TRACEBACK}sdk.APIResponseValidationError: bad answer\n"],
+    "after an attempt that timed out": [TIMEOUT, INVALID],
+    "before an attempt that timed out": [INVALID, TIMEOUT],
+    "after an attempt that was rescued": [None, INVALID],
+    "very long": [INVALID + "ValidationError: a line of a long message\n" * 20_000 + TIMEOUT],
+}
 
 
 @pytest.fixture
@@ -22,11 +42,15 @@ def queue(team, tmp_path):
         yield made
 
 
-def discarded(queue: ElixirOban, error: str) -> str:
+def discarded(queue: ElixirOban, *errors: str | None) -> str:
+    """Return a job that has failed with these errors, one for each attempt. A rescued attempt has None."""
     job = queue.enqueue()
-    queue.team.run(f"""
-        UPDATE oban_jobs SET state = 'discarded', attempt = 1, discarded_at = timezone('UTC', now()),
-               errors = ARRAY[jsonb_build_object('attempt', 1, 'error', '{error}')] WHERE id = {job}""")
+    stored = [json.dumps({"attempt": n, "error": error}) for n, error in enumerate(errors, start=1) if error]
+    queue.team.superuser.execute(
+        "UPDATE oban_jobs SET state = 'discarded', attempt = %s, discarded_at = timezone('UTC', now()),"
+        " max_attempts = %s, errors = %s::jsonb[] WHERE id = %s",
+        [len(errors), len(errors), stored, job],
+    )
     return job
 
 
@@ -54,23 +78,14 @@ def test_the_inboxs_example_quarantines_the_dead_rows_that_it_matches_unless_the
     assert (example_in(attached), attached.alarms()) == ("", {})
 
 
-@pytest.mark.parametrize(
-    ("error", "state"),
-    [
-        (f"{TRACEBACK}pydantic_core.ValidationError: 1 validation error\namount\n  Field required\n", "quarantined"),
-        (f"{TRACEBACK}KeyError: 1\n\nDuring handling:\n\n{TRACEBACK}ValidationError: no amount\n", "quarantined"),
-        (f"{TRACEBACK}ValidationError: no name\n\nDuring handling:\n\n{TRACEBACK}TimeoutError\n", "unknown"),
-        (f"{TRACEBACK}TimeoutError\n", "unknown"),
-        ("** (Req.TransportError) timeout, after a Shop.ValidationError: no name", "unknown"),
-    ],
-    ids=["last", "last of two", "handled", "only in quoted code", "only in the message"],
-)
-def test_the_example_for_oban_matches_only_the_exception_that_ended_the_job(queue, attach, error: str, state: str):
-    job = discarded(queue, error)
+def test_the_example_for_oban_matches_only_a_job_whose_every_attempt_raised_nothing_else(queue, attach) -> None:
+    jobs = {name: discarded(queue, *errors) for name, errors in (ONLY_INVALID | MAY_HAVE_ACTED).items()}
     attached = attach(profile=queue.profile)
     attached.map(profile=f"{queue.profile}[read]\n{example_in(attached)}")
     attached.scan()
-    assert attached.items() == {job: state}
+    items = attached.items()
+    expected = dict.fromkeys(ONLY_INVALID, "quarantined") | dict.fromkeys(MAY_HAVE_ACTED, "unknown")
+    assert {name: items[job] for name, job in jobs.items()} == expected
 
 
 def test_the_inbox_names_the_key_for_a_teams_own_table_and_guesses_no_example(team, attach) -> None:
@@ -121,6 +136,6 @@ def test_the_inbox_offers_no_approval_without_requeue_and_names_that_key(queue, 
     discarded(queue, "no amount")
     text = group_page(attach(profile=f'{queue.profile}read.invalid_payload = "true"\nwrite.requeue = ""'))
     assert (
-        f"Approve {refusal_message('not_in_profile')} Its key is write.requeue." in text,
+        "Approve The table's profile lacks write.requeue" in text,
         "lets them run" in text,
     ) == (True, False)
