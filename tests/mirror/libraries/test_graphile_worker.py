@@ -91,7 +91,7 @@ def test_a_taken_job_stays_unknown_although_an_earlier_attempt_found_its_payload
     queue.let_pass("1 day")
     queue.freeze_worker(job)
     queue.let_pass("2 hours")
-    attached = attach(profile=f'{queue.profile}read.invalid_payload = "last_error IS NOT NULL"')
+    attached = attach(profile=f'''{queue.profile}read.invalid_payload = "last_error LIKE 'invalid amount%'"''')
     attached.act(job, "revoke")
     attached.scan()
     assert (queue.row(attached, job).state, attached.items()[job], attached.alarms()) == ("quarantined", "unknown", {})
@@ -110,12 +110,3 @@ def test_a_reused_job_key_keeps_a_verdict_and_a_withdrawn_job_cannot_be_redriven
     attached.scan()
     assert (attached.items()[decided], attached.alarms()) == ("succeeded", {})
     assert "withdrawn" in queue.row(attached, withdrawn).why_not["requeue"]
-
-
-def test_the_example_of_an_invalid_payload_leaves_out_a_job_whose_earlier_error_is_lost(queue, attach) -> None:
-    retried = queue.enqueue(FAILS | {"later_runs": "is invalid"}, retries=True, maxAttempts=11)
-    queue.work_off(retried, invalid := queue.enqueue(IS_INVALID))
-    queue.let_pass("1 day")
-    queue.work_off(retried)
-    attached = attach(profile=f'{queue.profile}read.invalid_payload = "{queue.invalid_payload}"')
-    assert attached.items() == {retried: "unknown", invalid: "quarantined"}

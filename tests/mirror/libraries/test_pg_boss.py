@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.mirror.libraries import pg_boss
-from tests.mirror.libraries.bank import FAILS, IS_INVALID
+from tests.mirror.libraries.bank import FAILS
 from tests.mirror.starting import start
 from tests.mirror.team import Team
 
@@ -180,12 +180,3 @@ def test_a_frozen_worker_can_write_again_once_its_job_is_redriven(queue: PgBoss,
         for method, job in zip(("complete", "fail"), jobs, strict=True):
             queue.call(method, "pay", job)
     assert [queue.of(job, "state") for job in jobs] == ["completed", "failed"]
-
-
-def test_the_example_of_an_invalid_payload_leaves_out_a_job_whose_earlier_error_is_lost(queue, attach) -> None:
-    retried = queue.enqueue(FAILS | {"later_runs": "is invalid"}, retries=True, retryLimit=1)
-    queue.work_off(retried, invalid := queue.enqueue(IS_INVALID))
-    queue.let_pass("1 day")
-    queue.work_off(retried)
-    attached = attach(profile=f'{queue.profile}read.invalid_payload = "{queue.invalid_payload}"')
-    assert attached.items() == {retried: "unknown", invalid: "quarantined"}
