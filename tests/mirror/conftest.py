@@ -32,7 +32,7 @@ def their_database(cluster: Cluster) -> Iterator[Team]:
 def team(their_database: Team) -> Team:
     """The team's database with an empty table in the usual shape, and no earlier test's schema or running statement."""
     their_database.run("RESET ALL")
-    # The server goes on with a statement whose client has given up.
+    # The tests share this role, and a statement keeps running on the server after its test has timed out on it.
     running = f"FROM pg_stat_activity WHERE usename = '{their_database.role}' AND state = 'active'"
     their_database.run(f"SELECT pg_terminate_backend(pid, 5000) {running}")
     schemas = "SELECT quote_ident(nspname) FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema$)'"

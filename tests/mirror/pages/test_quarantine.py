@@ -78,7 +78,7 @@ def test_the_inboxs_example_quarantines_the_dead_rows_that_it_matches_unless_the
     assert (example_in(attached), attached.alarms()) == ("", {})
 
 
-def test_the_example_for_oban_matches_only_a_job_whose_every_attempt_raised_nothing_else(queue, attach) -> None:
+def test_the_example_for_oban_matches_only_a_job_that_raised_the_same_validation_error_each_time(queue, attach) -> None:
     jobs = {name: discarded(queue, *errors) for name, errors in (ONLY_INVALID | MAY_HAVE_ACTED).items()}
     attached = attach(profile=queue.profile)
     attached.map(profile=f"{queue.profile}[read]\n{example_in(attached)}")
@@ -136,6 +136,6 @@ def test_the_inbox_offers_no_approval_without_requeue_and_names_that_key(queue, 
     discarded(queue, "no amount")
     text = group_page(attach(profile=f'{queue.profile}read.invalid_payload = "true"\nwrite.requeue = ""'))
     assert (
-        "Approve The table's profile lacks write.requeue" in text,
+        "Approve The table's profile lacks write.requeue, which this needs." in text,
         "lets them run" in text,
     ) == (True, False)

@@ -140,7 +140,7 @@ class CauseReader:
         holder = "i.lease_owner" if state is State.CLAIMED or not abilities().see_claims else "NULL::text"
         columns = f"i.item_id, i.op_digest, i.tenant_digest, {items.since} AS since, {holder} AS holder"
         of_cause = " AND ".join((f"i.state = '{state}'", self.scope.condition, *items.conditions))
-        # This is true of every item. The indexes of all tenants' causes serve only a query that names it.
+        # Every item has `attempts >= 0`, but the cause indexes for all tenants serve only a query that says so.
         oldest = items.head(columns=columns, conditions=["i.attempts >= 0"] if self.scope.sees_all else [])
         sql = statements(_SQL)[name].format(oldest=oldest, of_cause=of_cause)
         params = self.scope.params | filters.params(self.at) | {"job_type": job_type, "kinds": [job_type]}
