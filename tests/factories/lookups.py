@@ -46,7 +46,9 @@ class Table:
     has_twins: bool = False
 
     def successes(self, row, *, same):
-        return [one for one in self.succeeded if all(one.values[name] == row.values[name] for name in same)]
+        return [
+            one for one in self.succeeded if row is None or all(one.values[name] == row.values[name] for name in same)
+        ]
 
     def is_shared(self, row, names):
         return self.has_twins

@@ -35,6 +35,7 @@ SCHEMAS = {
     25: "e3322b48",
     26: "60b7cca9",
     27: FORMATS[5],
+    28: "b2a59490",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

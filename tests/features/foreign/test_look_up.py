@@ -15,6 +15,7 @@ URL = HEAD + 'url = "${SYSTEM}/{tenant_id}/refunds/{operation_id}"\n'
 SQL = HEAD + 'database = "${SHOP_DATABASE_URL}"\n'
 WHERE = "WHERE tenant = :tenant_id AND id = :operation_id"
 TRUSTS = 'not_found = "did not happen"\n'
+WHOLE = 'paging = "none"\n'
 MATCH = 'match.key = "{operation_id}"\n'
 OURS = {"id": "re_1", "key": "op-1"}
 PAID, FAILED = {**OURS, "status": "succeeded"}, {**OURS, "status": "failed"}
@@ -74,21 +75,21 @@ def ask(read):
         (TRUSTS + 'not_found_text = "no_refund"', 404, {"error": "no_route"}, DOUBT),
         (TRUSTS + 'not_found_text = "no_refund"', 404, {"error": "no_refund"}, NO),
         ("", 200, [], DOUBT),
-        (TRUSTS, 200, [], NO),
+        (TRUSTS + WHOLE, 200, [], NO),
         (TRUSTS, 200, {"object": "list", "data": [], "has_more": False, "url": "/refunds"}, NO),
-        (TRUSTS, 200, {"data": [], "has_more": True}, DOUBT),
-        (TRUSTS, 200, {"data": [], "total": 3}, DOUBT),
-        (TRUSTS, 200, {"errors": []}, DOUBT),
+        (TRUSTS + WHOLE, 200, {"data": [], "has_more": True}, DOUBT),
+        (TRUSTS + WHOLE, 200, {"data": [], "total": 3}, DOUBT),
+        (TRUSTS + WHOLE, 200, {"errors": []}, DOUBT),
         (TRUSTS, 200, {"cents": 5, "fees": []}, DOUBT),
         (TRUSTS, 200, {"status": "paid", "fees": []}, YES),
-        (TRUSTS + 'list_field = "a.b"', 200, {"a": {"b": []}, "took": 3}, NO),
-        (TRUSTS + 'list_field = "data"', 200, {"data": [], "error": "timeout"}, DOUBT),
-        (TRUSTS + 'list_field = "data"', 200, {"data": [], "status": "pending"}, DOUBT),
-        (TRUSTS + 'list_field = "data"', 200, {"data": [], "id": 7, "status": "failed"}, DOUBT),
-        (TRUSTS + 'list_field = "data"', 200, PAID, DOUBT),
-        (MATCH + 'list_field = "data"', 200, {"status": "ok", "data": [FAILED]}, NO),
-        (MATCH + 'list_field = "data"', 200, {"status": "ok", "data": [PAID]}, YES),
-        (TRUSTS + 'list_field = "data"', 200, {"status": "ok", "data": []}, NO),
+        (TRUSTS + WHOLE + 'list_field = "a.b"', 200, {"a": {"b": []}, "took": 3}, NO),
+        (TRUSTS + WHOLE + 'list_field = "data"', 200, {"data": [], "error": "timeout"}, DOUBT),
+        (TRUSTS + WHOLE + 'list_field = "data"', 200, {"data": [], "status": "pending"}, DOUBT),
+        (TRUSTS + WHOLE + 'list_field = "data"', 200, {"data": [], "id": 7, "status": "failed"}, DOUBT),
+        (TRUSTS + WHOLE + 'list_field = "data"', 200, PAID, DOUBT),
+        (MATCH + WHOLE + 'list_field = "data"', 200, {"status": "ok", "data": [FAILED]}, NO),
+        (MATCH + WHOLE + 'list_field = "data"', 200, {"status": "ok", "data": [PAID]}, YES),
+        (TRUSTS + WHOLE + 'list_field = "data"', 200, {"status": "ok", "data": []}, NO),
         (MATCH, 200, {"data": [{**FAILED, "key": "op-10"}, PAID]}, YES),
         (TRUSTS, 200, [{**PAID, "key": "op-10"}], DOUBT),
         (TRUSTS, 200, [FAILED, PAID], DOUBT),

@@ -1,5 +1,7 @@
 """A record must be the operation's own, and "did not happen" needs proof that the lookup would have found it."""
 
+from dataclasses import replace
+
 import pytest
 
 from tests.factories.lookups import DAY, DOUBT, HOUR, NO, YES, Provider, Table, row
@@ -8,6 +10,8 @@ HEAD = '[job_types.refund.reconcile]\nunique_across_tenants = true\nnot_found = 
 ONE = HEAD + 'url = "${SYSTEM}/refunds/{operation_id}"\n'
 LIST = HEAD + 'url = "${SYSTEM}/refunds?charge={operation_id}"\n'
 MATCHED = LIST + 'match.metadata.operation_id = "{operation_id}"\n'
+BY_KEY = ONE.replace("{operation_id}", "{key}") + 'match = "url"\n'
+EVERY_ATTEMPT = 'same_for_all_attempts = ["key"]\n'
 SQL = HEAD + 'database = "${SHOP_DATABASE_URL}"\n'
 OLDER, NEWER = row("op-0", age=100 * DAY), row("op-0", age=1)
 PAID = {"id": "re_0", "status": "succeeded", "metadata": {"operation_id": "op-0"}}
@@ -55,7 +59,7 @@ def test_a_match_may_name_a_field_that_callers_fill(ask, system, field):
 
 
 def test_an_empty_list_needs_no_match(ask, provider):
-    assert ask(LIST, NEWER).verdict == NO
+    assert ask(LIST, OLDER).verdict == NO
 
 
 @pytest.mark.parametrize("match", ["", 'match.order = "{operation_id}"'])
@@ -66,33 +70,103 @@ def test_an_amount_that_equals_the_id_is_not_the_id(ask, system, match):
 
 
 @pytest.mark.parametrize(
-    ("path", "more", "verdict"),
+    ("path", "kind", "verdict"),
     [
-        ("charges/{operation_id}/refund", {}, DOUBT),
-        ("transactions/{operation_id}/refund", {}, DOUBT),
-        ("refund?of={charge_id}", {}, DOUBT),
-        ("refunds/{allocation_id}", {}, YES),
-        ("charges/{operation_id}", {"object": "charge"}, DOUBT),
-        ("charges/{charge_id}/refunds/{operation_id}", {}, YES),
+        ("charges/{operation_id}/refund", "refund", DOUBT),
+        ("refund?charge={operation_id}", "refund", DOUBT),
+        ("refunds/{charge_id}", "refund", DOUBT),
+        ("charges/{operation_id}", "charge", DOUBT),
+        ("charges/{charge_id}/refunds/{operation_id}", "refund", YES),
+        ("refunds/{operation_id}.json?expand=all", "refund", YES),
     ],
 )
-def test_the_address_of_a_shared_parent_names_no_operation(ask, system, path, more, verdict):
-    system.answers(200, PAID | more)
-    assert ask(HEAD + f'url = "${{SYSTEM}}/{path}"', of=row(charge_id="ch_1", allocation_id="a")).verdict == verdict
+def test_an_address_names_an_operation_if_it_ends_in_its_id_or_the_file_says_so(ask, system, path, kind, verdict):
+    system.answers(200, PAID | {"object": kind})
+    text, own = HEAD + f'url = "${{SYSTEM}}/{path}"\n', row(charge_id="ch_1")
+    answer = ask(text, of=own)
+    assert (answer.verdict, answer.evidence.get("advice", "").endswith('match = "url"')) == (verdict, verdict == DOUBT)
+    assert ask(text + 'match = "url"', of=own).verdict == YES
 
 
 def test_a_column_names_an_operation_only_if_it_is_filled_and_no_other_row_shares_it(ask, system):
-    text = ONE.replace("{operation_id}", "{key}")
     system.answers(200, PAID)
-    assert (ask(text, of=row(key=None)).evidence["but"], system.paths) == ("the row has no key", [])
-    assert [ask(text, of=row(key="k"), has_twins=one).verdict for one in (False, True)] == [YES, DOUBT]
+    assert (ask(BY_KEY, of=row(key=None)).evidence["but"], system.paths) == ("the row has no key", [])
+    assert [ask(BY_KEY, of=row(key="k"), has_twins=one).verdict for one in (False, True)] == [YES, DOUBT]
 
 
-@pytest.mark.parametrize("place", ["refunds/", "print_jobs/", "operations/", "credit_notes/", "issue?key="])
-def test_the_failure_under_a_providers_id_speaks_for_one_attempt(ask, system, place):
-    system.answers(200, FAILED)
-    text = ONE.replace("refunds/{operation_id}", place + "{sid}")
-    assert [ask(text, of=row(sid="SM1", attempts=one)).verdict for one in (1, 2, None)] == [NO, DOUBT, DOUBT]
+@pytest.mark.parametrize("own", [(200, FAILED), (404, {})])
+def test_a_column_speaks_for_several_attempts_only_if_the_file_says_so(ask, system, own):
+    replies(system, own)
+    known = row("op-0", key="op-0", age=DAY)
+    answers = [ask(BY_KEY, known, of=row(key="k", attempts=one)) for one in (1, 2, None)]
+    assert [one.verdict for one in answers] == [NO, DOUBT, DOUBT]
+    assert EVERY_ATTEMPT.strip() in answers[1].evidence["advice"]
+    assert ask(BY_KEY + EVERY_ATTEMPT, known, of=row(key="k", attempts=2)).verdict == NO
+
+
+def test_a_column_beside_the_operation_id_is_an_account_until_the_file_declares_it(ask, provider):
+    text = MATCHED.replace("charge={operation_id}", "charge={key}")
+    provider.refund("ch_1", by="op-2")
+    known, paid, unpaid = row("op-0", key="op-0", age=DAY), row("op-2", key="ch_1"), row(key="ch_2")
+    assert EVERY_ATTEMPT.strip() in ask(text, known, of=unpaid).evidence["advice"]
+    assert ask(text + EVERY_ATTEMPT, known, of=unpaid).verdict == NO
+    counts = [ask(one, known, of=paid).evidence.get("effects_found") for one in (text, text + EVERY_ATTEMPT)]
+    assert counts == [None, 1]
+
+
+@pytest.mark.parametrize(
+    ("found", "verdict", "but"),
+    [
+        ({"before", "after"}, NO, ""),
+        ({"after"}, DOUBT, "from before this item"),  # the workers have begun to mark their calls since
+        ({"before"}, DOUBT, "from after this item"),  # they have moved to another account
+    ],
+)
+def test_the_successes_next_to_an_item_must_both_be_found(ask, provider, found, verdict, but):
+    for name in (*found, "newest"):
+        provider.refund(name)
+    successes = row("before", age=2 * HOUR), row("after", age=60), row("newest", age=1), OLDER
+    answer = ask(MATCHED + 'not_found_text = "has_more"', *successes)
+    assert (answer.verdict, but in answer.evidence.get("but", "")) == (verdict, True)
+
+
+def test_a_success_that_is_pending_tests_the_lookup_and_a_forgotten_one_is_not_tried(ask, provider):
+    provider.refund("after", status="pending")
+    text = MATCHED + 'not_found_text = "has_more"\nremembers_records = "30d"'
+    assert ask(text, row("forgotten", age=31 * DAY), row("after", age=1)).verdict == NO
+
+
+@pytest.mark.parametrize(
+    ("line", "is_right_account", "verdict"),
+    [
+        ("", True, DOUBT),
+        ('known_success = { operation_id = "op-0", at = 2020-03-01 }', True, NO),
+        ('known_success = [{ operation_id = "op-0", at = 2020-03-01T09:30:00+01:00 }]', True, NO),
+        ('known_success = { operation_id = "op-0", at = 2020-03-01 }', False, DOUBT),
+        ('known_success = { operation_id = "op-0", at = 9999-12-31 }', True, DOUBT),
+    ],
+)
+def test_a_known_success_tests_the_lookup_where_no_row_can(ask, system, line, is_right_account, verdict):
+    nothing = 200, {"paging": {"total": 0}, "results": []}
+    replies(system, nothing, (200, {"results": [PAID]}) if is_right_account else nothing)
+    answer = ask(f"{MATCHED}paging.size = 30\nnot_found_text = 'total'\n{line}")
+    assert answer.verdict == verdict
+    assert line or 'known_success = { operation_id = "…", at = YYYY-MM-DD }' in answer.evidence["advice"]
+
+
+def test_a_known_success_of_another_tenant_tests_nothing(ask, system):
+    replies(system, (404, {}))
+    text = (
+        ONE.replace("/refunds", "/{tenant_id}")
+        + 'known_success = { tenant_id = "north", operation_id = "op-0", at = 2020-03-01 }'
+    )
+    assert [ask(text, of=row(tenant_id=one)).verdict for one in ("north", "south")] == [NO, DOUBT]
+
+
+def test_the_declared_text_does_not_stand_in_for_successes_that_the_queue_deletes(ask, system):
+    system.answers(404, {"code": "missing"})
+    rows = [replace(row(), has_kept_successes=one) for one in (True, False)]
+    assert [ask(ONE + 'not_found_text = "missing"', of=one).verdict for one in rows] == [NO, DOUBT]
 
 
 @pytest.mark.parametrize(
@@ -159,7 +233,76 @@ def test_a_success_of_another_account_proves_nothing(ask, system, text):
 )
 def test_a_list_that_may_be_partial_or_behind_proves_nothing(ask, system, around, headers, verdict):
     replies(system, (200, {"items": [FAILED], **around}, headers), (200, {"items": [PAID]}))
-    assert ask(MATCHED + 'list_field = "items"', OLDER).verdict == verdict
+    assert ask(MATCHED + 'list_field = "items"\npaging = "none"', OLDER).verdict == verdict
+
+
+@pytest.mark.parametrize(
+    ("paging", "listed", "around", "verdict"),
+    [
+        ("", 0, {}, DOUBT),
+        ("", 12, {}, DOUBT),
+        ("", 12, {"has_more": False}, NO),
+        ("", 12, {"hasMore": False}, NO),
+        ("paging.size = 12", 11, {}, NO),
+        ("paging.size = 12", 12, {}, DOUBT),
+        ('paging.next = "page.follows"', 12, {}, NO),
+        ('paging.next = "page.follows"', 12, {"page": {"follows": True}}, DOUBT),
+        ('paging.next = "page.follows"', 12, {"page": {"follows": False, "cursor": "a"}}, NO),
+        ('paging.next = "page.curser"', 12, {"page": {"cursor": "a"}}, DOUBT),
+        ('paging = "until an empty page"', 0, {"next": "/2"}, NO),
+        ('paging = "until an empty page"', 1, {"next": "/2"}, DOUBT),
+    ],
+)
+def test_a_list_is_complete_only_if_the_reply_or_the_file_says_so(ask, system, paging, listed, around, verdict):
+    replies(system, (200, {"items": [PAID] * listed, **around}), (200, {"items": [PAID]}))
+    answer = ask(MATCHED + paging, OLDER)
+    assert answer.verdict == verdict
+    assert ("paging = {" in answer.evidence.get("advice", "")) == (not paging and verdict == DOUBT)
+
+
+@pytest.mark.parametrize("step", ["0", "*"])
+@pytest.mark.parametrize(
+    ("parts", "verdict"),
+    [
+        (["success", "success"], YES),
+        (["failure", "failure"], NO),
+        (["success", "failure"], DOUBT),
+        (["failure", "success"], DOUBT),
+        (["success", "pending"], DOUBT),
+        (["success", None], DOUBT),
+        ([], DOUBT),
+    ],
+)
+def test_a_status_in_a_list_of_parts_counts_only_if_all_agree(ask, system, step, parts, verdict):
+    def refund(record, statuses):
+        return 200, {"refund": record | {"status": None, "transactions": [{"status": one} for one in statuses]}}
+
+    replies(system, refund(FAILED, parts), refund(PAID, ["success"]))
+    assert ask(MATCHED + f'status_field = "refund.transactions.{step}.status"', OLDER).verdict == verdict
+
+
+def test_a_match_in_a_list_of_parts_reads_all_of_them(ask, system):
+    system.answers(200, [PAID | {"lines": [{"ref": "op-2"}, {"ref": "op-1"}]}])
+    assert ask(LIST + 'match."lines.0.ref" = "{operation_id}"').verdict == YES
+
+
+@pytest.mark.parametrize(
+    ("line", "messages", "verdict", "effects"),
+    [
+        ("", ["m1", "m1"], DOUBT, None),
+        ('effect_field = "message.id"', ["m1", "m1"], YES, 1),
+        ('effect_field = "message.id"', ["m1", "m1", "m2", "m2"], YES, 2),
+        ('effect_field = "message.id"', ["m1", None], DOUBT, None),
+    ],
+)
+def test_records_with_one_value_at_effect_field_are_one_effect(ask, system, line, messages, verdict, effects):
+    events = [
+        PAID | {"id": f"event-{place}", "recipient": f"{place % 2}@example.com", "message": {"id": message}}
+        for place, message in enumerate(messages)
+    ]
+    system.answers(200, {"items": events, "has_more": False})
+    answer = ask(MATCHED + line, of=row("op-0"))
+    assert (answer.verdict, answer.evidence.get("effects_found")) == (verdict, effects)
 
 
 @pytest.mark.parametrize(
@@ -173,7 +316,7 @@ def test_a_list_that_may_be_partial_or_behind_proves_nothing(ask, system, around
     ],
 )
 def test_a_target_that_may_have_forgotten_proves_nothing(ask, provider, remembers, age, success, verdict):
-    text = MATCHED + f'remembers_records = "{remembers}"' * bool(remembers)
+    text = MATCHED + 'not_found_text = "has_more"\n' + (remembers and f'remembers_records = "{remembers}"')
     assert ask(text, success, of=row(age=age)).verdict == verdict
 
 
@@ -207,18 +350,16 @@ def test_two_records_are_no_double_if_every_success_has_two(ask, provider):
 
 
 @pytest.mark.parametrize(
-    ("body", "path"),
+    "body",
     [
-        ({"count": 1, "_embedded": {"refunds": [PAID]}, "_links": {}}, "_embedded.refunds"),
-        ({"payments": [PAID], "meta": {"limit": 50}}, "payments"),
-        ({"TotalCount": 1, "Messages": [PAID]}, "Messages"),
-        ({"status": "success", "data": [PAID]}, "data"),
+        {"count": 1, "_embedded": {"refunds": [PAID]}, "_links": {}},
+        {"payments": [PAID], "meta": {"limit": 50}},
+        {"status": "success", "data": [PAID]},
     ],
 )
-def test_the_advice_about_a_list_is_the_line_that_settles_it(ask, system, body, path):
+def test_the_only_list_in_a_reply_needs_no_list_field(ask, system, body):
     system.answers(200, body)
-    assert ask(MATCHED, of=row("op-0")).evidence["advice"].endswith(line := f'list_field = "{path}"')
-    assert ask(MATCHED + line, of=row("op-0")).verdict == YES
+    assert ask(MATCHED, of=row("op-0")).verdict == YES
 
 
 @pytest.mark.parametrize(("kind", "verdict"), [("TABLE", NO), ("MATERIALIZED VIEW", DOUBT), ("UNLOGGED TABLE", DOUBT)])
@@ -233,27 +374,19 @@ def test_a_query_counts_only_if_it_would_show_a_second_row(ask, shop, end, effec
     assert (answer.verdict, answer.evidence.get("effects_found")) == (YES, effects)
 
 
-@pytest.mark.parametrize(("column", "verdict", "effects"), [("id", DOUBT, None), ("idempotency_key", NO, 1)])
-def test_a_query_by_the_targets_own_id_sees_one_attempt(ask, shop, column, verdict, effects):
-    shop.execute(f"CREATE TABLE payout ({column}, status) AS VALUES ('p1', 'failed'), ('p2', 'paid')")
-    text = SQL + f'query = "SELECT status FROM payout WHERE {column} = :key"'
+@pytest.mark.parametrize(("end", "verdict"), [("", YES), ("LIMIT 1", DOUBT)])
+def test_the_first_row_of_a_query_does_not_speak_for_a_second(ask, shop, end, verdict):
+    shop.execute("CREATE TABLE payout (job, status) AS VALUES ('op-0', 'paid'), ('op-1', 'failed'), ('op-1', 'paid')")
+    text = SQL + f'query = "SELECT status FROM payout WHERE job = :operation_id ORDER BY 1 {end}"'
+    assert ask(text, OLDER).verdict == verdict
+
+
+@pytest.mark.parametrize(("line", "verdict", "effects"), [("", DOUBT, None), (EVERY_ATTEMPT, NO, 1)])
+def test_a_query_by_an_undeclared_column_sees_one_attempt(ask, shop, line, verdict, effects):
+    shop.execute("CREATE TABLE payout (id, status) AS VALUES ('p1', 'failed'), ('p2', 'paid')")
+    text = SQL + f'{line}match = "query"\nquery = "SELECT status FROM payout WHERE id = :key"'
     failed, paid = (ask(text, of=row(key=key, attempts=2)) for key in ("p1", "p2"))
     assert (failed.verdict, paid.verdict, paid.evidence.get("effects_found")) == (verdict, YES, effects)
-
-
-@pytest.mark.parametrize(
-    ("condition", "verdict"),
-    [
-        ("stripe_charge_id::text = :operation_id", DOUBT),
-        (":operation_id = r.stripe_charge_id", DOUBT),
-        ("request = :operation_id", YES),
-    ],
-)
-def test_a_query_by_the_charge_names_no_refund(ask, shop, condition, verdict):
-    shop.execute("CREATE TABLE refund (stripe_charge_id, request) AS VALUES ('op-1', 'op-1')")
-    assert (
-        ask(SQL + f'without_status = "happened"\nquery = "SELECT 1 FROM refund r WHERE {condition}"').verdict == verdict
-    )
 
 
 @pytest.mark.parametrize(

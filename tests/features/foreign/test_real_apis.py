@@ -19,12 +19,16 @@ url = "${SYSTEM}/accounts/{tenant_id}/transfers?correlationId={operation_id}"
 headers.Accept = "application/vnd.dwolla.v1.hal+json"
 oauth = { token_url = "${SYSTEM}/token", client_id = "app", client_secret = "${API_KEY}" }
 list_field = "_embedded.transfers"
+paging.next = "_links.next"
 match.correlationId = "{operation_id}"
 happened = ["processed"]
 did_not_happen = ["failed", "cancelled"]
 pending = ["pending"]
 """
-LAST_LEG = DWOLLA + 'match."_links.destination.href" = "https://dwolla.example/funding-sources/{bank_id}"'
+LAST_LEG = f"""{DWOLLA}
+match."_links.destination.href" = "https://dwolla.example/funding-sources/{{bank_id}}"
+same_for_all_attempts = ["bank_id"]
+"""
 TOKEN = 200, {"access_token": "granted", "token_type": "bearer", "expires_in": 3600}
 
 
@@ -52,7 +56,9 @@ headers.Authorization = "Bearer ${API_KEY}"
 body.location_ids = ["{tenant_id}"]
 body.return_entries = false
 body.query.filter.customer_filter.customer_ids = ["{customer_id}"]
+same_for_all_attempts = ["customer_id"]
 list_field = "orders"
+paging.next = "cursor"
 status_field = "state"
 match.reference_id = "{operation_id}"
 happened = ["COMPLETED"]
@@ -72,13 +78,16 @@ def square(state, of="op-1", **more):
 RAZORPAY = """
 url = "${SYSTEM}/v1/payments/{payment_id}/refunds"
 headers.Authorization = "Basic ${API_KEY}"
+same_for_all_attempts = ["payment_id"]
 list_field = "items"
+paging.size = 10
 match.receipt = "{operation_id}"
 happened = ["processed"]
 did_not_happen = ["failed"]
 pending = ["pending"]
 """
-BY_100, BY_NOTE = RAZORPAY.replace("/refunds", "/refunds?count=100"), RAZORPAY.replace("receipt", "notes.job")
+BY_100 = RAZORPAY.replace("/refunds", "/refunds?count=100").replace("size = 10", "size = 100")
+BY_NOTE = RAZORPAY.replace("receipt", "notes.job")
 
 
 def razorpay(*statuses, of="op-1", others=0):

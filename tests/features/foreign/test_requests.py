@@ -11,7 +11,7 @@ from tests.factories.lookups import DOUBT, YES, Table, row
 
 HEAD = "[job_types.refund.reconcile]\nunique_across_tenants = true\n"
 GET = HEAD + 'url = "${SYSTEM}/refunds/{operation_id}"\n'
-POST = HEAD + 'url = "${SYSTEM}/find"\nmethod = "POST"\n'
+POST = HEAD + 'url = "${SYSTEM}/find"\nmethod = "POST"\nmatch = "url"\n'
 OAUTH = (
     GET
     + 'oauth = { token_url = "${OTHER_SYSTEM}/token", client_id = "ops", client_secret = "${SECRET}", scope = "read" }'
@@ -41,7 +41,7 @@ def test_a_value_stays_text_in_a_body(asker, system):
 
 @pytest.mark.parametrize(
     "text",
-    [POST + "body.query = \"ref = '{operation_id}'\"", GET.replace("/{operation_id}", "?q=ref:%27{operation_id}%27")],
+    [POST + "body.query = \"ref = '{operation_id}'\"", POST.replace("/find", "?q=ref:%27{operation_id}%27")],
 )
 def test_a_value_cannot_leave_the_quotes_of_a_search(asker, system, text):
     assert [asker(text)(one).verdict for one in ("x' OR ref != '", "x")] == [DOUBT, YES]
@@ -81,7 +81,13 @@ def test_a_refused_client_cannot_tell(asker, system, other_system):
         (POST + "body.since = 2026-01-01", "Put it in quotes"),
         (OAUTH.replace("${SECRET}", "hunter-two"), "holds a secret"),
         (GET + 'oauth.client_id = "ops"', "needs token_url and client_secret"),
-        (GET + 'match.charge = "{operation_id}"', "names only charge, which other operations can share"),
+        (GET + 'match = "query"', 'match must be "url", or a table'),
+        (GET + "paging = 100", "paging must be { size = 100 }"),
+        (GET + 'paging = { size = 10, next = "next" }', "paging must be { size = 100 }"),
+        (GET + "paging.size = 0", "size must be from 1"),
+        (GET + 'same_for_all_attempts = ["{key}"]', "placeholders, without braces: operation_id"),
+        (GET + 'known_success = "hunter"', 'known_success = { operation_id = "…", at = YYYY-MM-DD }'),
+        (GET + 'known_success = { operation_id = "hunter", at = "2026-03-01" }', "without quotes: at = 2026-03-01"),
         (GET + 'match.type = "refund"', "match must have {operation_id}"),
         (GET.replace("unique_across_tenants = true", "").replace("operation_id", "key"), "have the same key"),
     ],

@@ -13,7 +13,7 @@ from django.urls import reverse
 
 from fencewatch.dashboard.services import actions
 from fencewatch.dashboard.services.caller import Caller
-from fencewatch.workitems.features.foreign import job_types, lookup, payloads, runner
+from fencewatch.workitems.features.foreign import job_types, lookup_file, payloads, runner
 from fencewatch.workitems.features.foreign.toml_file import BadFile
 from fencewatch.workitems.features.readiness.board import board
 from fencewatch.workitems.features.readiness.inventory import inventory
@@ -196,6 +196,7 @@ def test_a_lookup_by_a_column_is_tested_on_a_success_of_its_job_type_and_tenant(
         (404, b"") if path.endswith("op-1") and success != "op-1" else (200, {"status": "paid"})
     )
     text = FILE.replace("{operation_id}", "{payload_ref.key}").partition("not_found_text")[0]
+    text += 'match = "url"\nsame_for_all_attempts = ["payload_ref.key"]\n'
     until(keeper(text + SLOW), lambda: verdicts(superuser))
     assert (verdicts(superuser), system.paths[0].endswith("/op-1")) == ([verdict], True)
 
@@ -264,7 +265,7 @@ def test_the_examples_of_the_page_run(keeper, system, shop, foreign, superuser, 
 
 
 def test_the_page_names_every_key():
-    keys = {*job_types._KEYS, *lookup._KEYS, *payloads._KEYS, *payloads.HASHES}
+    keys = {*job_types._KEYS, *lookup_file._KEYS, *payloads._KEYS, *payloads.HASHES}
     assert {key for key in keys if f"`{key}`" not in PAGE} == set()
 
 

@@ -1,13 +1,12 @@
 """Reads what a lookup needs in an attached table itself. The mirror has neither its other columns nor its successes."""
 
 import contextlib
-import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.features.foreign.rows import Row, Selection, Values, accounts, reading
+from fencewatch.workitems.features.foreign.rows import Row, Selection, Values, accounts, of_tenant_first, reading
 from fencewatch.workitems.features.foreign.sources import SourceError
 from fencewatch.workitems.mirror.store.mirror import Mirror
 from fencewatch.workitems.mirror.table.catalog import WITH_ZONE, WITHOUT_ZONE
@@ -21,7 +20,6 @@ from fencewatch.workitems.protocol import Claim
 NEIGHBOURS = 5_000  # the rows on each side of a key among which successes are sought first
 _SAMPLE = 200
 _LIKE_JSON = r"~ '^\s*[[{].*[]}]\s*$'"
-_CREATED = re.compile(r"(date_?)?(created|inserted|enqueued)", re.IGNORECASE)  # such a time only makes a row older
 
 
 @dataclass(frozen=True)
@@ -34,7 +32,7 @@ class AttachedRows:
         """Return an item's row. One that is gone has only the ids that the mirror keeps."""
         with self._search() as (search, mirror):
             ((item_id, *_),) = mirror.call("SELECT * FROM fencewatch.mirrored_key(%s)", bytes(claim.op_digest))
-            key = mirror.item(item_id).key_in(search.table)
+            key, profile = mirror.item(item_id).key_in(search.table), search.table.profile
             found = [
                 row for row in (search.by_key(key) if key else ()) if row.values["operation_id"] == claim.operation_id
             ]
@@ -45,17 +43,20 @@ class AttachedRows:
                 age=max(row.age, mirror.clock() - claim.window_from.timestamp() if claim.window_from else 0),
                 key=key or (),
                 item_id=item_id,
-                is_tenant_made_up="tenant_id" not in search.table.profile.read,
+                is_tenant_made_up="tenant_id" not in profile.read,
+                # A built-in profile lacks `succeed` only if that would have to delete the row.
+                has_kept_successes=profile.library is None or "succeed" in profile.write,
             )
 
     def successes(self, row: Row | None, *, same: Collection[str]) -> list[Row]:
         """Return other, succeeded rows with `row`'s values for the placeholders `same`; its tenant's if it has any."""
         key, choices = row.key if row else (), accounts(row, same)
         with self._search() as (search, _):
-            for wanted in choices:
-                if found := [one for side in "<>"[: 1 + bool(key)] for one in search.successes(wanted, key, side)]:
-                    return found
-            return search.successes(choices[-1], key, "<>")
+
+            def near(wanted: Values) -> list[Row]:
+                return [one for side in ("<>" if key else "<") for one in search.successes(wanted, key, side)]
+
+            return of_tenant_first(near, row, choices) or search.successes(choices[-1], key, "<>")
 
     def is_shared(self, row: Row, names: Collection[str]) -> bool:
         """Return whether another row has the same values for these placeholders."""
@@ -96,8 +97,10 @@ class _Search:
         self.table, self._theirs, self._selection = table, theirs, selection
         self._parameters: list[Any] = []
         times = [one for one in table.relation.columns.values() if one.type in (WITH_ZONE, WITHOUT_ZONE)]
-        created = [f"date_part('epoch', t.{one.quoted}::timestamptz)" for one in times if _CREATED.match(one.name)]
-        self._times = ", ".join([table.values["updated_at"], table.values["lease_expires_at"], *created])
+        # Any column may tell when a row was made or when it ended. A time in the future, such as an expiry, tells neither.
+        past = [f"CASE WHEN t.{one.quoted} <= now() THEN t.{one.quoted}::timestamptz END" for one in times]
+        epochs = [f"date_part('epoch', {one})" for one in past]
+        self._times = ", ".join([table.values["updated_at"], table.values["lease_expires_at"], *epochs])
         self._key = [f"t.{one.quoted}" for one in table.found_by]
 
     def by_key(self, key: Sequence[str]) -> list[Row]:

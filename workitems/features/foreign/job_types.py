@@ -13,8 +13,11 @@ from typing import Any
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.audit_context import audit_context
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
+from fencewatch.workitems.features.foreign import lookup_file
 from fencewatch.workitems.features.foreign.attached_rows import AttachedRows
+from fencewatch.workitems.features.foreign.guesses import warnings_on
 from fencewatch.workitems.features.foreign.lookup import LookUp
+from fencewatch.workitems.features.foreign.notes import notes_on
 from fencewatch.workitems.features.foreign.payloads import Payloads
 from fencewatch.workitems.features.foreign.rows import AdoptedRows, Rows, Selection
 from fencewatch.workitems.features.foreign.toml_file import Table
@@ -81,8 +84,12 @@ class Declared:
 
     @property
     def notes(self) -> list[str]:
-        """The answers that this job type's lookup leaves open, each with the line that would settle it."""
-        return [f"The lookup of {self.name}: {note}" for note in self.look_up.notes()] if self.look_up else []
+        """Warnings about this job type's lookup, and the answers that it leaves open, with the lines that settle them."""
+        if self.look_up is None:
+            return []
+        section = self.table.values["reconcile"]
+        warnings = warnings_on(self.name, self.look_up, section.get("url") or section["query"])
+        return [f"The lookup of {self.name}: {note}" for note in (*warnings, *notes_on(self.look_up))]
 
     def rows(self, job_types: Iterable["Declared"]) -> Rows:
         """Return this job type's rows, as its lookup reads them. `job_types` are all of its file."""
@@ -189,11 +196,11 @@ def _job_type(tables: Table, name: str, *, is_any_name: bool, with_lookup: bool 
     if len(name) == 100 and table.values.get("target") == "safe to repeat":
         table.refuse("target", "would also cover longer names, because a row's job type is cut at 100 characters.")
     row = {"name": name, **_columns(table), "reconciles": "reconcile" in table, "reads_payloads": "payloads" in table}
-    look_up = LookUp.read(table.table("reconcile")) if with_lookup and "reconcile" in table else None
+    look_up = lookup_file.read(table.table("reconcile")) if with_lookup and "reconcile" in table else None
     payloads = Payloads.read(table.table("payloads")) if "payloads" in table else None
     # Variables are hashed by name, not value, so a new password keeps the fingerprint and its hash is never stored.
     whole = [row, table.values.get("reconcile"), table.values.get("payloads"), payloads and payloads.schema]
-    row["fingerprint"] = hashlib.sha256(json.dumps(whole, sort_keys=True).encode()).hexdigest()
+    row["fingerprint"] = hashlib.sha256(json.dumps(whole, sort_keys=True, default=str).encode()).hexdigest()
     return Declared(name=name, row=row, look_up=look_up, payloads=payloads, table=table)
 
 

@@ -2,7 +2,7 @@
 
 import contextlib
 import json
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from threading import Lock
 from typing import Any, NamedTuple, Protocol
@@ -30,6 +30,7 @@ class Row:
     item_id: int | None = None  # of the item that mirrors it
     is_gone: bool = False
     is_tenant_made_up: bool = False
+    has_kept_successes: bool = True  # False if its queue deletes each job that succeeds
 
 
 class Selection(NamedTuple):
@@ -88,12 +89,13 @@ class AdoptedRows:
     def successes(self, row: Row | None, *, same: Collection[str]) -> list[Row]:
         """Return other, succeeded rows with `row`'s values for the placeholders `same`; its tenant's if it has any."""
         prefixes = json.dumps([self.selection.prefixes, *self.selection.narrower])
-        for wanted in accounts(row, same):
+
+        def search(wanted: Values) -> list[Row]:
             call = "foreign_successes(%s, %s::jsonb, %s::jsonb, %s)"
             found = self._rows(call, prefixes, json.dumps(wanted), row.age if row else 0.0)
-            if others := [one for one in found if row is None or one.values != row.values]:
-                return others
-        return []
+            return [one for one in found if row is None or one.values != row.values]
+
+        return of_tenant_first(search, row, accounts(row, same))
 
     def is_shared(self, row: Row, names: Collection[str]) -> bool:
         """Return whether another row has the same values for these placeholders."""
@@ -126,3 +128,11 @@ def accounts(row: Row | None, same: Collection[str]) -> list[Values]:
         return [{}]
     wanted = {name: row.values[name] for name in same}
     return [wanted] if "tenant_id" in same else [wanted | {"tenant_id": row.values["tenant_id"]}, wanted]
+
+
+def of_tenant_first(search: Callable[[Values], list[Row]], row: Row | None, choices: Sequence[Values]) -> list[Row]:
+    """Return the successes that `search` finds for the first choice. If none precedes `row`, add the next one's that do."""
+    found = search(choices[0])
+    if row is None or len(choices) == 1 or any(one.age >= row.age for one in found):
+        return found
+    return found + [one for one in search(choices[1]) if not found or one.age >= row.age]

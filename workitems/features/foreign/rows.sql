@@ -18,15 +18,15 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- One row, with the seconds since it may first have run. For a row from before the adoption, only a column of the
--- team's can tell that.
+-- team's can tell that, and it may be any of those that hold a time.
 CREATE OR REPLACE FUNCTION fencewatch.foreign_row(names text[], of_tenant text, of_operation text)
 RETURNS TABLE (found text, age float8, attempts int)
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.placeholder_values(w, names)::text,
            date_part('epoch', clock_timestamp() - least(w.enqueued_at, w.updated_at, (
-               SELECT min(c.value::timestamptz) FROM jsonb_each_text(to_jsonb(w)) c
-                WHERE c.key ~* '^(created|inserted)' AND c.value ~ '^\d{4}-'
-                  AND pg_input_is_valid(c.value, 'timestamptz')))),
+               SELECT min((to_jsonb(w) ->> a.attname)::timestamptz) FROM pg_attribute a
+                WHERE a.attrelid = 'fencewatch.work_item'::regclass AND NOT a.attisdropped
+                  AND a.atttypid IN ('timestamptz'::regtype, 'timestamp'::regtype)))),
            w.attempts
       FROM fencewatch.work_item w
      WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation AND fencewatch.is_foreign(w.job_type)

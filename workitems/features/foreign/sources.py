@@ -43,6 +43,7 @@ _OAUTH_FIELDS = ("client_id", "client_secret", "scope", "audience")
 _FOLDS_ROWS = re.compile(
     r"\b(limit|fetch|distinct|group|exists|union)\b|(max|min|count|sum|_or|_and|_agg) ?\(", re.IGNORECASE
 )
+_DROPS_ROWS = re.compile(r"\b(limit|fetch|distinct\s+on)\b", re.IGNORECASE)
 # A transaction keeps a lock on each table that it has read, also through a view or a function.
 _WHY_BEHIND = """
 SELECT CASE WHEN pg_is_in_recovery() THEN 'the database is a replica, which may be behind'
@@ -185,7 +186,7 @@ class Query:
     def records(self, identifiers: Identifiers, *, maximum: int) -> tuple[list[Any], str]:
         """Run the query, and return up to `maximum` rows as JSON objects, plus a caveat or "". Raises SourceError.
 
-        The caveat says why rows may be missing: they come from a copy, are hidden, or are too many.
+        The caveat says why rows may be missing: they come from a copy, are hidden, are too many, or a LIMIT drops them.
         """
         with self._cursor() as cursor:
             try:
@@ -196,7 +197,9 @@ class Query:
             except psycopg.errors.InsufficientPrivilege:
                 rows = self._run(cursor, identifiers, "to_json(answer.*)", limit=maximum).fetchall()
                 caveat = "row-level security may hide the row from this role"
-        return [row[0] for row in rows], caveat or "the query has more rows than are read" * (len(rows) == maximum)
+        if len(rows) == maximum or (rows and _DROPS_ROWS.search(self.statement)):
+            caveat = caveat or "the query may have more rows than it returns"
+        return [row[0] for row in rows], caveat or ""
 
     def payload(self, identifiers: Identifiers, *, limit: int) -> bytes | None:
         """Fetch up to `limit` + 1 bytes of a payload, or return None if there is no row. Raises SourceError."""

@@ -101,6 +101,11 @@ class Template:
             raise NotSent("an identifier has characters that a header cannot hold")
         return value
 
+    def ends_with(self, name: str) -> bool:
+        """Return whether the placeholder `name` is in the last segment of this URL's path, as in /refunds/{name}.json."""
+        path = self.fill(lambda placeholder, _: "\0" if placeholder == name else "x").partition("?")[0]
+        return "\0" in path.rstrip("/").rpartition("/")[2]
+
     def has_slash_in_path(self, identifiers: Identifiers) -> bool:
         """Return whether any of an item's `identifiers` that this template puts in a URL's path contains a slash."""
         return any(

@@ -6,8 +6,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from uuid import uuid4
 
+from fencewatch.workitems.features.foreign import advice, guesses
 from fencewatch.workitems.features.foreign.lookup import LookUp
-from fencewatch.workitems.features.foreign.rows import Rows
+from fencewatch.workitems.features.foreign.rows import Row, Rows
 from fencewatch.workitems.jobs.providers.lookup_rules import EFFECTS
 from fencewatch.workitems.jobs.reconcile import Answer
 from fencewatch.workitems.states import Verdict
@@ -15,26 +16,40 @@ from fencewatch.workitems.states import Verdict
 _TRIED = 3
 
 
-def try_out(look_up: LookUp, rows: Rows, *, say: Callable[[str], None]) -> bool:
-    """Say what the lookup concludes, without any id. Return whether it tells a success from an operation that never ran.
+def try_out(job_type: str, look_up: LookUp, rows: Rows, *, say: Callable[[str], None]) -> bool:
+    """Say what the lookup concludes, without any id, and the lines that it seems to lack. Raises SourceError.
 
-    Raises SourceError.
+    Return whether it tells a success from an operation that never ran.
     """
-    successes = sorted(rows.successes(None, same=()), key=lambda row: row.age)[:_TRIED]
+    successes = look_up.successes(None, rows)[:_TRIED]
     if not successes:
         say("No succeeded row has the values that the lookup needs, so it was not tried.")
+        say(f"{advice.on_successes(look_up.placeholders)}.")
         return False
     answers = [look_up.ask(row, rows) for row in successes]
     for answer in answers:
         say(f"A succeeded row: {_words(answer)}")
     values = successes[0].values
     made_up = {name: _unlike(values[name] or "") for name in look_up.reader.ownership.identity}
-    other = look_up.ask(replace(successes[0], values={**values, **made_up}, age=0.0, attempts=1), rows)
+    never_ran = replace(successes[0], values={**values, **made_up}, age=0.0, attempts=1)
+    other = look_up.ask(never_ran, rows)
     say(f"A made-up {' and '.join(sorted(made_up))}: {_words(other)}")
     verdicts = {answer.verdict for answer in answers}
     if Verdict.HAPPENED in verdicts and not any(EFFECTS in answer.evidence for answer in answers):
         say("This lookup would not see a second effect.")
+    _suggest(job_type, look_up, [*successes, never_ran], say)
     return Verdict.HAPPENED in verdicts and Verdict.DID_NOT_HAPPEN not in verdicts and other.verdict != Verdict.HAPPENED
+
+
+def _suggest(job_type: str, look_up: LookUp, rows: list[Row], say: Callable[[str], None]) -> None:
+    """Say what the replies about `rows` suggest. The last row is made up, and the others have succeeded."""
+    *successes, made_up = (guesses.Sample(look_up.identifiers(row.values), look_up.find(row.values)) for row in rows)
+    if warning := guesses.warning_on_kind(job_type, successes):
+        say(warning)
+    elif lines := list(guesses.lines_to_add(job_type, look_up, successes, made_up)):
+        say("The replies suggest these lines. Check each against the target's documentation, add it, and try again:")
+        for line in lines:
+            say(f"  {line}")
 
 
 def _unlike(value: str) -> str:

@@ -28,6 +28,7 @@ OPEN_RECORDS = "open_records"
 """The key of the evidence for the number of records that may be the effect, or may become it (last_lookup.sql)."""
 RECORDS = "records"
 """The same with the failed ones, so that a record which fails does not hide one which arrives."""
+MORE_PAGES = "the list may have more pages"
 
 # Names of fields, headers and parameters, in lower case and with only their letters.
 _MORE = re.compile(r"next|more|cursor$|continu|truncated|marker|pagetoken|lastevaluated|^(starting)?after$|scrollid")
@@ -69,11 +70,13 @@ def tally(outcomes: Sequence[Outcome]) -> Tally:
 def are_parts(records: Sequence[Any], *, asked_by: Collection[str]) -> bool:
     """Return whether an operation's records may be parts of one attempt: events, legs, or a payment and its fee.
 
-    Such records share an id that they were not `asked_by`, name each other, or differ in kind.
+    Such records share an id that they were not `asked_by`, name each other, or differ in kind or recipient.
     """
     ids = [reference_in(record) if isinstance(record, dict) else None for record in records]
     given = [one for one in ids if one and one not in asked_by]
-    kinds = {str([at(record, name) for name in ("object", "resource", "entity", "type")]) for record in records}
+    kinds = {
+        str([at(record, name) for name in ("object", "resource", "entity", "type", "recipient")]) for record in records
+    }
     if len(set(given)) < len(given) or len(kinds) > 1:
         return True
     telling = {one for one in given if len(one) > 5}  # a short one may equal an amount
@@ -102,14 +105,21 @@ def is_error(reply: httpx.Response) -> bool:
     return isinstance(body := json_of(reply), dict) and names_an_error(body)
 
 
-def why_incomplete(reply: httpx.Response, entries: Sequence[Any] | None = None) -> str:
-    """Return why a reply may lack a record that exists, or "". `entries` is its list, if it has one."""
+def why_behind(reply: httpx.Response) -> str:
+    """Return why a reply may not show a new record yet, or ""."""
     body = json_of(reply)
     if reply.headers.get("Age", "0").strip() != "0":
         return "the reply is from a cache, which may be behind"
-    if at(body, "object") == "search_result" or any(at(body, name) is not None for name in _OF_INDEX):
-        return "the reply is from a search index, which may be behind"
-    return "the list may have more pages" if entries is not None and _has_more(reply, body, len(entries)) else ""
+    is_index = at(body, "object") == "search_result" or any(at(body, name) is not None for name in _OF_INDEX)
+    return "the reply is from a search index, which may be behind" if is_index else ""
+
+
+def why_incomplete(reply: httpx.Response, entries: Sequence[Any] | None) -> str:
+    """Return why a reply to Python code may lack a record that exists, or "". `entries` is its list, if it has one."""
+    has_more = entries is not None and has_further_page(reply, len(entries))
+    if has_more is None:  # the reply is silent about pages, and a default page has at least ten entries
+        has_more = len(entries or ()) >= 10
+    return why_behind(reply) or (MORE_PAGES if has_more else "")
 
 
 def why_404_is_no_absence(reply: httpx.Response, *, is_of_list: bool) -> str:
@@ -118,11 +128,12 @@ def why_404_is_no_absence(reply: httpx.Response, *, is_of_list: bool) -> str:
         return "the address is that of a list, which would be empty instead"
     if _NOT_ABOUT_RECORD.search(content_of(reply)):
         return "the reply is a proxy's, or about a wrong address or key"
-    return why_incomplete(reply)
+    return why_behind(reply)
 
 
-def _has_more(reply: httpx.Response, body: Any, listed: int) -> bool:
-    request = request_of(reply)
+def has_further_page(reply: httpx.Response, listed: int) -> bool | None:
+    """Return whether a reply with `listed` entries has a usual sign of a next page. None if it has no sign either way."""
+    request, body = request_of(reply), json_of(reply)
     paging = (one for one in reply.headers.items() if re.search(r"page|total|cursor|continu|next-|has-more", one[0]))
     said = [*_fields(body), *_fields(dict(paging)), *((_letters(str(name)), True) for name in reply.links)]
     if total := _number(reply.headers.get("Content-Range", "").rpartition("/")[2]):
@@ -141,7 +152,7 @@ def _has_more(reply: httpx.Response, body: Any, listed: int) -> bool:
     asked = [*_fields(dict(request.url.params)), *_fields(json_of(httpx.Response(200, content=content_of(request))))]
     told = [field for field in said if field[0] not in ("count", "size")]  # these two may be of the page itself
     sizes = [_number(value) for name, value in asked + told if _SIZE.fullmatch(name) and _number(value)]
-    return min(sizes) <= listed if sizes else listed >= 10 and listed % 5 == 0  # a default page has a round size
+    return min(sizes) <= listed if sizes else None
 
 
 def _fields(value: Any, depth: int = 6) -> Iterator[tuple[str, Any]]:

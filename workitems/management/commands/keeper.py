@@ -86,7 +86,7 @@ class Command(PlainCommand):
                 rows = job.rows(declared)
                 job.require_columns(rows.columns())
                 self.stdout.write(f"The lookup of {job.name} concludes:")
-                if not try_out(job.look_up, rows, say=lambda line: self.stdout.write(f"  {line}")):
+                if not try_out(job.name, job.look_up, rows, say=lambda line: self.stdout.write(f"  {line}")):
                     failed.append(job.name)
         if failed:
             raise CommandError(f"These lookups are not shown to work: {', '.join(failed)}.")
