@@ -251,7 +251,7 @@ groups:
         for: 5m
         labels: {severity: ticket}
         annotations:
-          summary: Rows vanished or were written after a decision
+          summary: Rows ran again, vanished or were written after a decision
           description: >-
             Open alarms of the kind {{ $labels.kind }}: {{ $value | printf "%.0f" }}. Check whether the work happened,
             and acknowledge them on the dashboard.

@@ -25,7 +25,7 @@ SELECT a.*, a.tenant_digest = ANY ((SELECT fencewatch.tenants_open_to('acknowled
 class Alarm:
     """An alarm about one item. `at` is when a scan raised it, and distinguishes it from the item's next alarm."""
 
-    kind: str  # `vanished` or `contradicted`
+    kind: str  # `already_happened`, `vanished` or `contradicted`
     at: datetime.datetime
     digest: bytes
     tenant_digest: bytes

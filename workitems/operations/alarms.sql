@@ -1,5 +1,6 @@
--- Alarms: an unresolved row has vanished, or a row was written after a decision (mirror/store/decisions.sql). An alarm
--- stays until a user acknowledges it. That changes nothing in the team's table, so it works on a read-only table too.
+-- Alarms: a row runs again although its effect was found (recounts.sql), an unresolved row has vanished, or a row was
+-- written after a decision (mirror/store/decisions.sql). An alarm stays until a user acknowledges it. That changes
+-- nothing in the team's table, so it works on a read-only table too.
 
 -- The newest alarms of each kind up to a time, in these tenants or all (null). The dashboard gets only those of its
 -- user's tenants.
@@ -13,7 +14,7 @@ BEGIN
     END IF;
     RETURN QUERY
     SELECT k, a.*
-      FROM unnest(coalesce(kinds, '{vanished,contradicted}')) k
+      FROM unnest(coalesce(kinds, '{already_happened,vanished,contradicted}')) k
      CROSS JOIN LATERAL (
            (SELECT m.alarm_at, m.tenant_id, coalesce(m.item_operation, m.operation_id) FROM fencewatch.mirrored_row m
              WHERE of_tenants IS NULL AND m.alarm = k AND m.alarm_at <= until

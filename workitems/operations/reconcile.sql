@@ -236,7 +236,7 @@ $$;
 -- Record a reconciler's verdict, locking the item first as every action does. With happened, the item succeeds. With
 -- did_not_happen and an outcome code (a permanent refusal), it fails. With a plain did_not_happen, a scheduled run
 -- requeues it, as often as the job type allows and unless a user wanted to end it. Otherwise it stays unknown for a
--- user to decide. Returns null and writes nothing if the item has changed or another run has it. An expired run's
+-- user to decide. Returns null and leaves the item alone if it has changed or another run has it. An expired run's
 -- verdict still counts, because no other run has used that fence.
 CREATE OR REPLACE FUNCTION fencewatch.land_verdict(
     of_run bigint, of_owner text, of_verdict text, code text, proof jsonb)
@@ -264,6 +264,12 @@ BEGIN
         of_verdict := 'cannot_tell';
     END IF;
     run.evidence := proof;
+    IF of_verdict = 'happened' AND run.owner = of_owner THEN
+        PERFORM fencewatch.note_effects_found(run);
+        -- A change of the row, or a newer run, may have ended this one. Its item's page still shows the finding.
+        UPDATE fencewatch.reconcile_run r SET outcome_code = code, evidence = proof
+         WHERE r.run_id = of_run AND r.ended_at IS NOT NULL AND r.evidence IS NULL;
+    END IF;
     IF run.purpose = 'recount' THEN
         RETURN fencewatch.land_recount(of_run, of_owner, of_verdict, proof);
     ELSIF of_verdict = 'did_not_happen' AND fencewatch.asked_too_early(run) THEN
@@ -283,6 +289,7 @@ BEGIN
        AND (w.state = 'unknown' OR w.state = 'quarantined' AND run.purpose = 'last')
        AND w.job_type = run.job_type
        AND fencewatch.mirror_refusal(w.item_id) IS NULL
+       AND current_setting('fencewatch.obstacles', true) IS DISTINCT FROM 'null'   -- the row could not be read
        -- as in `finish`: a failover may have lost a later claim, which may have acted
        AND (of_verdict <> 'did_not_happen' OR code IS NULL
             OR NOT fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline()))
@@ -298,7 +305,6 @@ BEGIN
     IF NOT FOUND THEN
         RETURN NULL;
     END IF;
-    PERFORM fencewatch.note_effects_found(run);
     PERFORM fencewatch.void_denials(run) WHERE run.purpose = 'last';
     IF item IS NULL THEN
         PERFORM fencewatch.note_late_answer(
@@ -308,6 +314,13 @@ BEGIN
         RETURN NULL;
     END IF;
     IF run.outcome_code IS NOT NULL THEN
+        -- The call of a foreign worker's further attempt may still arrive.
+        PERFORM fencewatch.plan_recount(run.item_id, of_run, settled)
+           FROM fencewatch.work_item w
+           JOIN fencewatch.job_type t ON t.name = w.job_type AND t.declared_at IS NOT NULL
+          CROSS JOIN fencewatch.settles_at(w, t.settle_seconds) settled
+          WHERE w.tenant_id = run.tenant_id AND w.operation_id = run.operation_id
+            AND w.attempts > 1 AND run.asked_at < settled;
         PERFORM set_config('fencewatch.action',
                            jsonb_build_object('verb', 'reconcile', 'detail', answer, 'subject', answer)::text, true);
         UPDATE fencewatch.work_item w

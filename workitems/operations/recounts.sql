@@ -1,5 +1,6 @@
--- Recounts. An earlier call can arrive even after the last lookup (last_lookup.sql). So once such an item has ended,
--- the target is asked how many effects it shows: at once, and again after the settle time. A recount changes no item.
+-- Recounts. An earlier call can arrive even after the last lookup (last_lookup.sql), and a queue may rerun an item
+-- without any lookup. So once an item that needed an operator has run again, the target is asked how many effects it
+-- shows: at once, and again after the settle time. A recount changes no item.
 
 -- The number of effects that a lookup has counted. Null if it would not have seen a second one.
 CREATE OR REPLACE FUNCTION fencewatch.effects_found(evidence jsonb) RETURNS int
@@ -13,8 +14,51 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
      WHERE r.item_id = of_item AND (r.run_id = of_run OR r.recount_at IS NOT NULL)
 $$;
 
--- Queue the recounts that are due, up to 100 at a time. Each plans its own retry, in case it gets no clear answer:
--- eight tries in about a day and a half. An item that has not ended yet is looked at less and less often.
+-- Queue a recount, and plan its retry in case it gets no clear answer: eight tries in about a day and a half.
+CREATE OR REPLACE FUNCTION fencewatch.open_recount(item fencewatch.work_item, tries int) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    opened bigint := fencewatch.open_run(item.op_digest, NULL);
+BEGIN
+    UPDATE fencewatch.reconcile_run r SET purpose = 'recount' WHERE r.run_id = opened;
+    PERFORM fencewatch.plan_recount(item.item_id, opened, clock_timestamp() + interval '2 minutes' * 3 ^ tries);
+END $$;
+
+-- Have the effects of a locked item counted soon, if a file declares its lookup. The newest run holds that plan, so
+-- that one in flight can still land.
+CREATE OR REPLACE FUNCTION fencewatch.request_recount(item fencewatch.work_item) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE
+    newest bigint;
+BEGIN
+    PERFORM FROM fencewatch.job_type t WHERE t.name = item.job_type AND t.reconciles AND t.declared_at IS NOT NULL;
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+    newest := (SELECT max(r.run_id) FROM fencewatch.reconcile_run r
+                WHERE r.item_id = item.item_id AND r.job_type = item.job_type);
+    IF newest IS NULL THEN
+        PERFORM fencewatch.open_recount(item, 0);
+    ELSE
+        PERFORM fencewatch.plan_recount(item.item_id, newest, clock_timestamp());
+    END IF;
+END $$;
+
+-- Request a recount of an item that a foreign worker has ended in this database, if it was stalled, unknown or
+-- quarantined before. In a mirror, take_known_row does that.
+CREATE OR REPLACE FUNCTION fencewatch.recount_if_rerun(of_tenant text, of_operation text) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET enable_nestloop = on AS $$
+BEGIN
+    PERFORM fencewatch.request_recount(w)
+       FROM fencewatch.work_item w
+      WHERE w.tenant_id = of_tenant AND w.operation_id = of_operation
+        AND EXISTS (SELECT FROM fencewatch.work_event e
+                     WHERE e.item_id = w.item_id
+                       AND (e.verb IN ('takeover', 'revoke') OR e.state_before IN ('unknown', 'quarantined')));
+END $$;
+
+-- Queue the recounts that are due, up to 100 at a time. An item that cannot be counted yet is looked at less and less
+-- often. A row that waits in an attached table is counted, unless its last lookup has just cleared it.
 CREATE OR REPLACE FUNCTION fencewatch.schedule_recounts(of_types text[], but_types text[]) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
@@ -22,7 +66,6 @@ DECLARE
     item fencewatch.work_item;
     clock timestamptz := clock_timestamp();
     tries int;
-    opened bigint;
 BEGIN
     FOR run IN SELECT * FROM fencewatch.reconcile_run r
                 WHERE r.recount_at <= clock
@@ -39,10 +82,17 @@ BEGIN
                    WHERE r.item_id = run.item_id AND r.fence = item.fence AND r.purpose = 'recount');
         IF item.item_id IS NULL OR tries >= 8 THEN
             PERFORM fencewatch.plan_recount(run.item_id, run.run_id, NULL);
-        ELSIF item.state IN ('succeeded', 'failed_terminal', 'gone') THEN
-            opened := fencewatch.open_run(item.op_digest, NULL);
-            UPDATE fencewatch.reconcile_run r SET purpose = 'recount' WHERE r.run_id = opened;
-            PERFORM fencewatch.plan_recount(run.item_id, opened, clock + interval '2 minutes' * 3 ^ tries);
+        ELSIF EXISTS (SELECT FROM fencewatch.reconcile_run r
+                       WHERE r.tenant_id = run.tenant_id AND r.operation_id = run.operation_id AND r.ended_at IS NULL
+                         AND r.expires_at > clock AND (r.owner IS NOT NULL OR r.fence = item.fence))
+              OR NOT EXISTS (SELECT FROM fencewatch.work_item w   -- an action or a scan may be opening one
+                              WHERE w.tenant_id = run.tenant_id AND w.operation_id = run.operation_id
+                                FOR UPDATE SKIP LOCKED) THEN
+            NULL;   -- a new run would end the open one
+        ELSIF item.state IN ('succeeded', 'failed_terminal', 'gone')
+              OR item.state IN ('queued', 'quarantined') AND fencewatch.is_attached()
+                 AND (run.purpose = 'last' AND run.fence + (item.state = 'queued')::int = item.fence) IS NOT TRUE THEN
+            PERFORM fencewatch.open_recount(item, tries);
         ELSE
             PERFORM fencewatch.plan_recount(run.item_id, run.run_id,
                                             clock + least((clock - run.started_at) / 10, interval '1 hour'));
@@ -57,6 +107,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     run fencewatch.reconcile_run;
     state_now text;
+    fence_now bigint;
     settled timestamptz;
 BEGIN
     UPDATE fencewatch.reconcile_run r
@@ -64,25 +115,42 @@ BEGIN
            verdict = CASE of_verdict WHEN 'happened' THEN of_verdict ELSE 'cannot_tell' END   -- it clears nothing
      WHERE r.run_id = of_run AND r.owner = of_owner AND r.ended_at IS NULL
     RETURNING r.* INTO run;
-    SELECT w.state, fencewatch.settles_at(w, t.settle_seconds) INTO state_now, settled
+    SELECT w.state, w.fence, fencewatch.settles_at(w, t.settle_seconds) INTO state_now, fence_now, settled
       FROM fencewatch.work_item w
       JOIN fencewatch.job_type t ON t.name = w.job_type
      WHERE w.tenant_id = run.tenant_id AND w.operation_id = run.operation_id;
     IF FOUND AND of_verdict <> 'cannot_tell' THEN
-        PERFORM fencewatch.plan_recount(run.item_id, run.run_id, CASE WHEN run.asked_at < settled THEN settled END);
-        PERFORM fencewatch.note_effects_found(run);
+        PERFORM fencewatch.plan_recount(run.item_id, run.run_id, CASE WHEN fence_now <> run.fence THEN clock_timestamp()
+                                                                      WHEN run.asked_at < settled THEN settled END);
     END IF;
     RETURN state_now;
 END $$;
 
--- Record a double effect if any kind of lookup has counted one.
+-- Record what any kind of lookup has found, even if its verdict comes too late to count: a double effect, and the
+-- alarm that the row of an attached table may act again. A recount may have found the effect of a run that is under
+-- way. After such a run, only a lookup that cannot count needs the alarm, because no recount would show the double.
 CREATE OR REPLACE FUNCTION fencewatch.note_effects_found(run fencewatch.reconcile_run) RETURNS void
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT fencewatch.keep_double_effect(w.op_digest, w.tenant_digest, w.job_type, effects)
-      FROM fencewatch.work_item w, fencewatch.effects_found(run.evidence) effects
-     WHERE w.tenant_id = run.tenant_id AND w.operation_id = run.operation_id AND effects > 1
-$$;
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
+DECLARE
+    item fencewatch.work_item;
+    effects int := fencewatch.effects_found(run.evidence);
+BEGIN
+    SELECT * INTO item FROM fencewatch.work_item w
+     WHERE w.tenant_id = run.tenant_id AND w.operation_id = run.operation_id
+       FOR UPDATE;
+    PERFORM fencewatch.keep_double_effect(item.op_digest, item.tenant_digest, item.job_type, effects)
+      WHERE FOUND AND effects > 1;
+    IF item.state = 'queued'
+       OR run.purpose IS DISTINCT FROM 'recount' AND item.state = 'claimed'
+       OR run.purpose IS DISTINCT FROM 'recount' AND effects IS NULL AND item.state = 'succeeded'
+          AND item.attempts > (SELECT max(e.attempts) FROM fencewatch.work_event e
+                                WHERE e.item_id = item.item_id AND e.fence <= run.fence) THEN
+        UPDATE fencewatch.mirrored_row m SET alarm = 'already_happened', alarm_at = clock_timestamp()
+         WHERE m.item_id = item.item_id;
+    END IF;
+END $$;
 
 GRANT EXECUTE ON FUNCTION
-    fencewatch.schedule_recounts, fencewatch.land_recount, fencewatch.note_effects_found, fencewatch.effects_found
+    fencewatch.schedule_recounts, fencewatch.land_recount, fencewatch.note_effects_found, fencewatch.effects_found,
+    fencewatch.plan_recount
     TO fencewatch_reconciling;

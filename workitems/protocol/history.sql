@@ -112,9 +112,11 @@ BEGIN
            AND (n.state <> o.state OR n.outcome_code IS DISTINCT FROM o.outcome_code);
     END IF;
     -- Only a later claim or a replacement can add a second effect.
-    PERFORM fencewatch.note_double_effects(n.op_digest)
+    PERFORM CASE WHEN n.state = 'succeeded' THEN fencewatch.note_double_effects(n.op_digest) END,
+            CASE WHEN n.foreign_claimed AND action IS NULL
+                 THEN fencewatch.recount_if_rerun(n.tenant_id, n.operation_id) END
        FROM changed n
-      WHERE n.state = 'succeeded'
+      WHERE (n.state = 'succeeded' OR n.state = 'failed_terminal' AND n.foreign_claimed)
         AND (n.attempts > 1 AND (n.effect_fence IS NOT NULL OR n.foreign_claimed)
              OR n.cleared_for_attempt IS NOT NULL   -- the first claim may be lost
              OR n.payload_ref LIKE 'replacement/%'

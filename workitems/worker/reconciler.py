@@ -15,11 +15,11 @@ from enum import StrEnum
 from functools import partial
 from typing import Any
 
-from django.db import connections
+from django.db import connections, transaction
 
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.restore import marks
-from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.errors import JobTypesDiffer, OwnershipLost
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.jobs import pauses
@@ -30,7 +30,7 @@ from fencewatch.workitems.jobs.runtime.cycle import in_empty_context
 from fencewatch.workitems.jobs.runtime.watchdog import watchdog
 from fencewatch.workitems.jobs.stores import PayloadStore, payload_store
 from fencewatch.workitems.jobs.work import Work
-from fencewatch.workitems.mirror.writing.writes import write_through
+from fencewatch.workitems.mirror.writing.writes import Unreachable, write_through
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.states import State, Target, Verdict
 from fencewatch.workitems.telemetry import traces
@@ -156,7 +156,13 @@ def land(run: Run, answer: Answer, *, using: str = "reconciler") -> Landed:
     code = answer.outcome_code if answer.verdict == Verdict.HAPPENED or answer.is_refusal else None
     parameters = [run.run_id, run.owner, str(answer.verdict), code, json.dumps(dict(answer.evidence))]
     step = partial(fetch_value, "SELECT fencewatch.land_verdict(%s, %s, %s, %s, %s::jsonb)", parameters, using=using)
-    state = write_through(step, using=using, item=bytes(run.claim.op_digest), can_wait=True)
+    try:
+        state = write_through(step, using=using, item=bytes(run.claim.op_digest), can_wait=True)
+    except Unreachable as error:  # no verdict can count then, but a found effect and a count are kept
+        log.warning("%s stays as it is: %s", show(run.claim.op_digest), error)
+        with transaction.atomic(using=using):
+            execute("SELECT set_config('fencewatch.obstacles', 'null', true)", using=using)
+            state = step()
     landed = _LANDED.get(state, Landed.UNKNOWN)
     level = logging.ERROR if landed == Landed.FAILED else logging.INFO
     log.log(level, "%s asked: the answer is %s, and the item is %s", show(run.claim.op_digest), answer.verdict, landed)

@@ -28,12 +28,19 @@ from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.services import batches as service
 from fencewatch.dashboard.services.fan_out import Parts
 from fencewatch.dashboard.services.statuses import status_of
-from fencewatch.dashboard.templatetags.batches import became, kind_word, will_be
+from fencewatch.dashboard.templatetags.batches import became, item_outcome_word, kind_word, will_be
 from fencewatch.workitems.identifiers import fence_cell
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries.batches import batches
-from fencewatch.workitems.queries.batches.batch_outcomes import OUTCOMES, Outcomes, outcomes
+from fencewatch.workitems.queries.batches.batch_outcomes import (
+    OUTCOMES,
+    ItemOutcome,
+    Outcomes,
+    doubles_in,
+    outcomes,
+    outcomes_at,
+)
 from fencewatch.workitems.queries.batches.batches import Progress, kind_of
 from fencewatch.workitems.queries.batches.stuck_batches import StuckBatch, stuck_batches
 from fencewatch.workitems.queries.common.reading import database_clock, in_parts, stamp_of
@@ -56,25 +63,28 @@ BUTTONS = {
 }
 HEADINGS = ("item", "tenant", "job_type", "state", "fence", "verdict", "forecast", "result", "reason", "at")
 HEADINGS_SHOWN = ("item_shown", "fence_shown")  # as pages show them
+HEADINGS_OF_OUTCOME = ("outcome", "counted_at")
 
 
-def _listed() -> list[tuple[Batch, StuckBatch | None]]:
+def _listed() -> list[tuple[Batch, StuckBatch | None, int]]:
     found = batches.batches()
     stuck = {one.batch_id: one for one in stuck_batches()} if any(one.stage != "ended" for one in found) else {}
-    return [(one, stuck.get(one.batch_id)) for one in found]
+    doubles = doubles_in(found)
+    return [(one, stuck.get(one.batch_id), doubles.get(one.batch_id, 0)) for one in found]
 
 
 @require_safe
 @fans_out(lambda _: _listed())
 @accepts_filters()
-def batch_list(request: PersonRequest, parts: Parts[list[tuple[Batch, StuckBatch | None]]]) -> HttpResponse:
+def batch_list(request: PersonRequest, parts: Parts[list[tuple[Batch, StuckBatch | None, int]]]) -> HttpResponse:
     """Show the batches of the last 30 days, first those that do not move."""
     at = database_clock()
     found = [one for part in parts.values() for one in part]
     found.sort(key=lambda one: (one[1] is not None, one[0].started_at or at), reverse=True)
-    context = {"batches": found, "at": at, "names": names_of(batch.made_by for batch, _ in found)}
+    context = {"batches": found, "at": at, "names": names_of(batch.made_by for batch, *_ in found)}
     stamp = stamp_of(
-        at, [(batch.batch_id, batch.stage, batch.ended_as, stuck and stuck.cause) for batch, stuck in found]
+        at,
+        [(batch.batch_id, batch.stage, batch.ended_as, stuck and stuck.cause, twice) for batch, stuck, twice in found],
     )
     return live(request, "batches/batches", context, stamp=stamp)
 
@@ -93,7 +103,8 @@ def batch(request: PersonRequest, batch_id: UUID) -> HttpResponse:
             return HttpResponseClientRefresh()
         return page(request, "batches/batch", context)
     stuck = context["stuck"]
-    return live(request, "batches/batch", context, stamp=stamp_of(found.at, found.stamp, stuck and stuck.cause))
+    stamp = stamp_of(found.at, found.stamp, stuck and stuck.cause, context["doubles"])
+    return live(request, "batches/batch", context, stamp=stamp)
 
 
 @post_only
@@ -138,23 +149,24 @@ def export(request: HttpRequest, batch_id: UUID) -> HttpResponseBase:
             return missing(request)
 
     def lines() -> Iterator[str]:
-        yield csv_lines([(*HEADINGS, *HEADINGS_SHOWN)])
+        yield csv_lines([(*HEADINGS, *HEADINGS_SHOWN, *HEADINGS_OF_OUTCOME)])
         after = 0
         while True:
             with request_context(request):  # a context lasts 30 seconds
                 of = Batch.objects.filter(batch_id=batch_id).first()
                 found = batches.members(of, after=after, take=EXPORTED_AT_A_TIME) if of else ()
+                ends = outcomes_at(of, [member.place for member in found]) if of else {}
             if of is None or not found:
                 return
             after = found[-1].place
-            yield csv_lines(_cells(member, of) for member in found)
+            yield csv_lines(_cells(member, of, ends.get(member.place)) for member in found)
 
     response = StreamingHttpResponse(lines(), content_type="text/csv; charset=utf-8")
     response["Content-Disposition"] = f'attachment; filename="batch-{str(batch_id)[:8]}.csv"'
     return response
 
 
-def _cells(member: batches.Member, of: Batch) -> tuple[Any, ...]:
+def _cells(member: batches.Member, of: Batch, end: ItemOutcome | None) -> tuple[Any, ...]:
     return (
         member.full,
         member.tenant,
@@ -168,6 +180,8 @@ def _cells(member: batches.Member, of: Batch) -> tuple[Any, ...]:
         member.acted_at and member.acted_at.isoformat(timespec="seconds"),
         member.short,
         fence_cell(member.fence),
+        end and item_outcome_word(end.code),
+        end and end.counted_at and end.counted_at.isoformat(timespec="seconds"),
     )
 
 
@@ -190,11 +204,12 @@ def _context(
     after = int(last) if last.isdecimal() and len(last) < 9 else 0
     has_outcomes = of.stage == "ended" and of.started_at is not None
     outcome = OUTCOME_FILTERS.get(show_only, "")
-    counted = _outcomes(of, only=outcome, after=after) if has_outcomes else None
+    counted = _outcomes(of, only=outcome, after=after) if has_outcomes or (outcome and of.started_at) else None
     if outcome:
         members = batches.members(of, places=counted.places if counted else ())
     else:
         members = batches.members(of, show_only=show_only, after=after)
+    ends = outcomes_at(of, [member.place for member in members])
     can_be_stuck = of.stage != "ended" and (of.stage != "preview" or found.unexamined)
     items_hash = bytes(of.items_hash).hex()
 
@@ -223,7 +238,8 @@ def _context(
         "names": names_of((of.made_by, of.agreed_by)),
         "is_mine": of.made_by == request.person.user_id,
         "many_tenants": request.person.sees_all or len(request.person.tenants) > 1,
-        "members": members,
+        "members": [(member, ends.get(member.place)) for member in members],
+        "doubles": doubles_in([of]).get(of.batch_id, 0) if of.started_at else 0,
         "others": [verb for verb in batch_actions(list(State)) if verb.code != of.verb],
         "show": show_only,
         "next": members[-1].place if len(members) == batches.SHOWN else None,

@@ -102,7 +102,7 @@ def test_after_an_outage_the_same_form_repeats_the_lookup_and_runs_the_job_once(
     work(team, provider)
     keeper.recount()
     assert provider.effects("ch_1") == 1
-    assert "It happened once, as of this lookup" in attached.text(attached.page("ch_1"))
+    assert "It happened once, as counted at" in attached.text(attached.page("ch_1"))
 
 
 def test_a_lookup_that_answers_too_late_runs_nothing_and_is_not_reused(start, team, provider, monkeypatch):

@@ -46,6 +46,11 @@ RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 SELECT CASE WHEN r.state = 'gone'
             THEN CASE WHEN was.state IN ('unknown', 'quarantined') AND NOT was.closed THEN 'vanished' END
+            WHEN m.is_kept AND r.state IN ('queued', 'claimed') AND was.state NOT IN ('queued', 'gone', r.state)
+                 AND EXISTS (SELECT FROM fencewatch.reconcile_run a
+                              WHERE a.item_id = was.item_id AND NOT a.by_person
+                                AND (a.verdict = 'happened' OR a.outcome_code IS NOT NULL))
+            THEN 'already_happened'   -- a lookup has found its effect, and the row runs again
             WHEN r.facts IS NULL OR fencewatch.is_same_run(r, m, was)
                  OR r.row_state = was.state AND was.state <> 'unknown' AND NOT fencewatch.was_claimed_again(r, m)
             THEN NULL   -- the team may write what was decided

@@ -303,6 +303,7 @@ DECLARE
     is_heartbeat boolean;
     is_same_run boolean;
     went_back boolean;
+    was_listed boolean;
     new_alarm text;
     ends_alarm boolean;
 BEGIN
@@ -384,10 +385,10 @@ BEGIN
            AND w.state = was.state AND w.fence = was.fence
         RETURNING * INTO item;
     END IF;
-    m.is_kept := m.is_kept
-                 OR fencewatch.needs_operator(item.state, item.lease_expires_at, read_at)
-                 -- The pages have shown it as stalled.
-                 OR was.state = 'claimed' AND fencewatch.stalls_at(was) < coalesce(a.scanned_at, '-infinity');
+    was_listed := m.is_kept
+                  -- The pages have shown it as stalled.
+                  OR was.state = 'claimed' AND fencewatch.stalls_at(was) < coalesce(a.scanned_at, '-infinity');
+    m.is_kept := was_listed OR fencewatch.needs_operator(item.state, item.lease_expires_at, read_at);
     UPDATE fencewatch.mirrored_row o
        SET version = r.version, fence = item.fence,
            lease_until = CASE WHEN has_profile AND r.state <> 'claimed' THEN greatest(r.lease_expires_at, read_at,
@@ -404,7 +405,7 @@ BEGIN
            due_at = (SELECT CASE WHEN fencewatch.was_claimed_again(r, m) THEN since ELSE least(since, o.due_at) END
                        FROM fencewatch.due_since(r, read_at, a) since WHERE since IS NOT NULL),
            is_decided = o.is_decided AND (is_same_run OR r.state = 'gone'),
-           alarm = CASE WHEN ends_alarm THEN new_alarm ELSE least(o.alarm, new_alarm) END,   -- `contradicted` wins
+           alarm = CASE WHEN ends_alarm THEN new_alarm ELSE least(o.alarm, new_alarm) END,   -- the worst sorts first
            alarm_at = CASE WHEN new_alarm IS NOT NULL THEN clock_timestamp()
                            WHEN ends_alarm IS NOT TRUE THEN o.alarm_at END,
            written_at = clock_timestamp()
@@ -419,6 +420,11 @@ BEGIN
                 item.lease_owner, item.outcome_code, item.job_type, fencewatch.open_part());
     END IF;
     PERFORM fencewatch.void_for_row(item);
+    -- It may have run again, or be about to. An unknown item has its own lookups, and a claimed one will change again.
+    IF was_listed AND is_same_run IS NOT TRUE AND item.state NOT IN ('claimed', 'unknown')
+       AND NOT (item.state = 'gone' AND was.state IN ('succeeded', 'failed_terminal')) THEN
+        PERFORM fencewatch.request_recount(item);
+    END IF;
     IF went_back AND m.version IS NOT NULL AND NOT m.is_shared AND NOT r.is_shared THEN
         PERFORM fencewatch.suspend_mirror('the fence of a row went back');
     END IF;

@@ -1,49 +1,62 @@
--- A batch as its pages show it: the outcomes of its items, and the cause if it does not move. Both functions show only
+-- A batch as its pages show it: the outcomes of its items, and the cause if it does not move. Each function shows only
 -- what the policies in operations/batches.sql let the signed context see.
 
--- Return the present outcome of each item of a batch (batch_outcomes.py explains them). A worker's late report counts
--- for more than the decision that ended the item without it.
-CREATE OR REPLACE FUNCTION fencewatch.batch_outcomes(of_batch uuid) RETURNS TABLE (place int, outcome text)
+-- Return the present outcome of a batch's items between two places (batch_outcomes.py explains them), and when
+-- a lookup counted its effects. A worker's late report counts for more than the decision that ended the item without it.
+CREATE OR REPLACE FUNCTION fencewatch.item_outcomes(of_batch uuid, first_place int, last_place int)
+RETURNS TABLE (place int, outcome text, counted_at timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT i.place,
            CASE WHEN w.state IS NULL THEN 'removed'   -- with it went the record of a double effect
-                WHEN EXISTS (SELECT FROM fencewatch.double_effect d WHERE d.op_digest = i.op_digest) THEN 'twice'
+                WHEN d.at IS NOT NULL THEN 'twice'
                 WHEN w.state IN ('queued', 'claimed') THEN 'open'
                 WHEN w.state NOT IN ('succeeded', 'failed_terminal') THEN w.state
                 WHEN w.state = 'failed_terminal' AND w.outcome_code = 'superseded' THEN 'replaced'
                 WHEN w.state = 'succeeded' OR r.verdict = 'happened' OR late.outcome = 'complete'
                 -- Only Fencewatch's own workers record each call, and are known to send a key or a fence.
-                THEN CASE WHEN fencewatch.effects_found(r.evidence) = 1
+                THEN CASE WHEN r.is_one
                                OR NOT (w.foreign_claimed OR t.name = 'legacy' OR t.declared_at IS NOT NULL)
                                   AND (w.spent <= 1
                                        OR t.target IN ('A', 'B', 'C') AND t.drops_repeats IS NOT FALSE
                                           AND (t.moved_at > w.enqueued_at) IS NOT TRUE AND r.purpose IS NULL)
                           THEN 'once' ELSE 'uncounted' END
                 WHEN late.outcome = 'park' THEN 'unknown'
-                ELSE 'never' END
+                ELSE 'never' END,
+           coalesce(d.at, CASE WHEN r.is_one AND w.state IN ('succeeded', 'failed_terminal') THEN r.asked_at END)
       FROM fencewatch.batch_item i
       -- LIMIT keeps the planner from reading the whole tables
       LEFT JOIN LATERAL (SELECT n.*
                            FROM fencewatch.item_key k
                            JOIN (SELECT tenant_id, operation_id, state, outcome_code, item_id, job_type, enqueued_at,
-                                        foreign_claimed, attempts - unspent_attempts AS spent
+                                        fence, foreign_claimed, attempts - unspent_attempts AS spent
                                    FROM fencewatch.work_item
                                   UNION ALL
                                  SELECT tenant_id, operation_id, state, outcome_code, item_id, job_type, enqueued_at,
-                                        foreign_claimed, attempts - unspent_attempts
+                                        fence, foreign_claimed, attempts - unspent_attempts
                                    FROM fencewatch.archived_item) n USING (tenant_id, operation_id)
                           WHERE k.op_digest = i.op_digest
                           LIMIT 1) w ON true
       LEFT JOIN fencewatch.job_type t ON t.name = w.job_type
-      LEFT JOIN LATERAL (SELECT a.verdict, a.evidence, a.purpose FROM fencewatch.reconcile_run a
+      LEFT JOIN LATERAL (SELECT e.at FROM fencewatch.double_effect e WHERE e.op_digest = i.op_digest LIMIT 1) d ON true
+      -- A count says nothing of a later run. Another lookup than a recount ends its item, which raises the fence.
+      LEFT JOIN LATERAL (SELECT a.verdict, a.purpose, a.asked_at,
+                                a.verdict = 'happened' AND fencewatch.effects_found(a.evidence) = 1
+                                AND (a.purpose IS DISTINCT FROM 'recount' OR a.fence = w.fence) AS is_one
+                           FROM fencewatch.reconcile_run a
                           WHERE a.item_id = w.item_id AND a.ended_as IN ('answered', 'overtaken')
                           ORDER BY a.run_id DESC
                           LIMIT 1) r ON true
       LEFT JOIN LATERAL (SELECT fencewatch.late_outcome_of(w.item_id) WHERE w.state = 'failed_terminal'
                          OFFSET 0) late (outcome) ON true
-     WHERE i.batch_id = of_batch
+     WHERE i.batch_id = of_batch AND i.place BETWEEN first_place AND last_place
        AND ((SELECT fencewatch.context_sees_all())
             OR i.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]))
+$$;
+
+-- item_outcomes for dashboards from before schema 29.
+CREATE OR REPLACE FUNCTION fencewatch.batch_outcomes(of_batch uuid) RETURNS TABLE (place int, outcome text)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT o.place, o.outcome FROM fencewatch.item_outcomes(of_batch, 0, 2147483647) o
 $$;
 
 -- Return the item for which a running batch has waited 30 seconds, because it can begin no other. Zero rows: it moves.
@@ -158,4 +171,5 @@ BEGIN
     END LOOP;
 END $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.batch_outcomes(uuid), fencewatch.stuck_batches(uuid) TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.item_outcomes, fencewatch.batch_outcomes(uuid), fencewatch.stuck_batches(uuid)
+    TO fencewatch_web;

@@ -19,7 +19,7 @@ STALE_SECONDS = 120  # beyond the interval between scans, as in fencewatch.mirro
 SLOW_SECONDS = 15  # the threshold for suggesting the index after a slow scan, and for reporting replica lag
 MAX_COUNTS = 20  # in the banner; doubts come from all counts
 MAX_ALARMS = 1_000  # as in fencewatch.alarm_counts
-ALARMS = ("vanished", "contradicted")
+ALARMS = ("already_happened", "vanished", "contradicted")
 UNLISTED = "unlisted"  # the `flaw` of rows that exceed the listing limit of their state
 DOUBTS = {
     "unreadable": "The table cannot be read",
@@ -34,6 +34,7 @@ DOUBTS = {
     "overdue": "Some queued rows are still unclaimed",
     "off_clock": "The table's times seem to be in another time zone",
     "lag_unknown": "The replica does not tell how far behind it is",
+    "already_happened": "Rows are run again although their effects were found",
     "vanished": "Unresolved rows have vanished",
     "contradicted": "Rows were written after a decision",
 }

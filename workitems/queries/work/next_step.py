@@ -52,6 +52,7 @@ _WAIT_FOR = {
     "read_only": "write_access",
 }
 _MATTERS = "SELECT * FROM fencewatch.open_matters(%b::bytea[])"
+_ALARM = "SELECT kind FROM fencewatch.alarms(NULL, NULL, 'infinity', 1, %s)"
 _REFUSALS = "SELECT * FROM fencewatch.first_refusals(%b::bytea[], %s::text[])"
 
 
@@ -131,8 +132,14 @@ def _has_checks(row: Row) -> bool:
     return row.waits_for_producer and not row.facts.has_unread_payloads
 
 
+def _has_already_happened(row: Row) -> bool:
+    return fetch_all(_ALARM, [row.digest], using=DASHBOARD) == [("already_happened",)]
+
+
 def _wanted(row: Row, matters: _Matters, check: CheckRun | None, can: Abilities) -> Step | tuple[str, ...] | None:
     """Return an item's step if no refusal can change it, or else the actions that would help, best first."""
+    if matters.has_alarm and can.act and row.state is State.QUEUED and _has_already_happened(row):
+        return ("abandon",)
     if matters.has_alarm:
         return Step(code=ACKNOWLEDGE.code if can.act else "elsewhere", owner="On-call")
     if matters.has_double:

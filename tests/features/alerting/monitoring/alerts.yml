@@ -480,7 +480,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: shop, kind: vanished, severity: ticket}
             exp_annotations:
-              summary: Rows vanished or were written after a decision
+              summary: Rows ran again, vanished or were written after a decision
               description: >-
                 Open alarms of the kind vanished: 3. Check whether the work happened, and acknowledge them on the
                 dashboard.

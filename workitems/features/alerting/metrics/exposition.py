@@ -101,7 +101,7 @@ METRICS = (
         "row_alarms",
         "Alarms about an attached table's rows that nobody has acknowledged, each kind counted up to 10,000.",
         "kind",
-        ("vanished", "contradicted"),
+        ("already_happened", "vanished", "contradicted"),
     ),
     Metric(name="held", about="1 while an operator has paused the job type."),
     Metric(

@@ -123,7 +123,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
     UNION ALL
     SELECT 'row_alarms', NULL, k, (SELECT count(*) FROM (SELECT FROM fencewatch.mirrored_row m
                                                           WHERE m.alarm = k ORDER BY m.alarm_at LIMIT 10000) a)
-      FROM unnest('{vanished,contradicted}'::text[]) k
+      FROM unnest('{already_happened,vanished,contradicted}'::text[]) k
      WHERE fencewatch.is_attached()
     UNION ALL
     -- Alerts are silent during such a hold. Nobody has decided the hold by a check, so it does not count.

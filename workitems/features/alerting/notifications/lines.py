@@ -329,14 +329,17 @@ class AlarmLine:
     def title(self) -> str:
         rows = f"{min(self.items, CAP):,}{'+' * self.is_cut} row{'s' * (self.items > 1)}"
         of_type = "" if self.job_type == LEGACY else f" of {printable(self.job_type)}"
-        what = "vanished while unresolved" if self.kind == "vanished" else "written after a decision"
-        return f"{rows}{of_type} {what}"
+        what = {"vanished": "vanished while unresolved", "already_happened": "queued again after the effect was found"}
+        return f"{rows}{of_type} {what.get(self.kind, 'written after a decision')}"
 
     @property
     def text(self) -> str:
+        step = (
+            "cancel each row that still waits" if self.kind == "already_happened" else "check whether the work happened"
+        )
         return (
             f"{'Reminder: ' * self.is_reminder}{self.title}, last noticed {self.newest_at:%d %b %H:%M} UTC."
-            " Next: an operator must check whether the work happened, and acknowledge each alarm."
+            f" Next: an operator must {step}, and acknowledge each alarm."
         )
 
     @property
