@@ -28,7 +28,7 @@ class MirrorState(StrEnum):
 
 GAVE_UP = "gave_up"
 """The outcome code of an unknown item whose row is a dead letter. The row's own code follows it after a colon."""
-WORKER_LOST = ("job_expired", "heartbeat_lost")
+WORKER_LOST = ("job_expired", "heartbeat_lost", "job_aborted")
 """The outcome codes by which a profile says that the queue has given up on a worker, which may still be running."""
 TAKEN_BY_QUEUE = tuple(f"{GAVE_UP}:{code}" for code in WORKER_LOST)
 """The outcome codes of the items whose rows have a code of `WORKER_LOST`."""

@@ -65,6 +65,77 @@ KINDS = {
 }
 
 
+def node_error(message: str, **more) -> str:
+    return json.dumps(
+        {"name": "TypeError", "stack": f"TypeError: {message}\n    at pay (a.js:1)", "message": message, **more}
+    )
+
+
+def raised(name: str, message: str) -> Exception:
+    return type(name, (Exception,), {})(message)
+
+
+OBAN = "** (Oban.PerformError) Shop.Pay failed with {{:error, {}}}"
+GUZZLE = (
+    "GuzzleHttp\\Exception\\ConnectException: cURL error {} for https://pay.example/jane in /app/CurlFactory.php:210"
+)
+REFUNDED, UNKNOWN = "Charge ch_jane has already been refunded.", "No such charge: 'ch_jane'"
+REFUSED, LATE = raised("ConnectionError", "[Errno 111] Connection refused"), raised("ReadTimeout", "Read timed out.")
+NO_ROUTE = raised("ConnectTimeout", "Connection to pay.example timed out. (connect timeout=5)")
+# Failures whose calls may have acted, and failures of the same programs whose calls cannot have.
+MAY_HAVE_ACTED = {
+    node_error(
+        "fetch failed", cause={"name": "SocketError", "message": "other side closed"}
+    ): "TypeError, connection lost",
+    node_error("terminated"): "TypeError, connection lost",
+    "fetch failed": "network error",
+    "An unknown error occurred": "server error",
+    REFUNDED: "already done",
+    json.dumps({"type": "StripeInvalidRequestError", "message": REFUNDED, "statusCode": 400}): (
+        "StripeInvalidRequestError, already done"
+    ),
+    traceback_of(REFUSED, LATE): "ConnectionError, timeout",
+    traceback_of(LATE) + CUT + traceback_of(REFUSED): "ConnectionError, timeout",
+    traceback_of(NO_ROUTE, LATE): "ConnectTimeout, timeout",
+    traceback_of(raised("HTTPError", "429 Client Error"), OSError("HTTP 502")): "HTTPError, HTTP 502",
+    traceback_of(raised("InvalidRequestError", REFUNDED)): "InvalidRequestError, already done",
+    OBAN.format("%Mint.TransportError{reason: :closed}"): "PerformError, connection lost",
+    'Post "https://pay.example/jane": EOF': "connection lost",
+    "Stuck job rescued by JobRescuer": "worker lost",
+    "java.net.SocketTimeoutException: Read timed out": "SocketTimeoutException",
+    GUZZLE.format("52: Empty reply from server"): "ConnectException, connection lost",
+    json.dumps({"exception_class": "EOFError", "message": "end of file reached"}): "EOFError, connection lost",
+}
+CANNOT_HAVE_ACTED = {
+    node_error("Cannot read properties of undefined (reading 'id')"): "TypeError",
+    node_error("fetch failed", cause={"code": "ECONNREFUSED"}): "TypeError, connection refused",
+    node_error("bad jane", code="ERR_INVALID_URL", input={"code": "JANE_DOE"}): "TypeError, ERR_INVALID_URL",
+    node_error("bad jane", input={"code": "JANE_DOE"}): "TypeError",
+    "Cannot read properties of undefined (reading 'id')": "null pointer",
+    UNKNOWN: "not found",
+    traceback_of(REFUSED): "ConnectionError, connection refused",
+    traceback_of(NO_ROUTE, TimeoutError("timed out")): "ConnectTimeout",
+    traceback_of(raised("InvalidRequestError", UNKNOWN)): "InvalidRequestError",
+    OBAN.format(":card_declined"): "PerformError, card_declined",
+    OBAN.format("%Mint.TransportError{reason: :nxdomain}"): "PerformError, host not found",
+    'Post "https://pay.example": tls: failed to verify certificate: x509: unknown authority': "certificate error",
+    'ERROR: duplicate key value violates unique constraint "jane"': "duplicate key",
+    "runtime error: invalid memory address or nil pointer dereference\n\t/go/src/timeout.go:12 +0x1d": "null pointer",
+    "java.net.SocketTimeoutException: Connect timed out": "SocketTimeoutException, connect timeout",
+    GUZZLE.format("6: Could not resolve host: pay.example"): "ConnectException, host not found",
+    "Client error: `POST https://pay.example/jane` resulted in a `422 Unprocessable Entity` response": "HTTP 422",
+    "undefined method 'id' for nil\n/usr/lib/ruby/timeout.rb:186:in 'block in timeout'": "null pointer",
+    "TypeError: bad jane in /app/Pay.php:9\nStack trace:\n#0 /app/ThrottlesExceptions.php(115): pay()": "TypeError",
+    json.dumps({"exception_class": "NoMethodError", "message": "jane", "backtrace": ["timeout.rb:1"]}): "NoMethodError",
+}
+
+
+def test_a_call_that_may_have_acted_shares_no_kind_with_a_bug_or_a_refusal() -> None:
+    for kinds in (MAY_HAVE_ACTED, CANNOT_HAVE_ACTED):
+        assert {error: shown_code(None, error) for error in kinds} == kinds
+    assert set(MAY_HAVE_ACTED.values()) & {*CANNOT_HAVE_ACTED.values(), OTHER} == set()
+
+
 def test_an_error_has_its_class_or_its_status_as_its_kind() -> None:
     assert {error: shown_code(None, error) for error in KINDS} == KINDS
 
@@ -109,6 +180,9 @@ def test_notifications_keep_the_codes_of_handlers_but_no_sentence() -> None:
 
 def test_no_mixture_of_errors_gives_a_kind_that_quotes_a_name() -> None:
     dice = random.Random(1)
-    texts = [dice.choice([" ", "\n", ": "]).join(dice.sample(list(KINDS), 3)) for _ in range(500)]
+    texts = [
+        dice.choice([" ", "\n", ": "]).join(dice.sample([*KINDS, *MAY_HAVE_ACTED, *CANNOT_HAVE_ACTED], 3))
+        for _ in range(500)
+    ]
     kinds = {shown_code(text[:100], text) for text in texts}
     assert (len(kinds) > 10, [kind for kind in kinds if "jane" in kind.lower()]) == (True, [])

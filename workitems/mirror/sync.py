@@ -157,7 +157,7 @@ class Sync:
         mirror.close_tombstones(scan, unmet)
         self._follow(mirror, scan, end, mirror.missed(unmet, since=server.replayed_at, until=end.replayed_at))
         if due := {key for item in mirror.to_relabel(most=KEYS_AT_ONCE) if (key := item.key_in(table))}:
-            self._take(mirror, table, end, due)
+            self._take(mirror, table, end, due, searches=True)  # or a reason that an action has found would end
         if self._is_off_clock(scan, began_at=server.replayed_at, end=end):
             doubts.append("off_clock")
         mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True, doubts=doubts)
@@ -203,11 +203,18 @@ class Sync:
         mirror.drop_passed(unlisted)
 
     def _take(
-        self, mirror: Mirror, table: Table, server: Server, keys: Collection[Key], expected: Collection[Item] = ()
+        self,
+        mirror: Mirror,
+        table: Table,
+        server: Server,
+        keys: Collection[Key],
+        expected: Collection[Item] = (),
+        *,
+        searches: bool = False,
     ) -> list[Row]:
         self._source.rest()
         read_at = mirror.clock()
-        rows = self._look_up(table, keys)
+        rows = self._look_up(table, keys, searches=searches)
         mirror.take_rows(table, rows, expected=expected, read_at=read_at, skew=server.skew)
         self._taken += len(rows)
         if self._taken > 2 * self._analyzed_at + 100:
@@ -215,11 +222,12 @@ class Sync:
             mirror.call("SELECT fencewatch.analyze_mirror()")
         return rows
 
-    def _look_up(self, table: Table, keys: Collection[Key]) -> list[Row]:
+    def _look_up(self, table: Table, keys: Collection[Key], *, searches: bool) -> list[Row]:
         """Read rows, and fewer at once if their errors or payloads are too large for one statement."""
         try:
-            return look_up(self._source, table, keys)
+            return look_up(self._source, table, keys, searches=searches)
         except psycopg.errors.QueryCanceled:
             if len(keys) == 1 or table.is_view:
                 raise
-        return [row for some in itertools.batched(keys, len(keys) // 10 or 1) for row in self._look_up(table, some)]
+        parts = itertools.batched(keys, len(keys) // 10 or 1)
+        return [row for some in parts for row in self._look_up(table, some, searches=searches)]

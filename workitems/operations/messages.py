@@ -81,7 +81,7 @@ _BECAUSE = {
     " write.park to take, cancel or reject.",
     "lease_not_expired": "Its lease has not run out. The table's profile cannot tell a heartbeat from a new claim, so"
     " only a row with an expired lease can be taken. With read.claim or read.fence, any row can.",
-    "exit_not_confirmed": "Confirm that the worker has exited. If it is only frozen, the effect can happen twice.",
+    "exit_not_confirmed": "Confirm that the worker has exited. If the job still runs there, it can happen twice.",
     "state_not_reached": "After the profile's write, read.state would not be the state that this action leads to, so"
     " nothing was done. Correct the profile.",
     "not_claimable": "After the profile's write.requeue, read.claimable would be false, so no worker would take the row."

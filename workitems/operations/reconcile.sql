@@ -20,26 +20,6 @@ BEGIN
     END IF;
 END $$;
 
--- Queue a run under an item's present fence, and end any earlier run. SECURITY DEFINER, because
--- runs hold the raw key, which fencewatch_actions cannot read.
-CREATE OR REPLACE FUNCTION fencewatch.open_run(of_item bytea, person bigint) RETURNS bigint
-LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    UPDATE fencewatch.reconcile_run r
-       SET ended_at = clock_timestamp(), ended_as = 'expired'
-      FROM fencewatch.work_item w
-     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
-       AND r.tenant_id = w.tenant_id
-       AND r.operation_id = w.operation_id
-       AND r.ended_at IS NULL;
-    INSERT INTO fencewatch.reconcile_run (
-        tenant_id, operation_id, item_id, tenant_digest, job_type, fence, started_by, expires_at)
-    SELECT w.tenant_id, w.operation_id, w.item_id, w.tenant_digest, w.job_type, w.fence, person,
-           clock_timestamp() + interval '2 minutes'
-      FROM fencewatch.work_item w
-     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
-    RETURNING run_id
-$$;
-
 -- The time and number (such as 3 of 8) of an unknown item's next automatic reconcile. The backoff doubles from the job
 -- type's value up to an hour, for at most eight tries within a day. No row means that a user must decide: after a
 -- verdict that leaves the decision to users, without a reconciler, where two-person approval applies, for a closed

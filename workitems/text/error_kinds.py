@@ -1,9 +1,11 @@
 """Reduces another program's error text, which may quote a customer's data, to a kind that everybody may see.
 
-A kind has only an exception's class, a status number, and words from this module. It groups and labels items, and
-decides nothing.
+A kind has only an exception's class, a status number, a library's error code, and words from this module. It decides
+nothing, but a user can give all items of a kind one verdict. So a call that may have acted must not share a kind with a
+bug or a refusal.
 """
 
+import contextlib
 import itertools
 import json
 import re
@@ -36,11 +38,18 @@ _ENDINGS = "Error|Exception|Timeout|Failure|Fault|Violation|Exceeded|Refused|Den
 _CLASS = re.compile(rf"(?:^|: | \(|#<|\" ){_PATH}({_NAME}(?:{_ENDINGS}))(?=$|[:()]| [\[(-])", re.ASCII)
 _RAISED = re.compile(rf"{_PATH}(_?{_NAME})(?=$|: )", re.ASCII)
 _PYTHON_FRAMES = re.compile(r'^  File ".*\n(?:  .*(?:\n|$))*+', re.MULTILINE)
-_STACK_OR_URL = re.compile(r"^[ \t]++(?:at |from |\| {3}).*|\bhttps?://\S+", re.MULTILINE)
+# The frames of Java and Node, of Python's groups, of PHP, and of Ruby, Go and Elixir. Then PHP's place, and URLs.
+_STACK_OR_URL = re.compile(
+    r"^[ \t]++(?:at |from |\| {3}).*|^#[0-9]++ .*|^\S{0,300}?:[0-9]++:in .*|^[ \t]++.{0,300}?\.(?:go|exs?|erl):[0-9].*"
+    r'| in /\S++|\bhttps?://[^\s"]+',
+    re.MULTILINE,
+)
+_ATOM = re.compile(r"\{:error, :([a-z_]{1,40})\}|\breason: :([a-z_]{1,40})\b")  # Elixir's error codes
+_OWN_CODE = re.compile(r"[a-z]{1,20}(?:_[a-z]{1,20}){1,5}|[A-Z]{1,20}(?:_[A-Z]{1,20}){1,5}")
 _ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*+)"?|([^,{}"]+)', re.DOTALL)
 _MEMBER = re.compile(r'"(\w+)" ?: ?(?:"((?:[^"\\]|\\.)*+)|([0-9]+))')
 _TEXT_MEMBERS = (
-    *("traceback", "name", "class", "type", "exception", "exceptiontype", "errorclass", "errortype"),
+    *("traceback", "name", "class", "type", "exception", "exceptionclass", "exceptiontype", "errorclass", "errortype"),
     *("stack", "message", "exceptionmessage", "errormessage", "error", "value", "reason", "detail", "code"),
 )
 
@@ -49,27 +58,45 @@ _PHRASES = (f"{one.value}(?=:? \\(?{one.phrase})" for one in HTTPStatus if one >
 _STATUS = re.compile(
     r"(?i:(?:\bhttp(?:/[0-9.]+|[ _]?error)?|status(?:[ _]?code)?"
     r"|\b(?:responded|answered|replied|returned(?! [0-9]+ (?!for|from)[a-z]))(?: with)?"
-    r"|\b(?:response|error)(?: code)?))[ :=_(']{0,3}([45][0-9]{2})(?![0-9a-zA-Z]|[.,][0-9])"
+    r"|\b(?:response|error)(?: code)?|\bresulted in a))[ :=_('`]{0,3}([45][0-9]{2})(?![0-9a-zA-Z]|[.,][0-9])"
     rf"|\b({'|'.join(_PHRASES)}|[45][0-9]{{2}}(?= (?:Client|Server) Error)|(?:429|50[234])(?= from ))"
     r"|(?:^|(?:Error|Exception): \(?)(429|50[0234])\b"
 )
 _SMTP_STATUS = re.compile(
     r"(?i:\bsmtp[a-z]{0,30}(?: error| code| status)?)[ :(]{1,3}([45][0-9]{2})\b|\b([45][0-9]{2})[ -][45]\.[0-9]\.[0-9]"
 )
-# These divide one class. The last two suggest that no call arrived, so the others go first.
-_OF_CALLS = {
+_ALREADY_DONE = r"already.(?:been.)?(?:refunded|captured|paid|sent|processed|charged)"
+_CONNECT_TIMEOUT = r"connect.?(?:timed?.?out|etimedout)|opentimeout|dial tcp[^\n]{0,200}?timeout"
+# These divide one class. After the first group a call may have acted, so it outweighs the second anywhere in a chain.
+_DOUBTFUL = {
     "HTTP 502": r"bad gateway",
     "HTTP 503": r"service unavailable",
     "HTTP 504": r"gateway time-?out",
     "timeout": r"timed?[ _-]?out(?!=)|deadline.?exceeded",
-    "connection lost": r"connection.?(?:was )?(?:reset|closed|aborted|lost)|econnreset|broken pipe|socket hang up",
-    "rate limit": r"rate.?limit|too many requests|throttl",
-    "connection refused": r"connection.?refused|econnrefused",
-    "host not found": r"\benotfound|eai_again|getaddrinfo|no such host|name resolution|service not known",
+    "connection lost": (
+        r"connection.?(?:was )?(?:forcibly )?(?:reset|closed|aborted|lost|broken)|econnreset|\bepipe|broken pipe"
+        r"|socket (?:hang up|closed)|other side closed|und_err_socket|reason: :closed|\{:error, :closed\}"
+        r"|(?:server|remote end) (?:closed|disconnected)|empty reply|failed to respond|incomplete.?read"
+        r"|(?:: |unexpected )eof\b|end of (?:file reached|file from server|stream)|ended prematurely|goaway"
+        r"|curl error (?:18|52|55|56)\b|^(?:typeerror: )?terminated$"
+    ),
+    "server error": r"internal (?:server )?error|unknown error occurred|something went wrong",
+    "worker lost": r"stuck job rescued",
 }
+_HARMLESS = {
+    "rate limit": r"rate.?limit|too many requests|throttl",
+    "connection refused": r"connection.?refused|econnrefused|curl error 7\b",
+    "host not found": (
+        r"\benotfound|eai_again|getaddrinfo|no such host|name resolution|service not known|nxdomain|not resolve host"
+    ),
+    "certificate error": r"\bx509: |certificate.verify.failed|self.signed.cert|certificate has expired",
+}
+_WITHOUT_CAUSE = {"network error": r"fetch failed|connection to stripe"}  # it does not say whether the call arrived
 _WITHOUT_CLASS = {
     "deadlock": r"deadlock",
     "out of memory": r"out of memory",
+    "null pointer": r"nil pointer|\bfor nil\b|properties of (?:undefined|null)",
+    "duplicate key": r"duplicate key",
     "access denied": r"unauthori[sz]ed|forbidden|(?:permission|access) denied",
     "declined": r"declined|insufficient.funds",
     "not found": r"not.found|does not exist|no such",
@@ -87,7 +114,7 @@ def shown_code(code: str | None, error: str | None = None, *, is_declared: bool 
         return ":".join(filter(None, (prefix, shown_code(rest, error, is_declared=is_declared))))
     if code and (shared := code if is_declared else _without_id(code)):
         found = _parts(error or (code if shared != code else ""), has_code=True)
-        return ", ".join((shared, *(part for part in found if _letters(part) not in _letters(shared))))[:180]
+        return ", ".join((shared, *(part for part in found if _adds_to(shared, part))))[:180]
     if not code and not (error and error.strip() not in ("", "null", "{}", "[]")):
         return None
     return ", ".join(_parts(error or "") or _parts(code or "")) or OTHER
@@ -118,43 +145,78 @@ def _letters(text: str) -> str:
 
 def _parts(error: str, *, has_code: bool = False) -> list[str]:
     """Return the exception's class and what went wrong, as far as each is recognised."""
-    texts = _texts(error.strip("\r\n"))
+    error = _last_attempt(error.strip("\r\n"))
+    texts, causes = _texts(error)
     headlines = [_headline(text) for text in texts]
     name = next((name for name, _ in headlines if name not in ("", "Exception", "Error")), "")[:60]
     message = _STACK_OR_URL.sub("", "\n".join(line for _, line in headlines))
-    with_causes = _STACK_OR_URL.sub("", _PYTHON_FRAMES.sub("", "\n".join(texts)))[:2000]
-    problem = _of_call(message) or _of_call(with_causes) or _first({} if name or has_code else _WITHOUT_CLASS, message)
-    return [name] * bool(name) + [problem] * (_letters(problem) not in _letters(name))
+    chain = [_STACK_OR_URL.sub("", _PYTHON_FRAMES.sub("", text))[:4000] for text in (*texts, *causes)]
+    problem = (
+        _of_call([message, *(line for text in chain for line in text.splitlines() if line.strip())][:100])
+        or _own_code(error, message)
+        or _first({} if name or has_code else _WITHOUT_CLASS, message)
+    )
+    return [part for part in (name, problem) if part and (part is name or _adds_to(name, part))]
 
 
-def _of_call(text: str) -> str:
+def _adds_to(name: str, part: str) -> bool:
+    """Return whether a part of a kind says more than a class or a code. A plain timeout may have come after the call."""
+    return _letters(part) not in _letters(name) or (
+        part == "timeout" and bool(re.search(_CONNECT_TIMEOUT, name.lower()))
+    )
+
+
+def _of_call(lines: list[str]) -> str:
+    """Return what became of a call, by the lines of an error and its causes. The first doubtful one decides."""
+    whole = "\n".join(lines).lower()
+    found = [kind for kind in map(_of_line, lines) if kind]
+    # Libraries wrap a bare "timed out" in the error that says when it happened.
+    if re.search(_CONNECT_TIMEOUT, whole) and not re.search(r"(?:read|write|operation).?timed?.?out(?!=)", whole):
+        found = ["connect timeout" if kind == "timeout" else kind for kind in found]
+    doubtful = [kind for kind in found if kind in (*_DOUBTFUL, "already done") or kind.startswith("HTTP 5")]
+    return next(iter(doubtful or found), "") or _first(_WITHOUT_CAUSE, whole)
+
+
+def _of_line(text: str) -> str:
+    if re.search(_ALREADY_DONE, text.lower()):
+        return "already done"
     for protocol, pattern in (("SMTP", _SMTP_STATUS), ("HTTP", _STATUS)):
         if status := pattern.search(text):
             return f"{protocol} {''.join(status.groups(''))}"
-    return _first(_OF_CALLS, text)
+    return _first(_DOUBTFUL | _HARMLESS, text)
+
+
+def _own_code(error: str, message: str) -> str:
+    """Return a library's error code: an atom of Elixir's, or the `code` of an error in JSON. A nested one may be data."""
+    if atom := _ATOM.search(message):
+        return atom[1] or atom[2]
+    with contextlib.suppress(ValueError, RecursionError, LookupError, TypeError):
+        code = json.loads(error)["code"]
+        return code if _OWN_CODE.fullmatch(code) else ""
+    return ""
 
 
 def _first(kinds: dict[str, str], text: str) -> str:
     lower = text.lower()
-    return next((kind for kind, pattern in kinds.items() if re.search(pattern, lower)), "")
+    return next((kind for kind, pattern in kinds.items() if re.search(pattern, lower, re.MULTILINE)), "")
 
 
-def _texts(error: str) -> list[str]:
-    """Return the texts that describe an error. JSON may be cut, and its other members may hold the whole request."""
-    error = _last_attempt(error)
+def _texts(error: str) -> tuple[list[str], list[str]]:
+    """Return the texts that describe an error, and those of its causes. JSON may be cut, and may hold a whole request."""
     start, _, end = error.partition(CUT)
     is_json = re.match(r'\[?\s*\{\s*"', error)
     if frames := _PYTHON_FRAMES.search(_unescaped(end) if is_json else end):
-        return [frames.string[frames.start() :]]
+        return [frames.string[frames.start() :]], [] if error.startswith("[") else [_unescaped(start)]
     if not is_json:
-        return [start]
+        return [start], [end.partition("\n")[2]]
     is_list = error.startswith("[")  # it is cut, and its last attempt counts
     found = _MEMBER.findall(end)[::-1] if is_list else _MEMBER.findall(start) + _MEMBER.findall(end)
     members = defaultdict(list)
     for name, text, number in found:
         members[_letters(name)].append(_unescaped(text) or number)
     statuses = [f"status {one}" for name in ("httpstatuscode", "statuscode", "status") for one in members[name][:1]]
-    return [text for name in _TEXT_MEMBERS for text in members[name][:1]] + statuses
+    causes = [] if is_list else [text for name in ("name", "message", "code") for text in members[name][1:10]]
+    return [text for name in _TEXT_MEMBERS for text in members[name][:1]] + statuses, causes
 
 
 def _unescaped(text: str) -> str:

@@ -33,11 +33,16 @@ succeed = "status = 'succeeded'"
 """
 REFUNDS = (
     RECIPE.replace('operation_prefix = "ch_"', "").replace("={operation_id}", "={args.charge}").replace('"5m"', '"1s"')
-)
-ONE, LIST = 'url = "${OTHER_SYSTEM}/r/{key}"\n', 'url = "${OTHER_SYSTEM}/records?key={key}"\n'
+) + '\nsame_for_all_attempts = ["args.charge"]'
+EVERY_ATTEMPT = 'same_for_all_attempts = ["key"]\n'
+BY_COLUMN = 'url = "${OTHER_SYSTEM}/r/{key}"\n'
+ONE, LIST = BY_COLUMN + 'match = "url"\n' + EVERY_ATTEMPT, EVERY_ATTEMPT + 'url = "${OTHER_SYSTEM}/records?key={key}"\n'
 MATCHED = LIST + 'match.key = "{key}"\nlist_field = "items"\n'
 PAID, FAILED = ({"id": f"r_{status}", "key": "KEY", "status": status} for status in ("succeeded", "failed"))
 OAUTH = 'oauth = { token_url = "${OTHER_SYSTEM}/token", client_id = "a", client_secret = "${SYSTEM}" }\n'
+OTHERS = [PAID | {"id": f"r_{number}", "key": f"other{number}"} for number in range(12)]
+PARTS = PAID | {"parts": [{"status": "succeeded"}, {"status": "failed"}]}
+COPIES = [PAID | {"id": f"event_{to}", "recipient": to, "mail": "m1"} for to in "ab"]
 # By job type: its lookup, the reply about its unknown row, the verdict, and a part of the item's page.
 CASES = {
     "paid": (ONE, (200, PAID), YES, "It happened"),
@@ -51,16 +56,38 @@ CASES = {
     "forgotten": (ONE + 'remembers_records = "30m"', (404, {}), DOUBT, "may have forgotten"),
     "retried": (ONE, (200, FAILED | {"retry_if_possible": True}), DOUBT, "may try it again"),
     "posted": (
-        OAUTH + 'url = "${OTHER_SYSTEM}/r"\nmethod = "POST"\nbody.key = "{key}"',
+        OAUTH + 'url = "${OTHER_SYSTEM}/r"\nmethod = "POST"\nbody.key = "{key}"\nmatch = "url"',
         (200, PAID),
         YES,
         "It happened",
     ),
-    "wrapped": (LIST, (200, {"TotalCount": 1, "Messages": [PAID]}), DOUBT, 'list_field = "Messages"'),
+    "wrapped": (LIST, (200, {"TotalCount": 1, "Messages": [PAID]}), DOUBT, "match = {"),
+    "twelve": (MATCHED, (200, {"items": OTHERS}), DOUBT, "paging = { size = 100 }"),
+    "short": (MATCHED + "paging.size = 13", (200, {"items": OTHERS}), NO, "It did not happen"),
+    "attempts": (
+        BY_COLUMN + 'match.metadata.ref = "{key}"',
+        *((200, FAILED | {"metadata": {"ref": "KEY"}}), DOUBT, EVERY_ATTEMPT.strip()),
+    ),
+    "refund": (BY_COLUMN, (200, PAID), DOUBT, 'write match = "url"'),
+    "reimburse": (BY_COLUMN, (200, PAID), DOUBT, 'write match = "url"'),
+    "unmarked": (MATCHED + 'paging = "none"', (200, {"items": []}), DOUBT, "a known success from before this item"),
+    "parts": (MATCHED + 'status_field = "parts.0.status"', (200, {"items": [PARTS]}), DOUBT, "statuses that disagree"),
+    "deleted": (
+        MATCHED + 'paging = "none"\nnot_found_text = "items"',
+        (200, {"items": []}),
+        DOUBT,
+        "known_success = {",
+    ),
+    "named": (
+        MATCHED + 'paging = "none"\nknown_success = { key = "named-0", at = 2020-01-01 }',
+        *((200, {"items": []}), NO, "It did not happen"),
+    ),
+    "copied": (MATCHED + 'effect_field = "mail"', (200, {"items": COPIES, "next": "/2"}), YES, "It happened"),
+    "unsent": (MATCHED + 'paging = "until an empty page"', (200, {"items": [], "next": "/2"}), NO, "It did not happen"),
     "redriven": (MATCHED, (200, {"items": [FAILED, PAID]}), YES, "It happened"),
     "twin": (ONE, (200, PAID), DOUBT, "another row has the same key"),
     "ledger": (
-        'database = "${SHOP}"\nquery = "SELECT id FROM ledger WHERE key = :key"\nwithout_status = "happened"',
+        'database = "${SHOP}"\nquery = "SELECT id FROM ledger WHERE key = :key"\nwithout_status = "happened"\nmatch = "query"',
         *(None, YES, "It happened"),
     ),
 }
@@ -102,12 +129,16 @@ def test_each_reply_to_a_lookup_gets_the_verdict_that_it_proves(folder, team, sy
         if path == "/token":
             return 200, {"access_token": "t"}
         key, kind, number = re.search(r"(([a-z]+)-(\w+))", path + body.decode()).groups()
-        status, reply = CASES[kind][1] if number != "0" or kind == "wrongkey" else (200, PAID)
+        success = {"items": [PAID]} if "list_field" in CASES[kind][0] else PAID | {"metadata": {"ref": "KEY"}}
+        is_missed = kind == "wrongkey" or (kind, number) == ("unmarked", "0")
+        status, reply = (200, success) if number in ("0", "2") and not is_missed else CASES[kind][1]
         return status, reply if isinstance(reply, bytes) else json.loads(json.dumps(reply).replace("KEY", key))
 
     other_system.answer_to = answer
     ids = [add(team, kind, "succeeded", f"{kind}-0") and add(team, kind, "unknown", f"{kind}-1") for kind in CASES]
     add(team, "twin", "succeeded", "twin-1")
+    team.run("DELETE FROM jobs WHERE key IN ('deleted-0', 'named-0')")
+    team.run("INSERT INTO jobs VALUES (DEFAULT, 'unmarked', 'succeeded', 'unmarked-2', NULL, now())")
     common = 'not_found = "did not happen"\nunique_across_tenants = true'
     sections = {kind: f"[job_types.{kind}.reconcile]\n{common}\n{case[0]}\n" for kind, case in CASES.items()}
     running = attach(folder, team, "".join(sections.values()))
@@ -124,7 +155,11 @@ def test_each_reply_to_a_lookup_gets_the_verdict_that_it_proves(folder, team, sy
     said = folder.refusal(*trial)
     assert "absent concludes:\n  A succeeded row: happened (succeeded).\n  A made-up key: did not happen" in said
     assert "not shown to work: wrongkey, paid." in said  # the lookup of `paid` also finds a made-up key
-    (folder.path / "other.toml").write_text(sections["absent"].replace("{key}", "{kee}"))
+    assert folder.ask("SELECT FROM double_effect") == []
+    (folder.path / "other.toml").write_text(sections["unmatched"] + sections["twelve"])
+    said = folder.refusal(*trial)
+    assert ('match = { "key" = "{key}" }  # if' in said, "paging = { size = N }" in said) == (True, True)
+    (folder.path / "other.toml").write_text(sections["absent"].replace("key", "kee"))
     assert "names kee, which is no column" in folder.refusal(*trial)
 
 

@@ -5,7 +5,8 @@ An adapter installs the library's tables, enqueues a job, and names the program 
     PROGRAM DATABASE_URL worker BANK_URL CONCURRENCY
     PROGRAM DATABASE_URL client    (only if the adapter uses `call`)
 
-At SIGTERM a worker prints that it stops or is shutting down, finishes the jobs that it has, and exits.
+At SIGTERM a worker prints that it stops or is shutting down, finishes the jobs that it has, and exits. With the
+variable IMPATIENT it gives up on them instead, while their calls go on.
 """
 
 import json
@@ -32,7 +33,7 @@ from tests.fixtures.npm import node_modules
 from tests.fixtures.processes import ROOT, WAIT_SECONDS, wait_until
 from tests.fixtures.skips import require
 from tests.mirror.attached import Attached
-from tests.mirror.libraries.bank import Bank, running_bank
+from tests.mirror.libraries.bank import HANGS, Bank, running_bank
 from tests.mirror.team import Team
 
 APPS = Path(__file__).with_name("apps")
@@ -75,6 +76,18 @@ class Limit:
     then: Callable[[Any], object] = lambda queue: None
 
 
+def later_job_limit(key: str, options: Mapping[str, Any]) -> Limit:
+    """The limit of a library whose jobs have the unique `key` if they are enqueued with `options`."""
+    return Limit(
+        write="requeue",
+        what=f"rerun a job whose {key} a later job has",
+        because="that one may have done the work",
+        page_says="A later job has its",
+        options=options,
+        then=lambda queue: queue.enqueue(later=True, **options),
+    )
+
+
 @dataclass(frozen=True)
 class Worker:
     """A worker's process group. If it has a `gate`, the bank holds its calls."""
@@ -111,7 +124,8 @@ class Adapter(ABC):
     next_schema: str  # SQL after which the schema is none that the profile knows
     shop: str  # SQL for the payload's key `shop`
     limits: Sequence[Limit] = ()
-    lacks: Mapping[str, str] = {}  # the states of the contract that the library does not have, each with the reason
+    lacks: Mapping[str, str] = {}  # the states and traits of the contract that it does not have, each with the reason
+    unique: Mapping[str, Any] = {}  # the options of `enqueue` that give a job a unique key, unless it `lacks` that
     # For the guide's table.
     title = ""
     tested_with: str
@@ -182,8 +196,9 @@ class Adapter(ABC):
         pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
         return self.stack.enter_context(subprocess.Popen([*command, self.url, "client"], env=environment, **pipes))
 
-    def worker(self, concurrency: int = 4, *, gate: str = "") -> Worker:
+    def worker(self, concurrency: int = 4, *, gate: str = "", **variables: str) -> Worker:
         command, environment = self.program()
+        environment |= variables
         log, bank_url = self.folder / f"worker-{secrets.token_hex(4)}.log", f"{self.bank.url}/{gate}".rstrip("/")
         process = servers.spawn([*command, self.url, "worker", bank_url, concurrency], log=log, environment=environment)
         self.stack.callback((worker := Worker(process, log, self.bank, gate)).kill)
@@ -197,6 +212,15 @@ class Adapter(ABC):
         wait_until(lambda: all(self.bank.runs[job] > runs[job] for job in jobs), what=what, process=worker.process)
         worker.freeze()
         return worker
+
+    def give_up(self) -> list[str]:
+        """Return a job for each way in which the library ends a job whose call the bank still holds."""
+        job = self.enqueue(HANGS)
+        worker = self.worker(1, IMPATIENT="1")
+        wait_until(lambda: self.bank.runs[job], what=f"it has started (see {worker.log})", process=worker.process)
+        worker.process.terminate()
+        self.wait_for_end(job)
+        return [job]
 
     def wait_for_end(self, *jobs: str) -> None:
         """Wait until these jobs are neither running nor due."""
@@ -217,9 +241,9 @@ class Adapter(ABC):
         """Evaluate `sql` on the job's row. Return None if the row is deleted."""
         return self.team.run(f"SELECT (SELECT {sql} FROM {self.table} t WHERE id = '{job}')").fetchone()[0]
 
-    def row(self, attached: Attached, job: str) -> Row:
+    def row(self, attached: Attached, job: str, *, searches: bool = False) -> Row:
         key = tuple(self.of(job, f"{column}::text") for column in attached.table.profile.key)
-        (row,) = look_up(attached.source, attached.table, [key])
+        (row,) = look_up(attached.source, attached.table, [key], searches=searches)
         return row
 
     def now(self) -> float:

@@ -7,7 +7,11 @@ class DjangoTasks(Adapter):
     name, table, versions = "django-tasks-db", "public.django_tasks_database_dbtaskresult", ("0.13",)
     next_schema = "INSERT INTO django_migrations VALUES (DEFAULT, 'django_tasks_database', '0022_next', now())"
     shop = "args_kwargs #>> '{kwargs,shop}'"
-    lacks = {"retrying": "the library never retries a task"}
+    lacks = {
+        "retrying": "the library never retries a task",
+        "unique keys": "it has none",
+        "giving up": "only the thread that runs a task ends it",
+    }
     tested_with = "0.13"
     itself = "reruns nothing; deletes failed tasks if you prune them"
 

@@ -33,11 +33,19 @@ class GraphileWorker(Adapter):
             page_says="Only Fencewatch records it, even if it happened",
         ),
     )
+    unique = {"jobKey": "another invoice"}
     tested_with = "0.16, 0.17, 0.18"
     itself = "reruns a locked job after 4 hours if it has attempts left; deletes failed jobs if you run its cleanup"
 
     def install(self):
         self.call("migrate")
+
+    def give_up(self):
+        at_kill = super().give_up()
+        self.freeze_worker(at_reset := self.enqueue())
+        self.let_pass("5 hours", at_reset)
+        self.work_off(at_reset)
+        return [*at_kill, at_reset]
 
     def enqueue(self, payload=None, *, later=False, retries=False, **options):
         now = datetime.datetime.now(datetime.UTC)

@@ -1,10 +1,12 @@
 """The adapters of Oban: Python's library, and Elixir's table with its worker's statements."""
 
 import json
+import secrets
 import sys
 
 from tests.fixtures.processes import ROOT
-from tests.mirror.libraries.adapter import APPS, Adapter
+from tests.mirror.libraries.adapter import APPS, Adapter, later_job_limit
+from tests.mirror.libraries.bank import FAILS, HANGS
 
 # Written from Oban's migrations for Elixir, without the indexes and the constraints that no action meets.
 _ELIXIR_TABLES = """
@@ -30,6 +32,8 @@ class Oban(Adapter):
     name, table, versions = "oban", "public.oban_jobs", ("0.7",)
     next_schema = "ALTER TYPE oban_job_state ADD VALUE 'archived'"
     shop = "args->>'shop'"
+    limits = (later_job_limit("unique key", {"key": "limited"}),)
+    unique = {"key": "invoice"}
     title = "Oban"
     tested_with = "Python's 0.7. For Elixir's schemas 12 to 15, only with its statements"
     itself = (
@@ -40,8 +44,17 @@ class Oban(Adapter):
     def install(self):
         self.call("install")
 
-    def enqueue(self, payload=None, *, later=False, retries=False):
+    def give_up(self):
+        self.freeze_worker(rescued := self.enqueue())
+        self.let_pass("6 minutes")
+        self.call("rescue")
+        self.work_off(timed_out := self.enqueue(HANGS | {"timeout": 0.1}))
+        return [rescued, timed_out]
+
+    def enqueue(self, payload=None, *, later=False, retries=False, key=None):
+        """A `key` is stored as Oban Pro stores a unique job's."""
         options = {"max_attempts": 3 if retries else 1, "scheduled_in": 24 * 60 * 60 if later else None}
+        options["meta"] = {"uniq_key": key} if key else {}
         return str(self.call("enqueue", payload or {}, options))
 
     def program(self):
@@ -60,11 +73,19 @@ class ElixirOban(Oban):
         if number >= 14:
             self.team.run("ALTER TYPE oban_job_state ADD VALUE 'suspended' BEFORE 'scheduled'")
 
-    def enqueue(self, payload=None, *, later=False, retries=False):
+    def give_up(self):
+        self.freeze_worker(job := self.enqueue())
+        lifeline = "state = 'discarded', discarded_at = timezone('UTC', now())"
+        self.team.run(f"UPDATE oban_jobs SET {lifeline} WHERE state = 'executing' AND attempt >= max_attempts")
+        return [job]
+
+    def enqueue(self, payload=None, *, later=False, retries=False, key=None):
+        """Jobs with the same `key` have the same arguments, so the bank fails the first run of each."""
+        payload = FAILS | {"invoice": key} if key else (payload or {}) | {"invoice": secrets.token_hex(8)}
         ((job,),) = self.team.superuser.execute(
             "INSERT INTO oban_jobs (worker, args, max_attempts, state, scheduled_at)"
             " VALUES ('Shop.Pay', %s, %s, %s, timezone('UTC', now()) + %s * interval '1 day') RETURNING id",
-            [json.dumps(payload or {}), 3 if retries else 1, "scheduled" if later else "available", int(later)],
+            [json.dumps(payload), 3 if retries else 1, "scheduled" if later else "available", int(later)],
         )
         return str(job)
 

@@ -1,6 +1,7 @@
 """The adapter of pg-boss."""
 
-from tests.mirror.libraries.adapter import Adapter, Limit, node_with
+from tests.mirror.libraries.adapter import Adapter, Limit, later_job_limit, node_with
+from tests.mirror.libraries.bank import HANGS
 
 DAY = 24 * 60 * 60
 
@@ -17,7 +18,9 @@ class PgBoss(Adapter):
             page_says="copied this job to a dead letter queue",
             options={"to": "pay-or-letter"},
         ),
+        later_job_limit("key", {"to": "pay-once", "singletonKey": "limited"}),
     )
+    unique = {"to": "pay-once", "singletonKey": "invoice"}
     tested_with = "10.4, 11.1, 12.40"
     itself = (
         "reruns an expired job that has retries left; deletes failed jobs after 7 days, or archives them after 12 hours"
@@ -28,6 +31,14 @@ class PgBoss(Adapter):
         for name in ("pay", "letters"):
             self.call("createQueue", name)
         self.call("createQueue", "pay-or-letter", {"deadLetter": "letters", "retryLimit": 0})
+        self.call(
+            "createQueue", "pay-once", {"policy": "stately" if self.version == "10" else "exclusive", "retryLimit": 0}
+        )
+
+    def give_up(self):
+        at_stop = super().give_up()
+        self.work_off(at_expiry := self.enqueue(HANGS, expireInSeconds=1))
+        return [*at_stop, at_expiry]
 
     def enqueue(self, payload=None, *, later=False, retries=False, to="pay", **options):
         usual = {"retryLimit": 2, "retryDelay": DAY} if retries else {"retryLimit": 0}

@@ -2,13 +2,15 @@
 
 import json
 
-from tests.mirror.libraries.adapter import APPS, VENV, Adapter, python_with
+from tests.mirror.libraries.adapter import APPS, VENV, Adapter, later_job_limit, python_with
 
 
 class Procrastinate(Adapter):
     name, table, versions = "procrastinate", "public.procrastinate_jobs", ("3.10",)
     next_schema = "CREATE FUNCTION procrastinate_finish_job_v2() RETURNS int RETURN 1"
     shop = "args->>'shop'"
+    limits = (later_job_limit("queueing lock", {"once": "limited"}),)
+    unique = {"once": "invoice"}
     tested_with = "3.10; the schemas from 3.1 are known"
     itself = "reruns or deletes only if you set that up"
 

@@ -260,6 +260,43 @@ def test_the_pages_refuse_what_a_profile_declares_that_it_cannot_do(incident, qu
             assert on_call.do({"park": "take", "requeue": "redrive"}[limit.write]) == set()
 
 
+def test_a_job_is_not_run_again_once_a_later_job_with_its_key_has_run(incident, queue, attach_queue) -> None:
+    job = incident.dead_job(**queue.unique)
+    attached = attach_queue()
+    attached.let_settle()
+    attached.deny(job)
+    attached.send(attached.form(job, "redrive"))
+    incident.wait_for_runs(later := queue.enqueue(**queue.unique))
+    queue.wait_for_end(later)
+    if "unique keys" in queue.lacks:
+        assert attached.agree().status_code == 303, "a later job that is only alike stops nothing"
+        return
+    assert attached.agree().status_code in (409, 422)
+    attached.ours.execute("UPDATE mirrored_row SET relabel_at = relabel_at - interval '1 minute'")
+    attached.scan()
+    assert attached.form(job, "redrive") is None
+    incident.drain()
+    assert queue.bank.runs[job] == 1
+
+
+@pytest.mark.parametrize(
+    "adapter",
+    [one for one in ADAPTERS if "giving up" not in one.lacks],
+    ids=lambda one: f"{one.name}-{one.versions[0]}",
+)
+def test_the_redrive_of_a_job_that_its_queue_gave_up_on_asks_whether_it_still_runs(adapter, team, tmp_path, attach):
+    with adapter.installed(team, tmp_path) as queue:
+        grant_as_printed(team, queue.schema)
+        jobs = queue.give_up()
+        attached = attach(profile=queue.profile)
+        attached.let_settle()
+        for job in jobs:
+            attached.deny(job)
+            url, fields = attached.form(job, "redrive")
+            assert "its handler may live on in a healthy worker" in attached.text(attached.page(job))
+            assert attached.send((url, fields), worker_exited="").status_code == 422
+
+
 def test_a_user_of_one_tenant_gets_nothing_of_another(incident, queue, attach_queue) -> None:
     north, south = (incident.dead_job({"shop": shop}) for shop in ("north", "south"))
     assert_apart(attach_queue(f'read.tenant_id = "{queue.shop}"'), north=north, south=south)

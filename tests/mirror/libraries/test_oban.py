@@ -47,7 +47,7 @@ def test_the_rescue_and_the_pruner_spare_a_taken_job(queue: Oban, attach) -> Non
     assert queue.of(taken, "scheduled_at > now()"), "some of Elixir's pruners go by that column"
 
 
-def test_a_job_that_oban_gave_up_while_it_ran_is_not_quarantined_and_asks_for_its_workers_exit(queue: Oban, attach):
+def test_a_job_that_oban_gave_up_while_it_ran_is_not_quarantined(queue: Oban, attach):
     queue.work_off(rescued := queue.enqueue(IS_INVALID))
     queue.call("retry", rescued)
     queue.freeze_worker(rescued)
@@ -57,10 +57,6 @@ def test_a_job_that_oban_gave_up_while_it_ran_is_not_quarantined_and_asks_for_it
     queue.work_off(timed_out, invalid)
     attached = attach(profile=f'{queue.profile}read.invalid_payload = "true"')
     assert attached.items() == {rescued: "unknown", timed_out: "unknown", invalid: "quarantined"}
-    attached.let_settle()
-    for job in (rescued, timed_out):
-        attached.deny(job)
-        assert "worker_exited" in attached.form(job, "redrive")[1]
 
 
 def test_a_job_that_others_cancelled_or_suspended_needs_no_operator(queue: Oban, attach) -> None:

@@ -101,17 +101,22 @@ def test_a_heartbeat_extends_the_lease_and_is_no_new_claim(queue: PgBoss, attach
     assert [queue.row(attached, job).outcome_code for job in (beating, silent)] == [None, "heartbeat_lost"]
 
 
-def test_a_redrive_is_refused_while_another_job_holds_the_singleton_key(queue: PgBoss, attach) -> None:
-    queue.call("createQueue", "one", {"policy": "exclusive"})
-    failed, holder = queue.failed("one", singletonKey="a"), queue.running("one", singletonKey="a")
+def test_a_later_job_with_the_same_key_bars_a_redrive_unless_the_policy_only_orders_jobs(queue: PgBoss, attach) -> None:
+    cases = [
+        (policy, key) for policy in ("short", "stately", "exclusive", "singleton", "standard") for key in ("a", "")
+    ]
+    first, latest = {}, []
+    for policy, key in cases:
+        queue.call("createQueue", name := f"{policy}-{key}", {"policy": policy})
+        options = {"singletonKey": key} if key else {}
+        first[policy, key], later = (queue.failed(name, **options) for _ in "12")
+        latest += [later, queue.failed(name, singletonKey="b")]
+        queue.call("cancel", name, queue.enqueue(to=name, **options))
     attached = attach(profile=queue.profile)
-    attached.let_settle()
-    attached.deny(failed)
-    assert attached.send(attached.form(failed, "redrive")).status_code == 422
-    assert queue.of(failed, "state") == "failed"
-    queue.call("complete", "one", holder)
-    attached.act(failed, "redrive")
-    assert queue.fetch("one") == [failed]
+    assert not any(queue.row(attached, job).why_not for job in first.values()), "a scan does not search"
+    refused = {case for case, job in first.items() if queue.row(attached, job, searches=True).why_not}
+    assert refused == set(cases) - {("singleton", "a"), ("singleton", ""), ("standard", "")}
+    assert not any(queue.row(attached, job, searches=True).why_not for job in latest)
 
 
 def test_only_jobs_that_pg_boss_would_fetch_are_claimable(queue: PgBoss, attach) -> None:

@@ -13,7 +13,6 @@ from fencewatch.workitems.mirror.store.attachment import set_longest_claim
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Source
 from fencewatch.workitems.mirror.table.rows import Row, look_up
 from fencewatch.workitems.mirror.table.table import Table, inspect
-from tests.mirror.attached import words
 from tests.mirror.libraries.adapter import VENV
 from tests.mirror.libraries.bank import FAILS
 from tests.mirror.procrastinate_queue import Queue
@@ -167,9 +166,10 @@ def test_a_redrive_equals_procrastinates_own_retry_and_respects_its_locks(queue:
 
     waiting = queue.enqueue(once="b")
     attached.deny(single)
-    refusal = attached.send(attached.form(single, "redrive"))
-    assert refusal.status_code == 422, words(refusal)
-    assert (queue.of(single), queue.claim()) == ("failed", waiting)
+    assert "A later job has its queueing lock" in attached.text(attached.page(single))
+    queue.team.run(f"UPDATE procrastinate_jobs SET status = 'cancelled' WHERE id = {waiting}")
+    attached.ours.execute("UPDATE mirrored_row SET relabel_at = relabel_at - interval '1 minute'")
+    attached.scan()
     attached.act(single, "redrive")
     assert queue.of(single) == "todo"
 

@@ -41,10 +41,8 @@ def test_only_built_in_profiles_describe_a_library(tmp_path: Path) -> None:
     assert [mistake.key for mistake in read_profile(str(file))[1]] == ["library"]
 
 
-def test_the_procrastinate_profile_that_an_earlier_release_stored_is_unchanged(queue: Queue) -> None:
-    profile = read_profile("procrastinate")[0]
-    assert profile.fingerprint == "d9281b7fc163f089fb0acdc36c32f41bc850ac68dddacd439781ce738ebe1378"
-    released = replace(profile, table="public.procrastinate_jobs", library=None)
+def test_the_procrastinate_profile_that_an_earlier_release_stored_keeps_its_consent(queue: Queue) -> None:
+    released = replace(read_profile("procrastinate")[0], table="public.procrastinate_jobs", library=None)
     assert stored_by(queue.team, "--profile", "procrastinate", stored=released) == released
     queue.team.run(MIGRATE)
     assert stored_by(queue.team, stored=released).allows_unknown_schema

@@ -196,7 +196,7 @@ def test_a_scan_that_began_under_another_profile_stores_nothing(team: Team, atta
     attached = MAILS.attached(team, attach, profile=MAILS.profile.replace('tenant_id = "shop"', ""), scans=False)
     look_up = sync.look_up
     with monkeypatch.context() as patched:
-        patched.setattr(sync, "look_up", lambda *given: attached.map(profile=MAILS.profile) or look_up(*given))
+        patched.setattr(sync, "look_up", lambda *given, **_: attached.map(profile=MAILS.profile) or look_up(*given))
         attached.scan()
     attached.scan()
     assert attached.ours.execute("SELECT DISTINCT tenant_id FROM work_item").fetchall() == [("acme",)]

@@ -56,8 +56,8 @@ def test_a_scan_that_read_before_an_action_does_not_undo_it(attached: Attached, 
     attached.deny("unknown-1")
     worker.end()
 
-    def look_up_then_act(*arguments):
-        rows = look_up(*arguments)
+    def look_up_then_act(*arguments, **options):
+        rows = look_up(*arguments, **options)
         attached.act("unknown-1", "redrive")
         return rows
 
@@ -343,8 +343,8 @@ def test_a_change_that_a_scan_stores_during_an_action_makes_its_form_stale(team:
 def test_an_action_that_has_lost_its_lock_does_not_store_what_it_read(team: Team, attached, monkeypatch) -> None:
     form = attached.form("unknown-1", "verdict")
 
-    def move_after_the_reading(*arguments):
-        rows = look_up(*arguments)
+    def move_after_the_reading(*arguments, **options):
+        rows = look_up(*arguments, **options)
         holder = f"SELECT pid FROM pg_stat_activity WHERE usename = '{team.role}' AND state = 'idle in transaction'"
         team.run(f"SELECT pg_terminate_backend(pid, 5000) FROM ({holder}) h; UPDATE work_item SET fence = 9")
         attached.scan()

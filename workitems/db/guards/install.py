@@ -49,6 +49,7 @@ FILES = (
     "protocol/notes.sql",
     "protocol/project_lock.sql",
     "protocol/late_outcomes.sql",
+    "protocol/lookup_runs.sql",
     "protocol/providers.sql",
     "protocol/tombstones.sql",
     "features/retention/archive.sql",

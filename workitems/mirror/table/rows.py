@@ -1,7 +1,10 @@
 """Reads whole rows of the team's table by their keys."""
 
+import contextlib
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
+
+import psycopg
 
 from fencewatch.workitems.mirror.table.connection import Reads
 from fencewatch.workitems.mirror.table.profile import PARKED
@@ -9,6 +12,7 @@ from fencewatch.workitems.mirror.table.table import NO_TENANT, Table
 
 BY_INDEX = {"enable_seqscan": "off", "enable_bitmapscan": "off", "enable_sort": "off"}
 BY_PAGES = {**BY_INDEX, "enable_indexscan": "off"}
+SEARCH = "fencewatch.search"  # a profile's `why_not_…` may search its table while this setting is on
 _BY_KEY = {"enable_seqscan": "off", "enable_hashjoin": "off", "enable_mergejoin": "off"}
 OF_VIEW = {"statement_timeout": "30s"}  # a view cannot be read in slices, so it gets more time
 MOST_TENANT_BYTES, MOST_OPERATION_BYTES = 128, 2_500
@@ -82,8 +86,11 @@ class Item(NamedTuple):
         return is_same and row.tenant_id in (self.tenant_id, NO_TENANT)  # as in fencewatch.with_known_tenants
 
 
-def look_up(source: Reads, table: Table, keys: Collection[Key]) -> list[Row]:
-    """Return all rows that have one of these keys, and an identity that an item can have."""
+def look_up(source: Reads, table: Table, keys: Collection[Key], *, searches: bool = False) -> list[Row]:
+    """Return all rows that have one of these keys, and an identity that an item can have.
+
+    With `searches`, their reasons against a write include those that need a search of the table, if there is time.
+    """
     if not keys:
         return []
     # A profile may name columns without `t.`, so this query's own names have the prefix fencewatch_ to avoid a clash.
@@ -100,8 +107,11 @@ SELECT {", ".join(value[name] for name in Row._fields[:-2])},
  WHERE {has_identity(value["tenant_id"], value["operation_id"])}
 """
     settings: Mapping[str, str] = (OF_VIEW if table.is_view else _BY_KEY) | table.settings
-    found = source.read(statement, [list(column) for column in zip(*keys, strict=True)], settings)
-    return [Row._make(values) for values in found]
+    values = [list(column) for column in zip(*keys, strict=True)]
+    if searches and SEARCH in value["why_not"]:
+        with contextlib.suppress(psycopg.errors.QueryCanceled):  # a write searches again, in its own condition
+            return list(map(Row._make, source.read(statement, values, {**settings, SEARCH: "on"})))
+    return list(map(Row._make, source.read(statement, values, {**settings, SEARCH: "off"})))
 
 
 def has_identity(tenant_id: str, operation_id: str) -> str:

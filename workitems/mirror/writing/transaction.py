@@ -16,7 +16,7 @@ from fencewatch.workitems.db.interrupting import interrupt
 from fencewatch.workitems.mirror.table.catalog import Column
 from fencewatch.workitems.mirror.table.connection import SETTINGS, CannotWatch, connect
 from fencewatch.workitems.mirror.table.profile import WHY_NOT
-from fencewatch.workitems.mirror.table.rows import Key, Row, look_up
+from fencewatch.workitems.mirror.table.rows import SEARCH, Key, Row, look_up
 from fencewatch.workitems.mirror.table.table import NO_TENANT, Table, has_known_schema
 from fencewatch.workitems.mirror.writing import changes
 from fencewatch.workitems.mirror.writing.changes import TableRefused
@@ -24,6 +24,7 @@ from fencewatch.workitems.states import State
 
 # If this process freezes, the server ends its transaction, and so frees the row for the team's workers.
 _SETTINGS = SETTINGS | {"statement_timeout": "4s", "lock_timeout": "2s", "idle_in_transaction_session_timeout": "10s"}
+_SETTINGS |= {SEARCH: "on"}
 _DURABLE = "SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'"
 
 
@@ -76,7 +77,7 @@ class Transaction:
         # The lock may have waited for a migration.
         if cause := replace(table, is_known=has_known_schema(self, table)).read_only:
             raise CannotWatch(cause)
-        rows = look_up(self, table, [key])
+        rows = look_up(self, table, [key], searches=True)
         if rows and self._missed_lock:
             raise TableRefused("row security lets the role read the row, but not update it")
         return rows
@@ -122,7 +123,7 @@ class Transaction:
         statement = f"UPDATE {table.name} t SET {set_list} WHERE {' AND '.join(conditions)}"
         changed = self._connection.execute(statement.encode(), [*row.key, *seen]).rowcount
         self._connection.execute("SET CONSTRAINTS ALL IMMEDIATE")  # so that the commit has nothing left to refuse
-        after = look_up(self, table, [tuple(row.key[: len(table.found_by)])])
+        after = look_up(self, table, [tuple(row.key[: len(table.found_by)])], searches=True)
         if len(after) == 1 and not changed and seen != [getattr(after[0], name) for name in names]:
             raise TableRefused("the row's claim has changed", because="changed_meanwhile")
         if len(after) == 1 and not changed and after[0].why_not.keys() & barred:

@@ -2,7 +2,7 @@
 -- what the policies in operations/batches.sql let the signed context see.
 
 -- Return the present outcome of a batch's items between two places (batch_outcomes.py explains them), and when
--- a lookup counted its effects. A worker's late report counts for more than the decision that ended the item without it.
+-- a lookup counted their effects. A worker's late report outweighs the decision that ended the item without it.
 CREATE OR REPLACE FUNCTION fencewatch.item_outcomes(of_batch uuid, first_place int, last_place int)
 RETURNS TABLE (place int, outcome text, counted_at timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$

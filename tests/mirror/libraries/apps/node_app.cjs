@@ -19,7 +19,7 @@ async function pay (id, payload) {
 async function pgBoss (library) {
   const boss = new (library.PgBoss ?? library.default)({ connectionString, supervise: false, schedule: false, max: 2 })
   await boss.start()
-  const queues = role === 'worker' ? [...Array(Number(concurrency)).fill('pay'), 'pay-or-letter'] : []
+  const queues = role === 'worker' ? [...Array(Number(concurrency)).fill('pay'), 'pay-or-letter', 'pay-once'] : []
   for (const queue of queues) {
     await boss.work(queue, { pollingIntervalSeconds: 0.5 }, ([job]) => pay(job.id, job.data))
   }
@@ -37,7 +37,7 @@ function graphileWorker (library) {
     concurrency: Number(concurrency),
     taskList: { pay: task },
     parsedCronItems: [],
-    noHandleSignals: true,
+    noHandleSignals: !process.env.IMPATIENT,
     preset: { worker: { pollInterval: 200, minResetLockedInterval: 200, maxResetLockedInterval: 300 } }
   })
 }
@@ -47,7 +47,10 @@ async function main () {
   const starting = (name.startsWith('pg-boss') ? pgBoss : graphileWorker)(library)
   if (role === 'worker') {
     return process.once('SIGTERM', async () => {
-      (await starting).stop()
+      const running = await starting
+      if (!process.env.IMPATIENT) running.stop()
+      else if (name.startsWith('graphile')) setTimeout(process.kill, 5500, process.pid) // it ignores a second signal for 5 s
+      else running.stop({ graceful: false })
       setImmediate(console.log, 'stopping')
     })
   }

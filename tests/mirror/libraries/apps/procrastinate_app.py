@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import os
 from concurrent.futures import ThreadPoolExecutor
 
 import paying
@@ -24,7 +25,12 @@ async def main() -> None:
     concurrency = int(paying.CONCURRENCY)
     asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(concurrency + 1))
     async with app.open_async():
-        await app.run_worker_async(concurrency=concurrency, update_heartbeat_interval=2, fetch_job_polling_interval=0.2)
+        await app.run_worker_async(
+            concurrency=concurrency,
+            update_heartbeat_interval=2,
+            fetch_job_polling_interval=0.2,
+            shutdown_graceful_timeout=0.1 if "IMPATIENT" in os.environ else None,
+        )
 
 
 logging.basicConfig(level=logging.INFO)
