@@ -158,7 +158,7 @@ def test_each_reply_to_a_lookup_gets_the_verdict_that_it_proves(folder, team, sy
     assert folder.ask("SELECT FROM double_effect") == []
     (folder.path / "other.toml").write_text(sections["unmatched"] + sections["twelve"])
     said = folder.refusal(*trial)
-    assert ('match = { "key" = "{key}" }  # if' in said, "paging = { size = N }" in said) == (True, True)
+    assert ('match = { "metadata.ref" = "{key}" }  # if' in said, "paging = { size = N }" in said) == (True, True)
     (folder.path / "other.toml").write_text(sections["absent"].replace("key", "kee"))
     assert "names kee, which is no column" in folder.refusal(*trial)
 

@@ -57,9 +57,6 @@ def test_a_rescue_by_procrastinate_is_counted_and_its_retry_during_a_last_lookup
         (folder.path / "job-types.toml").write_text(LOOKUP)
         running = folder.attach("--url", team.url, "--user=ada", "--user=ben", "--job-types=job-types.toml")
         ada, ben, page = running.user("ada"), running.user("ben"), folder.page(dead)
-        assert "May have acted" in ada.text(folder.page(stalled)).replace("may have", "May have")
-        queue.work_off(queue.retry(stalled))
-
         wait_until(lambda: ada.form(page, "redrive"), what="the lookup says that it did not happen")
         assert ada.send(ada.form(page, "redrive")).status_code == 303
         payments.append(dead)
@@ -67,8 +64,9 @@ def test_a_rescue_by_procrastinate_is_counted_and_its_retry_during_a_last_lookup
         assert ben.send(ben.form("/requests/", "agree")).status_code == 409
         assert "Cancel it now" in ada.text(page)
         ada.act(page, "abandon")
-        queue.work_off(queue.enqueue())
 
+        assert "may have acted" in ada.text(folder.page(stalled)).lower()
+        queue.work_off(queue.retry(stalled))
         wait_until(lambda: "1 item of pay happened twice" in ada.text(), what="the double is reported")
         wait_until(lambda: queue.of(dead) == "succeeded", what="the next lookup ends the cancelled job")
         assert (payments.count(stalled), payments.count(dead)) == (2, 1)
