@@ -20,8 +20,9 @@ from fencewatch.workitems.features.readiness.inventory import inventory
 from fencewatch.workitems.jobs.registration.job_type_table import difference
 from tests.factories.actions import act, age_items, seen
 from tests.factories.items import add_job_type, guard_off, row
+from tests.factories.late_outcomes import doubles
 from tests.factories.people import add_person, signed_in
-from tests.factories.plain_worker import COMPLETE, claimed_by, quarantined_by, swept
+from tests.factories.plain_worker import CLAIM, COMPLETE, claimed_by, quarantined_by, swept
 from tests.factories.second_person import request_verb
 from tests.fixtures.processes import wait_until
 
@@ -224,6 +225,27 @@ def test_an_approval_keeps_its_payload_check_through_the_last_lookup(
     monkeypatch.setattr(actions, "_pause", running.step)
     answer = actions.decide_request(Caller(user_id=pit.pk), request, "agree", reason="read it", token=uuid4())
     assert answer.state_now == row(tenant)["state"] == state
+
+
+@pytest.mark.parametrize("end", ["succeeded", "failed_terminal"])
+@pytest.mark.parametrize("is_taken_over", [True, False])
+def test_a_row_that_a_worker_takes_over_is_counted_and_a_plain_retry_is_not(
+    keeper, system, foreign, superuser, tenant, is_taken_over, end
+):
+    system.answers(200, [{"id": f"re_{number}", "job": "op-1", "status": "paid"} for number in (1, 2)])
+    running = keeper(FILE.replace("not_found =", 'match.job = "{operation_id}"\nnot_found ='))
+    key = claimed_by(foreign, tenant)
+    with guard_off(superuser):
+        change = (
+            "lease_expires_at = now()"
+            if is_taken_over
+            else "state = 'queued', lease_expires_at = NULL, lease_owner = NULL"
+        )
+        superuser.execute(f"UPDATE work_item SET {change}")
+    key["fence"] = foreign.execute(CLAIM, key).fetchone()[2]
+    assert foreign.execute(COMPLETE.replace("'succeeded'", f"'{end}'"), key).rowcount == 1
+    until(running, lambda: not superuser.execute("SELECT FROM reconcile_run WHERE ended_at IS NULL").rowcount)
+    assert doubles(superuser) == ([(2, True)] if is_taken_over else [])
 
 
 def test_a_name_that_code_has_is_refused_before_any_change(read, superuser):

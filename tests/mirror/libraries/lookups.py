@@ -1,5 +1,7 @@
 """A job types file with a lookup at the contract's bank."""
 
+from datetime import UTC, datetime, timedelta
+
 import pytest
 
 from fencewatch.dashboard.services import actions
@@ -22,5 +24,10 @@ def declare_lookup(on_call: OnCall, bank: Bank, job_type: str, monkeypatch: pyte
         remembers_records = "365d"
         unique_across_tenants = true
     """
+    if "succeed" not in on_call.attached.table.profile.write:  # its queue deletes each success
+        bank.payments.append("earlier")
+        text += (
+            'known_success = { operation_id = "earlier", at = ' + f"{datetime.now(UTC).date() - timedelta(days=30)} }}"
+        )
     on_call.keeper = Keeper(on_call.attached, text).ask
     monkeypatch.setattr(actions, "_pause", on_call.keeper)

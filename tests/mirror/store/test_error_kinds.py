@@ -4,6 +4,7 @@ import csv
 import io
 import logging
 import re
+from importlib import import_module
 from urllib.parse import urlencode
 
 import pytest
@@ -12,6 +13,7 @@ from django.urls import reverse
 from fencewatch.workitems.features.alerting.metrics.exposition import exposition
 from fencewatch.workitems.features.alerting.notifications.notifier import waiting_work
 from fencewatch.workitems.mirror.table.connection import SETTINGS
+from fencewatch.workitems.mirror.writing import transaction
 from tests.factories.api_client import api_of
 from tests.fixtures.attach_folder import _form
 from tests.mirror.attached import Attached
@@ -104,6 +106,32 @@ def test_items_without_an_error_kind_get_one_and_keep_their_verdicts_and_assignm
     page = attached.ada.get(f"/causes/?{urlencode(causes(attached, 'filters')['unknown', 'timeout'])}")
     assert attached.send(_form(page.text, "/leave/")).status_code == 303
     assert [state for (state, _), people in causes(attached, "assignments").items() if people] == ["quarantined"]
+
+
+def test_an_upgrade_gives_listed_rows_their_finer_kinds(team: Team, attach) -> None:
+    attached = MAILS.attached(team, attach, FAILED)
+    with attached.ours.transaction():
+        attached.ours.execute("SET LOCAL ROLE fencewatch_owner; SET LOCAL fencewatch.syncs = 'on'")
+        attached.ours.execute("UPDATE work_item SET fault = 'other error', state = state")
+    attached.scan()
+    assert {kind for _, kind in causes(attached)} == {"other error"}
+    attached.ours.execute(import_module("fencewatch.workitems.migrations.0049_finer_error_kinds").RELABEL)
+    attached.scan()
+    assert causes(attached) == CAUSES
+
+
+def test_a_reason_that_searches_is_skipped_by_scans_and_its_timeout_stops_only_the_write(
+    team: Team, attach, monkeypatch
+):
+    search = "current_setting('fencewatch.search', true) = 'on' AND (SELECT pg_sleep(c.id) IS NULL FROM copies c)"
+    profile = MAILS.reading(f"""why_not_requeue = "CASE WHEN {search} THEN 'It has a copy' END" """)
+    attached = MAILS.attached(team, attach, "CREATE TABLE copies AS SELECT 60 AS id", profile=profile)
+    monkeypatch.setitem(transaction._SETTINGS, "statement_timeout", "1s")
+    attached.let_settle()
+    attached.deny("4")
+    assert attached.send(attached.form("4", "redrive")).status_code == 503
+    attached.act("4", "abandon")
+    assert attached.items()["4"] == "failed_terminal"
 
 
 def test_a_profiles_reason_against_a_write_replaces_the_form_while_it_holds(team: Team, attach) -> None:

@@ -267,6 +267,13 @@ def test_text_that_looks_like_json_in_another_row_stops_no_lookup(start, team, p
     assert state(team) == "succeeded"
 
 
+@pytest.mark.parametrize("column", ["created_at", "first_seen"])
+def test_a_row_is_as_old_as_the_earliest_time_in_a_column_of_any_name(start, team, column):
+    team.run(f"ALTER TABLE work_item ADD {column} timestamptz DEFAULT now() - interval '400 days'")
+    attached, _ = start()
+    assert "older than remembers_records" in attached.text(attached.page("ch_1"))
+
+
 def test_a_found_effect_is_audited_even_if_the_table_refuses_the_success(start, team, provider):
     attached, _ = start("quarantined")
     request(attached, "approve")

@@ -216,7 +216,7 @@ def _first_allowed(row: Row, verbs: Sequence[str], refusals: Sequence[str], matt
             return _wait(row, _WAIT_FOR[because], matters, barred=barred[:place])
     if len(refusals) == len(verbs):
         return _wait(row, "elsewhere", matters, barred=barred)
-    return Step(code=verbs[len(refusals)], owner=row.next_owner, barred=barred)
+    return Step(code=verbs[len(refusals)], owner="On-call" if matters.has_alarm else row.next_owner, barred=barred)
 
 
 def _is_settling(row: Row, matters: _Matters) -> bool:
