@@ -82,6 +82,16 @@ GUZZLE = (
 REFUNDED, UNKNOWN = "Charge ch_jane has already been refunded.", "No such charge: 'ch_jane'"
 REFUSED, LATE = raised("ConnectionError", "[Errno 111] Connection refused"), raised("ReadTimeout", "Read timed out.")
 NO_ROUTE = raised("ConnectTimeout", "Connection to pay.example timed out. (connect timeout=5)")
+LOST = (
+    *("Invalid response body while trying to fetch https://pay.example: Premature close", "aborted"),
+    *("stream has been aborted", "Connection terminated unexpectedly", "Connection prematurely closed BEFORE response"),
+    *(
+        "use of closed network connection",
+        "stream error: stream ID 3; INTERNAL_ERROR",
+        "Lost connection to MySQL server",
+    ),
+    "attempt 1: status 429; attempt 2: connection reset by peer",
+)
 # Failures whose calls may have acted, and failures of the same programs whose calls cannot have.
 MAY_HAVE_ACTED = {
     node_error(
@@ -102,6 +112,10 @@ MAY_HAVE_ACTED = {
     OBAN.format("%Mint.TransportError{reason: :closed}"): "PerformError, connection lost",
     'Post "https://pay.example/jane": EOF': "connection lost",
     "Stuck job rescued by JobRescuer": "worker lost",
+    **dict.fromkeys(LOST, "connection lost"),
+    "java.io.IOException: stream was reset: CANCEL": "IOException, connection lost",
+    "context deadline exceeded\ndial tcp 10.0.0.1:443: i/o timeout": "timeout",
+    "Request timed out (connect_timeout=5, timeout=30)": "timeout",
     "java.net.SocketTimeoutException: Read timed out": "SocketTimeoutException",
     GUZZLE.format("52: Empty reply from server"): "ConnectException, connection lost",
     json.dumps({"exception_class": "EOFError", "message": "end of file reached"}): "EOFError, connection lost",
@@ -113,6 +127,8 @@ CANNOT_HAVE_ACTED = {
     node_error("bad jane", input={"code": "JANE_DOE"}): "TypeError",
     "Cannot read properties of undefined (reading 'id')": "null pointer",
     UNKNOWN: "not found",
+    node_error("unknown coupon", code="jane_doe"): "TypeError",
+    "dial tcp 10.0.0.1:443: i/o timeout": "connect timeout",
     traceback_of(REFUSED): "ConnectionError, connection refused",
     traceback_of(NO_ROUTE, TimeoutError("timed out")): "ConnectTimeout",
     traceback_of(raised("InvalidRequestError", UNKNOWN)): "InvalidRequestError",

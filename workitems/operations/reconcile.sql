@@ -244,8 +244,9 @@ BEGIN
         of_verdict := 'cannot_tell';
     END IF;
     run.evidence := proof;
+    PERFORM fencewatch.note_effects_found(run)
+      WHERE run.owner = of_owner AND (of_verdict = 'happened' OR proof ->> 'answer' = 'pending');
     IF of_verdict = 'happened' AND run.owner = of_owner THEN
-        PERFORM fencewatch.note_effects_found(run);
         -- A change of the row, or a newer run, may have ended this one. Its item's page still shows the finding.
         UPDATE fencewatch.reconcile_run r SET outcome_code = code, evidence = proof
          WHERE r.run_id = of_run AND r.ended_at IS NOT NULL AND r.evidence IS NULL;

@@ -76,9 +76,8 @@ BEGIN
     RETURN state_now;
 END $$;
 
--- Record what any kind of lookup has found, even if its verdict comes too late to count: a double effect, and the
--- alarm that the row of an attached table may act again. A recount may have found the effect of a run that is under
--- way. After such a run, only a lookup that cannot count needs the alarm, because no recount would show the double.
+-- Record the effects, finished or pending, that any kind of lookup has found, even if its verdict comes too late to
+-- count: a double effect, and the alarm that the row of an attached table acts again.
 CREATE OR REPLACE FUNCTION fencewatch.note_effects_found(run fencewatch.reconcile_run) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
@@ -91,10 +90,17 @@ BEGIN
     PERFORM fencewatch.keep_double_effect(item.op_digest, item.tenant_digest, item.job_type, effects)
       WHERE FOUND AND effects > 1;
     IF item.state = 'queued'
-       OR run.purpose IS DISTINCT FROM 'recount' AND item.state = 'claimed'
-       OR run.purpose IS DISTINCT FROM 'recount' AND effects IS NULL AND item.state = 'succeeded'
-          AND item.attempts > (SELECT max(e.attempts) FROM fencewatch.work_event e
-                                WHERE e.item_id = item.item_id AND e.fence <= run.fence) THEN
+       OR (CASE WHEN run.purpose = 'recount'
+                -- A recount may have found the effect of the rerun itself. A pending one beside it is reported once.
+                THEN fencewatch.open_records(run.evidence) > 1
+                     AND NOT EXISTS (SELECT FROM fencewatch.reconcile_run r
+                                      WHERE r.item_id = run.item_id AND r.fence = run.fence
+                                        AND fencewatch.open_records(r.evidence) > 1)
+                -- After a rerun, only a lookup that cannot count needs the alarm. Otherwise a recount follows.
+                ELSE item.state = 'claimed'
+                     OR item.state = 'succeeded' AND effects IS NULL
+                        AND item.attempts > (SELECT max(e.attempts) FROM fencewatch.work_event e
+                                              WHERE e.item_id = item.item_id AND e.fence <= run.fence) END) THEN
         UPDATE fencewatch.mirrored_row m SET alarm = 'already_happened', alarm_at = clock_timestamp()
          WHERE m.item_id = item.item_id;
     END IF;

@@ -45,7 +45,12 @@ _STACK_OR_URL = re.compile(
     re.MULTILINE,
 )
 _ATOM = re.compile(r"\{:error, :([a-z_]{1,40})\}|\breason: :([a-z_]{1,40})\b")  # Elixir's error codes
-_OWN_CODE = re.compile(r"[a-z]{1,20}(?:_[a-z]{1,20}){1,5}|[A-Z]{1,20}(?:_[A-Z]{1,20}){1,5}")
+# A `code` may also be a coupon's or a customer's, so it needs a word that tells of an error.
+_OWN_CODE = re.compile(
+    r"(?=(?:.*_)?(?:err|error|invalid|incorrect|missing|required|declined|denied|expired|failed|exceeded|insufficient"
+    r"|not|too|disputed)(?:_|$))[a-z]{1,20}(?:_[a-z]{1,20}){1,5}",
+    re.IGNORECASE | re.ASCII,
+)
 _ELEMENT = re.compile(r'"((?:[^"\\]|\\.)*+)"?|([^,{}"]+)', re.DOTALL)
 _MEMBER = re.compile(r'"(\w+)" ?: ?(?:"((?:[^"\\]|\\.)*+)|([0-9]+))')
 _TEXT_MEMBERS = (
@@ -65,8 +70,10 @@ _STATUS = re.compile(
 _SMTP_STATUS = re.compile(
     r"(?i:\bsmtp[a-z]{0,30}(?: error| code| status)?)[ :(]{1,3}([45][0-9]{2})\b|\b([45][0-9]{2})[ -][45]\.[0-9]\.[0-9]"
 )
-_ALREADY_DONE = r"already.(?:been.)?(?:refunded|captured|paid|sent|processed|charged)"
-_CONNECT_TIMEOUT = r"connect.?(?:timed?.?out|etimedout)|opentimeout|dial tcp[^\n]{0,200}?timeout"
+_ALREADY_DONE = r"already.(?:been.)?(?:refunded|captured|paid|sent|processed|charged(?!.back))"
+_CONNECT_TIMEOUT = r"connect.?(?:timed?.?out(?!=)|etimedout)|opentimeout|dial tcp[^\n]{0,200}?timeout"
+_LATE_TIMEOUT = r"(?:read|write|operation).?timed?.?out(?!=)|deadline"
+_BARE_TIMEOUT = r"(?:[\w.]{1,60}: )?(?:timed out|etimedout)"
 # These divide one class. After the first group a call may have acted, so it outweighs the second anywhere in a chain.
 _DOUBTFUL = {
     "HTTP 502": r"bad gateway",
@@ -74,11 +81,12 @@ _DOUBTFUL = {
     "HTTP 504": r"gateway time-?out",
     "timeout": r"timed?[ _-]?out(?!=)|deadline.?exceeded",
     "connection lost": (
-        r"connection.?(?:was )?(?:forcibly )?(?:reset|closed|aborted|lost|broken)|econnreset|\bepipe|broken pipe"
+        r"connection.?(?:was )?(?:[a-z]{1,12}ly )?(?:reset|closed|aborted|lost|broken|terminated)|econnreset|\bepipe"
+        r"|broken pipe|lost connection|closed network connection|premature close|stream (?:error|was reset|has been abort)"
         r"|socket (?:hang up|closed)|other side closed|und_err_socket|reason: :closed|\{:error, :closed\}"
         r"|(?:server|remote end) (?:closed|disconnected)|empty reply|failed to respond|incomplete.?read"
         r"|(?:: |unexpected )eof\b|end of (?:file reached|file from server|stream)|ended prematurely|goaway"
-        r"|curl error (?:18|52|55|56)\b|^(?:typeerror: )?terminated$"
+        r"|curl error (?:18|52|55|56)\b|^(?:[a-z]{0,20}error: )?(?:terminated|aborted)$"
     ),
     "server error": r"internal (?:server )?error|unknown error occurred|something went wrong",
     "worker lost": r"stuck job rescued",
@@ -87,7 +95,7 @@ _HARMLESS = {
     "rate limit": r"rate.?limit|too many requests|throttl",
     "connection refused": r"connection.?refused|econnrefused|curl error 7\b",
     "host not found": (
-        r"\benotfound|eai_again|getaddrinfo|no such host|name resolution|service not known|nxdomain|not resolve host"
+        r"\benotfound|eai_again|getaddrinfo|no such host|name resolution|service not known|nxdomain|(?:not|failed to) resolve"
     ),
     "certificate error": r"\bx509: |certificate.verify.failed|self.signed.cert|certificate has expired",
 }
@@ -171,7 +179,9 @@ def _of_call(lines: list[str]) -> str:
     whole = "\n".join(lines).lower()
     found = [kind for kind in map(_of_line, lines) if kind]
     # Libraries wrap a bare "timed out" in the error that says when it happened.
-    if re.search(_CONNECT_TIMEOUT, whole) and not re.search(r"(?:read|write|operation).?timed?.?out(?!=)", whole):
+    timeouts = [line for line in whole.splitlines() if re.search(_DOUBTFUL["timeout"], line)]
+    told = [line for line in timeouts if not re.fullmatch(_BARE_TIMEOUT, line.strip())]
+    if told and all(re.search(_CONNECT_TIMEOUT, line) and not re.search(_LATE_TIMEOUT, line) for line in told):
         found = ["connect timeout" if kind == "timeout" else kind for kind in found]
     doubtful = [kind for kind in found if kind in (*_DOUBTFUL, "already done") or kind.startswith("HTTP 5")]
     return next(iter(doubtful or found), "") or _first(_WITHOUT_CAUSE, whole)
@@ -182,7 +192,9 @@ def _of_line(text: str) -> str:
         return "already done"
     for protocol, pattern in (("SMTP", _SMTP_STATUS), ("HTTP", _STATUS)):
         if status := pattern.search(text):
-            return f"{protocol} {''.join(status.groups(''))}"
+            number = "".join(status.groups(""))
+            is_lost = not number.startswith("5") and re.search(_DOUBTFUL["connection lost"], text.lower())
+            return "connection lost" if is_lost else f"{protocol} {number}"
     return _first(_DOUBTFUL | _HARMLESS, text)
 
 

@@ -104,14 +104,36 @@ def test_a_column_speaks_for_several_attempts_only_if_the_file_says_so(ask, syst
     assert ask(BY_KEY + EVERY_ATTEMPT, known, of=row(key="k", attempts=2)).verdict == NO
 
 
-def test_a_column_beside_the_operation_id_is_an_account_until_the_file_declares_it(ask, provider):
-    text = MATCHED.replace("charge={operation_id}", "charge={key}")
-    provider.refund("ch_1", by="op-2")
-    known, paid, unpaid = row("op-0", key="op-0", age=DAY), row("op-2", key="ch_1"), row(key="ch_2")
-    assert EVERY_ATTEMPT.strip() in ask(text, known, of=unpaid).evidence["advice"]
-    assert ask(text + EVERY_ATTEMPT, known, of=unpaid).verdict == NO
-    counts = [ask(one, known, of=paid).evidence.get("effects_found") for one in (text, text + EVERY_ATTEMPT)]
-    assert counts == [None, 1]
+@pytest.mark.parametrize(
+    ("line", "attempts", "known_key", "verdict", "effects"),
+    [
+        ("", 2, "2", DOUBT, None),  # the column may be the attempt's number, which a success can share
+        ("", 1, "2", NO, None),
+        ("", 1, "3", DOUBT, None),
+        ('account = ["key"]', 2, "2", NO, 1),
+        ('account = ["key"]', 2, "3", DOUBT, 1),
+        (EVERY_ATTEMPT, 2, "3", NO, 1),
+    ],
+)
+def test_a_column_beside_the_operation_id_has_the_role_that_the_file_declares(
+    ask, provider, line, attempts, known_key, verdict, effects
+):
+    text, known = MATCHED.replace("?charge", "?of={key}&charge") + line, row("op-0", key=known_key, age=DAY)
+    provider.refund("op-2")
+    unpaid, paid = (ask(text, known, of=row(one, key="2", attempts=attempts)) for one in ("op-1", "op-2"))
+    assert (unpaid.verdict, paid.evidence.get("effects_found")) == (verdict, effects)
+
+
+@pytest.mark.parametrize(("own", "verdict"), [((404, {}), NO), ((200, FAILED), DOUBT)])
+def test_a_success_that_has_failed_since_tests_the_address_but_not_the_statuses(ask, system, own, verdict):
+    replies(system, own, (200, PAID | {"status": "failed"}))
+    assert ask(ONE, OLDER).verdict == verdict
+
+
+def test_a_list_like_stripes_that_is_filtered_by_the_marker_needs_an_earlier_success(ask, system):
+    replies(system, *((200, {"object": "list", "data": data, "has_more": False}) for data in ([], [PAID])))
+    texts = [MATCHED.replace("charge=", name) + 'not_found_text = "has_more"' for name in ("charge=", "reference=")]
+    assert [ask(text, NEWER).verdict for text in texts] == [NO, DOUBT]
 
 
 @pytest.mark.parametrize(
@@ -242,7 +264,10 @@ def test_a_list_that_may_be_partial_or_behind_proves_nothing(ask, system, around
         ("", 0, {}, DOUBT),
         ("", 12, {}, DOUBT),
         ("", 12, {"has_more": False}, NO),
-        ("", 12, {"hasMore": False}, NO),
+        ("", 12, {"hasMore": False, "end_cursor": "a"}, NO),
+        ('paging = "none"', 12, {"account": 1234}, NO),
+        ('paging = "until an empty page"', 0, {"has_more": True}, DOUBT),
+        ('paging.next = "cursor"', 12, {"cursor": "", "has_more": True}, DOUBT),
         ("paging.size = 12", 11, {}, NO),
         ("paging.size = 12", 12, {}, DOUBT),
         ('paging.next = "page.follows"', 12, {}, NO),
@@ -281,9 +306,17 @@ def test_a_status_in_a_list_of_parts_counts_only_if_all_agree(ask, system, step,
     assert ask(MATCHED + f'status_field = "refund.transactions.{step}.status"', OLDER).verdict == verdict
 
 
-def test_a_match_in_a_list_of_parts_reads_all_of_them(ask, system):
-    system.answers(200, [PAID | {"lines": [{"ref": "op-2"}, {"ref": "op-1"}]}])
-    assert ask(LIST + 'match."lines.0.ref" = "{operation_id}"').verdict == YES
+@pytest.mark.parametrize(("step", "verdict"), [("*", YES), ("1", YES), ("0", DOUBT)])
+def test_a_match_by_an_index_counts_only_there_and_doubts_the_value_elsewhere(ask, system, step, verdict):
+    own = [PAID | {"lines": [{"7": "op-2"}, {"7": "op-1"}]}]
+    replies(system, (200, own), (200, [PAID | {"lines": [{"7": "op-0"}] * 2}]))
+    assert ask(LIST + f'paging = "none"\nmatch."lines.{step}.7" = "{{operation_id}}"', OLDER).verdict == verdict
+
+
+def test_an_effect_is_in_doubt_while_a_part_may_be_on_the_next_page(ask, system):
+    system.answers(200, {"items": [PAID | {"transfer": "t1"}], "has_more": True})
+    answer = ask(MATCHED + 'effect_field = "transfer"', of=row("op-0"))
+    assert (answer.verdict, answer.evidence["open_records"]) == (DOUBT, 1)
 
 
 @pytest.mark.parametrize(

@@ -42,9 +42,12 @@ def try_it(read, system):
         ),
         (
             "{account_id}/refunds?job={key}",
-            lambda asked, is_paid: {"data": [record(asked)] if is_paid else [], "meta": {"next_cursor": None}},
+            lambda asked, is_paid: {
+                "data": [record(asked)] if is_paid else [],
+                "meta": {"cursor": "", "next_cursor": None},
+            },
             {'list_field = "data"', 'match = { "metadata.job" = "{key}" }', 'same_for_all_attempts = ["key"]'}
-            | {'paging = { next = "meta.next_cursor" }'},
+            | {'paging = { next = "meta.next_cursor" }', 'account = ["account_id"]'},
         ),
         (
             "events?tag={operation_id}",

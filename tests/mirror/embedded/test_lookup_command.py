@@ -82,7 +82,12 @@ CASES = {
         MATCHED + 'paging = "none"\nknown_success = { key = "named-0", at = 2020-01-01 }',
         *((200, {"items": []}), NO, "It did not happen"),
     ),
-    "copied": (MATCHED + 'effect_field = "mail"', (200, {"items": COPIES, "next": "/2"}), YES, "It happened"),
+    "copied": (
+        MATCHED + 'effect_field = "mail"\npaging = "until an empty page"',
+        (200, {"items": COPIES, "next": "/2"}),
+        YES,
+        "It happened",
+    ),
     "unsent": (MATCHED + 'paging = "until an empty page"', (200, {"items": [], "next": "/2"}), NO, "It did not happen"),
     "redriven": (MATCHED, (200, {"items": [FAILED, PAID]}), YES, "It happened"),
     "twin": (ONE, (200, PAID), DOUBT, "another row has the same key"),

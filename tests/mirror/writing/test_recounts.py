@@ -102,14 +102,25 @@ def test_a_late_call_is_counted_after_a_lookup_has_ended_a_row_with_several_atte
     assert doubles(attached.ours) == [(2, True)]
 
 
-@pytest.mark.parametrize("has_paid", [True, False])
-def test_a_rescued_row_whose_effect_is_found_raises_an_alarm_while_it_waits(start, team, provider, has_paid):
+@pytest.mark.parametrize(("status", "alarms"), [("succeeded", ALARM), ("pending", ALARM), ("failed", {})])
+def test_a_rescued_row_whose_effect_is_found_raises_an_alarm_while_it_waits(start, team, provider, status, alarms):
     attached, keeper = start("claimed")
-    if has_paid:
-        provider.refund("ch_1")
+    provider.refund("ch_1", status=status)
     retry(team)
     count(attached, keeper)
-    assert attached.alarms() == (ALARM if has_paid else {})
+    assert attached.alarms() == alarms
+
+
+def test_a_pending_effect_beside_that_of_a_rerun_raises_one_alarm(start, team, provider):
+    attached, keeper = start("claimed")
+    provider.refund("ch_1", status="pending")
+    work(team, provider)
+    count(attached, keeper)
+    assert attached.alarms() == ALARM
+    assert "One call is still pending at the provider" in attached.text(attached.page("ch_1"))
+    attached.ours.execute("UPDATE mirrored_row SET alarm = NULL, alarm_at = NULL")
+    keeper.recount()
+    assert attached.alarms() == {}
 
 
 def test_the_effect_of_the_rerun_itself_raises_no_alarm(start, team, provider):
@@ -193,6 +204,21 @@ def test_a_count_from_before_a_rerun_is_not_done_once(start, team, provider):
     work(team, provider)
     attached.scan()
     attached.run_batches()
+    assert "1 Done, not checked for a double" in attached.text(f"/batches/{batch}/")
+
+
+def test_the_count_of_a_lookup_that_ended_an_item_does_not_outlast_a_rerun(start, team, provider):
+    attached, keeper = start("unknown")
+    provider.refund("ch_1")
+    batch = attached.start_batch("reconcile", ["ch_1"])
+    while batches.standing(attached.ours, batch)[0] != "ended":
+        attached.run_batches()
+        keeper.ask()
+    assert "1 Done once" in attached.text(f"/batches/{batch}/")
+    retry(team)
+    attached.scan()
+    work(team, provider)
+    attached.scan()
     assert "1 Done, not checked for a double" in attached.text(f"/batches/{batch}/")
 
 

@@ -49,7 +49,7 @@ def on_columns(columns: Collection[str]) -> str:
     names = sorted(columns)
     return (
         f"If no attempt changes {' or '.join(names)}, write same_for_all_attempts = {json.dumps(names)}."
-        " Leave out a column that names an account"
+        " List a column that names an account in account = [...] instead"
     )
 
 

@@ -70,9 +70,14 @@ def lines_to_add(job_type: str, look_up: LookUp, successes: Sequence[Sample], ma
         yield from _on_paging([*successes, made_up])
     if not reader.effect_field and (path := _shared_by_parts(successes)):
         yield f'effect_field = "{path}"  # if records with the same value here are one effect'
-    if columns := sorted(name for name in reader.ownership.undeclared if not _ACCOUNT.fullmatch(_last_word(name))):
-        declared = look_up.placeholders - reader.ownership.undeclared - {"tenant_id", "operation_id"}
-        yield f"same_for_all_attempts = {json.dumps(sorted({*columns, *declared}))}  # if no attempt changes them"
+    owner = reader.ownership
+    accounts = {name for name in owner.undeclared & owner.account if _ACCOUNT.fullmatch(_last_word(name))}
+    if accounts:
+        declared = owner.account - owner.undeclared - {"tenant_id"}
+        yield f"account = {json.dumps(sorted(accounts | declared))}  # if they say whose records are searched"
+    if columns := owner.undeclared - accounts:
+        declared = owner.placeholders - owner.undeclared - owner.account - {"operation_id"}
+        yield f"same_for_all_attempts = {json.dumps(sorted(columns | declared))}  # if no attempt changes them"
 
 
 def warning_on_kind(job_type: str, successes: Sequence[Sample]) -> str:
@@ -118,6 +123,7 @@ def _on_paging(samples: Sequence[Sample]) -> Iterator[str]:
         return
     around = [one for reply, _ in lists for one in _leaves(json_of(reply)) if not _entry_of(one[0])]
     nexts = [_path(steps) for steps, _ in around if any(_NEXT.fullmatch(_last_word(str(step))) for step in steps)]
+    nexts.sort(key=lambda path: not re.search("next|more", path, re.IGNORECASE))  # a cursor may be this page's own
     asked = [((name,), value) for name, value in lists[0][0].request.url.params.items()]
     sizes = [str(one) for steps, one in around + asked if _SIZE.fullmatch(_last_word(_path(steps)))]
     if any(not listed and has_further_page(reply, 0) for reply, listed in lists):

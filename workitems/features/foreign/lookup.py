@@ -5,10 +5,10 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 
 from fencewatch.workitems.features.foreign import advice
-from fencewatch.workitems.features.foreign.replies import Finding, Reader
+from fencewatch.workitems.features.foreign.replies import Finding, Reader, doubted
 from fencewatch.workitems.features.foreign.rows import Row, Rows, Values
 from fencewatch.workitems.features.foreign.sources import SourceError
-from fencewatch.workitems.jobs.providers.lookup_rules import EFFECTS, OPEN_RECORDS, why_404_is_no_absence
+from fencewatch.workitems.jobs.providers.lookup_rules import EFFECTS, why_404_is_no_absence
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell
 from fencewatch.workitems.mirror.table.table import NO_TENANT
 from fencewatch.workitems.states import Verdict
@@ -46,14 +46,14 @@ class LookUp:
             # if the answer is unclear, because the queue may delete that row before the next lookup.
             rows.note_twin(row)
             if named_by and all(map(row.values.get, names)) and rows.is_shared(row, names):
-                doubt = _doubt(found, f"another row has the same {named_by}", advice.MATCH)
+                doubt = doubted(found.answer, f"another row has the same {named_by}", advice.MATCH)
                 return replace(doubt, evidence={**doubt.evidence, "shared": named_by})
             if is_unclear:
                 return found.answer
             is_absent = found.answer.verdict == Verdict.DID_NOT_HAPPEN
             answer = self._proved(found, row, rows) if is_absent else self._counted(found, row, rows)
         except SourceError as error:
-            return found.answer if is_unclear else _doubt(found, str(error))
+            return found.answer if is_unclear else doubted(found.answer, str(error))
         return replace(answer, evidence={**answer.evidence, "named_by": named_by}) if named_by else answer
 
     def find(self, values: Values) -> Finding:
@@ -92,20 +92,29 @@ class LookUp:
         """Return "did not happen" only if the lookup, as it is now, would have found the effect."""
         owner = self.reader.ownership
         if "tenant_id" in self.placeholders and row.is_tenant_made_up:
-            return _doubt(
-                found, "the lookup sends tenant_id, and the table has none", "Write unique_across_tenants = true"
+            return doubted(
+                found.answer, "the lookup sends tenant_id, and the table has none", "Write unique_across_tenants = true"
             )
         if self._is_forgotten(row):
-            return _doubt(found, "the item is older than remembers_records, so the target may have forgotten it")
-        if row.attempts != 1 and (changing := owner.identity & owner.undeclared):
-            return _doubt(found, "an earlier attempt may have had another value", advice.on_columns(changing))
+            return doubted(
+                found.answer, "the item is older than remembers_records, so the target may have forgotten it"
+            )
+        if row.attempts != 1 and owner.undeclared:
+            return doubted(
+                found.answer, "an earlier attempt may have had another value", advice.on_columns(owner.undeclared)
+            )
         # The successes next to the item show that the workers marked their calls then, and used this account.
         successes = self.successes(row, rows)
         older = next((one for one in successes if one.age >= row.age), None)
         later = next((one for one in reversed(successes) if one.age < row.age), None)
-        for success, when in ((older, "before"), (later, "after")):
-            if success and (doubt := self._why_test_fails(found, success, when)):
+        kinds: set[str] = set()
+        for when, success in {"before": older, "after": later}.items():
+            test = self.find(success.values) if success else None
+            if test and (doubt := _why_test_fails(found, test, when)):
                 return doubt
+            kinds |= test.kinds if test else set()
+        if found.kinds and successes and not kinds & {"succeeded", "pending"}:
+            return doubted(found.answer, "no known success reads as one, so the statuses may be wrong", advice.CHECK)
         if not older and (doubt := self._why_untested(found, row, finds_later=later is not None)):
             return doubt
         # An outage may have ended in between. Asking again also keeps the answer as late as it can be.
@@ -113,25 +122,15 @@ class LookUp:
         if again.answer.verdict != Verdict.DID_NOT_HAPPEN:
             return self._counted(again, row, rows)
         if again.answer != found.answer or again.has_strangers != found.has_strangers:
-            return _doubt(again, "the answer changed while the lookup was tested")
+            return doubted(again.answer, "the answer changed while the lookup was tested")
         how = "the lookup finds a known success" if successes else "the reply that the file declares"
         return replace(found.answer, evidence={**found.answer.evidence, "proof": how})
-
-    def _why_test_fails(self, found: Finding, success: Row, when: str) -> Answer | None:
-        test = self.find(success.values)
-        if "error" in test.answer.evidence:
-            return cannot_tell(**{**found.answer.evidence, **test.answer.evidence})
-        if not test.sees_call:
-            return _doubt(found, f"the lookup does not find a known success from {when} this item either", advice.CHECK)
-        if test.is_list and found.reply is not None and not found.is_list:
-            return _doubt(found, why_404_is_no_absence(found.reply, is_of_list=True))
-        return None
 
     def _why_untested(self, found: Finding, row: Row, *, finds_later: bool) -> Answer | None:
         """Return the doubt about an item that no success precedes, unless the reply can do without that test."""
         owner, but = self.reader.ownership, "no success from before this item is left to test the lookup on"
         if self.remembers is None and row.age > _SURELY_REMEMBERED:
-            return _doubt(found, f"{but}, so the target may have forgotten it", advice.MEMORY)
+            return doubted(found.answer, f"{but}, so the target may have forgotten it", advice.MEMORY)
         if finds_later:
             is_enough = found.stands_alone or (owner.is_by_address and not found.is_list)
         else:
@@ -139,33 +138,36 @@ class LookUp:
         if is_enough and not found.has_strangers:
             return None
         columns = owner.account & owner.undeclared
-        return _doubt(found, but, advice.on_columns(columns) if columns else advice.on_successes(self.placeholders))
+        return doubted(
+            found.answer, but, advice.on_columns(columns) if columns else advice.on_successes(self.placeholders)
+        )
 
     def _counted(self, found: Finding, row: Row, rows: Rows) -> Answer:
-        """Return an answer, without a count that may be wrong."""
-        owner = self.reader.ownership
-        # A value that another row has too is no attempt's own.
-        if _effects(found) == 1 and owner.undeclared:
-            if owner.undeclared & owner.identity or not self.successes(row, rows):
-                evidence = {key: value for key, value in found.answer.evidence.items() if key != EFFECTS}
-                return replace(found.answer, evidence=evidence)
-        elif _effects(found) > 1 and not self.reader.effect_field:
+        """Return an answer, unless it takes for a double what every success shows, such as a booking's two lines."""
+        if _effects(found) > 1 and not self.reader.effect_field:
             # The oldest and the newest: those nearest in time may have been doubled by the same incident.
             by_age = [one for one in self.successes(row, rows) if one.attempts in (None, 0, 1)]
             usual = [self.find(one.values) for one in by_age[:_COMPARED] + by_age[_COMPARED:][-_COMPARED:]]
             if not any(map(_effects, usual)) and any("error" in one.answer.evidence for one in usual):
-                return _doubt(found, "it has several records, and the lookup of a success to compare them with failed")
+                return doubted(
+                    found.answer, "it has several records, and the lookup of a success to compare them with failed"
+                )
             if _effects(found) <= min(filter(None, map(_effects, usual)), default=1):
-                return _doubt(found, "other successes have as many records", advice.PARTS)
+                return doubted(found.answer, "other successes have as many records", advice.PARTS)
         return found.answer
+
+
+def _why_test_fails(found: Finding, test: Finding, when: str) -> Answer | None:
+    if "error" in test.answer.evidence:
+        return cannot_tell(**{**found.answer.evidence, **test.answer.evidence})
+    if not test.kinds:
+        return doubted(
+            found.answer, f"the lookup does not find a known success from {when} this item either", advice.CHECK
+        )
+    if test.is_list and found.reply is not None and not found.is_list:
+        return doubted(found.answer, why_404_is_no_absence(found.reply, is_of_list=True))
+    return None
 
 
 def _effects(found: Finding) -> int:
     return int(found.answer.evidence.get(EFFECTS) or 0)
-
-
-def _doubt(found: Finding, but: str, line: str = "") -> Answer:
-    evidence = {**found.answer.evidence, "but": but} | ({"advice": line} if line else {})
-    if found.answer.verdict == Verdict.HAPPENED:
-        evidence[OPEN_RECORDS] = evidence.pop(EFFECTS, 1)
-    return cannot_tell(**evidence)

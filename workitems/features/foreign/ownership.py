@@ -24,25 +24,29 @@ class Ownership:
     placeholders: set[str]  # all that the lookup sends or compares
     identity: set[str]  # those that together name the operation
     account: set[str]  # a success that tests the lookup must have the same values for these
-    undeclared: set[str]  # the columns that `same_for_all_attempts` does not name
+    undeclared: set[str]  # the columns that may differ between attempts, for all that the file says
     is_by_address: bool  # the URL or query names this operation alone
     is_vouched: bool  # the file says so, by match = "url" or "query"
 
     @classmethod
-    def of(cls, source: Url | Query, match: Mapping[str, Template], declared: set[str], *, is_vouched: bool) -> Self:
-        """Give each placeholder its role by its place, and by whether it is `declared`. A column's name plays no part."""
+    def of(
+        cls, source: Url | Query, match: Mapping[str, Template], *, same: set[str], account: set[str], is_vouched: bool
+    ) -> Self:
+        """Give each placeholder its role by its place, and by the file's lists. A column's name plays no part."""
         matched = {name for template in match.values() for name in template.placeholders}
         placeholders = source.placeholders | matched
-        naming = (matched if match else placeholders) - {"tenant_id"}
-        identity = naming & {"operation_id"} or naming & declared or naming
-        undeclared = placeholders - declared - {"tenant_id", "operation_id"}
+        account = account | (placeholders & {"tenant_id"})
+        if isinstance(source, Url) and source.of_request - account:  # then a column in a header is an account
+            account |= placeholders - source.of_request - matched - same - {"operation_id"}
+        naming = (matched if match else placeholders) - account
+        identity = naming & {"operation_id"} or naming & same or naming
+        undeclared = placeholders - same - account - {"operation_id"}
         is_by_id = source.url.ends_with("operation_id") if isinstance(source, Url) else "operation_id" in identity
         return cls(
             match=match,
             placeholders=placeholders,
             identity=identity,
-            # Of several undeclared columns, any one may be the account.
-            account=(placeholders & {"tenant_id"}) | (undeclared - identity if len(identity) == 1 else undeclared),
+            account=account | (undeclared - identity if len(identity) == 1 else undeclared),  # any may be one
             undeclared=undeclared,
             is_by_address=is_vouched or is_by_id,
             is_vouched=is_vouched,
@@ -53,9 +57,9 @@ class Ownership:
         if not self.match:
             may_be_parent = not self.is_vouched and (at(record, "object") or at(record, "resource")) in _PARENTS
             return "ours" if self.is_by_address and not (is_listed or may_be_parent) else "unmarked"
-        fields = [(one, one.text(identifiers), _texts(record, path)) for path, one in self.match.items()]
-        if all(wanted in found for _, wanted, found in fields):
+        if all(one.text(identifiers) in _texts(record, path, by_index=True) for path, one in self.match.items()):
             return "ours"
+        fields = [(one, one.text(identifiers), _texts(record, path)) for path, one in self.match.items()]
         differing = [
             one for one, wanted, found in fields if found and not any(_is_form_of(text, wanted) for text in found)
         ]
@@ -74,11 +78,11 @@ class Ownership:
         return {name: self.unmarked(record[name], f"{place}{name}.") for name in kept}
 
 
-def _texts(record: Any, path: str) -> list[str]:
+def _texts(record: Any, path: str, *, by_index: bool = False) -> list[str]:
     """Return a record's values at a path. A field may be a list, as of tags."""
-    found = values_at(record, path)
+    found = values_at(record, path, by_index=by_index)
     if found == [None] and isinstance(record, dict):
-        found = values_at(resource_in(record), path)
+        found = values_at(resource_in(record), path, by_index=by_index)
     return [str(one) for value in found for one in list_at(value) or [value] if type(one) in (str, int) and one != ""]
 
 

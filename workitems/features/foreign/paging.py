@@ -23,6 +23,9 @@ class Paging:
     def why_incomplete(self, reply: httpx.Response, listed: int) -> str:
         """Return why a reply with `listed` entries may have a further page, or ""."""
         body = json_of(reply)
+        for has_more in (at(body, "has_more"), at(body, "hasMore")):
+            if isinstance(has_more, bool):
+                return MORE_PAGES if has_more else ""
         if self.words == UNTIL_EMPTY:
             return MORE_PAGES if listed else ""
         if self.next and (value := field_of(body, self.next)) is not None:
@@ -30,4 +33,4 @@ class Paging:
         # A sign of a next page outweighs the file, whose path may be misspelt, or whose size may be too large.
         if has_further_page(reply, listed) or 0 < self.size <= listed:
             return MORE_PAGES
-        return "" if self != Paging() or at(body, "has_more") is False or at(body, "hasMore") is False else UNDECLARED
+        return UNDECLARED if self == Paging() else ""

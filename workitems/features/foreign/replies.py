@@ -20,7 +20,7 @@ from fencewatch.workitems.jobs.classification.json_replies import at, json_of, r
 from fencewatch.workitems.jobs.classification.outcome import Outcome
 from fencewatch.workitems.jobs.http.http_request import LONGEST_PAUSE, MAX_REPLY_BYTES, retry_after
 from fencewatch.workitems.jobs.providers import lookup_rules
-from fencewatch.workitems.jobs.providers.lookup_rules import FOUND, OPEN_RECORDS, RECORDS
+from fencewatch.workitems.jobs.providers.lookup_rules import EFFECTS, FOUND, OPEN_RECORDS, RECORDS
 from fencewatch.workitems.jobs.reconcile import Answer, cannot_tell, did_not_happen, happened
 from fencewatch.workitems.states import Verdict
 
@@ -38,7 +38,7 @@ class Finding:
     records: list[Any] = field(default_factory=list, repr=False)
     is_list: bool = False
     has_strangers: bool = False  # it has records that are not known to be the operation's
-    sees_call: bool = False  # a record that may be the operation's has succeeded, or is pending
+    kinds: frozenset[str] = frozenset()  # of the outcomes of the records that may be the operation's
     stands_alone: bool = False  # its "did not happen" counts even if no earlier success can test the lookup
 
 
@@ -70,8 +70,9 @@ class Reader:
         else:
             found = self._of_body(reply, identifiers) if reply.status_code == 200 else Finding(_of_status(reply))
         has_text = bool(self.not_found_text) and self.not_found_text.encode() in reply.content
-        # A filtered list is empty for a wrong account too. Only Stripe's is known to be an error then.
-        is_direct = at(json_of(reply), "object") == "list" if found.is_list else self.ownership.is_by_address
+        # A filtered list is also empty for a wrong account or an unmarked call. Stripe's refunds of a charge are not.
+        is_of_charge = at(json_of(reply), "object") == "list" and "charge" in reply.request.url.params
+        is_direct = is_of_charge if found.is_list else self.ownership.is_by_address
         answer = replace(found.answer, evidence={"status": reply.status_code, **found.answer.evidence})
         return replace(
             found, answer=answer, reply=reply, stands_alone=is_direct and (has_text or any(map(_has_id, found.records)))
@@ -136,7 +137,7 @@ class Reader:
         whose = [owner.whose(one, identifiers, is_listed=is_listed or self.statuses.is_in_list) for one in records]
         ours = [one for one, kind in zip(records, whose, strict=True) if kind == "ours"]
         if ours:
-            sees_all = counts and not blind_because and not {"unmarked", "nearly ours"} & {*whose}
+            sees_all = counts and not (blind_because or owner.undeclared) and not {"unmarked", "nearly ours"} & {*whose}
             answer = self._of_own(ours, identifiers, sees_all=sees_all)
         elif not records:
             answer = self._of_absence("no row" if is_row else "an empty list")
@@ -148,9 +149,10 @@ class Reader:
         else:
             answer = cannot_tell(answer="the record does not have what the file's match names")
         but = "a record nearly matches" if {"nearly ours", "another part"} & {*whose} else blind_because
-        if but and answer.verdict == Verdict.DID_NOT_HAPPEN:
-            evidence: dict[str, Any] = {"advice": advice.PAGING} if but == paging.UNDECLARED else {}
-            answer = cannot_tell(**answer.evidence, but=but, **evidence)
+        # A part that has failed may be on another page. A list that ends only with an empty page could never tell.
+        lacks_parts = self.effect_field and blind_because and self.paging.words != paging.UNTIL_EMPTY
+        if but and (answer.verdict == Verdict.DID_NOT_HAPPEN or lacks_parts):
+            answer = doubted(answer, but, advice.PAGING if but == paging.UNDECLARED else "")
         unclear = len(records) - len(ours) - whose.count("another's")
         if unclear and answer.verdict != Verdict.HAPPENED:
             evidence = {
@@ -158,9 +160,8 @@ class Reader:
                 RECORDS: unclear + len(ours),
             }
             answer = replace(answer, evidence={**answer.evidence, **evidence})
-        kinds = {self._outcome(one).kind for one in (ours if owner.match else records)}
-        sees_call = bool(kinds & {"succeeded", "pending"})
-        return Finding(answer, records=records, has_strangers=len(ours) < len(records), sees_call=sees_call)
+        kinds = frozenset(self._outcome(one).kind for one in (ours if owner.match else records))
+        return Finding(answer, records=records, has_strangers=len(ours) < len(records), kinds=kinds)
 
     def _outcome(self, record: Any) -> Outcome:
         is_row, rest = isinstance(self.source, Query), self.ownership.unmarked(record)
@@ -190,6 +191,14 @@ class Reader:
         if self.trusts_absence:
             return did_not_happen(answer=answer)
         return cannot_tell(answer=answer, but="the file does not say what that means", advice=advice.ABSENCE)
+
+
+def doubted(answer: Answer, but: str, line: str = "") -> Answer:
+    """Turn an answer into "cannot tell", with the reason and the advice. A found effect stays an open record."""
+    evidence = {**answer.evidence, "but": but} | ({"advice": line} if line else {})
+    if answer.verdict == Verdict.HAPPENED:
+        evidence[OPEN_RECORDS] = evidence.pop(EFFECTS, 1)
+    return cannot_tell(**evidence)
 
 
 def _has_id(record: Any) -> bool:

@@ -34,7 +34,7 @@ MORE_PAGES = "the list may have more pages"
 _MORE = re.compile(r"next|more|cursor$|continu|truncated|marker|pagetoken|lastevaluated|^(starting)?after$|scrollid")
 _LAST = re.compile(r"(is)?last(page)?|done")
 _PAGES = re.compile(r"pages$|pagecount|lastpage")
-_TOTAL = re.compile(r"^x?total(items|results|records|entries|elements|size|rows|hits)?$|count$|numfound")
+_TOTAL = re.compile(r"^x?total(items|results|records|entries|elements|size|rows|hits)?$|(?<!ac)count$|numfound")
 _SIZE = re.compile(r"limit|count|perpage|(page)?size|pagelimit|top|max(results|items)?")
 _OF_INDEX = ("incomplete_results", "timed_out", "_shards", "nbHits")
 # From Traefik and Go's router, ingress-nginx, Kong, and Stripe about a wrong path or key.

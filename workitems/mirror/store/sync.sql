@@ -420,7 +420,7 @@ BEGIN
                 item.lease_owner, item.outcome_code, item.job_type, fencewatch.open_part());
     END IF;
     PERFORM fencewatch.void_for_row(item);
-    -- It may have run again, or be about to. An unknown item has its own lookups, and a claimed one will change again.
+    -- It may have run again, or be about to. A reconcile counts for an unknown item, and a claimed one will change.
     IF was_listed AND is_same_run IS NOT TRUE AND item.state NOT IN ('claimed', 'unknown')
        AND NOT (item.state = 'gone' AND was.state IN ('succeeded', 'failed_terminal')) THEN
         PERFORM fencewatch.request_recount(item);

@@ -38,10 +38,10 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
                           LIMIT 1) w ON true
       LEFT JOIN fencewatch.job_type t ON t.name = w.job_type
       LEFT JOIN LATERAL (SELECT e.at FROM fencewatch.double_effect e WHERE e.op_digest = i.op_digest LIMIT 1) d ON true
-      -- A count says nothing of a later run. Another lookup than a recount ends its item, which raises the fence.
+      -- A count holds until the item changes. A lookup that ends its item raises the fence once itself.
       LEFT JOIN LATERAL (SELECT a.verdict, a.purpose, a.asked_at,
                                 a.verdict = 'happened' AND fencewatch.effects_found(a.evidence) = 1
-                                AND (a.purpose IS DISTINCT FROM 'recount' OR a.fence = w.fence) AS is_one
+                                AND a.fence + (a.purpose IS DISTINCT FROM 'recount')::int = w.fence AS is_one
                            FROM fencewatch.reconcile_run a
                           WHERE a.item_id = w.item_id AND a.ended_as IN ('answered', 'overtaken')
                           ORDER BY a.run_id DESC
