@@ -244,13 +244,7 @@ BEGIN
         of_verdict := 'cannot_tell';
     END IF;
     run.evidence := proof;
-    PERFORM fencewatch.note_effects_found(run)
-      WHERE run.owner = of_owner AND (of_verdict = 'happened' OR proof ->> 'answer' = 'pending');
-    IF of_verdict = 'happened' AND run.owner = of_owner THEN
-        -- A change of the row, or a newer run, may have ended this one. Its item's page still shows the finding.
-        UPDATE fencewatch.reconcile_run r SET outcome_code = code, evidence = proof
-         WHERE r.run_id = of_run AND r.ended_at IS NOT NULL AND r.evidence IS NULL;
-    END IF;
+    PERFORM fencewatch.note_effects_found(run, of_verdict, code) WHERE run.owner = of_owner;
     IF run.purpose = 'recount' THEN
         RETURN fencewatch.land_recount(of_run, of_owner, of_verdict, proof);
     ELSIF of_verdict = 'did_not_happen' AND fencewatch.asked_too_early(run) THEN
@@ -295,13 +289,7 @@ BEGIN
         RETURN NULL;
     END IF;
     IF run.outcome_code IS NOT NULL THEN
-        -- The call of a foreign worker's further attempt may still arrive.
-        PERFORM fencewatch.plan_recount(run.item_id, of_run, settled)
-           FROM fencewatch.work_item w
-           JOIN fencewatch.job_type t ON t.name = w.job_type AND t.declared_at IS NOT NULL
-          CROSS JOIN fencewatch.settles_at(w, t.settle_seconds) settled
-          WHERE w.tenant_id = run.tenant_id AND w.operation_id = run.operation_id
-            AND w.attempts > 1 AND run.asked_at < settled;
+        PERFORM fencewatch.recount_when_settled(run);
         PERFORM set_config('fencewatch.action',
                            jsonb_build_object('verb', 'reconcile', 'detail', answer, 'subject', answer)::text, true);
         UPDATE fencewatch.work_item w

@@ -76,19 +76,37 @@ BEGIN
     RETURN state_now;
 END $$;
 
+-- Plan a recount of an item that this run is about to end, if the call of a foreign worker's retry may still arrive.
+CREATE OR REPLACE FUNCTION fencewatch.recount_when_settled(run fencewatch.reconcile_run) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT fencewatch.plan_recount(run.item_id, run.run_id, settled)
+      FROM fencewatch.work_item w
+      JOIN fencewatch.job_type t ON t.name = w.job_type AND t.declared_at IS NOT NULL
+     CROSS JOIN fencewatch.settles_at(w, t.settle_seconds) settled
+     WHERE w.tenant_id = run.tenant_id AND w.operation_id = run.operation_id
+       AND w.attempts > 1 AND run.asked_at < settled
+$$;
+
 -- Record the effects, finished or pending, that any kind of lookup has found, even if its verdict comes too late to
 -- count: a double effect, and the alarm that the row of an attached table acts again.
-CREATE OR REPLACE FUNCTION fencewatch.note_effects_found(run fencewatch.reconcile_run) RETURNS void
+CREATE OR REPLACE FUNCTION fencewatch.note_effects_found(run fencewatch.reconcile_run, of_verdict text, code text)
+RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 DECLARE
     item fencewatch.work_item;
     effects int := fencewatch.effects_found(run.evidence);
 BEGIN
+    IF of_verdict <> 'happened' AND run.evidence ->> 'answer' IS DISTINCT FROM 'pending' THEN
+        RETURN;
+    END IF;
     SELECT * INTO item FROM fencewatch.work_item w
      WHERE w.tenant_id = run.tenant_id AND w.operation_id = run.operation_id
        FOR UPDATE;
     PERFORM fencewatch.keep_double_effect(item.op_digest, item.tenant_digest, item.job_type, effects)
       WHERE FOUND AND effects > 1;
+    -- A change of the row, or a newer run, may have ended this one. Its item's page still shows the finding.
+    UPDATE fencewatch.reconcile_run r SET outcome_code = code, evidence = run.evidence
+     WHERE r.run_id = run.run_id AND of_verdict = 'happened' AND r.ended_at IS NOT NULL AND r.evidence IS NULL;
     IF item.state = 'queued'
        OR (CASE WHEN run.purpose = 'recount'
                 -- A recount may have found the effect of the rerun itself. A pending one beside it is reported once.
@@ -108,5 +126,5 @@ END $$;
 
 GRANT EXECUTE ON FUNCTION
     fencewatch.schedule_recounts, fencewatch.land_recount, fencewatch.note_effects_found, fencewatch.effects_found,
-    fencewatch.plan_recount
+    fencewatch.recount_when_settled
     TO fencewatch_reconciling;

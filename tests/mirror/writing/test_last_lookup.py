@@ -10,18 +10,10 @@ from fencewatch.workitems.features.foreign import runner
 from fencewatch.workitems.mirror.writing.transaction import Transaction
 from tests.factories import batches
 from tests.factories.late_outcomes import doubles
-from tests.factories.lookups import Provider
 from tests.fixtures.attach_folder import words
 from tests.mirror.refunds import RECIPE, Keeper, add, work
 
 pytestmark = pytest.mark.system
-
-
-@pytest.fixture
-def provider(system, team):
-    add(team, "succeeded", "ch_0", hours=9)
-    (made := Provider(system)).refund("ch_0")
-    return made
 
 
 @pytest.fixture

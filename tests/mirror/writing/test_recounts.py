@@ -2,26 +2,20 @@
 
 import csv
 
+import psycopg
 import pytest
 
 from fencewatch.dashboard.services import actions
 from fencewatch.workitems.features.alerting.notifications import notifier
 from fencewatch.workitems.features.foreign import runner
+from fencewatch.workitems.mirror.writing.session import Session
 from tests.factories import batches
 from tests.factories.late_outcomes import doubles
-from tests.factories.lookups import Provider
 from tests.mirror.refunds import RECIPE, Keeper, add, work
 
 pytestmark = pytest.mark.system
 
 ALARM = {"ch_1": "already_happened"}
-
-
-@pytest.fixture
-def provider(system, team):
-    add(team, "succeeded", "ch_0", hours=9)
-    (made := Provider(system)).refund("ch_0")
-    return made
 
 
 @pytest.fixture
@@ -77,6 +71,21 @@ def test_a_rerun_is_counted_on_a_table_that_fencewatch_may_only_read(start, team
     work(team, provider)
     count(attached, keeper)
     assert doubles(attached.ours) == [(2, True)]
+
+
+def test_a_lookup_that_ends_while_the_table_is_out_of_reach_is_kept_and_ends_nothing(start, team, provider):
+    attached, keeper = start("unknown")
+    for _ in "12":
+        provider.refund("ch_1")
+    attached.act("ch_1", "reconcile")
+
+    def fail(*_):
+        raise psycopg.OperationalError("the server is away")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Session, "lock", fail)
+        keeper.ask()
+    assert (attached.items()["ch_1"], doubles(attached.ours)) == ("unknown", [(2, True)])
 
 
 def test_a_late_call_after_a_rescue_is_counted_when_the_settle_time_is_over(start, team, provider):
