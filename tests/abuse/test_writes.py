@@ -151,7 +151,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("administered_outsiders", "administered_reservations", "decides_payloads"),
         *("open_report", "keep_report_part", "key_columns", "compare_report", "known_keys", "compare_lines"),
         *("open_batch", "add_to_batch", "examine_batch", "batches_to_decide"),
-        *("batch_outcomes", "stuck_batches", "is_lookup_awaited"),
+        *("batch_outcomes", "item_outcomes", "stuck_batches", "is_lookup_awaited"),
         *("drilled_at", "drill_results", "cut_overs", "shadow_clean_since"),
         *("bars_from_deciding", "is_as_asked", "places_of", "next_asks", "requests_to_decide", "evidence_for"),
     },

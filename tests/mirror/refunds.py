@@ -35,7 +35,13 @@ class Keeper:
     def ask(self):
         """Run the lookups that are due, and wait until all have ended."""
         is_open = "SELECT FROM reconcile_run WHERE ended_at IS NULL AND expires_at > clock_timestamp()"
-        wait_until(lambda: self.runner.step() or not self.attached.ours.execute(is_open).rowcount, what="the lookups")
+
+        def has_ended():
+            self.runner.step()
+            # A change of its row ends a run whose lookup is still under way.
+            return not (self.runner._busy.total() or self.attached.ours.execute(is_open).rowcount)
+
+        wait_until(has_ended, what="the lookups")
 
     def recount(self):
         self.attached.scan()
