@@ -1,4 +1,4 @@
-"""Which answers of a reconciler are kept although they come too late, and which of them plan a recount."""
+"""`land_verdict` stores an effect that an expired run has found, and plans a recount if a retry's call may still arrive."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What `keeper --check` guesses: warnings from a lookup's names, and with --try-lookups, lines from its replies."""
+"""`keeper --check` warns of suspicious lookups, and with --try-lookups suggests missing TOML lines from real replies."""
 
 import pytest
 

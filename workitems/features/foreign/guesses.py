@@ -35,7 +35,7 @@ _PRINTED = re.compile(r"[A-Za-z_@][A-Za-z_@ -]{0,39}")  # a name or a status. Wi
 
 
 class Sample(NamedTuple):
-    """What a lookup has found for an operation with these identifiers."""
+    """One trial request: the placeholder values that were sent, and the parsed reply."""
 
     identifiers: Mapping[str, str]
     found: Finding
