@@ -24,6 +24,7 @@ from fencewatch.dashboard.people.tokens import Token
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.pooled_connection import PooledConnection
 from fencewatch.workitems.db.statements import fetch_all, fetch_row
 from fencewatch.workitems.db.tenancy import ADMINISTRATOR
 from fencewatch.workitems.errors import FencewatchError, RightsExpired
@@ -315,7 +316,7 @@ def operator_context(
     except OperationalError as error:
         if isinstance(error.__cause__, QueryCanceled if writes else QueryCanceled | LockNotAvailable):
             raise TooSlow from error
-        if isinstance(error.__cause__, PoolTimeout):
+        if isinstance(error.__cause__, PoolTimeout) and not PooledConnection.found_disk_full:
             raise Busy from error
         raise
 

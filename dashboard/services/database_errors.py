@@ -3,8 +3,10 @@
 from dataclasses import dataclass
 
 from django.db import DatabaseError, Error, InterfaceError, OperationalError, connections
+from psycopg_pool import PoolTimeout
 
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.conf.pooled_connection import NO_SPACE_LEFT, PooledConnection
 from fencewatch.workitems.errors import PeopleUnreadable, RightsExpired
 
 RELOAD_SECONDS = 10  # an error page reloads itself after this time while the database is unreachable
@@ -33,6 +35,10 @@ ACCOUNTS_DOWN = DatabaseProblem(
         "It is down, or all connections are in use. Wait a few seconds. Workers are not affected. Until it answers,"
         " nobody can sign in or use the dashboard."
     ),
+)
+NO_SPACE = DatabaseProblem(
+    title="The disk of Fencewatch's database is full",
+    meanwhile="Nobody can sign in or act, and nothing new is stored. Free some space there. Then all goes on by itself.",
 )
 TOO_SLOW = DatabaseProblem(
     title="The database took too long",
@@ -71,6 +77,8 @@ def database_problem(error: BaseException | None) -> DatabaseProblem | None:
     state = getattr(error.__cause__, "sqlstate", None) or ""
     if state == "57014":  # a statement timeout
         return TOO_SLOW
+    if _is_disk_full(error):
+        return NO_SPACE
     # A server that is down or has no free connection gives no SQLSTATE; startup and shutdown give 57P01 to 57P03.
     # A broken connection raises an InterfaceError at its next use.
     is_down = state.startswith(("57P", "08", "53")) or (not state and not _is_refusal(error))
@@ -79,13 +87,24 @@ def database_problem(error: BaseException | None) -> DatabaseProblem | None:
     return ACCOUNTS_DOWN if _only_accounts() else DOWN
 
 
+def _is_disk_full(error: Exception) -> bool:
+    """Return whether one of Django's database errors means that a full disk has failed a statement or a connection."""
+    if isinstance(error.__cause__, PoolTimeout):
+        return PooledConnection.found_disk_full
+    state = getattr(error.__cause__, "sqlstate", None)
+    return state == "53100" if state else NO_SPACE_LEFT in str(error)
+
+
 def _is_refusal(error: Error) -> bool:
     return isinstance(error, DatabaseError) and not isinstance(error, OperationalError)
 
 
+def has_accounts_server() -> bool:
+    """Return whether the user accounts are on another server than the work."""
+    accounts, work = (connections[alias].settings_dict for alias in ("accounts", DASHBOARD))
+    return any(accounts[part] != work[part] for part in ("HOST", "PORT"))
+
+
 def _only_accounts() -> bool:
     """Return whether a database error came from a separate server that holds only the user accounts, not the work."""
-    accounts, work = (connections[alias].settings_dict for alias in ("accounts", DASHBOARD))
-    if all(accounts[part] == work[part] for part in ("HOST", "PORT")):
-        return False
-    return connections["accounts"].errors_occurred  # every authenticated request queries it first
+    return has_accounts_server() and connections["accounts"].errors_occurred  # each signed-in request queries it first

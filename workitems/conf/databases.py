@@ -13,6 +13,7 @@ from psycopg.conninfo import conninfo_to_dict
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import environment, internal_errors, role_names, sessions
 from fencewatch.workitems.conf.mount import is_own_project
+from fencewatch.workitems.conf.pooled_connection import PooledConnection
 
 # The alias of the dashboard's connection, with the role `fencewatch_web`. In a host project `default` is the host's.
 DASHBOARD = "fencewatch_web" if settings.configured and not is_own_project() else "default"
@@ -178,7 +179,8 @@ def at(database: dict[str, Any], address: dict[str, Any]) -> dict[str, Any]:
 
 def _pool_options(size: int) -> dict[str, Any]:
     # By default the pauses between attempts to connect double for five minutes, and outlast the server's return.
-    return {"min_size": 0, "max_size": size, "timeout": 5, "reconnect_timeout": 3, "reconnect_failed": _retry_if_asked}
+    retrying = {"reconnect_timeout": 3, "reconnect_failed": _retry_if_asked}
+    return {"min_size": 0, "max_size": size, "timeout": 5, "connection_class": PooledConnection, **retrying}
 
 
 def _retry_if_asked(pool: Any) -> None:

@@ -6,9 +6,10 @@ from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.people import high_water
 from fencewatch.dashboard.people.access import STATEMENT_MILLISECONDS
-from fencewatch.dashboard.services.database_errors import DOWN, UNKNOWN_PROBLEM, database_problem
+from fencewatch.dashboard.services.database_errors import DOWN, UNKNOWN_PROBLEM, database_problem, has_accounts_server
 from fencewatch.dashboard.services.fan_out import shard_state_of, verified_state
 from fencewatch.workitems.conf.databases import DASHBOARD
+from fencewatch.workitems.db.free_space import require_free_space
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.features.alerting.notifications.health import HealthProblem, common_problems
 from fencewatch.workitems.features.cluster import shards
@@ -27,6 +28,8 @@ def health(request: HttpRequest) -> HttpResponse:
 
 
 def _problems(request: HttpRequest) -> list[str]:
+    if has_accounts_server():
+        require_free_space(using="accounts")
     sharding = shard_state_of(request)
     if sharding is None or sharding.only:
         return _shard_problems()
@@ -42,6 +45,7 @@ def _problems(request: HttpRequest) -> list[str]:
 
 def _shard_problems() -> list[str]:
     high_water.compare()
+    require_free_space(using=DASHBOARD)
     lines = [_line(problem) for problem in common_problems()]
     if shards.is_sharded() and fetch_value("SELECT fencewatch.rights_expired()", using=DASHBOARD):
         lines.append("All users are refused, because main has not confirmed their permissions in time")

@@ -3,12 +3,18 @@
 import re
 from typing import Any
 
+import psycopg
 import pytest
-from django.db import connections
+from django.db import OperationalError, connections
+from django.db.backends.postgresql.base import DatabaseWrapper
 from django.test import Client
 from django.urls import reverse
 
+from fencewatch.dashboard.services.database_errors import NO_SPACE, database_problem
 from fencewatch.demo import servers
+from fencewatch.workitems.conf.databases import DASHBOARD, database
+from fencewatch.workitems.conf.pooled_connection import PooledConnection
+from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.jobs.registration.job_type_table import hold
 from tests.factories.items import add_job_type, enqueue
 from tests.factories.people import add_person, signed_in
@@ -115,3 +121,42 @@ def test_a_server_that_goes_down_in_the_middle_of_a_session_is_called_away_and_n
         answer = client.get(reverse("overview"))
     assert answer.status_code == 503
     assert "The database does not answer" in answer.content.decode()
+
+
+def test_a_full_disk_fails_the_health_check_and_is_named_at_the_sign_in(client: Client, superuser: Any) -> None:
+    report()
+    assert Client().get("/health/").status_code == 200
+    pid = fetch_value("SELECT pg_backend_pid()", using=DASHBOARD)
+    temporary = f"base/pgsql_tmp/pgsql_tmp{pid}"
+    superuser.execute(
+        f"COPY (SELECT WHERE false) TO PROGRAM 'for n in $(seq 0 999); do ln -s /dev/full {temporary}.$n; done'"
+    )
+    try:
+        health = Client().get("/health/")
+    finally:
+        superuser.execute(f"COPY (SELECT WHERE false) TO PROGRAM 'rm -f {temporary}.*'")
+    assert (health.status_code, health.text) == (503, f"{NO_SPACE.title}\n")
+
+    superuser.execute("""
+        CREATE FUNCTION public.no_space() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE disk_full; END $$;
+        CREATE TRIGGER no_space BEFORE INSERT ON sign_in_limit FOR EACH ROW EXECUTE FUNCTION public.no_space()""")
+    answer = Client(raise_request_exception=False).post("/sign-in/", {"username": "noor", "password": "any"})
+    assert (answer.status_code, "database is full" in answer.text) == (503, True)
+
+
+@pytest.mark.parametrize("has_pool", [False, True])
+def test_a_disk_that_is_too_full_for_a_new_connection_is_named(monkeypatch, has_pool: bool) -> None:
+    def refuse(*_: Any, **__: Any) -> None:
+        raise psycopg.OperationalError("connection failed: FATAL:  could not write init file: No space left on device")
+
+    monkeypatch.setattr(psycopg.Connection, "connect", classmethod(refuse))
+    monkeypatch.setattr(psycopg, "connect", refuse)
+    monkeypatch.setattr(PooledConnection, "found_disk_full", False)
+    monkeypatch.setenv("FULL_DATABASE_URL", "postgresql://web:secret@127.0.0.1/full")
+    given = database("FULL_DATABASE_URL", "A database.", application="web", session=None, pool=int(has_pool))
+    given["OPTIONS"].get("pool", {})["timeout"] = 0.3
+    full = DatabaseWrapper(connections[DASHBOARD].settings_dict | given, "full")
+    with pytest.raises(OperationalError) as raised:
+        full.ensure_connection()
+    full.close_pool()
+    assert database_problem(raised.value) == NO_SPACE
