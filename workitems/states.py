@@ -26,8 +26,12 @@ class MirrorState(StrEnum):
     GONE = "gone"  # its row was deleted, is hidden by row security, or has a state that is not mapped
 
 
+RETRYING = "retrying"
+"""The condition of a queued or claimed item whose last attempt has failed."""
 GAVE_UP = "gave_up"
 """The outcome code of an unknown item whose row is a dead letter. The row's own code follows it after a colon."""
+UNREADABLE = "unreadable"
+"""The outcome code of a gone item that stands for a row which no scan has been able to read."""
 WORKER_LOST = ("job_expired", "heartbeat_lost", "job_aborted")
 """The outcome codes by which a profile says that the queue has given up on a worker, which may still be running."""
 TAKEN_BY_QUEUE = tuple(f"{GAVE_UP}:{code}" for code in WORKER_LOST)

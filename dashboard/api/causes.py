@@ -36,7 +36,7 @@ class Cause(TypedDict):
     cause: Annotated[CauseId, Field(description="Its id, which stays the same for as long as it has items.")]
     shard: str | None
     job_type: str
-    state: Annotated[str, Field(description="The state of its items, or `stalled`.")]
+    state: Annotated[str, Field(description="The state of its items, `stalled` or `retrying`.")]
     because: Annotated[str | None, Field(description="Their outcome code: `-` for none, null for any.")]
     fault: str | None
     error_kind: Annotated[str | None, Field(description="The kind of error that its items share, if they do.")]

@@ -1,8 +1,8 @@
 """Chooses the profile of a start: the one that --profile names, or else the stored one, read again from its source."""
 
 import os
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from fencewatch.dashboard.embedded.serving import Say
@@ -23,6 +23,7 @@ class Chosen:
     mistakes: Sequence[Mistake] = ()
     kept_table: str = ""  # of an earlier start. It overrides the profile's for as long as it exists
     is_file_missing: bool = False
+    accepted: Mapping[str, str] = field(default_factory=dict)  # the stored profile's `[read]`
 
     def check(self, source: Reads, *, acts: bool, say: Say) -> Table:
         """Inspect the table. Raises CannotWatch or psycopg.Error."""
@@ -33,7 +34,7 @@ class Chosen:
             if not is_spelling(profile.table, of=self.kept_table):
                 say(f"The profile names {profile.table}, but the table stays {self.kept_table}. --table changes it.")
             profile = replace(profile, table=self.kept_table)
-        return check_profile(source, profile, self.mistakes, acts=acts)
+        return check_profile(source, profile, self.mistakes, acts=acts, accepted=self.accepted)
 
     def changes(self, stored: Description) -> bool:
         """Return whether the user has changed `stored`, as far as can be told without the team's database."""
@@ -85,6 +86,7 @@ def choose(option: str, names: Names, stored: Description | None, *, folder: Pat
         mistakes=[one for one in mistakes if one.key != "table" or not (names.table or kept)],
         kept_table=kept,
         is_file_missing=is_missing,
+        accepted=earlier.read if earlier else {},
     )
 
 

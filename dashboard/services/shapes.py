@@ -53,7 +53,7 @@ def mirror_as_json(status: mirror.Status | None) -> OfMirror:
             "uncertain": status.is_uncertain,
             "doubts": status.doubts,
             "read_only": bool(status.read_only),
-            "unlisted": {count.state: count.items for count in status.counts if count.flaw == mirror.UNLISTED},
+            "unlisted": status.unlisted,
             "absent": list(status.absent),
         }
     }

@@ -1,5 +1,6 @@
 """Tags for statistics: gauges, percentages, and query strings of the lists behind the numbers."""
 
+import datetime
 import math
 from urllib.parse import urlencode
 
@@ -7,12 +8,14 @@ from django import template
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 
+from fencewatch.dashboard.templatetags.durations import moment
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.queries.common.cause_labels import NO_CODE
 from fencewatch.workitems.queries.common.rows import Row
 from fencewatch.workitems.queries.common.scope import UNREGISTERED
+from fencewatch.workitems.queries.common.waiting import Retries
 from fencewatch.workitems.queries.overview.causes import STALLED, Cause, Waiting
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import RETRYING, UNREADABLE, State
 
 register = template.Library()
 
@@ -20,6 +23,8 @@ TILE_QUERIES = {
     "stalled": {"stalled": "yes"},
     "without_progress": {"without_progress": "yes"},
     "pending": {"pending": "yes"},
+    "retrying": {"retrying": "yes"},
+    "dead": {"dead": "yes"},
     "unregistered": {"state": "queued", "target": UNREGISTERED},
 }
 
@@ -60,6 +65,24 @@ def cause_title(cause: Waiting) -> SafeString:
 
 
 @register.filter
+def failures(retries: Retries) -> str:
+    """Return how often retrying items have failed, as `3` or `1 to 26`. It is empty if their table does not tell."""
+    if retries.fewest_failures == retries.most_failures:
+        return f"{retries.most_failures:,}" if retries.most_failures else ""
+    return f"{retries.fewest_failures:,} to {retries.most_failures:,}"
+
+
+@register.simple_tag
+def next_attempt(retries: Retries, at: datetime.datetime, *, lacks_due_times: bool) -> SafeString | str:
+    """Render when the next of some retrying items runs again. It is empty if their table does not tell."""
+    if retries.next_at is None:
+        return "running again"
+    if lacks_due_times:
+        return ""
+    return format_html("next at {}", moment(retries.next_at, at)) if retries.next_at > at else "next is due"
+
+
+@register.filter
 def percent(share: float) -> str:
     """Format a fraction as `0.4 %` or `12 %`. Small values round up, so that only zero shows as 0."""
     hundredths = share * 100
@@ -84,4 +107,15 @@ def shown_state(row: Row) -> str:
         return "closed"
     if row.is_pending or (row.state is State.CLAIMED and row.stalled):
         return row.condition
-    return row.state.value
+    if row.is_retrying and row.state is State.QUEUED:
+        return RETRYING
+    if row.is_unread:
+        return UNREADABLE
+    return "dead" if row.is_dead else row.state.value
+
+
+@register.filter
+def seen_state(row: Row, stored: str) -> str:
+    """Return the state that an item's badge showed when its stored state was `stored`, as far as that is known."""
+    shown = shown_state(row)
+    return shown if stored == row.state and shown in ("dead", RETRYING) else stored

@@ -23,11 +23,13 @@ WORDS = {
     "without_progress": "Alive, no progress",
     "closed": "Closed",
     "pending": "Pending",
+    "retrying": "Retrying",
+    "dead": "Failed",
     "gone": "Gone",
     "running": "Started",  # the stage of a batch, in its audit entries
 }
-# A scan sees no progress, only how long a claim lasts.
-_MIRROR_WORDS = {"without_progress": "Claimed too long"}
+# A scan sees no progress, only how long a claim lasts. And what a queue calls a failed job is a dead row here.
+_MIRROR_WORDS = {"without_progress": "Claimed too long", "failed_terminal": "Failed for good"}
 _MIRROR_MEANINGS = {
     "stalled": "Claimed for longer than its lease or its time limit allows",
     "without_progress": "The claim lasts longer than its job type allows",
@@ -45,6 +47,8 @@ MEANINGS = {
     "without_progress": "The worker extends its lease, but makes no progress",
     "closed": "Closed on purpose: unresolved, rejected, replaced or cancelled",
     "pending": "Pending at the provider, which has taken it and has not finished it",
+    "retrying": "Its last attempt has failed, and it gets another",
+    "dead": "Its queue has given up on it. It may have acted, so its state is unknown",
     "gone": "Its row is no longer seen in the table",
     "unregistered": "No code has registered its job type, so no worker can claim it",
 }
@@ -54,6 +58,8 @@ SHAPES = {
     "queued": '<circle cx="8" cy="8" r="5.5" fill="none" stroke="currentColor" stroke-width="2"/>',
     "pending": '<path fill-rule="evenodd" d="M8 1.5a6.5 6.5 0 1 1 0 13 6.5 6.5 0 0 1 0-13m0 2a4.5 4.5 0 0 0 0 9z"/>',
     "claimed": '<circle cx="8" cy="8" r="6.5"/>',
+    "retrying": '<path d="M13.4 9A5.5 5.5 0 1 1 11 3.4" fill="none" stroke="currentColor" stroke-width="2"/>'
+    '<path d="M14.5 1v6h-6z"/>',
     "gone": '<circle cx="8" cy="8" r="5.5" fill="none" stroke="currentColor" stroke-width="2" stroke-dasharray="2.9"/>',
     "stalled": '<path d="M2.5 1.5h11v2L9.6 8l3.9 4.5v2h-11v-2L6.4 8 2.5 3.5z"/>',
     "without_progress": '<path fill-rule="evenodd" d="M8 1a7 7 0 1 1 0 14A7 7 0 0 1 8 1M3.5 7v2h9V7z"/>',
@@ -85,7 +91,8 @@ def state_meaning(state: str) -> str:
 @functools.lru_cache
 def state_mark(state: str) -> SafeString:
     """Render a state's icon without its label."""
-    return shape_svg(state if state in SHAPES else "queued", f"mark s-{state}")
+    shape = "unknown" if state == "dead" else state
+    return shape_svg(shape if shape in SHAPES else "queued", f"mark s-{state}")
 
 
 @register.simple_tag

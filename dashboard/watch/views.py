@@ -45,7 +45,9 @@ def overview_page(request: PersonRequest) -> HttpResponse:
         "is_partial": mirror.is_uncertain or seen.left_out,
         "request": request,
         "signals": signals(seen, None, {}),
-        "table": WatchedCausesTable(seen.causes[:SHOWN], at=seen.at).sorted_for(request),
+        "table": WatchedCausesTable(seen.causes[:SHOWN], at=seen.at, has_due_times=mirror.has_due_times).sorted_for(
+            request
+        ),
         "more": len(seen.causes[SHOWN:]),
     }
     drawn = render_to_string("dashboard/overview/_figures.html", context)
@@ -82,7 +84,7 @@ class ReadOnlyRoutes(Middleware):
         self, request: HttpRequest, view: Any, args: Any, kwargs: Mapping[str, Any]
     ) -> HttpResponseBase | None:
         name = request.resolver_match and request.resolver_match.url_name
-        if name == "alarms" and request.method != "POST":
+        if name in ("alarms", "unlisted") and request.method != "POST":
             return None
         return (
             None if name in READ_ONLY_ROUTES or (name == "act" and kwargs["verb"] == "reveal") else how_to_act(request)

@@ -117,6 +117,17 @@ groups:
             other worker has taken the item over.
           runbook_url: https://fencewatch.example/runbooks/work-stalled/?type={{ $labels.job_type }}
 
+      - alert: FencewatchKeepsFailing
+        expr: max by (job, job_type) (fencewatch_retrying_items{failure="lasting"}) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: Jobs of {{ $labels.job_type }} keep failing
+          description: >-
+            {{ $value }} jobs of {{ $labels.job_type }} have failed three times, or have been retrying for a quarter of
+            an hour.
+          runbook_url: https://fencewatch.example/runbooks/keeps-failing/?type={{ $labels.job_type }}
+
       - alert: FencewatchLongPause
         expr: |
           max by (job, job_type) (fencewatch_paused_seconds)

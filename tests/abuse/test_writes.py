@@ -118,7 +118,8 @@ TIMELINES = {
 CHECK_IN = {"this_run", "check_in", "suspension"}
 MAY_CALL: dict[str, set[str]] = {
     "web": {
-        *("table_bars", "alarms", "alarm_counts"),
+        *("table_bars", "alarms", "alarm_counts", "vanished_rows"),
+        *("counted_old_rows", "unreadable_items", "visible_retrying_work"),
         *("is_attached", "revision_of", "shares_identity", "is_row_parked", "unsent_change", "close_intent"),
         *CHECK_IN,
         *("pauses", "seconds_waited", "assignees", "admitted_since", "limit_waits", "served_beside"),
@@ -260,7 +261,7 @@ MAY_CALL: dict[str, set[str]] = {
             "close_tombstones",
             "analyze_mirror",
         ),
-        "decided_dead",
+        *("decided_dead", "listing", "end_listing", "take_unreadable"),
         "items_to_relabel",
         *("missed_items", "first_read", "mirrored_item", "open_row_intent", "take_described_rows", "alarms"),
         *("unsent_change", "open_intent", "close_intent", "open_intents", "settle_intent", "note_failed_write"),

@@ -19,13 +19,15 @@ from tests.factories.api_client import api_of
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, make_item, quarantine
 from tests.factories.people import add_person, signed_in
 
-OPEN = {"lapsed", "idle", "begun", "quarantined", "old", "pending"}
+OPEN = {"lapsed", "idle", "begun", "quarantined", "old", "pending", "retrying"}
 # For each filter: a value, and the items that it selects. Values in braces are read from the database.
 CASES: dict[str, tuple[str, set[str]]] = {
     "state": ("unknown", {"begun", "old"}),
     "stalled": ("yes", {"lapsed", "idle"}),
     "without_progress": ("yes", {"idle"}),
     "pending": ("yes", {"pending"}),
+    "retrying": ("yes", {"retrying"}),
+    "dead": ("yes", {"old"}),
     "closed": ("yes", {"closed"}),
     "begun": ("no", OPEN - {"begun"}),
     "type": ("other.job", {"old"}),
@@ -46,7 +48,9 @@ CHANGES = {
     "idle": "progress_at = now() - interval '30 days', lease_expires_at = now() + interval '1 day'",
     "closed": "closed = true",
     "done": "updated_at = now() - interval '2 hours'",
-    "old": "attempts = 2, enqueued_at = '2020-01-01', claimed_at = '2020-01-01', updated_at = '2020-01-02'",
+    "old": "attempts = 2, enqueued_at = '2020-01-01', claimed_at = '2020-01-01', updated_at = '2020-01-02',"
+    " outcome_code = 'gave_up'",
+    "retrying": "failing_since = now(), failed_with = '-'",
     "pending": "pending_since = now()",
 }
 
@@ -63,6 +67,7 @@ def names(people: tuple[str, str], superuser: Any) -> dict[str, str]:
     protocol.begin(claim := claim_one("web-2/1/bbbb"))
     protocol.park(claim, outcome_code="reset")
     enqueue(people[0], "pending")
+    enqueue(people[0], "retrying")
     with guard_off(superuser):
         superuser.execute("UPDATE work_item SET lease_expires_at = now() + interval '1 day' WHERE state = 'claimed'")
         for name, change in CHANGES.items():

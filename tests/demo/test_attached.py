@@ -1,5 +1,6 @@
 """`make demo-attach` as a person runs it: the incident is there, a browser settles a charge, and Ctrl-C ends all."""
 
+import datetime
 import re
 import signal
 import subprocess
@@ -38,6 +39,17 @@ INCIDENT = {
     ("shop.ResizeImage", None, "executing", 4),
     ("shop.DeliverWebhook", None, "retrying", 40),
 }
+# Each cause's count and first time: when its first job died, stalled, or failed for the first time.
+CAUSES = r"""
+SELECT worker, count(*), min(CASE state WHEN 'discarded' THEN discarded_at
+                                        WHEN 'executing' THEN attempted_at + interval '4 minutes' END AT TIME ZONE 'UTC')
+  FROM oban_jobs WHERE state = 'discarded' OR attempted_by[1] = 'worker-2'
+ GROUP BY worker, state, substring(errors -> -1 ->> 'error' FROM '(\w+)(?::[^\n]*)?\n$')
+ UNION ALL
+SELECT worker, count(*), min((errors -> 0 ->> 'at')::timestamptz) FROM oban_jobs WHERE attempt > 3 GROUP BY worker
+"""
+CELLS = """rows => rows.map(row => [
+    row.cells[1].textContent.trim(), row.cells[3].textContent.trim(), row.querySelector(":scope > td > time").dateTime])"""
 TIMED_OUT = """
 SELECT id::text, (SELECT count(*) FROM provider.calls WHERE reference = j.id::text) FROM oban_jobs j
  WHERE errors -> 0 ->> 'error' LIKE '%ReadTimeout%' ORDER BY j.id
@@ -107,6 +119,14 @@ def test_two_users_settle_a_timed_out_charge_by_the_url_alone_and_it_is_paid_onc
 
     ada, ben = (shop.signed_in(new_page(), name) for name in ("ada", "ben"))
     expect(ada.page.locator(".causes tr", has_text="ReadTimeout")).to_contain_text("90", timeout=WAIT_MS)
+    expect(ada.page.locator(".causes tbody tr")).to_have_count(len(INCIDENT), timeout=WAIT_MS)
+    expect(ada.page.locator(".flow .s-dead strong")).to_have_text("5,312", timeout=WAIT_MS)
+    shown = [
+        (job_type, int(count.replace(",", "")), datetime.datetime.fromisoformat(first).timestamp())
+        for job_type, count, first in ada.page.locator(".causes tbody tr").evaluate_all(CELLS)
+    ]
+    by_sql = sorted((job_type, count, first.timestamp()) for job_type, count, first in shop.ask(CAUSES))
+    assert sorted(shown) == [(job_type, count, pytest.approx(first, abs=1)) for job_type, count, first in by_sql]
     shows(ada.find(unpaid), "ReadTimeout")
     Folder(shop.folder / "ops").let_settle()
     ada.page.reload()

@@ -133,6 +133,14 @@ ROWS = {
         form=lambda it, caller: signed(caller, "acknowledge", "", shown=f"{it['digest']}:1"),
         passes=OR_NOT_NOW,
     ),
+    "/unlisted/": Row(
+        get=STAFF,
+        post=OPERATOR,
+        form=lambda it, caller: (
+            signed(caller, "old_rows", "refund", type="refund", write_off="1") | {"verb": "write_off"}
+        ),
+        passes=OR_NOT_NOW,
+    ),
     "/causes/": Row(get=STAFF, query=urlencode(CAUSE)),
     **{f"/causes/{verb}/": on_cause(verb) for verb in ("take", "assign", "leave")},
     "/work/find/": Row(

@@ -29,6 +29,7 @@ from fencewatch.workitems.features.alerting.metrics.tasks import count
 from fencewatch.workitems.queries.trends.trends import Totals
 from tests.factories import batches, items, provider_files, rollups, worker_reports
 from tests.factories.audit_log import seal_and_publish
+from tests.factories.volatile import VOLATILE
 from tests.matrix import planting
 from tests.matrix.planting import MARK, PUBLISHED, ROWS
 from tests.matrix.rows import fill, routes
@@ -36,12 +37,6 @@ from tests.matrix.worlds import FOREIGN, OWN, ROLES, World, make_world, with_all
 
 DOWNLOADS = ("/work/ids/", "/audit/export/", "/audit/reviews/<period>/bundle/", "/work/find/", "/api/v1/items/find")
 CAUSES = tuple(f"/causes/?{which}&type={planting.CAUSE_TYPE}" for which in ("state=unknown", "stalled=yes"))
-# Parts of an answer that differ between any two requests.
-VOLATILE = re.compile(
-    r'name="(csrfmiddlewaretoken|token|start|form_id|position)" value="[^"]*"|<time.*?</time>|data-stamp="[^"]*"'
-    r"|<span data-age.*?</span>|\d{4}-\d\d-\d\d[T ]\d\d:\d\d[\d:.]*"
-    r"|(:|%3A)\w{6}(:|%3A)[\w-]{43}"  # the time and signature of a cursor
-)
 # All tenants share one chain of seals. These are the addresses that show it, each with the part that may change.
 SHARED = {
     r"/audit/\d+/proof/": r"(?s)\n.*",

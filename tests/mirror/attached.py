@@ -14,7 +14,7 @@ from fencewatch.workitems.maintenance import batch_task as tasks
 from fencewatch.workitems.mirror.profiles.mistakes import check_profile
 from fencewatch.workitems.mirror.profiles.privileges import missing_grants
 from fencewatch.workitems.mirror.profiles.profile_file import read_profile
-from fencewatch.workitems.mirror.scanning.reader import LIMITS
+from fencewatch.workitems.mirror.scanning.limits import LIMITS
 from fencewatch.workitems.mirror.store import identities
 from fencewatch.workitems.mirror.store.attachment import attach, is_typed_by_column
 from fencewatch.workitems.mirror.store.mirror import Mirror

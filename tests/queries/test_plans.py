@@ -33,7 +33,7 @@ BACKLOG, DONE, DONE_OF_TENANT = "work_item_backlog_of_tenant", "work_item_done",
 CAUSE, CAUSE_OF_TENANT = "work_item_cause", "work_item_cause_of_tenant"
 FAULT, FAULT_OF_TENANT = "work_item_fault", "work_item_fault_of_tenant"
 CLOSED, CLOSED_OF_TENANT = "work_item_closed", "work_item_closed_of_tenant"
-PENDING = "work_item_pending"
+PENDING, RETRYING = "work_item_pending", "work_item_retrying"
 
 CASES: list[tuple[str, Filters, set[str], set[str]]] = [
     # name, filters, indexes for people who see everything, indexes for people of some tenants
@@ -45,6 +45,8 @@ CASES: list[tuple[str, Filters, set[str], set[str]]] = [
     ("unknown of a cause", Filters(states=(State.UNKNOWN,), because="why"), {WAITING}, {OF_TENANT}),
     ("unknown of a job type", Filters(states=(State.UNKNOWN,), job_types=("other.job",)), {WAITING}, {OF_TENANT}),
     ("queued", Filters(states=(State.QUEUED,)), {QUEUED, IN_FLIGHT}, {BACKLOG}),
+    ("retrying", Filters(retrying=True), {RETRYING, QUEUED, IN_FLIGHT}, {RETRYING}),
+    ("dead", Filters(dead=True), {WAITING}, {OF_TENANT}),
     ("queued of a job type", Filters(states=(State.QUEUED,), job_types=("other.job",)), {QUEUED}, {BACKLOG}),
     ("queued, unregistered", Filters(states=(State.QUEUED,), targets=(UNREGISTERED,)), {QUEUED, IN_FLIGHT}, {BACKLOG}),
     ("pending", Filters(pending=True), {PENDING, QUEUED, IN_FLIGHT}, {PENDING}),
@@ -96,6 +98,10 @@ def database(cluster: Cluster) -> Iterator[Database]:
             shared.superuser.execute(
                 "UPDATE work_item SET pending_since = updated_at WHERE state IN ('queued', 'claimed') AND item_id % 5 = 1"
             )
+            shared.superuser.execute(
+                "UPDATE work_item SET failing_since = updated_at, failed_with = '-' WHERE state = 'queued' AND item_id % 5 = 2;"
+                "UPDATE work_item SET outcome_code = 'gave_up' WHERE state = 'unknown' AND item_id % 5 = 2"
+            )
         shared.superuser.execute("VACUUM ANALYZE work_item")
         yield shared
 
@@ -138,9 +144,9 @@ def test_the_counts_of_the_states_stop_early_in_indexes(user_id: int) -> None:
     with reading_as(user_id) as person, plans(found):
         assert state_counts(person.scope, Filters(), at=timezone.now())["queued"] == Count(1_000, capped=True)
         assert state_counts(person.scope, Filters(job_types=("other.job",)), at=timezone.now())["unknown"].items
-    assert indexes_of(found) == {IN_FLIGHT, PENDING, QUEUED if user_id == EVERYBODY else BACKLOG}
+    assert indexes_of(found) == {IN_FLIGHT, PENDING, RETRYING, QUEUED if user_id == EVERYBODY else BACKLOG}
     limits = [node for plan in found for node in nodes(plan) if node["Node Type"] == "Limit"]
-    assert len(limits) == 6
+    assert len(limits) == 8
     assert not [node for limit in limits for node in nodes(limit) if "Sort" in node["Node Type"]]
 
 
@@ -176,7 +182,7 @@ def test_a_cause_reads_only_its_oldest_items_along_indexes(user_id: int) -> None
     # The quarantined cause has a code and a fault, so the index by either serves it. An index that starts with the
     # tenant would be read whole for a user of all tenants.
     own = {CAUSE, FAULT, WAITING} if user_id == EVERYBODY else {CAUSE_OF_TENANT, FAULT_OF_TENANT, OF_TENANT}
-    assert indexes_of(found) <= own | {IN_FLIGHT, QUEUED}
+    assert indexes_of(found) <= own | {IN_FLIGHT, QUEUED, RETRYING}
 
 
 @pytest.mark.parametrize("user_id", [EVERYBODY, BOTH])

@@ -36,6 +36,7 @@ SCHEMAS = {
     26: "60b7cca9",
     27: FORMATS[5],
     28: "b2a59490",
+    29: "87dac85f",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {
@@ -46,4 +47,5 @@ HARMLESS = {
     "constraint membership_role_known on membership": "it allows one more role, whose rows a dashboard cannot read",
     "constraint outcome_known on audit_entry": "it allows one more outcome, which only a mirror writes",
     "constraint epoch_suspended_because_check on epoch": "it allows one more reason, which only a mirror writes",
+    "constraint notice_state_check on notice": "it allows one more state, which only a channel that names it gets",
 }

@@ -3,6 +3,7 @@
 Today's side is reached only by commands, pages and SQL.
 """
 
+import re
 import signal
 import sys
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ import psycopg
 import pytest
 
 from fencewatch.demo import servers
+from tests.factories.notice_receivers import webhook
 from tests.factories.plain_table import KEY, TABLE
 from tests.fixtures.attach_folder import Folder
 from tests.fixtures.cluster import ADDRESS, Cluster
@@ -47,6 +49,11 @@ tenant_id = "tenant_id"
 operation_id = "operation_id"
 [write]
 requeue = "status = 'QUEUED'"
+"""
+DEAD = """
+INSERT INTO work_item
+SELECT 'acme', %(type)s || n, sha256('p'), %(type)s, 'UNKNOWN', 1, NULL, NULL, 1, 1, NULL, now() - n * interval '1 s'
+  FROM generate_series(1, %(rows)s) n
 """
 QUICK_SEALS = {"FENCEWATCH_SEAL_EVERY_SECONDS": "1"}
 DIGESTS = "SELECT operation_id, tenant_digest, op_digest FROM work_item ORDER BY 1"
@@ -162,3 +169,31 @@ def test_a_request_under_a_profile_of_format_5_is_approved_after_the_upgrade(tea
     assert ben.send(ben.form("/requests/", "agree")).status_code == 303
     assert (rows(team)["unknown-1"][0], folder.ask(DIGESTS)) == ("QUEUED", digests)
     new.stop()
+
+
+@pytest.mark.long
+def test_dead_rows_that_format_5_only_counted_are_listed_without_a_notification(team: Team, folder: Folder) -> None:
+    team.execute("TRUNCATE work_item")
+    team.execute(DEAD, {"type": "email", "rows": 1_500})
+    (folder.path / "profile.toml").write_text(PROFILE.replace("[read]", '[read]\njob_type = "payload_ref"'))
+    code = str(code_of(FORMATS[5]) / "deploy/package")
+    count = "SELECT count(*) FROM work_item"
+    old = folder.attach("--url", URL, "--user=ada", "--profile=profile.toml", PYTHONPATH=code)
+    ada = old.user("ada")
+    wait_until(lambda: re.search(r"\b500 ", ada.text()), what="the overview counts the rows that are not listed")
+    assert folder.ask(count) == [(1_000,)]
+    old.stop()
+
+    team.execute(DEAD, {"type": "refund", "rows": 1})
+    new = folder.attach()
+    wait_until(lambda: folder.ask(count) == [(1_501,)], what="all rows are listed")
+    new.stop()
+    with webhook() as hook:
+        (file := folder.path / "notices.toml").write_text(
+            f'[[channel]]\nname = "chat"\nurls = ["{hook.url}"]\nstates = ["unknown"]'
+        )
+        file.chmod(0o600)
+        new = folder.attach(FENCEWATCH_NOTICES=str(file))
+        wait_until(lambda: "email: " in "".join(hook.texts), what="the channel is told")
+        new.stop()
+    assert set(re.findall(r"(\w+): ([\d,]+) waiting", "".join(hook.texts))) == {("email", "1,000"), ("refund", "1")}

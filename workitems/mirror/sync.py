@@ -6,7 +6,7 @@ import logging
 import random
 import time
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 
 import django.db
@@ -15,17 +15,21 @@ import psycopg
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.mirror.profiles.mistakes import BadProfile, UnfitSchema, check_profile
 from fencewatch.workitems.mirror.scanning.cadence import REST_SECONDS, Cadence
-from fencewatch.workitems.mirror.scanning.reader import LIMITS, MANY, Reader
-from fencewatch.workitems.mirror.scanning.scan import Scan
+from fencewatch.workitems.mirror.scanning.limits import LIMITS
+from fencewatch.workitems.mirror.scanning.reader import MANY, Reader
+from fencewatch.workitems.mirror.scanning.scan import RANKS, Group, Scan
+from fencewatch.workitems.mirror.store.conversion import failing_since
 from fencewatch.workitems.mirror.store.mirror import Mirror
-from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, Stopped, cause_of
+from fencewatch.workitems.mirror.table import row_errors
+from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, Stopped, cause_of, is_of_rows
 from fencewatch.workitems.mirror.table.database_name import name_of
 from fencewatch.workitems.mirror.table.hidden_rows import Search
-from fencewatch.workitems.mirror.table.profile import Profile
-from fencewatch.workitems.mirror.table.rows import Item, Key, Row, look_up
+from fencewatch.workitems.mirror.table.profile import DEAD, PARKED, Profile
+from fencewatch.workitems.mirror.table.rows import Item, Key, Row, by_keys, look_up
 from fencewatch.workitems.mirror.table.server import Server, identify
 from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA, Table, inspect
 from fencewatch.workitems.mirror.writing.access_check import KeeperCheck
+from fencewatch.workitems.states import State
 
 log = logging.getLogger(__name__)
 
@@ -34,7 +38,7 @@ WAKE_TRIES = 3  # connection attempts to a server that may be asleep, before a f
 # second catches up on what changed meanwhile.
 HURRIED_SCANS = 2
 KEYS_AT_ONCE = 1_000
-# Limits on looking up the queued, failed and dead items that a scan has not listed. Items that have needed an operator
+# Limits on looking up the queued and failed items that a scan has not listed. Items that have needed an operator
 # (MOST_KEPT) take turns. The others (MOST_PASSING) are looked up once, because somebody may be looking at one.
 MOST_KEPT, MOST_PASSING = 2_000, 200
 OFF_CLOCK_SECONDS = 25 * 60  # most time zones are at least half an hour apart
@@ -44,7 +48,7 @@ class Sync:
     """Scans the team's table again and again, and survives an outage of either database. Several may run at once."""
 
     def __init__(self, source: Source, *, say: Callable[[str], None], limits: Mapping[str, int] = LIMITS) -> None:
-        self._source, self._say, self._limits = source, say, limits
+        self._source, self._say = source, say
         self._reader = Reader(source, limits=limits)
         self._search = Search(source)
         self._cadence = Cadence(options.SCAN_EVERY_SECONDS)
@@ -92,7 +96,7 @@ class Sync:
             self._scan(mirror)
         except (psycopg.Error, CannotWatch) as raised:
             error = self._with_key(raised, mirror)
-            # One bad row does not stop actions, which read only their own row.
+            # Bad rows do not stop actions, which read only their own row.
             is_of_row = isinstance(raised, psycopg.DataError)
             mirror.take_fault(cause_of(error), stops_actions=isinstance(error, CannotWatch) and not is_of_row)
             if cause_of(error) != self._error:
@@ -135,35 +139,53 @@ class Sync:
             self._wake()
         unmet = mirror.versions()
         self._scans += 1
-        self._source.is_in_a_hurry = self._scans <= HURRIED_SCANS or not unmet
+        self._source.is_in_a_hurry = (
+            self._scans <= HURRIED_SCANS or not unmet or self._reader.admission.has_postponed_dead
+        )
         table = inspect(self._source, mirror.description())
         server = identify(self._source, table, our_clock=mirror.clock)
         mirror.take_server(server)
-        scan = Scan(table=table, first_read=mirror.first_read(), decided=mirror.decided(), mirrored=unmet)
+        scan = Scan(table=table, listing=mirror.listing(), mirrored=unmet)
         shown_at = 0.0
         for listed in self._reader.read(scan):
             for keys in itertools.batched(listed.without(unmet), KEYS_AT_ONCE):
                 self._take(mirror, table, server, keys)
             unmet.difference_update(listed.versions, listed.passed)
-            passes_dead = scan.known and scan.known.listed_dead is not None
-            if not passes_dead and scan.dead - scan.decided > 2 * MANY and not table.is_view:
-                self._source.is_in_a_hurry = True  # hurry only this scan: later ones pass over these dead rows
+            if not scan.known and scan.tracked > 2 * MANY and not table.is_view:
+                self._source.is_in_a_hurry = True  # hurry only this scan: later ones pass over these rows
             if time.monotonic() - shown_at > REST_SECONDS:
                 mirror.take_scan(scan, server, began_at=server.read_at, is_complete=False)
                 shown_at = time.monotonic()
         doubts = ["hidden_rows"] if self._search.step(table, pages=scan.pages) else []
         self._source.rest()
         end = identify(self._source, table, our_clock=mirror.clock)
-        mirror.close_tombstones(scan, unmet)
+        mirror.close_tombstones(unmet, unseen=self._unseen_states(scan))
         self._follow(mirror, scan, end, mirror.missed(unmet, since=server.replayed_at, until=end.replayed_at))
         if due := {key for item in mirror.to_relabel(most=KEYS_AT_ONCE) if (key := item.key_in(table))}:
             self._take(mirror, table, end, due, searches=True)  # or a reason that an action has found would end
+        self._count_left_out(mirror, scan)
         if self._is_off_clock(scan, began_at=server.replayed_at, end=end):
             doubts.append("off_clock")
         mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True, doubts=doubts)
+        mirror.end_listing(has_postponed=self._reader.admission.has_postponed_dead)
         if table.read_only != self._read_only:
             self._read_only = table.read_only
             self._check.run(mirror)
+
+    def _unseen_states(self, scan: Scan) -> set[str]:
+        """Return the states in which rows may exist that the scan has not listed."""
+        if self._reader.unreadable.rows:
+            return set(PARKED)
+        return scan.cut | {group.kind for group, _, _ in self._reader.admission.left_out}
+
+    def _count_left_out(self, mirror: Mirror, scan: Scan) -> None:
+        """Add the dead and retrying rows that are not listed, and the unreadable ones, to the scan's counts."""
+        for (kind, (tenant_id, job_type), is_old), rows, oldest in self._reader.admission.left_out:
+            scan.count(Group(tenant_id, kind, "old" if is_old else "unlisted", job_type), rows, oldest)
+            if kind != DEAD:
+                scan.cut.add(State.QUEUED)
+        for tenant_id, job_type, rows in mirror.take_unreadable(scan.table, self._reader.unreadable.rows):
+            scan.count(Group(tenant_id, "", "unreadable", job_type), rows, None)
 
     def _is_off_clock(self, scan: Scan, *, began_at: float, end: Server) -> bool:
         """Return whether times without a zone seem to be in another zone than the one in which they are read.
@@ -183,23 +205,31 @@ class Sync:
         A row that the scan has not seen has succeeded, has vanished, is beyond the limit of its state, or has moved to
         a part of the table that was scanned already.
         """
+        unreadable = self._reader.unreadable.keys
+        missed = [item for item in missed if item.key_in(scan.table) not in unreadable]
         random.shuffle(missed)
-        limited = [item for item in missed if item.row_state in self._limits]
+        limited = [item for item in missed if item.row_state in RANKS]
         kept = sorted((item for item in limited if item.is_kept), key=lambda item: item.row_state != "queued")
         passing = [item for item in limited if not item.is_kept]
+        # The scan may have left out the new version of a retrying item. If it were dropped, it would lose its first failure.
+        has_left_out = any(group.kind != DEAD for group, _, _ in self._reader.admission.left_out)
+        most = len(passing) if has_left_out else MOST_PASSING
         expected: defaultdict[Key | None, list[Item]] = defaultdict(list)
         for item in (
-            *(one for one in missed if one.row_state not in self._limits),
+            *(one for one in missed if one.row_state not in RANKS),
             *kept[:MOST_KEPT],
-            *passing[:MOST_PASSING],
+            *passing[:most],
         ):
             expected[item.key_in(scan.table)].append(item)
-        unlisted = passing[MOST_PASSING:]
+        unlisted, versions = passing[most:], set()
         for keys in itertools.batched(expected, KEYS_AT_ONCE):
             items = [item for key in keys for item in expected[key]]
             rows = self._take(mirror, scan.table, server, [key for key in keys if key], items)
-            beyond = {(row.tenant_id, row.operation_id) for row in rows if row.state in scan.cut and not row.is_shared}
+            versions |= {row.version for row in rows}
+            ranked = [row for row in rows if row.state in scan.cut and failing_since(scan.table, row) is None]
+            beyond = {(row.tenant_id, row.operation_id) for row in ranked if not row.is_shared}
             unlisted += [item for item in items if (item.tenant_id, item.operation_id) in beyond and not item.is_kept]
+        self._reader.take_back(versions)
         mirror.drop_passed(unlisted)
 
     def _take(
@@ -215,6 +245,8 @@ class Sync:
         self._source.rest()
         read_at = mirror.clock()
         rows = self._look_up(table, keys, searches=searches)
+        unreadable = self._reader.unreadable.keys
+        expected = [item for item in expected if item.key_in(table) not in unreadable]
         mirror.take_rows(table, rows, expected=expected, read_at=read_at, skew=server.skew)
         self._taken += len(rows)
         if self._taken > 2 * self._analyzed_at + 100:
@@ -223,11 +255,19 @@ class Sync:
         return rows
 
     def _look_up(self, table: Table, keys: Collection[Key], *, searches: bool) -> list[Row]:
-        """Read rows, and fewer at once if their errors or payloads are too large for one statement."""
+        """Read rows. If that fails, read fewer at once, and set aside each row that fails alone."""
+        unreadable = self._reader.unreadable
+        skipped = unreadable.keys
+        keys = [key for key in keys if key not in skipped]
+
+        def read(rows: Sequence[row_errors.Place]) -> list[Row]:
+            return look_up(self._source, table, {tuple(row.key) for row in rows}, searches=searches)
+
         try:
             return look_up(self._source, table, keys, searches=searches)
-        except psycopg.errors.QueryCanceled:
-            if len(keys) == 1 or table.is_view:
+        except psycopg.Error as error:
+            is_slow = isinstance(error, psycopg.errors.QueryCanceled)
+            if not is_of_rows(error) or (is_slow and table.is_view):
                 raise
-        parts = itertools.batched(keys, len(keys) // 10 or 1)
-        return [row for some in parts for row in self._look_up(table, some, searches=searches)]
+        found = unreadable.set_aside(table, row_errors.places(self._source, table, *by_keys(table, keys)), read)
+        return list({(row.tenant_id, row.item_operation, *row.key): row for row in found}.values())  # keys may repeat

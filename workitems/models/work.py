@@ -211,6 +211,8 @@ class WorkItem(Item):
     """An item in the live work table."""
 
     claim_priority = models.SmallIntegerField()
+    failing_since = models.DateTimeField(null=True)
+    failed_with = models.TextField(null=True)
 
     objects = WorkItemQuerySet["WorkItem"].as_manager()
 

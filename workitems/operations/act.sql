@@ -135,6 +135,10 @@ BEGIN
                               ELSE 'not_permitted' END;
     ELSIF press.verb IN ('take', 'assign', 'leave') THEN
         press := fencewatch.with_cause(press);
+    ELSIF press.verb IN ('bring_in', 'write_off') OR press.verb = 'acknowledge' AND press.given ? 'vanished_until' THEN
+        -- These apply to each tenant in which the user has the permission.
+        press.tenant := CASE WHEN NOT fencewatch.person_may(press.verb, NULL)
+                             THEN (fencewatch.tenants_open_to(press.verb))[1] END;
     ELSIF press.verb = 'acknowledge' THEN   -- a tenant in which the user lacks the permission refuses it all
         press.tenant := (SELECT w.tenant_digest FROM fencewatch.seen_alarms(press) s, fencewatch.item_now(s.op_digest) w
                           GROUP BY 1 ORDER BY fencewatch.not_theirs(press.verb, w.tenant_digest, NULL), 1 LIMIT 1);
@@ -331,7 +335,8 @@ DECLARE
     was_applied boolean := press.outcome = 'applied';
     may_hold_text boolean := press.is_fit AND press.because IS DISTINCT FROM 'reason_names_the_item';
 BEGIN
-    IF was_applied AND (SELECT v.has_trigger OR v.verb = 'acknowledge' FROM fencewatch.verbs() v
+    IF was_applied AND (SELECT v.has_trigger OR v.verb IN ('acknowledge', 'bring_in', 'write_off')
+                          FROM fencewatch.verbs() v
                          WHERE v.verb = press.verb) THEN
         RETURN;
     END IF;

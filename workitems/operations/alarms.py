@@ -7,11 +7,12 @@ from dataclasses import dataclass
 from uuid import UUID
 
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.db.statements import execute, fetch_all, fetch_row
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.operations.actions import ActionResult, submit_action
 from fencewatch.workitems.verbs import ACKNOWLEDGE
 
+ALL_SECONDS = 25  # for acknowledging all vanished rows, which takes longer than a page may
 _ALARMS = """
 SELECT a.*, a.tenant_digest = ANY ((SELECT fencewatch.tenants_open_to('acknowledge'))::bytea[]),
        (SELECT j.recent_sign_in_seconds FROM fencewatch.job_type j WHERE j.name = a.job_type)
@@ -62,3 +63,16 @@ def acknowledge(seen: Mapping[bytes, datetime.datetime], *, reason: str, token: 
     """End the alarms that were raised for these items at these times. The user needs the permission in each tenant."""
     alarms = json.dumps({full(digest): at.isoformat() for digest, at in seen.items()})
     return submit_action(ACKNOWLEDGE.code, inputs={"alarms": alarms}, reason=reason, token=token, using=DASHBOARD)
+
+
+def vanished_rows() -> tuple[int, datetime.datetime | None]:
+    """Return the number of vanished rows whose alarms the current user may acknowledge, and the time of the newest."""
+    items, until = fetch_row("SELECT * FROM fencewatch.vanished_rows()", using=DASHBOARD)
+    return items, until
+
+
+def acknowledge_vanished(until: datetime.datetime, *, reason: str, token: UUID | None) -> ActionResult:
+    """End the alarms about all rows that had vanished by this time, in each tenant where the user has the permission."""
+    execute("SELECT set_config('statement_timeout', %s, true)", [f"{ALL_SECONDS}s"], using=DASHBOARD)
+    inputs = {"vanished_until": until.isoformat()}
+    return submit_action(ACKNOWLEDGE.code, inputs=inputs, reason=reason, token=token, using=DASHBOARD)

@@ -54,12 +54,51 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
        AND (session_user <> 'fencewatch_web' OR fencewatch.context_sees(w.tenant_digest))
 $$;
 
+-- The number of vanished rows whose alarms the user may acknowledge, and the time of the newest.
+CREATE OR REPLACE FUNCTION fencewatch.vanished_rows(OUT items bigint, OUT until timestamptz)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT count(*), max(m.alarm_at)
+      FROM fencewatch.mirrored_row m JOIN fencewatch.tenant t USING (tenant_id)
+     WHERE m.alarm = 'vanished' AND t.tenant_digest IN (SELECT unnest(fencewatch.tenants_open_to('acknowledge')))
+$$;
+
+-- End those alarms up to a time, and return their numbers by tenant and job type. A queue may prune many thousand rows
+-- at once. A row that a scan has locked is about to change, and so is left alone.
+CREATE OR REPLACE FUNCTION fencewatch.end_vanished_alarms(until timestamptz)
+RETURNS TABLE (tenant_digest bytea, job_type text, items bigint)
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    WITH ended AS (
+        UPDATE fencewatch.mirrored_row m SET alarm = NULL, alarm_at = NULL
+         WHERE m.item_id = ANY (ARRAY(
+                   SELECT o.item_id FROM fencewatch.mirrored_row o JOIN fencewatch.tenant t USING (tenant_id)
+                    WHERE o.alarm = 'vanished' AND o.alarm_at <= until
+                      AND t.tenant_digest IN (SELECT unnest(fencewatch.tenants_open_to('acknowledge')))
+                      FOR NO KEY UPDATE OF o SKIP LOCKED))
+        RETURNING m.tenant_id, coalesce(m.item_operation, m.operation_id) AS operation_id)
+    SELECT w.tenant_digest, w.job_type, count(*)
+      FROM ended e
+     CROSS JOIN LATERAL (SELECT i.tenant_digest, i.job_type FROM fencewatch.work_item i
+                          WHERE (i.tenant_id, i.operation_id) = (e.tenant_id, e.operation_id) LIMIT 1) w
+     GROUP BY w.tenant_digest, w.job_type
+$$;
+
 -- End the alarms that the user saw, with an audit entry for each item. An alarm that was raised again since then stays.
+-- With `vanished_until`, end all alarms about rows that had vanished by then, with an entry for each tenant and job
+-- type.
 CREATE OR REPLACE FUNCTION fencewatch.acknowledge(INOUT press fencewatch.press)
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     seen record;
 BEGIN
+    IF press.given ? 'vanished_until' THEN
+        PERFORM fencewatch.enter('acknowledge', 'applied', NULL, e.tenant_digest, why => press.why, of_subject =>
+                    jsonb_build_object('alarm', 'vanished', 'of', e.job_type, 'rows', e.items,
+                                       'until', (press.given ->> 'vanished_until')::timestamptz))
+           FROM fencewatch.end_vanished_alarms((press.given ->> 'vanished_until')::timestamptz) e;
+        press.outcome := CASE WHEN FOUND THEN 'applied' ELSE 'changed' END;
+        press.because := CASE WHEN NOT FOUND THEN 'no_open_alarm' END;
+        RETURN;
+    END IF;
     FOR seen IN SELECT m.item_id, m.alarm, s.op_digest, w.tenant_digest, w.state, w.fence
                   FROM fencewatch.seen_alarms(press) s
                  CROSS JOIN LATERAL (SELECT i.item_id, i.tenant_digest, i.state, i.fence FROM fencewatch.work_item i
@@ -84,5 +123,6 @@ CREATE POLICY actions_acknowledge ON mirrored_row TO fencewatch_actions
                AND w.operation_id = coalesce(mirrored_row.item_operation, mirrored_row.operation_id)))
     WITH CHECK (alarm IS NULL);
 GRANT SELECT (item_id, alarm, alarm_at), UPDATE (alarm, alarm_at) ON mirrored_row TO fencewatch_actions;
-GRANT EXECUTE ON FUNCTION fencewatch.alarm_counts, fencewatch.alarms TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.alarm_counts, fencewatch.alarms, fencewatch.vanished_rows TO fencewatch_web;
+GRANT EXECUTE ON FUNCTION fencewatch.end_vanished_alarms TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.alarms TO fencewatch_keeper;

@@ -70,6 +70,7 @@ _BECAUSE = {
     "suspended": "No item can be changed while the database is suspended.",
     "not_offered": "This is not offered for an attached table, because your own programs decide about it.",
     "read_only": "Fencewatch cannot write to this table. The top of each page, and `fencewatch doctor`, say why.",
+    "row_unreadable": "Its row cannot be read. Correct the row in your table, and Fencewatch reads it again.",
     "identity_shared": "Another row has the same tenant and operation id, or had them, and may have done the work. If it is"
     " still needed, enqueue it with your own program.",
     "gone": "Its row is no longer seen in the table.",

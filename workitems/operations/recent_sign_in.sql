@@ -36,6 +36,10 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND CASE WHEN press.item IS NOT NULL THEN t.name = press.job_type AND press.verb NOT IN ('decline', 'withdraw')
                 WHEN press.verb IN ('start_batch', 'agree_to_batch', 'resume_batch')
                 THEN EXISTS (SELECT FROM fencewatch.batch_item i WHERE i.batch_id = press.batch AND i.job_type = t.name)
+                WHEN press.verb = 'acknowledge' AND press.given ? 'vanished_until'
+                THEN t.name IN (SELECT a.job_type
+                                  FROM fencewatch.alarms(fencewatch.tenants_open_to(press.verb), '{vanished}',
+                                                         (press.given ->> 'vanished_until')::timestamptz, NULL) a)
                 WHEN press.verb = 'acknowledge'
                 THEN t.name IN (SELECT w.job_type
                                   FROM fencewatch.seen_alarms(press) s, fencewatch.item_now(s.op_digest) w

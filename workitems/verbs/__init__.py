@@ -14,6 +14,7 @@ from fencewatch.workitems.verbs.others import (
     CLOSE_DOUBLE,
     ON_CAUSES,
     ON_JOB_TYPES,
+    ON_OLD_ROWS,
     ON_REQUESTS,
     PROVE,
     REQUEST,
@@ -36,6 +37,7 @@ VERBS: Mapping[str, Verb] = {
         SEE_TO,
         CLOSE_DOUBLE,
         ACKNOWLEDGE,
+        *ON_OLD_ROWS,
         *ON_CAUSES,
     )
 }
@@ -70,6 +72,7 @@ __all__ = [
     "ON_BATCHES",
     "ON_ITEMS",
     "ON_JOB_TYPES",
+    "ON_OLD_ROWS",
     "ON_REQUESTS",
     "REQUEST",
     "SEE_TO",

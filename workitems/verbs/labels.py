@@ -23,6 +23,8 @@ ACTIONS: Mapping[str, str] = {code: verb.button for code, verb in VERBS.items()}
     "prove": "Check readiness",
     "close_double": "Close double effect",
     "acknowledge": "Acknowledge alarm",
+    "bring_in": "Bring in old rows",
+    "write_off": "Write off old rows",
     "take": "Take cause",
     "assign": "Assign cause",
     "leave": "Give cause back",

@@ -185,6 +185,33 @@ ACKNOWLEDGE = Verb(
     roles=("operator",),
     refusals={"no_open_alarm": "These alarms have ended, or were raised again, since you opened the page."},
 )
+ON_OLD_ROWS = (
+    Verb(
+        code="bring_in",
+        button="Bring in",
+        does="lists them, so that you can decide about each",
+        done="Brought in",
+        next="The next scans list them.",
+        effect="Lists a job type's dead rows from long before an attached table's first scan.",
+        condition="There are no more such rows than the user saw.",
+        reasons=("They may still need to run", "Their effects must be checked"),
+        roles=("operator",),
+    ),
+    Verb(
+        code="write_off",
+        button="Write off",
+        does="leaves them unlisted, and stops warning of them",
+        done="Written off",
+        next="You can still bring them in.",
+        effect="Records that those rows need no decision, so that they no longer withhold “All clear”.",
+        condition="There are no more such rows than the user saw.",
+        reasons=("They were dealt with at the time", "They are too old to matter"),
+        roles=("operator",),
+        refusals={
+            "old_rows_changed": "Somebody has decided about these rows, or more were found, since you opened the page."
+        },
+    ),
+)
 
 ON_CAUSES = (
     Verb(

@@ -14,7 +14,7 @@ from fencewatch.dashboard.pages.common.known_filters import UnknownFilter, accep
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
 from fencewatch.dashboard.pages.overview.tables import AlarmsTable
 from fencewatch.dashboard.services.statuses import ABSENT, status_of
-from fencewatch.workitems.operations.alarms import acknowledge, open_alarms
+from fencewatch.workitems.operations.alarms import acknowledge, acknowledge_vanished, open_alarms, vanished_rows
 from fencewatch.workitems.queries.status.mirror import ALARMS
 from fencewatch.workitems.verbs import ACKNOWLEDGE
 
@@ -28,7 +28,7 @@ _FILTERS = {"kind": "|".join(ALARMS), "tenant": _DIGEST, "item": _DIGEST, "until
 @operator_view
 @accepts_filters(*_FILTERS)
 def alarms_page(request: PersonRequest) -> HttpResponse:
-    """List an attached table's alarms. A POST acknowledges the ticked ones, or else all that the page showed."""
+    """List an attached table's alarms. A POST acknowledges the ticked ones, those shown, or all vanished rows."""
     filters, verb = _filters(request.GET), ACKNOWLEDGE
     form = ActionForm(verb=verb, token=token_for(request.person.user_id, verb.code, ""), reasons=verb.reasons)
     if request.method != "POST":
@@ -36,7 +36,11 @@ def alarms_page(request: PersonRequest) -> HttpResponse:
     named = " ".join(request.POST.getlist("item") or request.POST.getlist("shown"))
     seen = {bytes.fromhex(digest): _time(at) for digest, at in re.findall(f"({_DIGEST}):({_TIME})", named)[:PAGE]}
     reason = posted_text(request.POST, "reason")
-    answer = acknowledge(seen, reason=reason, token=posted_token(request, verb.code, ""))
+    token, until = posted_token(request, verb.code, ""), request.POST.get("vanished_until", "")
+    if re.fullmatch(_TIME, until):
+        answer = acknowledge_vanished(_time(until), reason=reason, token=token)
+    else:
+        answer = acknowledge(seen, reason=reason, token=token)
     if answer.outcome == "applied":
         messages.success(request, f"{verb.done}. {verb.next}")
         return SeeOther(request.path if filters["item"] else request.get_full_path())
@@ -61,7 +65,11 @@ def _context(request: PersonRequest, filters: dict[str, Any], form: ActionForm) 
     labels = {tenant.full: tenant.label for tenant in request.person.tenants}
     seen = {one: f"{one.full}:{_microseconds(one.at)}" for one in found[:PAGE] if one.may_acknowledge}
     rows = [{"alarm": one, "seen": seen.get(one), "label": labels.get(one.tenant_digest.hex())} for one in found[:PAGE]]
+    shown = [one for one in seen if one.kind == "vanished"]
+    vanished, until = vanished_rows() if shown and not (filters["tenant"] or filters["item"]) else (0, None)
     return {
+        "vanished": vanished if vanished > len(shown) else 0,
+        "vanished_until": until and _microseconds(until),
         "form": form,
         "table": AlarmsTable(rows, exclude=["pick"] * (len(seen) < 2) + ["tenant"] * (len(labels) < 2)),
         "kinds": {one.kind for one in found[:PAGE]},

@@ -56,12 +56,13 @@ from fencewatch.workitems.queries.overview.cause_history import assignees
 from fencewatch.workitems.queries.overview.causes import Cause, Waiting, for_person, named_by, verbs_open_to
 from fencewatch.workitems.verbs import VERBS
 
-NAMING = ("state", "stalled", "type", "because", "fault")  # the work list's filters that name a cause
+NAMING = ("state", "stalled", "retrying", "type", "because", "fault")  # the work list's filters that name a cause
 _PAUSE_REASONS = {  # without the error, which may come from another tenant's item
     "unknown": "Its items become unknown",
     "quarantined": "Its items are quarantined",
     "failed_terminal": "Its items fail",
     "stalled": "Its items stall",
+    "retrying": "Its items keep failing",
 }
 NOBODY_NOTIFIED = "Notifications are not set up, so tell your colleague yourself."
 

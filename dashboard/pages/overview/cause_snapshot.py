@@ -86,7 +86,8 @@ def cause_snapshot(scope: Scope, named: Cause, mirror: Status | None) -> CauseSn
         meant = _meant(named, causes_like(scope, named, at=at, parts=parts))
         details = None
         if len(meant) == 1:
-            cause = replace(meant[0], is_cut=True) if mirror and mirror.misses(named.state) else meant[0]
+            is_cut = mirror and mirror.misses(named.state, named.facts.name)
+            cause = replace(meant[0], is_cut=True) if is_cut else meant[0]
             details = _details(CauseReader(scope, cause, at), parts, lacks=mirror.lacks if mirror else {})
     return CauseSnapshot(
         at=at,

@@ -7,6 +7,7 @@ from html import escape
 from typing import Any
 
 import django_tables2 as tables
+from django.template.defaultfilters import pluralize
 from django.urls import reverse
 from django.utils.safestring import SafeString
 from django.utils.timezone import localtime
@@ -16,7 +17,7 @@ from fencewatch.dashboard.pages.overview.cause_buttons import button_for, link
 from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.templatetags.databases import in_database
 from fencewatch.dashboard.templatetags.durations import exact
-from fencewatch.dashboard.templatetags.figures import cause_title
+from fencewatch.dashboard.templatetags.figures import cause_title, failures, next_attempt
 from fencewatch.dashboard.templatetags.states import state_badge
 from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.queries.overview.cause_history import Key
@@ -73,8 +74,10 @@ class CausesTable(Table):
         charts: Mapping[tuple[str, Key], str] | None = None,
         steps: Mapping[tuple[str, Key], Step] | None = None,
         reader: int | None = None,
+        has_due_times: bool = True,
     ) -> None:
         super().__init__(causes)
+        self.has_due_times = has_due_times
         self.at, self.charts, self.steps, self.reader = at, charts or {}, steps or {}, reader
 
     @cached_property
@@ -83,8 +86,8 @@ class CausesTable(Table):
         databases = {cause.database for cause in self.data}
         return {name: {route: shard_url(name, route) for route in ("work", self.page_route)} for name in databases}
 
-    def render_status(self, value: str) -> str:
-        return state_badge(value)
+    def render_status(self, record: Waiting) -> str:
+        return state_badge(record.shown_state)
 
     def render_job(self, record: Waiting) -> str:
         return SafeString(f"{escape(type_label(record.facts.name))}{in_database(record.database)}")
@@ -93,6 +96,10 @@ class CausesTable(Table):
         url = f"{self.urls[record.database][self.page_route]}?{record.query}"
         notes = "".join(f"<q>{escape(mark.note)}</q>" for mark in record.marks if mark.note and not mark.is_replaced)
         title = f'<a id="n-{record.key}{record.database}" href="{escape(url)}" data-row>{cause_title(record)}</a>'
+        if retries := record.retries:
+            failed = failures(retries) and f"{failures(retries)} failed attempt{pluralize(retries.most_failures)}"
+            then = next_attempt(retries, self.at, lacks_due_times=not self.has_due_times)
+            title += f' <span class="quiet retries">{", ".join(filter(None, (failed, then)))}</span>'
         return SafeString(title + notes)
 
     def render_items(self, record: Waiting) -> str:

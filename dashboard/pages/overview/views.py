@@ -64,7 +64,14 @@ def _figures(request: PersonRequest, found: Snapshot) -> SafeString:
 def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], shows: dict[str, Any]) -> str:
     overview, mirror = found.overview, mirror_status(request)  # the cache keeps a snapshot only for one status
     is_partial = any(one["left_out"] or one.get("is_suspended") for one in found.warnings)
-    table = CausesTable(causes, at=overview.at, charts=found.charts, steps=found.steps, reader=shows["reader"])
+    table = CausesTable(
+        causes,
+        at=overview.at,
+        charts=found.charts,
+        steps=found.steps,
+        reader=shows["reader"],
+        has_due_times=mirror is None or mirror.has_due_times,
+    )
     context = {
         "request": request,  # only for the table's sort links
         "csrf": _CSRF,

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from urllib.parse import urlencode
 
 from fencewatch.workitems.conf.abilities import abilities
-from fencewatch.workitems.mirror.scanning.reader import LIMITS
+from fencewatch.workitems.mirror.scanning.limits import LIMITS
 from fencewatch.workitems.queries.overview.overview import THRESHOLDS
 from fencewatch.workitems.queries.overview.rates import QUARANTINE_THRESHOLD, TAKEOVER_THRESHOLD
 from fencewatch.workitems.queries.trends.trends import SAMPLED, Point

@@ -29,8 +29,8 @@ _LABELLED = {one.name: one for one in FILTERS.values() if one.label}
 # The fields that come first above the list. The others follow as they are declared.
 _FIRST = ("type", "tenant", "worker", "since", "until", "error", "attempts", "event")
 CHIPS = (
-    *("stalled", "without_progress", "unknown", "quarantined", "failed_terminal"),
-    *("claimed", "queued", "pending", "succeeded", "closed"),
+    *("stalled", "without_progress", "dead", "unknown", "quarantined", "failed_terminal"),
+    *("retrying", "claimed", "queued", "pending", "succeeded", "closed"),
 )
 CONDITIONS = tuple(key for key in CHIPS if key in FIELDS)
 
@@ -120,11 +120,11 @@ class FilterBar:
         return f'<label class="f-{name}{" set" if chosen else ""}"><span>{label}</span>{control}</label>'
 
 
-def chips(data: QueryDict, counts: Mapping[str, Count] = {}) -> SafeString:
+def chips(data: QueryDict, counts: Mapping[str, Count] = {}, *, has_dead: bool = False) -> SafeString:
     """Render the links that toggle the work list's filters: one per state, and per condition such as `stalled`.
 
     Several states can be selected together, whereas a condition replaces them. Every link clears the filter by failure
-    cause, because a cause applies to one state only.
+    cause, because a cause applies to one state only. `has_dead` says that the table can have dead rows.
     """
     states = data.getlist("state")
     others = {name: values for name, values in _first_page(data).items() if name not in (*CAUSE, *CONDITIONS)}
@@ -132,6 +132,7 @@ def chips(data: QueryDict, counts: Mapping[str, Count] = {}) -> SafeString:
     found, url = [], reverse("work")
     can = abilities()
     offered = {"pending": can.run_jobs, "succeeded": can.list_finished, "closed": can.list_finished}
+    offered["dead"] = has_dead or bool(data.get("dead"))
     for key in [key for key in CHIPS if offered.get(key, True)]:
         chosen = data.get(key) == "yes" if key in CONDITIONS else key in states
         if key in CONDITIONS:

@@ -256,11 +256,18 @@ class WorkTable(Table):
             return _text(f"queued behind a limit: {full}") if full else "queued behind a limit"
         if record.outcome_code == RATE_LIMITED:
             return "runs again after the provider’s pause"
+        if record.is_retrying:
+            return _text(record.last_failure) + self._next_attempt(record)
         if not self._can.run_jobs:  # when it is due, and whether it runs again, is for the team's workers to say
             return "queued for your workers"
         if record.attempts:
             return f"<strong>tried {record.attempts} time{'' if record.attempts == 1 else 's'}</strong>, runs again"
         return "queued for a worker" if record.due_in_seconds is None else "not due yet"
+
+    def _next_attempt(self, record: Row) -> str:
+        if record.due_in_seconds is None:
+            return ""
+        return f' <span class="quiet">· next attempt at {moment(record.since, self.at)}</span>'
 
     def render_effect(self, record: Row) -> str:
         if record.state is State.SUCCEEDED:

@@ -22,7 +22,10 @@ from tests.factories.people import add_person, signed_in
 from tests.fixtures.processes import ROOT
 
 # The guide names these as missing from the API.
-ONLY_ON_PAGES = {"take", "assign", "leave", "see_to", "prove", "confirm", "cut_over", "switch_back", "acknowledge"}
+ONLY_ON_PAGES = {
+    *("take", "assign", "leave", "see_to", "prove", "confirm", "cut_over", "switch_back"),
+    *("acknowledge", "bring_in", "write_off"),
+}
 
 
 @pytest.fixture

@@ -33,6 +33,7 @@ BUDGETS = {
     "inbox": ("/inbox/", 23, 5),
     "group": (f"/inbox/items/?type={JOB_TYPE}&because=why", 18, 12),
     "alarms": ("/alarms/", 13, 4),
+    "unlisted": ("/unlisted/", 13, 4),
     "twins": ("/inbox/twins/", 15, 4),
     "requests": ("/requests/", 17, 4),
     "reports": ("/reports/", 14, 8),

@@ -126,6 +126,8 @@ class Adapter(ABC):
     limits: Sequence[Limit] = ()
     lacks: Mapping[str, str] = {}  # the states and traits of the contract that it does not have, each with the reason
     unique: Mapping[str, Any] = {}  # the options of `enqueue` that give a job a unique key, unless it `lacks` that
+    # A payload on which this SQL for its tenant fails. A jsonb column takes no invalid text, so a cast stands in.
+    unreadable: tuple[Mapping[str, Any], str] = ({"shop": "none"}, "({})::int")
     # For the guide's table.
     title = ""
     tested_with: str
@@ -221,6 +223,10 @@ class Adapter(ABC):
         worker.process.terminate()
         self.wait_for_end(job)
         return [job]
+
+    def hold_back(self) -> str:
+        """Return a due job that the library does not hand to a worker, unless it `lacks` that."""
+        raise NotImplementedError
 
     def wait_for_end(self, *jobs: str) -> None:
         """Wait until these jobs are neither running nor due."""

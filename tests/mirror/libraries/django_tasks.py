@@ -9,6 +9,7 @@ class DjangoTasks(Adapter):
     shop = "args_kwargs #>> '{kwargs,shop}'"
     lacks = {
         "retrying": "the library never retries a task",
+        "holding back": "a worker takes each task that is due",
         "unique keys": "it has none",
         "giving up": "only the thread that runs a task ends it",
     }

@@ -34,6 +34,7 @@ class GraphileWorker(Adapter):
         ),
     )
     unique = {"jobKey": "another invoice"}
+    unreadable = ({"shop": "7", "text": "Thanks \ud83d"}, "{}")  # as JavaScript cuts an emoji
     tested_with = "0.16, 0.17, 0.18"
     itself = "reruns a locked job after 4 hours if it has attempts left; deletes failed jobs if you run its cleanup"
 
@@ -46,6 +47,10 @@ class GraphileWorker(Adapter):
         self.let_pass("5 hours", at_reset)
         self.work_off(at_reset)
         return [*at_kill, at_reset]
+
+    def hold_back(self):
+        self.freeze_worker(self.enqueue(queueName="ledger")).kill()
+        return self.enqueue(queueName="ledger")
 
     def enqueue(self, payload=None, *, later=False, retries=False, **options):
         now = datetime.datetime.now(datetime.UTC)

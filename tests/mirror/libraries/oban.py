@@ -51,6 +51,12 @@ class Oban(Adapter):
         self.work_off(timed_out := self.enqueue(HANGS | {"timeout": 0.1}))
         return [rescued, timed_out]
 
+    def hold_back(self):
+        """Oban Pro suspends a job in this way until the jobs before it in a workflow have ended."""
+        job = self.enqueue()
+        self.team.run(f"UPDATE oban_jobs SET state = 'suspended' WHERE id = {job}")
+        return job
+
     def enqueue(self, payload=None, *, later=False, retries=False, key=None):
         """A `key` is stored as Oban Pro stores a unique job's."""
         options = {"max_attempts": 3 if retries else 1, "scheduled_in": 24 * 60 * 60 if later else None}

@@ -40,6 +40,14 @@ class PgBoss(Adapter):
         self.work_off(at_expiry := self.enqueue(HANGS, expireInSeconds=1))
         return [*at_stop, at_expiry]
 
+    def hold_back(self):
+        self.call("createQueue", "one-at-a-time", {"policy": "singleton"})
+        self.enqueue(to="one-at-a-time", expireInSeconds=3600)
+        assert self.call("fetch", "one-at-a-time")
+        job = self.enqueue(to="one-at-a-time")
+        assert not self.call("fetch", "one-at-a-time")
+        return job
+
     def enqueue(self, payload=None, *, later=False, retries=False, to="pay", **options):
         usual = {"retryLimit": 2, "retryDelay": DAY} if retries else {"retryLimit": 0}
         job = self.call("send", to, payload or {}, usual | ({"startAfter": DAY} if later else {}) | options)

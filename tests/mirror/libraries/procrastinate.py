@@ -19,6 +19,10 @@ class Procrastinate(Adapter):
         (file,) = VENV.glob("lib/*/site-packages/procrastinate/sql/schema.sql")
         self.team.run(file.read_text())
 
+    def hold_back(self):
+        self.enqueue(later=True, lock="ledger")
+        return self.enqueue(lock="ledger")
+
     def enqueue(self, payload=None, *, later=False, retries=False, task="pay", priority=0, lock=None, once=None):
         """`once` is the job's queueing lock."""
         job = "'default', %s, %s, %s, %s, %s, CASE WHEN %s THEN now() + interval '1 day' END"

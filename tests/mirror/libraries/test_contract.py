@@ -16,7 +16,7 @@ from tests.fixtures.attach_folder import Folder, words
 from tests.fixtures.processes import wait_until
 from tests.mirror.libraries import ADAPTERS, LIBRARIES
 from tests.mirror.libraries.adapter import Adapter
-from tests.mirror.libraries.bank import CUSTOMER
+from tests.mirror.libraries.bank import CUSTOMER, FAILS
 from tests.mirror.libraries.incident import STATES, Incident
 from tests.mirror.libraries.lookups import declare_lookup
 from tests.mirror.libraries.on_call import OnCall
@@ -133,6 +133,13 @@ def test_each_job_shows_its_true_state_and_goes_its_way_if_nobody_acts(incident,
     (group,) = set(re.findall(r'href="(/inbox/items/[^"]+)"', attached.ada.get("/inbox/").text))
     in_inbox = attached.ada.get(group.replace("&amp;", "&")).text
     assert {name for name, job in jobs.items() if attached.page(job) in in_inbox} == {"quarantined"}
+
+    retrying = attached.ada.get("/work/?retrying=yes").text
+    assert {name for name, job in jobs.items() if attached.page(job) in retrying} - HELD == {"retrying"} & jobs.keys()
+    if "retrying" in jobs:
+        row = queue.row(attached, jobs["retrying"])
+        assert row.failing_since <= queue.now() < row.due_at - 3000
+        assert ("HTTP 503" if "error" in queue.read else "no error on record") in pages["retrying"]
 
     waiting = WAITING & jobs.keys()
     queue.let_pass("2 days", *(jobs[name] for name in waiting))
@@ -295,6 +302,25 @@ def test_the_redrive_of_a_job_that_its_queue_gave_up_on_asks_whether_it_still_ru
             url, fields = attached.form(job, "redrive")
             assert "its handler may live on in a healthy worker" in attached.text(attached.page(job))
             assert attached.send((url, fields), worker_exited="").status_code == 422
+
+
+@pytest.mark.parametrize("adapter", ADAPTERS, ids=lambda adapter: f"{adapter.name}-{adapter.versions[0]}")
+def test_held_back_and_unreadable_jobs_are_counted_and_stop_no_start(adapter, team, tmp_path, attach) -> None:
+    with adapter.installed(team, tmp_path) as queue:
+        grant_as_printed(team, queue.schema)
+        held = [] if "holding back" in queue.lacks else [queue.hold_back()]
+        queue.let_pass("16 minutes")
+        payload, tenant = queue.unreadable
+        bad, good = queue.enqueue(payload, later=True), queue.enqueue(FAILS | {"shop": "7"})
+        queue.work_off(good)
+        assert [queue.bank.runs[job] for job in held] == [0] * len(held)
+        profile = f'{queue.profile}read.tenant_id = "{tenant.format(queue.shop)}"'
+        (file := tmp_path / "tenants.toml").write_text(profile)
+        assert start(team, "--profile", str(file)).table.read_only == ""
+        attached = attach(profile=profile)
+        counted = dict(attached.ours.execute("SELECT flaw, items FROM mirror_count").fetchall())
+        assert counted == {"unreadable": 1} | ({"held_back": 1} if held else {})
+        assert (attached.items()[good], attached.page(bad) in attached.ada.get("/unlisted/").text) == ("unknown", True)
 
 
 def test_a_user_of_one_tenant_gets_nothing_of_another(incident, queue, attach_queue) -> None:

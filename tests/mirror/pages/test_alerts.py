@@ -65,6 +65,7 @@ def test_every_alert_rule_that_applies_to_an_attached_table_can_fire(team: Team,
     for state in ("queued", "claimed", "unknown", "quarantined"):
         team.add(state, 70)
     team.add("claimed", name="alive", lease="1 day")
+    team.run("UPDATE work_item SET attempts = 3, max_attempts = 9 WHERE operation_id = 'queued-1'")
     attached.scan()
     team.run("DELETE FROM work_item WHERE operation_id = 'unknown-1'")
     attached.scan()
@@ -86,6 +87,7 @@ def test_every_alert_rule_that_applies_to_an_attached_table_can_fire(team: Team,
         "UnknownTooLong",
         "ManyQuarantined",
         "NoProgress",
+        "KeepsFailing",
         "HappenedTwice",
         "RowAlarms",
         "NoticesFail",

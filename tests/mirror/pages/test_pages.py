@@ -10,7 +10,7 @@ from fencewatch.dashboard import urls
 from fencewatch.dashboard.middleware.mirror import NOT_OFFERED
 from fencewatch.workitems.audit import check_audit
 from fencewatch.workitems.features.alerting.metrics.tasks import count
-from fencewatch.workitems.mirror.scanning.reader import LIMITS
+from fencewatch.workitems.mirror.scanning.limits import LIMITS
 from fencewatch.workitems.states import State
 from tests.factories import batches
 from tests.factories.people import add_person, signed_in

@@ -22,7 +22,7 @@ LATE_WRITES = {
     "rejected while parked": "Once the row is queued again, it can",
     "rejected": "can never write to the row again",
 }
-GAVE_UP = "its queue gave up, but it may have acted"
+NO_ERROR = "no error on record"
 STAYS = "its row stays as it is"
 
 
@@ -89,7 +89,7 @@ def test_no_page_promises_more_than_the_profile_or_calls_its_rows_legacy(team: T
     shown = {row: texts[attached.page(row)] for row in attached.items()}
     (notified,) = waiting_work(["unknown"])
     for text in (shown["4"], texts["/"], texts["/work/"], notified.text):
-        assert GAVE_UP in text.lower()
+        assert NO_ERROR in text.lower()
         assert UNTYPED in text
     assert {row for row, text in shown.items() if STAYS in text} == {"6", "7", "8"}
     assert "Your table may have the row" in words(attached.ada.post("/work/find/", {"q": "5"}))
@@ -125,3 +125,13 @@ def test_a_declared_job_type_without_a_limit_of_its_own_follows_the_longest_clai
         )
         limits = attached.ours.execute("SELECT name, progress_seconds FROM job_type WHERE name IN ('a', 'b')")
         assert dict(limits.fetchall()) == {"a": seconds, "b": 300}
+
+
+def test_a_stale_form_does_not_suggest_that_a_dead_row_has_changed_its_state(team: Team, attach) -> None:
+    attached = MAILS.attached(team, attach)
+    attached.let_settle()
+    form = attached.form("4", "verdict")
+    team.run("UPDATE mails SET attempts = attempts + 1 WHERE id = 4")
+    attached.scan()
+    said = words(attached.send(form, verdict="cannot_tell"))
+    assert re.findall(r"You saw ?(\w+), version 1 Now ?(\w+), version 2", said) == [("Failed", "Failed")]

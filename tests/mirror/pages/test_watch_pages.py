@@ -12,7 +12,7 @@ from fencewatch.dashboard import urls
 from fencewatch.dashboard.embedded.watching import MirrorForUsers
 from fencewatch.dashboard.watch import urls as watch_urls
 from fencewatch.dashboard.watch.views import READ_ONLY_ROUTES
-from fencewatch.workitems.mirror.scanning.reader import LIMITS
+from fencewatch.workitems.mirror.scanning.limits import LIMITS
 from fencewatch.workitems.mirror.table import server
 from tests.factories.people import add_person, signed_in
 from tests.fixtures.cluster import Database
@@ -178,7 +178,7 @@ def test_a_backlog_is_counted_whole_and_listed_in_part(team: Team, watching: Wat
     team.run("UPDATE work_item SET updated_at = now()")
     watching.poll()
     assert (watching.tiles()["queued"], watching.tiles()["failed_terminal"]) == ("40", "90")
-    assert re.search(r"Oldest unknown – 0 items.*Failed 90", watching.text())
+    assert re.search(r"Oldest unknown – 0 items.*Failed for good 90", watching.text())
     assert "35 more queued rows are counted on the overview, but not listed" in watching.text("/work/")
     assert "All clear" in watching.text()
     team.add("claimed", 9)

@@ -2,7 +2,7 @@
 
 import re
 
-from fencewatch.workitems.mirror.scanning.reader import LIMITS
+from fencewatch.workitems.mirror.scanning.limits import LIMITS
 from tests.factories.work_list import counts_on
 from tests.mirror.team import Team
 

@@ -43,6 +43,8 @@ OPTIONAL = {
     "read.lease_expires_at": "locked_until",
     "read.unfinished": "status <> 'done'",
     "read.updated_at": "changed_at",
+    "read.due_at": "changed_at",
+    "read.failing_since": "CASE WHEN status = 'queued' AND attempts > 0 THEN changed_at END",
     "read.tenant_id": "shop",
     "read.operation_id": "id",
     "read.job_type": "kind",

@@ -1,6 +1,6 @@
 """Scans tell similar rows apart. Each test's rows differ in one respect each, so that every condition is exercised."""
 
-from fencewatch.workitems.mirror.scanning.reader import LIMITS
+from fencewatch.workitems.mirror.scanning.limits import LIMITS
 from fencewatch.workitems.mirror.table.table import NO_TENANT
 from tests.factories import batches
 from tests.mirror.queues import ALERTS, EVENTS, MAILS

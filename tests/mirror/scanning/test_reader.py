@@ -4,7 +4,6 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import closing
-from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -13,8 +12,9 @@ import pytest
 
 from fencewatch.workitems.mirror import sync
 from fencewatch.workitems.mirror.scanning import reader
-from fencewatch.workitems.mirror.scanning.reader import LIMITS, Group, Reader, Scan
-from fencewatch.workitems.mirror.scanning.stamps import Stamped
+from fencewatch.workitems.mirror.scanning.limits import LIMITS, OLD_SECONDS, Listing
+from fencewatch.workitems.mirror.scanning.reader import Group, Reader, Scan
+from fencewatch.workitems.mirror.scanning.stamps import MISSING, Stamped
 from fencewatch.workitems.mirror.table import server
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, parse_url
 from fencewatch.workitems.mirror.table.names import Names, names_of
@@ -142,7 +142,9 @@ def test_the_limited_list_of_failed_rows_follows_deletes_and_updates(team: Team,
 
 
 @both_ways
-def test_a_scan_that_skips_old_dead_rows_equals_a_full_scan(team: Team, source: Source, monkeypatch, has_index) -> None:
+def test_a_scan_of_partitions_that_passes_over_dead_rows_counts_as_a_full_scan(
+    team: Team, source: Source, monkeypatch, has_index
+) -> None:
     monkeypatch.setattr(reader, "MANY", 10)
     team.run(partitioned("LIST (tenant_id)", "tenant_id, operation_id", "FOR VALUES IN ('acme')", "DEFAULT"))
     for tenant, states in {"acme": ("dead", "queued"), "other": ("queued", "dead")}.items():
@@ -153,12 +155,20 @@ def test_a_scan_that_skips_old_dead_rows_equals_a_full_scan(team: Team, source: 
     profile = Profile(table="work_item", key=("tenant_id", "operation_id"), read=read)
     if has_index:
         team.run(inspect(source, profile).index)
-    same, new = (Reader(source, limits=LIMITS | {"dead": 4}) for _ in range(2))
-    scanned(source, profile, same)
-    team.run("UPDATE work_item SET updated_at = now() WHERE operation_id = 'dead-30'")
-    (quick, found), (whole, expected) = scanned(source, profile, same), scanned(source, profile, new)
+    same, new = Reader(source), Reader(source)
+    ((now,),) = team.run("SELECT date_part('epoch', now())")
+
+    def all_old(by: Reader) -> tuple[Scan, list[Any]]:
+        scan = Scan(table=inspect(source, profile), listing=Listing(first_read_at=now + 2 * OLD_SECONDS))
+        return scan, sorted(key for listed in by.read(scan) for key in zip(*listed.columns, strict=True))
+
+    all_old(same)
+    team.run("UPDATE work_item SET updated_at = now() + interval '1 year' WHERE operation_id = 'dead-30'")
+    (quick, found), (whole, expected) = all_old(same), all_old(new)
     assert (bool(quick.known), bool(whole.known), quick.share is None) == (True, False, has_index)
-    assert sorted(chain(*found)) == sorted(chain(*expected))
+    assert (found, len(found)) == (expected, 62)
+    assert sorted(same.admission.left_out) == sorted(new.admission.left_out)
+    assert [rows for _, rows, _ in same.admission.left_out] == [29, 29]
     assert [items for items, _ in quick.counts.values()] == [30] * 4
 
 
@@ -202,16 +212,22 @@ def test_few_rows_are_listed_of_a_long_queue_that_turns_over_between_scans(team:
     assert listed == [(2, 6), (5, 3), (4, None), (5, 3)]
 
 
-def test_the_scan_cache_returns_the_newest_row_version_and_is_pruned() -> None:
+def test_the_scan_cache_returns_the_newest_entry_of_a_stamp() -> None:
     stamped, stamps = Stamped(), b"stamp--astamp--bstamp--c"
-    stamped.add(stamps[:16], [1, -2])
-    stamped.add(stamps[:8], [3])
-    assert stamped.find(stamps) == [3, -2, 0]
-    stamped.prune({3})
-    assert stamped.find(stamps) == [3, 0, 0]
-    stamped.add(stamps[8:], [3, 3])
-    stamped.prune({3})
-    assert stamped.find(stamps) == [0, 0, 0]
+    stamped.add(stamps[:16], [(1, 0, 0), (-2, 7, 4_000_000_000)])
+    stamped.add(stamps[:8], [(3, 0, 0)])
+    assert stamped.find(stamps) == [(3, 0, 0), (-2, 7, 4_000_000_000), MISSING]
+
+
+def test_the_scan_cache_does_not_grow_with_rows_that_keep_changing(team: Team, watch, monkeypatch) -> None:
+    monkeypatch.setattr(reader, "MANY", 10)
+    team.add("unknown", 40)
+    watched, read, sizes = watch(), Reader.read, []
+    monkeypatch.setattr(Reader, "read", lambda self, scan: (*read(self, scan), sizes.append(scan.stamps.added))[:-1])
+    for _ in range(8):
+        team.run("UPDATE work_item SET fence = fence + 1 WHERE operation_id LIKE '%-1_'")
+        watched.scan()
+    assert 40 <= min(sizes) <= max(sizes) <= 100
 
 
 def test_failed_rows_count_as_maybe_dead_if_no_state_is_mapped_to_unknown(team: Team, source: Source) -> None:

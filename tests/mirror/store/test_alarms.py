@@ -147,6 +147,26 @@ def test_an_upgrade_raises_the_alarms_of_rows_that_vanished_before(team: Team, a
     assert alarms(attached) == raised == {"unknown-1", "quarantined-1"}
 
 
+@pytest.mark.parametrize("rows", [5, pytest.param(50_000, marks=pytest.mark.long)])
+def test_one_step_acknowledges_all_rows_that_a_queue_has_pruned(team: Team, attach, monkeypatch, rows: int) -> None:
+    monkeypatch.setattr(alarms_page, "PAGE", 2)
+    team.add("unknown", rows)
+    team.add("unknown", 1, name="later")
+    team.add("unknown", 3, tenant="other", name="theirs")
+    attached = attach()
+    vanish(attached, "operation_id <> 'later-1'")
+    nora = attached.person("nora", "acme")
+    page, (path, fields) = nora.get("/alarms/").text, form(nora)
+    (until,) = re.findall(rf'name="vanished_until" value="(\d+)">Acknowledge all {rows:,} vanished rows', page)
+    vanish(attached)
+    assert nora.post(path, fields | {"reason": WHY, "vanished_until": until}).status_code == 303
+    assert alarms(attached) == {"later-1", "theirs-1", "theirs-2", "theirs-3"}
+    entries = (
+        "SELECT subject ->> 'alarm', subject ->> 'of', subject -> 'rows' FROM audit_entry WHERE verb = 'acknowledge'"
+    )
+    assert attached.ours.execute(entries).fetchall() == [("vanished", "legacy", rows)]
+
+
 def test_each_doubt_about_the_table_replaces_all_clear_with_advice_but_notifies_nobody(team: Team, attach) -> None:
     MAILS.create(team)
     team.run("DELETE FROM mails")
@@ -154,7 +174,7 @@ def test_each_doubt_about_the_table_replaces_all_clear_with_advice_but_notifies_
     counted = "INSERT INTO mirror_count (state, flaw, items) "
     many = f"{counted} SELECT n, 'unmapped', 9 FROM generate_series(0, {MAX_COUNTS}) n"
     for code, stored, advice in (
-        ("dead_rows", f"{counted} VALUES ('dead', 'unlisted', 1000000)", "1,000,000 dead rows.*'failed_terminal'"),
+        ("dead_rows", f"{counted} VALUES ('dead', 'unlisted', 1000000)", "1,000,000 more failed jobs"),
         ("overdue", f"{counted} VALUES ('queued', 'overdue', 1)", "since the first scan.*read.claimable"),
         ("maybe_dead", f"{counted} VALUES ('failed_terminal', 'maybe_dead', 2)", "may have acted.*--profile"),
         ("odd_rows", many, "read.state.*9 more rows are not understood"),

@@ -6,36 +6,17 @@ import pytest
 
 from fencewatch.dashboard.embedded.postgres import _postgres_binaries
 from fencewatch.workitems.features.audit import seals
-from fencewatch.workitems.maintenance.periodic_tasks import TASKS
-from fencewatch.workitems.mirror.scanning.reader import LIMITS
+from fencewatch.workitems.mirror.scanning.limits import FEW, LIMITS
 from fencewatch.workitems.mirror.table.connection import CannotWatch
-from tests.factories.tombstones import age_history
 from tests.fixtures.attach_folder import _form
 from tests.mirror.queues import MAILS
+from tests.mirror.retention import keeper_works
 
 MARKER = "DE89370400440532013000"
 BY_CODE = MAILS.profile.replace("[read]", '[read]\noperation_id = "code"')
 ONLY_DEAD = "DELETE FROM mails WHERE id <> 4"
 MARKED = f"""{ONLY_DEAD}; ALTER TABLE mails ADD code text;
 UPDATE mails SET code = 'pay-{MARKER}', payload = '["{MARKER}"]', last_error = 'no account {MARKER}'"""
-
-
-def keeper_works(attached, *, days=0):
-    age_history(attached.ours, days=days)
-    with attached.ours.transaction():
-        attached.ours.execute("SET LOCAL ROLE fencewatch_owner; SET LOCAL fencewatch.syncs = 'on'")
-        attached.ours.execute(f"UPDATE work_item SET updated_at = updated_at - interval '{days} days'")
-    for _ in range(4):
-        attached.ours.execute(
-            "UPDATE erasure SET due_at = now() WHERE due_at IS NOT NULL; UPDATE erasure_item SET looked_at = NULL;"
-            "UPDATE tombstone SET written_at = written_at - interval '2 hours'; SELECT begin_round(true);"
-            "UPDATE tenant SET erased_since = erased_since - interval '2 hours'"
-        )
-        for task in TASKS:
-            if task.name in ("retain", "erase", "forget"):
-                task.load()()
-        attached.scan()
-    assert attached.said == []
 
 
 def erase(attached, **chosen):
@@ -136,10 +117,10 @@ def test_rows_of_removed_items_do_not_distort_the_count_of_dead_rows(team, attac
     attached = MAILS.attached(team, attach, ONLY_DEAD, limits={**LIMITS, "dead": 1})
     cancel(attached, "4")
     keeper_works(attached, days=400)
-    team.run("INSERT INTO mails (id, status) SELECT n, 'failed' FROM generate_series(10, 14) n")
-    assert unlisted() + len(attached.items()) == 5
+    team.run("INSERT INTO mails (id, status) SELECT n, 'failed' FROM generate_series(10, 39) n")
+    assert (unlisted(), len(attached.items())) == (30 - FEW, FEW)
     team.run("DELETE FROM mails WHERE id = 4")
-    assert unlisted() + len(attached.items()) == 5
+    assert (unlisted(), len(attached.items())) == (30 - FEW, FEW)
 
 
 def test_a_tenants_erasure_waits_for_its_open_rows(team, attach):

@@ -5,8 +5,8 @@ import pytest
 from fencewatch.workitems.features.foreign.runner import Runner
 from fencewatch.workitems.features.foreign.toml_file import BadFile
 from fencewatch.workitems.mirror import sync
-from fencewatch.workitems.mirror.scanning import reader
-from fencewatch.workitems.mirror.scanning.reader import LIMITS
+from fencewatch.workitems.mirror.scanning import limits
+from fencewatch.workitems.mirror.scanning.limits import LIMITS
 from fencewatch.workitems.mirror.writing import transaction as their_row
 from fencewatch.workitems.operations.messages import refusal_message
 from tests.factories import batches
@@ -223,29 +223,6 @@ def test_rows_with_one_operation_id_are_all_shown_and_none_is_redriven(team: Tea
     assert team.run("SELECT id FROM mails WHERE status = 'queued'").fetchall() == [(3,)]
 
 
-@pytest.mark.parametrize("time", ["", "updated_at = 'run_at'"], ids=["by xmin", "by their time"])
-@pytest.mark.parametrize("old", [50, pytest.param(1_000_000, marks=pytest.mark.long)])
-def test_old_dead_letters_are_counted_and_new_ones_listed(team: Team, attach, monkeypatch, time: str, old: int) -> None:
-    monkeypatch.setattr(reader, "MANY", 10)
-    profile = MAILS.profile.replace("[write]", f"{time}\n[write]")
-    attached = MAILS.attached(team, attach, profile=profile, limits=LIMITS | {"dead": 3}, scans=False)
-    dead = "INSERT INTO mails (id, status, run_at) SELECT n, 'failed', now() - interval '{}' FROM generate_series({}, {}) n"
-    team.run(f"TRUNCATE mails; {dead.format('8 days', 11, 10 + old)}")
-    assert (counts(attached, "dead"), attached.items()) == ({"unlisted": old}, {})
-
-    team.run(dead.format("1 minute", 1, 2))
-    assert (counts(attached, "dead"), attached.items()) == ({"unlisted": old}, dict.fromkeys("12", "unknown"))
-    team.run(dead.format("0", 3, 9))
-    for _ in range(2):
-        assert (counts(attached, "dead"), len(attached.items())) == ({"unlisted": old + 4}, 5)
-    team.run(f"UPDATE mails SET status = 'done' WHERE id IN ({', '.join(attached.items())})")
-    attached.scan()
-    assert (counts(attached, "dead"), len(attached.items())) == ({"unlisted": old + 1}, 8), "the next ones follow"
-
-    attached.map(profile=profile.replace("ELSE 'dead'", "WHEN id <= 20 THEN 'unknown' ELSE 'failed_terminal'"))
-    assert (counts(attached, "dead"), list(attached.items().values()).count("unknown")) == ({}, 14)
-
-
 def test_a_lookup_sends_no_id_that_fencewatch_has_made_up(team: Team, attach, monkeypatch) -> None:
     monkeypatch.setenv("SHOP_URL", team.url)
     profile = MAILS.profile.replace("[write]", 'operation_id = "id % 4"\n[write]')
@@ -260,9 +237,9 @@ def test_a_lookup_sends_no_id_that_fencewatch_has_made_up(team: Team, attach, mo
     attached.let_settle()
     answers = "SELECT DISTINCT operation_id, verdict FROM reconcile_run WHERE ended_at IS NOT NULL"
     wait_until(lambda: (keeper.step(), attached.ours.execute(answers).rowcount)[1] == 2, what="both are looked up")
-    assert dict(attached.ours.execute(answers).fetchall()) == {"0": "cannot_tell", "1 (key 5)": "cannot_tell"}
+    assert dict(attached.ours.execute(answers).fetchall()) == {"0": "cannot_tell", "1": "cannot_tell"}
     found = "SELECT DISTINCT operation_id FROM reconcile_run WHERE evidence ? 'open_records'"
-    assert attached.ours.execute(found).fetchall() == [("1 (key 5)",)], "it asked for 1, which row 1 has too"
+    assert attached.ours.execute(found).fetchall() == [("1",)], "row 1 has this id too"
 
 
 @pytest.mark.parametrize(
@@ -285,9 +262,10 @@ def test_a_lookup_that_finds_nothing_for_a_made_up_tenant_proves_nothing(
     assert dict(attached.ours.execute(answers).fetchall()) == {"unknown-1": "happened", "unknown-2": verdict}
 
 
-def test_dead_letters_are_worked_off_on_a_queue_that_deletes_its_successes(team: Team, attach) -> None:
+def test_dead_letters_are_worked_off_on_a_queue_that_deletes_its_successes(team: Team, attach, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "FEW", 0)
     profile = RUNS.profile.replace("[write]", 'attempts = "note::int"\n[write]')
-    attached = RUNS.attached(team, attach, profile=profile, limits=LIMITS | {"dead": 1})
+    attached = RUNS.attached(team, attach, profile=profile, limits=LIMITS | {"dead": 2})
     team.run("INSERT INTO runs VALUES (6, 'error'), (7, 'error')")
     assert counts(attached, "dead") == {"unlisted": 1}
     attached.let_settle()
@@ -306,8 +284,7 @@ def test_dead_letters_are_worked_off_on_a_queue_that_deletes_its_successes(team:
     assert (batches.results(attached.ours, batch), attached.alarms()) == ([("done", "gone")], {})
 
     team.run("UPDATE runs SET note = 'no number' WHERE id = 1")
-    attached.scan()
-    assert "read.attempts" in attached.said[0]
+    assert counts(attached, "") == {"unreadable": 1}
     attached.act("3", "revoke")
 
 

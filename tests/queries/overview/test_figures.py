@@ -73,6 +73,7 @@ def test_each_tile_has_the_count_and_the_age_of_its_oldest_item(superuser: Any, 
         "stalled": 0,
         "without_progress": 0,
         "pending": 0,
+        "retrying": 0,
     }
     seen = overview_of()
     assert counts(seen) == expected

@@ -21,7 +21,8 @@ _OF_SERVER = (
     "rights of fencewatch_actions on what the server brings",
 )
 _NOT_IN_MIRROR = re.compile(
-    r"trigger (?!never_truncated|count_)\w+ on work_item|constraint (tenant_id_bounded|tenant_label_is_not_the_id) on tenant"
+    r"trigger (?!never_truncated|count_|note_retrying)\w+ on work_item"
+    r"|constraint (tenant_id_bounded|tenant_label_is_not_the_id) on tenant"
     r"|constraint (state_known|claimed_iff_leased|queued_has_attempts_left|\w+_not_negative) on work_item"
 )
 _IN_MIRROR = (

@@ -155,6 +155,7 @@ BEGIN
     RETURN (SELECT CASE WHEN EXISTS (SELECT FROM fencewatch.intent i WHERE i.item_id = of_item) THEN 'unconfirmed'
                         WHEN o.code IS NOT NULL THEN o.code
                         WHEN a.read_only <> '' THEN 'read_only'
+                        WHEN m.unreadable IS NOT NULL THEN 'row_unreadable'
                         WHEN m.is_shared THEN 'identity_shared' END
               FROM fencewatch.attachment a
               JOIN fencewatch.mirrored_row m ON m.item_id = of_item

@@ -17,6 +17,7 @@ INDEX = "README"
 # Runbooks by the state that the dashboard and notifications show.
 _OF_WAITING = {
     "stalled": "work-stalled",
+    "retrying": "keeps-failing",
     "without_progress": "no-progress",
     "quarantined": "many-quarantined",
     "unknown": "many-unknown",

@@ -4,14 +4,15 @@ import contextlib
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 
 import psycopg
 
 from fencewatch.workitems.mirror.profiles.built_in import locate
 from fencewatch.workitems.mirror.profiles.privileges import missing_grants
-from fencewatch.workitems.mirror.table import sql_text
+from fencewatch.workitems.mirror.table import row_errors, sql_text
 from fencewatch.workitems.mirror.table.catalog import describe
-from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads, cause_of
+from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads, cause_of, is_of_rows
 from fencewatch.workitems.mirror.table.hidden_rows import hidden_states
 from fencewatch.workitems.mirror.table.mapping import TYPES
 from fencewatch.workitems.mirror.table.profile import CONDITION, READ, Mistake, Profile
@@ -55,11 +56,14 @@ class UnfitSchema(BadProfile):
         return "\n  ".join((cause, *map(str, self.mistakes)))
 
 
-def check_profile(source: Reads, profile: Profile, of_file: Sequence[Mistake] = (), *, acts: bool) -> Table:
+def check_profile(
+    source: Reads, profile: Profile, of_file: Sequence[Mistake] = (), *, acts: bool, accepted: Mapping[str, str] = {}
+) -> Table:
     """Inspect the table, or raise BadProfile with the mistakes `of_file` and all others. Raises psycopg.Error too.
 
     The SET lists are checked only if `acts` is true. A missing privilege that only they need is not an error: the table
-    is then read-only until it is granted.
+    is then read-only until it is granted. A key of `[read]` may fail on some rows, and on all if its SQL is that of the
+    `accepted` profile: scans then set those rows aside.
     """
     mistakes = list(of_file)
     if not profile.table:
@@ -75,7 +79,11 @@ def check_profile(source: Reads, profile: Profile, of_file: Sequence[Mistake] = 
     grants = missing_grants(source, table)
     if not relation.may_use_schema:
         raise BadProfile(profile, [*mistakes, *of_key], grants.to_read | grants.to_write)
-    mistakes += [*of_key, *_of_reads(source, table, is_granted=not grants.to_read), *_of_writes(source, table)]
+    mistakes += [
+        *of_key,
+        *_of_reads(source, table, accepted, is_granted=not grants.to_read),
+        *_of_writes(source, table),
+    ]
     if mistakes and not (of_file or grants.to_read or has_known_schema(source, table)):
         raise UnfitSchema(profile, mistakes)
     mistakes += _of_zones(table)
@@ -89,7 +97,7 @@ def check_profile(source: Reads, profile: Profile, of_file: Sequence[Mistake] = 
     return replace(table, profile=profile.for_schema(is_known=table.is_known))
 
 
-def _of_reads(source: Reads, table: Table, *, is_granted: bool) -> Iterator[Mistake]:
+def _of_reads(source: Reads, table: Table, accepted: Mapping[str, str], *, is_granted: bool) -> Iterator[Mistake]:
     sound = set()
     for name, sql in table.profile.read.items():
         try:
@@ -100,17 +108,33 @@ def _of_reads(source: Reads, table: Table, *, is_granted: bool) -> Iterator[Mist
             if sql.upper() != "NULL" and found not in _TYPES.get(READ[name], [found]):
                 yield Mistake(f"read.{name}", f"has the type {found}, but must be {READ[name]}{_advice(name, found)}")
                 continue
-            with contextlib.suppress(*_SLOW):
-                sample = f"SELECT ({sql}) IS NULL AS value FROM {table.name} t LIMIT {SAMPLE_ROWS}"
-                source.read(f"SELECT count(value) FROM ({sample}) s", (), table.settings)
+            if accepted.get(name) != sql:
+                _require_readable(source, table, sql)
             sound.add(name)
         except psycopg.Error as error:
             if is_granted or not isinstance(error, psycopg.errors.InsufficientPrivilege):
                 yield Mistake(f"read.{name}", _cause(error))
     if "state" in sound:
         read = {name: sql for name, sql in table.profile.read.items() if name in sound}  # `state` may use other keys
-        with contextlib.suppress(*_SLOW):
+        try:
             yield from _of_states(source, replace(table, profile=replace(table.profile, read=read)), sound)
+        except psycopg.Error as error:
+            if not isinstance(error, _SLOW) and not is_of_rows(error):
+                raise
+
+
+def _require_readable(source: Reads, table: Table, sql: str) -> None:
+    """Raise psycopg.Error if the expression fails on the table's first rows, and on each row of a sample too."""
+    is_null = f"({sql}) IS NULL"
+    try:
+        first = f"SELECT {is_null} AS value FROM {table.name} t LIMIT {SAMPLE_ROWS}"
+        source.read(f"SELECT count(value) FROM ({first}) s", (), table.settings)
+    except _SLOW:
+        pass
+    except psycopg.Error as error:
+        read = partial(row_errors.read_value, source, table, is_null)
+        if not is_of_rows(error) or row_errors.reads_none(row_errors.sample(source, table), read):
+            raise
 
 
 def _of_states(source: Reads, table: Table, sound: set[str]) -> Iterator[Mistake]:

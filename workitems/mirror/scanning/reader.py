@@ -4,32 +4,35 @@ A scan lists only each row's key and version. Each slice is a separate transacti
 scan may be missed. Each scan reads all unfinished rows, without relying on timestamps to find changes.
 """
 
-import contextlib
+import itertools
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from array import array
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import psycopg
 
-from fencewatch.workitems.mirror.scanning.scan import UNDATED, Group, Known, Ranked, Scan, slice_query
-from fencewatch.workitems.mirror.table import sql_text
-from fencewatch.workitems.mirror.table.connection import CannotWatch, Source
-from fencewatch.workitems.mirror.table.profile import DEAD
+from fencewatch.workitems.mirror.scanning.limits import ALWAYS_LISTED, LIMITS, Admission, Groups, Listing
+from fencewatch.workitems.mirror.scanning.scan import RANKS, Group, Known, Ranked, Scan, slice_query
+from fencewatch.workitems.mirror.scanning.stamps import Entry
+from fencewatch.workitems.mirror.scanning.unreadable import UnreadableRows
+from fencewatch.workitems.mirror.table import row_errors, sql_text
+from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, is_of_rows
+from fencewatch.workitems.mirror.table.row_errors import LARGE_BYTES, Place
 from fencewatch.workitems.mirror.table.rows import BY_INDEX, BY_PAGES, OF_VIEW, Key
 from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.states import State
 
-# Every claimed, unknown and quarantined row is listed. For the states below, rows beyond the limit are only counted.
-LIMITS: Mapping[str, int] = {State.QUEUED.value: 1_000, State.FAILED_TERMINAL.value: 1_000, DEAD: 1_000}
 FEW_QUEUED = 100
-MOST_DECIDED = 20_000  # the dead limit grows by one for each decided dead row, up to this many
-MANY = 10_000  # with more stuck rows, or unlisted dead ones, a scan passes over those that are unchanged
+MANY = 10_000  # with more stuck, dead and retrying rows, a scan passes over those that are unchanged
+SLACK = 1.5  # how many stamps for each such row may build up before a scan collects them anew
 SMALLEST, FIRST, LARGEST = 1, 256, 4096  # slice sizes in pages; an index slice has ROWS_OF_PAGE rows per page
 ROWS_OF_PAGE = 8
 QUICK_SECONDS, SLOW_SECONDS = 0.1, 0.25  # slices grow after a quick statement, and shrink after a slow one
 TRIES = 3
 MAX_UNMAPPED = 100
-_PASSING = (psycopg.errors.QueryCanceled, psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetected)
+_TOO_SLOW = psycopg.errors.QueryCanceled
+_PASSING = (_TOO_SLOW, psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetected)
 _PAGES = """
 WITH RECURSIVE part (oid) AS (
     SELECT $1::bigint::oid UNION SELECT i.inhrelid FROM pg_inherits i JOIN part ON i.inhparent = part.oid)
@@ -54,35 +57,64 @@ class Listed(NamedTuple):
         return {key for version, key in zip(self.versions, keys, strict=True) if version not in known}
 
 
+class Slice(NamedTuple):
+    """A part of the table: the SQL that follows the condition `unfinished`, its parameters, and its settings."""
+
+    rest: str = ""
+    values: Sequence[str] = ()
+    settings: Mapping[str, str] = {}
+    last_of: int | None = None  # the number of rows that a slice along an index has if it is full
+    uses_index: bool = False
+
+
 class Reader:
     """Scans the team's table in small queries, adapting their size and strategy between scans."""
 
     def __init__(self, source: Source, *, limits: Mapping[str, int] = LIMITS) -> None:
-        self._source, self._limits = source, {**limits, UNDATED: limits[DEAD] + 1}
-        self._most_dead = limits[DEAD]
+        self._source, self._limits = source, limits
+        self.unreadable = UnreadableRows(source)
+        self.admission = Admission(Listing(), limits, Groups())  # of the latest scan
         self._size = FIRST
         self._unfinished = 0  # the number of unfinished rows in the last scan
+        self._has_read_any = False  # whether the last scan ended, and could read a row
         self._trusts_index = True
         self._known: Known | None = None
         self._queued: set[int] = set()  # the versions of the oldest queued rows, if they have reached their limit
-        self._has_more_dead = False  # there are more recent dead rows than a scan lists
-        self._other_dead = 0  # the dead rows that the last scan has not listed, also malformed ones
+        self._left_out = array("q")  # the version and the group number of each row that was read, and is not listed
 
     def read(self, scan: Scan) -> Iterator[Listed]:
         """Scan `scan.table` once, yielding the listed rows in parts. Raises what `Source.read` raises."""
-        self._limits[DEAD] = self._most_dead + min(scan.decided, MOST_DECIDED)
+        self.unreadable.forget_changed(scan.table)
+        if not self._has_read_any:
+            self.unreadable.forget_if_mended(scan.table)
+        self._has_read_any = False
         if scan.table.is_view:
-            yield self._slice(scan, lambda _: ("", []), OF_VIEW)[1]
+            self._begin(scan)
+            yield self._slice(scan, lambda _: Slice(settings=OF_VIEW))[1]
         else:
             yield from self._in_slices(scan)
         self._unfinished = sum(items for items, _ in scan.counts.values())
+        self._has_read_any = self._unfinished > 0
         self._limit_queued(scan)
-        listed_dead = self._limit_dead(scan)
-        is_worth_it = listed_dead is not None or scan.stuck > MANY
-        self._known = Known(scan.basis, scan.oldest_xid, listed_dead, scan.versions) if is_worth_it else None
+        known = Known(scan.basis, scan.oldest_xid, scan.stamps, self.admission.groups, scan.tracked)
+        self._known = known if scan.tracked > MANY and not scan.table.is_view else None
         firsts = [row for rows in scan.firsts.values() for row in rows]
         columns = [[row.key[n] for row in firsts] for n in range(len(scan.table.found_by))]
         yield Listed([row.version for row in firsts], columns)
+
+    def take_back(self, versions: Collection[int]) -> None:
+        """Stop counting the rows with these versions as left out by the last scan, because they have items."""
+        for version, number in itertools.batched(self._left_out if versions else (), 2):
+            if version in versions:
+                self.admission.take_back(number)
+        self._left_out = array("q")
+
+    def _begin(self, scan: Scan) -> None:
+        known = scan.known = self._known if self._known and self._known.basis == scan.basis else None
+        if known and known.stamps.added <= SLACK * known.tracked:
+            scan.stamps = known.stamps
+        groups = known.groups if known else Groups(scan.listing.job_types)
+        self.admission, self._left_out = Admission(scan.listing, self._limits, groups), array("q")
 
     def _limit_queued(self, scan: Scan) -> None:
         """List only FEW_QUEUED rows of a long queue whose oldest rows have all changed since the last scan.
@@ -94,45 +126,23 @@ class Reader:
         if before and before.isdisjoint(self._queued):
             del oldest[FEW_QUEUED:]
 
-    def _limit_dead(self, scan: Scan) -> set[str] | None:
-        """Decide which dead rows the finished scan lists.
-
-        Return their ctids if the next scan may pass over the other dead rows, or else None.
-        """
-        before = scan.known.listed_dead if scan.known else None
-        undated, newest = scan.firsts.pop(UNDATED, []), scan.firsts.get(DEAD, [])
-        if len(undated) < self._limits[UNDATED]:
-            scan.firsts[UNDATED] = [row for row in undated if before is None or row.ctid in before]
-        listed = [*newest, *scan.firsts.get(UNDATED, ())]
-        unlisted = scan.dead - len(listed)
-        if unlisted > 0:
-            scan.cut.add(DEAD)
-        # Rows became dead without a write: by the clock, or by a change in another table.
-        died_unwritten = scan.passed_dead > self._other_dead
-        self._other_dead = sum(items for group, (items, _) in scan.counts.items() if group.state == DEAD) - len(listed)
-        self._has_more_dead = (
-            len(newest) == self._limits[DEAD] or died_unwritten or (self._has_more_dead and before is not None)
-        )
-        has_room = self._has_more_dead and len(newest) < self._limits[DEAD] - self._most_dead / 2
-        return {row.ctid for row in listed} if unlisted > MANY and not has_room else None
-
     def _in_slices(self, scan: Scan) -> Iterator[Listed]:
         scan.has_index = self._trusts_index and self._has_index(scan.table)
         ((scan.pages, scan.oldest_xid, scan.files),) = self._source.read(_PAGES, [scan.table.relation.oid])
-        scan.known = self._known if self._known and self._known.basis == scan.basis else None
-        if scan.known:
-            scan.versions = scan.known.versions
-            scan.versions.prune(scan.mirrored)
+        self._begin(scan)
         if not scan.has_index and scan.pages > LARGEST and self._finds_few(scan.table):
-            with contextlib.suppress(psycopg.errors.QueryCanceled):
-                yield self._slice(scan, lambda _: ("", []), {}, tries=1)[1]
+            try:
+                yield self._slice(scan, lambda _: Slice(uses_index=True), tries=1)[1]
                 scan.has_index = True
                 return
+            except psycopg.Error as error:
+                if not is_of_rows(error):
+                    raise
         # If most rows are unfinished, reading the table page by page beats the index.
         is_sparse = self._unfinished <= max(scan.pages, LARGEST) * ROWS_OF_PAGE
         try:
             yield from self._along_index(scan) if scan.has_index and is_sparse else self._page_by_page(scan)
-        except psycopg.errors.QueryCanceled:
+        except _TOO_SLOW:
             self._trusts_index = not scan.has_index  # the planner may have ignored the index for some slices
             raise
         self._trusts_index = True
@@ -160,11 +170,13 @@ class Reader:
     def _page_by_page(self, scan: Scan) -> Iterator[Listed]:
         start = 0
 
-        def next_pages(size: int) -> tuple[str, list[str]]:
-            return "AND t.ctid >= $1::tid AND t.ctid < $2::tid", [f"({start},0)", f"({start + size},0)"]
+        def next_pages(size: int) -> Slice:
+            return Slice(
+                "AND t.ctid >= $1::tid AND t.ctid < $2::tid", [f"({start},0)", f"({start + size},0)"], BY_PAGES
+            )
 
         while start < scan.pages:
-            size, listed, _ = self._slice(scan, next_pages, BY_PAGES)
+            size, listed, _ = self._slice(scan, next_pages)
             start += size
             scan.share = min(1.0, start / scan.pages)
             yield listed
@@ -175,70 +187,125 @@ class Reader:
         after: list[str] | None = []
         scan.share = None
 
-        def next_rows(size: int) -> tuple[str, list[str]]:
-            start = f"AND ({key}) > ({marks})" if after else ""
-            return f"{start} ORDER BY {key} LIMIT {size * ROWS_OF_PAGE}", after or []
+        def next_rows(size: int) -> Slice:
+            start, rows = f"AND ({key}) > ({marks})" if after else "", size * ROWS_OF_PAGE
+            return Slice(f"{start} ORDER BY {key} LIMIT {rows}", after or [], BY_INDEX, last_of=rows, uses_index=True)
 
         while after is not None:
-            _, listed, after = self._slice(scan, next_rows, BY_INDEX, is_ordered=True)
+            _, listed, after = self._slice(scan, next_rows)
             yield listed
 
     def _slice(
-        self,
-        scan: Scan,
-        of_size: Callable[[int], tuple[str, list[str]]],
-        settings: Mapping[str, str],
-        *,
-        is_ordered: bool = False,
-        tries: int = TRIES,
+        self, scan: Scan, of_size: Callable[[int], Slice], *, tries: int = TRIES
     ) -> tuple[int, Listed, list[str] | None]:
-        """Count the next part of the table into `scan`. `of_size` gives the SQL that selects it, and its parameters.
+        """Count the next part of the table into `scan`.
 
-        Return the size used, the listed rows, and for an ordered slice that is full, the key of its last row.
+        Return the size used, the listed rows, and for a slice along an index that is full, the key of its last row.
         """
-        for left in reversed(range(tries)):
+        failures = 0
+        while True:
             size = self._size
             try:
-                counts, firsts, last, listed = self._ask(
-                    scan, *of_size(size), settings, last_of=size * ROWS_OF_PAGE if is_ordered else None
-                )
+                counts, firsts, last, listed = self._ask(scan, of_size(size))
                 break
-            except _PASSING:  # too slow, or cancelled by a replica's recovery
+            except psycopg.Error as error:
+                if self._sets_rows_aside(scan, of_size(size), error, is_smallest=failures == TRIES - 1):
+                    continue
+                failures += 1
+                if not isinstance(error, _PASSING):  # neither too slow, nor cancelled by a replica's recovery
+                    raise
                 self._size = max(SMALLEST, size // 4)
-                if not left:
+                if failures == tries:
                     raise
         if self._source.last_seconds < QUICK_SECONDS:
             self._size = min(LARGEST, size * 2)
         elif self._source.last_seconds > SLOW_SECONDS:
             self._size = max(FIRST // 8, size // 2)
-        for *named, items, oldest, newest in counts or ():
+        self._count(scan, counts or (), firsts or ())
+        return size, listed, last
+
+    def _count(self, scan: Scan, counts: Sequence[Any], firsts: Sequence[Any]) -> None:
+        for tenant_id, state, flaw, job_type, items, oldest, newest in counts:
             scan.newest = max(scan.newest, float(newest or 0))
-            before, earlier = scan.counts.get(Group(*named), (0, None))
-            earliest = min((float(one) for one in (oldest, earlier) if one is not None), default=None)
-            scan.counts[Group(*named)] = (before + items, earliest)
+            of_type = None if job_type is None else self.admission.groups.job_type(job_type)
+            scan.count(Group(tenant_id, state, flaw, of_type), items, None if oldest is None else float(oldest))
         if len({group.state for group in scan.counts}) > MAX_UNMAPPED:
             how = "Name the right column: --column state=…" if scan.table.mapped else "Correct read.state."
             raise CannotWatch(f"the state has over {MAX_UNMAPPED} different values. {how}")
-        for kind, limit in self._limits.items():
-            new = [Ranked(float(rank), *rest) for of_kind, rank, *rest in firsts or () if of_kind == kind]
-            scan.firsts[kind] = sorted([*scan.firsts.get(kind, ()), *new])[:limit]
-            if len(scan.firsts[kind]) == limit and kind not in (DEAD, UNDATED):
-                scan.cut.add(kind)
-        return size, listed, last
+        for state in RANKS:
+            new = [Ranked(float(rank), *rest) for of_state, rank, *rest in firsts if of_state == state]
+            scan.firsts[state] = sorted([*scan.firsts.get(state, ()), *new])[: self._limits[state]]
+            if len(scan.firsts[state]) == self._limits[state]:
+                scan.cut.add(state)
 
-    def _ask(
-        self, scan: Scan, rest: str, values: list[str], settings: Mapping[str, str], *, last_of: int | None
-    ) -> tuple[Any, Any, list[str] | None, Listed]:
-        """Run a slice's query. If it has passed over a row that the mirror lacks, run it again to read each row."""
+    def _ask(self, scan: Scan, part: Slice) -> tuple[Any, Any, list[str] | None, Listed]:
+        """Run a slice's query. If it has passed over a row that is to be listed, run it again to read each row."""
+        chosen = f"{self.unreadable.unfinished(scan.table, uses_index=part.uses_index)} {part.rest}"
         for known in (scan.known, None):
-            statement = slice_query(scan, rest, self._limits, last_of=last_of, known=known)
-            ((counts, firsts, last, dead, of_passed, of_read, versions, *columns),) = self._source.read(
-                statement, values, {**settings, **scan.table.settings}
+            statement = slice_query(scan, chosen, self._limits, last_of=part.last_of, known=known)
+            ((counts, firsts, last, of_passed, of_read, versions, groups, *columns),) = self._source.read(
+                statement, part.values, {**part.settings, **scan.table.settings}
             )
-            passed = known.versions.find(of_passed) if known else []
-            if scan.mirrored.issuperset(passed):
+            passed = known.stamps.find(of_passed) if known else []
+            absent = [entry for entry in passed if entry[0] not in scan.mirrored]
+            if not any(map(self.admission.admits, {number for _, number, _ in absent})):
                 break
-        scan.passed_dead += dead or 0
-        scan.stuck += len(passed) + len(versions or ())
-        scan.versions.add(of_read, versions or ())
-        return counts, firsts, last, Listed(versions or [], [column or [] for column in columns], passed)
+        self.admission.leave_out(absent)
+        if known and scan.stamps is not known.stamps:
+            scan.stamps.add(of_passed, passed)
+        read = list(map(self._entry, versions or (), groups or ()))
+        scan.stamps.add(of_read, read)
+        scan.tracked += len(passed) + len(read)
+        is_listed = [entry[0] in scan.mirrored or self._admit(entry) for entry in read]
+        versions, *columns = (list(itertools.compress(column or (), is_listed)) for column in (versions, *columns))
+        return counts, firsts, last, Listed(versions, columns, [version for version, _, _ in passed])
+
+    def _entry(self, version: int, group: list[Any] | None) -> Entry:
+        if group is None:
+            return version, ALWAYS_LISTED, 0
+        kind, tenant_id, job_type, is_old, updated_at = group
+        return version, self.admission.groups.number(kind, tenant_id, job_type, is_old=is_old), updated_at
+
+    def _admit(self, entry: Entry) -> bool:
+        if self.admission.admit(entry):
+            return True
+        self._left_out.extend(entry[:2])
+        return False
+
+    def _sets_rows_aside(self, scan: Scan, part: Slice, error: psycopg.Error, *, is_smallest: bool) -> bool:
+        """Find the rows that have made a slice fail, and return whether there are any.
+
+        A timeout usually means that the slice was too large. So only its large rows are tried, unless it `is_smallest`.
+        """
+        table, is_slow = scan.table, isinstance(error, _TOO_SLOW)
+        if not is_of_rows(error) or (is_slow and table.is_view):
+            return False
+
+        def read(rows: Sequence[Place]) -> list[Any]:
+            chosen = row_errors.select(table, rows, table.unfinished)
+            statement = slice_query(scan, chosen.condition, self._limits, last_of=None, known=None)
+            self._source.read(statement, chosen.values, chosen.settings)
+            return []
+
+        if not is_slow:
+            read([])  # if this fails too, no row is at fault
+        rows = [
+            row for row in self._places(table, part) if not is_slow or is_smallest or row.stored_bytes >= LARGE_BYTES
+        ]
+        before = len(self.unreadable.rows)
+        self.unreadable.set_aside(table, rows, read)
+        return len(self.unreadable.rows) > before
+
+    def _places(self, table: Table, part: Slice) -> list[Place]:
+        """Return the unfinished rows of a slice, all its rows if `unfinished` itself fails, or else none."""
+        conditions = [self.unreadable.unfinished(table, uses_index=part.uses_index)]
+        if not part.uses_index:
+            conditions.append("true")
+        for condition in conditions:
+            try:
+                rows = f"FROM {table.name} t WHERE {condition} {part.rest}"
+                return row_errors.places(self._source, table, rows, part.values, part.settings)
+            except psycopg.Error as error:
+                if not is_of_rows(error) and not isinstance(error, _PASSING):
+                    raise
+        return []

@@ -4,15 +4,15 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from fencewatch.workitems.mirror.scanning.limits import MOST_JOB_TYPES, OLD_SECONDS, Groups, Listing
 from fencewatch.workitems.mirror.scanning.stamps import Stamped
-from fencewatch.workitems.mirror.table.profile import DEAD
 from fencewatch.workitems.mirror.table.rows import MOST_TENANT_BYTES, has_identity
+from fencewatch.workitems.mirror.table.sql_text import literal
 from fencewatch.workitems.mirror.table.table import Table
+from fencewatch.workitems.states import State
 
-OLD_SECONDS = 7 * 24 * 3600  # a row that died this long before the table was first read is only counted
 OVERDUE_SECONDS = 300  # as in fencewatch.take_scan
-# Dead rows that have no timestamp and predate the first scan. They may all be old, so either all or none are listed.
-UNDATED = "undated"
+HELD_BACK_SECONDS = 15 * 60
 _FLAW = """
 CASE WHEN state IS NULL THEN 'unmapped'
      WHEN has_key IS NOT TRUE THEN 'no_key'
@@ -24,7 +24,11 @@ _NOT_PASSED = """t.ctid = ANY (ARRAY(SELECT unnest(m.places) FROM fencewatch_met
     AND ((t.tableoid, t.ctid) IN (SELECT m.part, unnest(m.places) FROM fencewatch_met m)) IS TRUE"""
 # A stamp identifies one version of a row, as `version` does, but is much cheaper to compute.
 _STAMP = "hashtextextended(state || tenant_id || xid::text, hashtidextended(place, part::bigint))"
-_NEXT_XID = "pg_snapshot_xmax(pg_current_snapshot())::text::bigint"
+# Of these states, only the rows with the lowest ranks are listed. Rows without a time go by their xmin.
+RANKS = {
+    State.QUEUED.value: "greatest(updated_at, due_at), CASE sign WHEN 'due' THEN xid::text::bigint ELSE 1e12 END",
+    State.FAILED_TERMINAL.value: "-updated_at, -xid::text::bigint",
+}
 
 
 class Group(NamedTuple):
@@ -33,13 +37,7 @@ class Group(NamedTuple):
     tenant_id: str | None
     state: str  # the table's own value if `flaw` is "unmapped", which means that Fencewatch does not know the state
     flaw: str  # how the rows are malformed, such as "no_lease"; empty if they are not
-
-
-class FirstRead(NamedTuple):
-    """When the table was first read: in Unix seconds, and by the next transaction id of its server."""
-
-    at: float = 0.0
-    xid: int = 0
+    job_type: str | None = None  # only for the flaws that pages show by job type
 
 
 class Ranked(NamedTuple):
@@ -48,16 +46,16 @@ class Ranked(NamedTuple):
     rank: float  # the lowest come first
     version: int  # it breaks ties in the same way in each scan
     key: list[str]
-    ctid: str
 
 
 class Known(NamedTuple):
-    """The last scan's findings, with which the next scan passes over unchanged stuck rows and unlisted dead rows."""
+    """The last scan's findings, with which the next scan passes over unchanged stuck, dead and retrying rows."""
 
     basis: tuple[object, ...]
     oldest_xid: int
-    listed_dead: set[str] | None  # the ctids of the listed dead rows; None if all dead rows are to be read
-    versions: Stamped
+    stamps: Stamped
+    groups: Groups
+    tracked: int
 
 
 @dataclass(kw_only=True)
@@ -65,13 +63,11 @@ class Scan:
     """The counts and the progress of one scan of the table."""
 
     table: Table
-    first_read: FirstRead = field(default_factory=FirstRead)
-    decided: int = 0  # dead rows whose items have ended
+    listing: Listing = field(default_factory=Listing)
     mirrored: set[int] = field(default_factory=set)  # the versions that need no key, because the mirror has them
     known: Known | None = None
-    versions: Stamped = field(default_factory=Stamped)
-    stuck: int = 0  # claimed, unknown and quarantined rows so far
-    passed_dead: int = 0
+    stamps: Stamped = field(default_factory=Stamped)
+    tracked: int = 0  # stuck, dead and retrying rows so far
     pages: int = 0  # of the table, or of its largest partition
     files: str = ""  # the table's file nodes. A rewrite changes them, and every row's ctid
     oldest_xid: int = 0  # the oldest transaction that was running when the scan began
@@ -79,25 +75,27 @@ class Scan:
     has_index: bool = True
     share: float | None = 0.0  # the fraction of the table scanned so far, or None if unknown
     counts: dict[Group, tuple[int, float | None]] = field(default_factory=dict)  # row count and oldest updated_at
-    firsts: dict[str, list[Ranked]] = field(default_factory=dict)  # the rows to list, for each state with a limit
+    firsts: dict[str, list[Ranked]] = field(default_factory=dict)  # the rows to list, for each state of RANKS
     cut: set[str] = field(default_factory=set)  # the states of which rows are left out, or may be
 
     @property
     def basis(self) -> tuple[object, ...]:
         """All that must stay the same for the next scan to rely on this one."""
-        return self.table.profile, self.first_read, self.files
+        listing = self.listing
+        has_room = len(listing.job_types) < MOST_JOB_TYPES
+        return self.table.profile, self.files, listing.first_read_at, listing.prefixes, has_room
 
-    @property
-    def dead(self) -> int:
-        """The number of dead rows so far."""
-        return sum(items for group, (items, _) in self.counts.items() if (group.state, group.flaw) == (DEAD, ""))
+    def count(self, group: Group, rows: int, oldest: float | None) -> None:
+        """Add rows to `counts`."""
+        before, earlier = self.counts.get(group, (0, None))
+        self.counts[group] = (before + rows, min((one for one in (oldest, earlier) if one is not None), default=None))
 
 
-def slice_query(scan: Scan, rest: str, limits: Mapping[str, int], *, last_of: int | None, known: Known | None) -> str:
-    """Return the query that counts and lists the unfinished rows in the slice that `rest` selects.
+def slice_query(scan: Scan, chosen: str, limits: Mapping[str, int], *, last_of: int | None, known: Known | None) -> str:
+    """Return the query that counts and lists the rows that `chosen` selects. That is the SQL after WHERE.
 
     With `last_of`, it also returns the key of the row with that number. With `known`, it returns only the stamps
-    of the stuck rows that it passes over.
+    of the rows that it passes over.
     """
     table, value = scan.table, scan.table.values
     key = {f"key_{n}": f"t.{column.quoted}::text" for n, column in enumerate(table.key)}
@@ -106,40 +104,43 @@ def slice_query(scan: Scan, rest: str, limits: Mapping[str, int], *, last_of: in
     has_key = f"{has_identity('tenant_id', 'operation_id')} AND num_nulls({whole}) = 0"
     if table.relation.encoding == "SQL_ASCII":  # with a byte replaced, a key would not find its row
         has_key += f" AND concat_ws(' ', tenant_id, operation_id, {whole}) ~ {_IS_UTF8}"
-    read = {name: value[name] for name in ("tenant_id", "operation_id", "state", "own_state", "updated_at", "version")}
-    read |= (
-        {"xid": "NULL::xid", "place": "''::text"}
-        if table.is_view
-        else {"xid": "t.xmin", "place": "t.ctid", "part": "t.tableoid"}
-    )
+    names = ("tenant_id", "operation_id", "state", "own_state", "updated_at", "due_at", "version")
+    read = {name: value[name] for name in names}
+    read |= {"job_type": _job_type(scan), "was_tried": table.was_tried, "sign": _sign(table)}
+    read |= {"xid": "NULL::xid"} if table.is_view else {"xid": "t.xmin", "place": "t.ctid", "part": "t.tableoid"}
     stamp = "0::bigint" if table.is_view else _STAMP
-    chosen, met, passed = f"({table.unfinished}) {rest}", "", ""
+    met = passed = ""
     if known:
         met = _met(table, known, f"{_named(key)} FROM {table.name} t WHERE {chosen}", last)
         chosen = _NOT_PASSED
-        passed = "UNION ALL SELECT tenant_id, '', state, true, '', passed, NULL, NULL FROM fencewatch_met"
+        passed = "UNION ALL SELECT tenant_id, '', state, true, '', NULL, passed, NULL, NULL FROM fencewatch_met"
         passed += " WHERE state IS NOT NULL"
     return f"""
 WITH {met} slice AS MATERIALIZED (
-    SELECT tenant_id, state, own_state, updated_at, version, sign, xid, place, {", ".join(found_by)}, {last} AS last,
-           {has_key} AS has_key, {stamp} AS stamp,
-           CASE WHEN sign <> 'due' THEN sign
-                WHEN sign = 'due' AND updated_at < (SELECT date_part('epoch', now()) - {OVERDUE_SECONDS})
-                THEN 'overdue' END AS flaw
-      FROM (SELECT {_named(read | key)}, {_sign(table)} AS sign FROM {table.name} t WHERE {chosen} OFFSET 0) r)
+    SELECT tenant_id, job_type, state, own_state, updated_at, due_at, version, sign, xid, {", ".join(found_by)},
+           {last} AS last, {has_key} AS has_key, {stamp} AS stamp, {_flaw_of_sign()} AS flaw,
+           CASE WHEN state = 'dead' THEN state WHEN state = 'queued' AND was_tried THEN 'retrying' END AS limited
+      FROM (SELECT {_named(read | key)} FROM {table.name} t WHERE {chosen} OFFSET 0) r)
 SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= {MOST_TENANT_BYTES} THEN tenant_id END,
-                                         coalesce(state, left(own_state, 60), 'NULL'), {_FLAW}, items, oldest, newest))
-          FROM (SELECT tenant_id, own_state, state, has_key, flaw, count(*) AS items, min(updated_at) AS oldest,
+                                         coalesce(state, left(own_state, 60), 'NULL'), {_FLAW}, job_type, items,
+                                         oldest, newest))
+          FROM (SELECT tenant_id, own_state, state, has_key, flaw,
+                       CASE flaw WHEN 'held_back' THEN coalesce(job_type, '') END AS job_type, count(*) AS items,
+                       min(CASE flaw WHEN 'held_back' THEN greatest(updated_at, due_at) ELSE updated_at END) AS oldest,
                        max(updated_at) AS newest
-                  FROM slice GROUP BY 1, 2, 3, 4, 5 {passed}) c),
-       (SELECT json_agg(json_build_array(kind, rank, version, ARRAY[{", ".join(found_by)}], place))
+                  FROM slice GROUP BY 1, 2, 3, 4, 5, 6 {passed}) c),
+       (SELECT json_agg(json_build_array(state, rank, version, ARRAY[{", ".join(found_by)}]))
           FROM ({" UNION ALL ".join(_firsts(scan, limits))}) f),
        (SELECT last FROM {"fencewatch_met" if met else "slice"} WHERE last IS NOT NULL),
-       {"(SELECT sum(passed)::bigint FROM fencewatch_met WHERE state = 'dead')" if met else "0"},
        {"(SELECT string_agg(stamps, '') FROM fencewatch_met)" if met else "NULL::bytea"},
-       string_agg(int8send(stamp), ''), array_agg(version), {", ".join(f"array_agg({name})" for name in found_by)}
+       string_agg(int8send(stamp), ''), array_agg(version),
+       json_agg(CASE WHEN limited IS NOT NULL THEN json_build_array(
+           limited, tenant_id, job_type,
+           (limited = 'dead' AND updated_at <= {scan.listing.first_read_at - OLD_SECONDS}) IS TRUE,
+           least(greatest(updated_at, 0), 4e9)::bigint) END),
+       {", ".join(f"array_agg({name})" for name in found_by)}
   FROM slice
- WHERE state IN ('claimed', 'unknown', 'quarantined') AND has_key
+ WHERE (state IN ('claimed', 'unknown', 'quarantined') OR limited IS NOT NULL) AND has_key
 """
 
 
@@ -147,23 +148,23 @@ def _met(table: Table, known: Known, keys_of_slice: str, last: str) -> str:
     """Return a WITH query that counts the slice's rows that need no reading, and collects the ctids of the others.
 
     `state` is null for those others. A claim with a live lease is always read, because the lease may be in another
-    table.
+    table. So is a retrying row that is due, because other rows may hold it back.
     """
-    places = ",".join(f'"{place}"' for place in known.listed_dead or ())
-    is_unlisted = "false" if known.listed_dead is None else f"(t.ctid = ANY ('{{{places}}}'::tid[])) IS FALSE"
+    read = table.profile.read
     # The age of a very old, frozen row may be negative.
     state = f"""
 CASE WHEN age(t.xmin) NOT BETWEEN 0 AND (SELECT age('{known.oldest_xid % 2**32}'::xid)) THEN
 CASE ({table.profile.state})::text
+     WHEN 'dead' THEN 'dead'
      WHEN 'unknown' THEN 'unknown'
      WHEN 'quarantined' THEN 'quarantined'
-     WHEN 'claimed' THEN CASE WHEN ({table.profile.read.get("lease_expires_at", "NULL")}) < now() THEN 'claimed' END
-     WHEN 'dead' THEN CASE WHEN {is_unlisted} THEN 'dead' END
+     WHEN 'claimed' THEN CASE WHEN ({read.get("lease_expires_at", "NULL")}) < now() THEN 'claimed' END
+     WHEN 'queued' THEN CASE WHEN ({read.get("due_at", "NULL")}) > now() AND {table.was_tried} THEN 'queued' END
 END END"""
     return f"""fencewatch_met AS MATERIALIZED (
     SELECT tenant_id, part, state, count(*) AS passed, max(last) AS last,
            array_agg(place) FILTER (WHERE state IS NULL) AS places,
-           string_agg(int8send(coalesce({_STAMP}, 0)), '') FILTER (WHERE state <> 'dead') AS stamps
+           string_agg(int8send(coalesce({_STAMP}, 0)), '') FILTER (WHERE state IS NOT NULL) AS stamps
       FROM (SELECT tenant_id, part, state, place, xid, {last} AS last
               FROM (SELECT {table.values["tenant_id"]} AS tenant_id, t.tableoid AS part, {state} AS state,
                            t.ctid AS place, t.xmin AS xid, {keys_of_slice} OFFSET 0) r) n
@@ -175,34 +176,47 @@ def _named(values: Mapping[str, str]) -> str:
 
 
 def _firsts(scan: Scan, limits: Mapping[str, int]) -> Iterator[str]:
-    """Yield a query for the slice's first rows of each kind with a limit. Rows without a time go by their xmin."""
-    at, xid = scan.first_read
-    since = f"((xid::text::bigint - {xid}) & 4294967295)"  # transactions since the first reading; xmin has 32 bits
-    is_new = f"{since} < (SELECT {_NEXT_XID} - {xid})"
-    kinds = {
-        "queued": ("state = 'queued'", "updated_at, CASE sign WHEN 'due' THEN xid::text::bigint ELSE 1e12 END"),
-        "failed_terminal": ("state = 'failed_terminal'", "-updated_at, -xid::text::bigint"),
-    }
-    if not scan.table.mapped:
-        is_recent = f"coalesce(updated_at > {at - OLD_SECONDS}, {is_new})"
-        kinds[DEAD] = (f"state = 'dead' AND {is_recent}", f"-updated_at, -{since}")
-        kinds[UNDATED] = (f"state = 'dead' AND updated_at IS NULL AND ({is_new}) IS NOT TRUE", "0")
-    for kind, (condition, ranks) in kinds.items():
-        rank, limit, found = f"coalesce({ranks}, 0)::float8", limits[kind], scan.firsts.get(kind, [])
+    """Yield a query for the slice's first rows of each state of RANKS."""
+    for state, ranks in RANKS.items():
+        rank, limit, found = f"coalesce({ranks}, 0)::float8", limits[state], scan.firsts.get(state, [])
         within = f"AND ({rank}, version) < ('{found[-1].rank}', {found[-1].version})" if len(found) == limit else ""
         yield (
-            f"(SELECT '{kind}' AS kind, {rank} AS rank, * FROM slice WHERE {condition} AND has_key {within}"
+            f"(SELECT {rank} AS rank, * FROM slice WHERE state = '{state}' AND limited IS NULL AND has_key {within}"
             f" ORDER BY rank, version LIMIT {limit})"
         )
 
 
+def _job_type(scan: Scan) -> str:
+    """Return the SQL for a row's job type, as fencewatch.type_of_read_row chooses it."""
+    value = scan.table.values
+    if "job_type" in scan.table.profile.read or not scan.listing.prefixes:
+        return f"{value['job_type']}::text"
+    arms = (
+        f"WHEN starts_with({value['operation_id']}, {literal(one.of_operation)})"
+        f" AND starts_with(coalesce({value['payload_ref']}::text, ''), {literal(one.of_payload_ref)})"
+        f" THEN {literal(one.job_type)}"
+        for one in scan.listing.prefixes
+    )
+    return f"CASE {' '.join(arms)} END"
+
+
 def _sign(table: Table) -> str:
-    """Return the SQL for what is notable about a row in its state: that it is due, or a flaw."""
+    """Return the SQL for what is notable about a row in its state: that it is due, that it waits, or a flaw."""
     value = table.values
     return f"""
 CASE ({table.profile.state})::text
      WHEN 'claimed' THEN CASE WHEN {value["lease_expires_at"]} IS NULL THEN 'no_lease' END
      WHEN 'queued' THEN CASE WHEN {value["is_claimable"]} THEN 'due'
-                             WHEN {value["attempts"]} >= {value["max_attempts"]} THEN 'no_attempts' END
+                             WHEN {value["attempts"]} >= {value["max_attempts"]} THEN 'no_attempts'
+                             WHEN {"due_at" in table.profile.read} THEN 'waits' END
      WHEN 'failed_terminal' THEN CASE WHEN {table.mapped.may_be_dead if table.mapped else "false"} THEN 'maybe_dead' END
 END"""
+
+
+def _flaw_of_sign() -> str:
+    """Return the SQL for a row's flaw. The signs `due` and `waits` are flaws only once they have lasted too long."""
+    now = "(SELECT date_part('epoch', now()))"
+    return f"""
+CASE sign WHEN 'due' THEN CASE WHEN updated_at < {now} - {OVERDUE_SECONDS} THEN 'overdue' END
+          WHEN 'waits' THEN CASE WHEN greatest(updated_at, due_at) < {now} - {HELD_BACK_SECONDS} THEN 'held_back' END
+          ELSE sign END"""

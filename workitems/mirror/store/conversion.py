@@ -3,25 +3,28 @@
 import base64
 import contextlib
 import datetime
+import functools
 import hashlib
 from typing import Any
 
+from fencewatch.workitems.mirror.scanning.unreadable import Unreadable
 from fencewatch.workitems.mirror.table.profile import DEAD, PARKED
 from fencewatch.workitems.mirror.table.rows import Item, Row
 from fencewatch.workitems.mirror.table.sql_text import literal
 from fencewatch.workitems.mirror.table.table import STILL_CLOCKS, Table
-from fencewatch.workitems.states import GAVE_UP, State
+from fencewatch.workitems.states import GAVE_UP, UNREADABLE, State
 from fencewatch.workitems.text.error_kinds import NO_CODE, is_token, shown_code
 
 _MOST_ATTEMPTS = 1_000_000_000
 _MOST_REFERENCE_BYTES = 2_500  # it must fit in an index entry
 _EARLIEST, _LATEST = 946_684_800.0, 221_845_219_200.0  # the years from 2000 to 8999, as in Fencewatch's work table
+_cached_code = functools.lru_cache(maxsize=64)(shown_code)  # in an outage, many rows have the same error
 
 
 def as_read_row(table: Table, row: Row, *, skew: float) -> dict[str, Any]:
     """Return a row as the SQL type fencewatch.read_row, with placeholders for the columns that its table lacks."""
     is_claimed = row.state == State.CLAIMED
-    same = ("tenant_id", "operation_id", "item_operation", "state", "job_type", "version", "is_shared")
+    same = ("tenant_id", "operation_id", "item_operation", "state", "job_type", "version", "is_shared", "xid")
     read = {name: getattr(row, name) for name in same} | {
         "fence": row.fence or 0,
         "attempts": max(min(row.attempts or 0, _MOST_ATTEMPTS), int(is_claimed)),
@@ -37,10 +40,46 @@ def as_read_row(table: Table, row: Row, *, skew: float) -> dict[str, Any]:
     if row.state == DEAD:
         read |= {"state": State.UNKNOWN, "outcome_code": ":".join(filter(None, (GAVE_UP, row.outcome_code)))[:100]}
     read["fault"] = _fault(table, row, read["outcome_code"])
+    if row.state == State.QUEUED:
+        read["due_at"] = moment(row.due_at, skew)
+    since = failing_since(table, row)
+    failed_with = None if since is None else _shown_code(table, row, row.outcome_code)
+    read |= {"failing_since": moment(since, skew), "failed_with": failed_with or ""}
     if table.mapped:
         return read
     # The item's fence is a counter of Fencewatch's own.
     return read | {"fence": 1, "row_key": row.key, "row_state": row.state, "facts": _facts(table, row)}
+
+
+def failing_since(table: Table, row: Row) -> float | None:
+    """Return the latest time at which a retrying row can have failed first, or None if it is not retrying."""
+    if row.state not in (State.QUEUED, State.CLAIMED):
+        return None
+    if row.state == State.QUEUED and row.max_attempts and (row.attempts or 0) >= row.max_attempts:
+        return None
+    read = table.profile.read
+    if "failing_since" in read:
+        return row.failing_since
+    if "attempts" in read:
+        has_failed = (row.attempts or 0) > (1 if row.state == State.CLAIMED else 0)
+    else:
+        has_failed = "error" in read and bool(row.error_excerpt)
+    return (row.updated_at or _LATEST) if has_failed else None
+
+
+def as_unreadable(table: Table, row: Unreadable) -> dict[str, Any]:
+    """Return the fencewatch.read_row that stands for a row which cannot be read. Its `fault` is the cause."""
+    read: dict[str, Any] = {
+        "tenant_id": row.tenant_id,
+        "operation_id": row.operation_id,
+        "item_operation": row.operation_id,
+    }
+    read |= {"job_type": row.job_type or "", "fault": row.cause, "payload_hash": "", "payload_ref": ""}
+    read |= {"state": State.UNKNOWN, "outcome_code": UNREADABLE, "was_claimed": True, "is_shared": False}
+    numbers = {"version": row.place.mark, "fence": 0, "attempts": 0, "max_attempts": 0}
+    if table.mapped:
+        return read | numbers
+    return read | numbers | {"row_key": row.place.key, "row_state": "unmapped", "facts": {"is_parked": False}}
 
 
 def as_gone(table: Table, item: Item, *, is_deleted: bool) -> dict[str, Any]:
@@ -59,13 +98,18 @@ def _fault(table: Table, row: Row, code: str | None) -> str:
     """
     if row.state not in PARKED:
         return ""
+    shown = _shown_code(table, row, code)
+    # If the profile reads an `error`, rows with the same code may have different kinds of error.
+    return shown or NO_CODE if "error" in table.profile.read or not code == shown == shown_code(code) else ""
+
+
+def _shown_code(table: Table, row: Row, code: str | None) -> str | None:
+    """Return `code` with the kind of the row's error, and without free text."""
     read, own = table.profile.read, row.outcome_code or ""
     is_declared = literal(own) in read.get("outcome_code", "")
     has_text = "error" in read or not (is_declared or is_token(own))
     error = row.error_excerpt.decode(errors="replace") if row.error_excerpt and has_text else None
-    shown = shown_code(code, error, is_declared=is_declared)
-    # If the profile reads an `error`, rows with the same code may have different kinds of error.
-    return shown or NO_CODE if "error" in read or not code == shown == shown_code(code) else ""
+    return _cached_code(code, error, is_declared=is_declared)
 
 
 def _may_have_acted(table: Table, row: Row) -> bool:

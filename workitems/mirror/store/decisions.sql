@@ -71,7 +71,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
        AND fencewatch.context_sees(w.tenant_digest)
 $$;
 
--- The number of dead rows that no longer need an operator. They do not count towards the limit of listed dead rows.
+-- The number of dead rows that no longer need an operator, for keepers from before schema 30.
 CREATE OR REPLACE FUNCTION fencewatch.decided_dead() RETURNS bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT count(*) FROM fencewatch.mirrored_row m

@@ -18,6 +18,7 @@ from fencewatch.workitems.mirror.table.catalog import Column, find
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads
 from fencewatch.workitems.mirror.table.mapping import Mapped
 from fencewatch.workitems.mirror.table.profile import Description, Profile
+from fencewatch.workitems.mirror.table.row_errors import Place, places, select, sort_out
 from fencewatch.workitems.mirror.table.rows import MOST_TENANT_BYTES, OF_VIEW, has_identity
 from fencewatch.workitems.mirror.table.table import NO_TENANT, Table
 
@@ -225,13 +226,17 @@ class _Change:
         `is_proved` is true if the rows of some items were found with their ids unchanged.
         """
         table, value = self.table, self.table.values
-        statement = (
-            f"SELECT {value['tenant_id']}, {value['operation_id']}, {value['key']} FROM {table.name} t"
-            f" WHERE ({table.unfinished}) AND {value['state']} NOT IN ('queued', 'claimed') LIMIT {MOST_PARKED}"
-        )
         key = " or ".join(f"read.{name}" for name in self.reworded)
+
+        def read(rows: Sequence[Place]) -> list[Any]:
+            chosen = select(table, rows)
+            statement = f"SELECT {value['tenant_id']}, {value['operation_id']}, {value['key']} FROM {table.name} t"
+            return self.source.read(f"{statement} WHERE {chosen.condition}", chosen.values, chosen.settings | OF_VIEW)
+
+        is_parked = f"({table.unfinished}) AND {value['state']} NOT IN ('queued', 'claimed')"
         try:
-            parked = self.source.read(statement, [], OF_VIEW | table.settings)
+            of_parked = f"FROM {table.name} t WHERE {is_parked} LIMIT {MOST_PARKED}"
+            parked, _ = sort_out(places(self.source, table, of_parked, (), OF_VIEW), read)
         except psycopg.DataError:  # its message would quote a row
             raise _refusal(key, "it cannot read some rows") from None
         rows = json.dumps([dict(zip((*_IDS, "row_key"), row, strict=True)) for row in parked])
@@ -244,19 +249,25 @@ class _Change:
         keyed = [(item, key) for item in items if not item.has_vanished and (key := self._key_of(item))]
         if not keyed:
             return {}
-        columns = [list(column) for column in zip(*(key for _, key in keyed), strict=True)]
-        try:  # the former key may no longer have an index, so allow the longer timeout of a view
+
+        def read(some: Sequence[tuple[_Item, Sequence[str]]]) -> list[tuple[Any, ...]]:
+            columns = [list(column) for column in zip(*(key for _, key in some), strict=True)]
+            # The former key may no longer have an index, so allow the longer timeout of a view.
             rows = self.source.read(self._statement, columns, OF_VIEW | self.table.settings)
-        except psycopg.DataError:  # its message would quote a row
+            return [(some[number - 1][0].item_id, *identity) for number, *identity in rows]
+
+        rows, failing = sort_out(keyed, read)
+        # An unreadable row keeps its item only if it keeps its key. Otherwise it would come back without its decisions.
+        if failing and not self.keeps_key:
             key = self.renamed or " or ".join(f"read.{name}" for name in self.reworded)
-            raise _refusal(key, "it cannot read a row that Fencewatch has read before") from None
+            raise _refusal(key, "it cannot read a row that Fencewatch has read before")
         found = defaultdict(list)
-        for number, *identity in rows:
-            found[number].append(_Identity(*identity))
+        for item_id, *identity in rows:
+            found[item_id].append(_Identity(*identity))
         return {
-            item.item_id: found[number][item.place - 1]
-            for number, (item, _) in enumerate(keyed, start=1)
-            if len(found[number]) >= item.place
+            item.item_id: found[item.item_id][item.place - 1]
+            for item, _ in keyed
+            if len(found[item.item_id]) >= item.place
         }
 
     def _key_of(self, item: _Item) -> Sequence[str] | None:

@@ -23,11 +23,21 @@ CREATE OR REPLACE FUNCTION fencewatch.take_labels(r fencewatch.read_row, of_item
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     of_fence bigint;
+    is_kept boolean;
     of_type text;
 BEGIN
-    SELECT m.fence INTO of_fence FROM fencewatch.mirrored_row m WHERE m.item_id = of_item AND m.version = r.version;
+    SELECT m.fence, m.is_kept INTO of_fence, is_kept
+      FROM fencewatch.mirrored_row m
+     WHERE m.item_id = of_item AND m.version = r.version;
     IF NOT FOUND THEN
         RETURN;
+    END IF;
+    IF r.failing_since IS NOT NULL AND NOT is_kept THEN   -- an earlier release may have stored this version
+        UPDATE fencewatch.work_item w
+           SET failing_since = least(r.failing_since, clock_timestamp()),
+               failed_with = coalesce(nullif(r.failed_with, ''), '-'), available_at = greatest(w.available_at, r.due_at)
+         WHERE w.tenant_id = r.tenant_id AND w.operation_id = r.item_operation AND w.state = r.state
+           AND w.fence = of_fence AND w.failing_since IS NULL;
     END IF;
     UPDATE fencewatch.mirrored_row m
        SET relabel_at = fencewatch.relabel_time(r),

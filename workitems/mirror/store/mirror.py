@@ -1,4 +1,4 @@
-"""Fencewatch's side of the mirror: thin wrappers for the functions of sync.sql and restores.sql."""
+"""Fencewatch's side of the mirror: thin wrappers for the functions of the SQL files beside this one."""
 
 import contextlib
 import json
@@ -10,8 +10,10 @@ import psycopg
 from django.db import connections
 
 from fencewatch.workitems.db.statements import array_text
-from fencewatch.workitems.mirror.scanning.scan import FirstRead, Scan
-from fencewatch.workitems.mirror.store.conversion import as_gone, as_read_row, moment
+from fencewatch.workitems.mirror.scanning.limits import Listing, Pair, Prefixes
+from fencewatch.workitems.mirror.scanning.scan import Scan
+from fencewatch.workitems.mirror.scanning.unreadable import Unreadable
+from fencewatch.workitems.mirror.store.conversion import as_gone, as_read_row, as_unreadable, moment
 from fencewatch.workitems.mirror.table.profile import Description, from_stored
 from fencewatch.workitems.mirror.table.rows import Item, Row
 from fencewatch.workitems.mirror.table.server import Server
@@ -47,13 +49,29 @@ class Mirror:
         ((self._described,),) = self.call("SELECT fencewatch.mirror_names()::text")
         return from_stored(json.loads(self._described))
 
-    def first_read(self) -> FirstRead:
-        """Return when the table was first read, as recorded by `take_server`."""
-        return FirstRead(*self.call("SELECT * FROM fencewatch.first_read()")[0])
+    def listing(self) -> Listing:
+        """Return what a scan needs to decide which rows it lists. Call it after `take_server`."""
+        ((found,),) = self.call("SELECT fencewatch.listing()::text")
+        first_read_at, job_types, prefixes, counts, brought_in = json.loads(found)
+        listed: defaultdict[str, dict[Pair, int]] = defaultdict(dict)
+        for kind, tenant_id, job_type, items in counts:
+            listed[kind][tenant_id, job_type] = items
+        return Listing(
+            first_read_at=first_read_at,
+            job_types=job_types,
+            prefixes=[Prefixes(*one) for one in prefixes],
+            listed=listed,
+            brought_in={(tenant_id, job_type) for tenant_id, job_type in brought_in},
+        )
 
-    def decided(self) -> int:
-        """Return the number of rows that are dead in the team's table, and whose items have ended here."""
-        return int(self.call("SELECT fencewatch.decided_dead()")[0][0])
+    def end_listing(self, *, has_postponed: bool) -> None:
+        """Follow up a complete scan. `has_postponed` says that it has left dead rows to the next one."""
+        self.call("SELECT fencewatch.end_listing(%s)", has_postponed)
+
+    def take_unreadable(self, table: Table, rows: Collection[Unreadable]) -> list[tuple[str, str, int]]:
+        """Store that these rows cannot be read, and that all others can. Return their numbers by tenant and job type."""
+        given = json.dumps([as_unreadable(table, row) for row in rows])
+        return self.call("SELECT * FROM fencewatch.take_unreadable(%s::jsonb, %s::jsonb)", given, self._described)
 
     def item(self, item_id: int) -> Item:
         """Return what is needed to find an item's row."""
@@ -85,10 +103,13 @@ class Mirror:
         """Return items whose rows must be read again for their labels (labels.sql)."""
         return [Item(*row) for row in self.call("SELECT * FROM fencewatch.items_to_relabel(%s::int)", most)]
 
-    def close_tombstones(self, scan: Scan, versions: Collection[int]) -> None:
-        """Stop expecting the rows that have these versions and whose items were removed (tombstones.sql)."""
+    def close_tombstones(self, versions: Collection[int], *, unseen: Collection[str]) -> None:
+        """Stop expecting the rows that have these versions and whose items were removed (tombstones.sql).
+
+        `unseen` has the states in which rows may exist that the scan has not listed.
+        """
         statement = "SELECT fencewatch.close_tombstones(%s::bigint[], %s::text[])"
-        self.call(statement, array_text(list(versions)), array_text(sorted(scan.cut)))
+        self.call(statement, array_text(list(versions)), array_text(sorted(unseen)))
 
     def take_server(self, server: Server) -> None:
         """Store the identity of the team's server. If it is another server, or was restored, suspend all actions."""

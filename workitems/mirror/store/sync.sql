@@ -3,22 +3,25 @@
 -- kept.
 
 -- A row of the team's table, as conversion.py makes it. A row that has vanished has only its key and the state `gone`.
--- The last three fields are null under a mapping.
+-- `row_key`, `row_state` and `facts` are null under a mapping.
 CREATE TYPE fencewatch.read_row AS (
     tenant_id text, operation_id text, item_operation text, state text, fence bigint, attempts int, max_attempts int,
     lease_owner text, lease_expires_at timestamptz, updated_at timestamptz, outcome_code text, payload_hash bytea,
     payload_ref text, job_type text, was_claimed boolean, version bigint, is_shared boolean, fault text,
-    row_key text[], row_state text, facts jsonb);
+    row_key text[], row_state text, facts jsonb, due_at timestamptz, failing_since timestamptz, failed_with text,
+    xid bigint);
 
--- The attachment's profile or mapping, when it was first read, and the versions that a scan expects to find.
+-- The attachment's profile or mapping.
 CREATE OR REPLACE FUNCTION fencewatch.mirror_names() RETURNS jsonb
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT a.names FROM fencewatch.attachment a $$;
 
+-- When the table was first read, for keepers from before schema 30.
 CREATE OR REPLACE FUNCTION fencewatch.first_read(OUT at float8, OUT xid bigint)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$ SELECT date_part('epoch', a.first_read_at), a.first_xid FROM fencewatch.attachment a $$;
 
+-- The versions that a scan expects to find.
 CREATE OR REPLACE FUNCTION fencewatch.mirrored_versions() RETURNS bigint[]
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(array_agg(m.version), '{}') FROM fencewatch.mirrored_row m WHERE m.is_open AND NOT m.is_shared
@@ -119,14 +122,18 @@ BEGIN
 END $$;
 
 -- Create the job types that a column of the team's table names, up to 500. Until a file declares one, it has the
--- defaults of a foreign job type, which assume the worst.
+-- defaults of a foreign job type, which assume the worst. The pages say so if there are more.
 CREATE OR REPLACE FUNCTION fencewatch.admit_mirrored_types(names text[]) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     SELECT fencewatch.put_foreign_type(fencewatch.undeclared_type(n.name))
       FROM (SELECT DISTINCT name FROM unnest(names) name
              WHERE name <> '' AND NOT EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = name.name)
              ORDER BY name
-             LIMIT greatest(0, 500 - (SELECT count(*) FROM fencewatch.job_type))) n
+             LIMIT greatest(0, 500 - (SELECT count(*) FROM fencewatch.job_type))) n;
+    UPDATE fencewatch.attachment a SET has_more_job_types = true
+     WHERE a.has_more_job_types IS NULL
+       AND EXISTS (SELECT FROM unnest(admit_mirrored_types.names) name
+                    WHERE name <> '' AND NOT EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = name.name))
 $$;
 
 -- Store rows of the team's table. A locked item, or one with an open intent, is left to the next scan. An action that
@@ -223,10 +230,11 @@ RETURN CASE WHEN (r.facts -> 'is_due')::boolean AND r.updated_at IS NULL
             THEN CASE WHEN a.is_complete THEN read_at ELSE '-infinity' END END;
 
 -- When to read a row's labels (labels.sql) again, or null. A reason against a write may depend on another row, so it is
--- reread each minute. A keeper from before schema 24 sends no error kind, so its rows are due at once.
+-- reread each minute. A keeper from before schema 24 sends no error kind, and one from before schema 30 does not say
+-- whether a row is retrying, so those rows are due at once.
 CREATE OR REPLACE FUNCTION fencewatch.relabel_time(r fencewatch.read_row) RETURNS timestamptz
 LANGUAGE sql VOLATILE
-RETURN CASE WHEN r.fault IS NULL THEN '-infinity'
+RETURN CASE WHEN r.fault IS NULL OR r.failed_with IS NULL AND r.state = 'queued' AND r.attempts > 0 THEN '-infinity'
             WHEN r.facts ? 'why_not' THEN clock_timestamp() + interval '1 minute' END;
 
 -- Create the items for these rows. A claim without a lease counts as stalled.
@@ -236,24 +244,25 @@ RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
     WITH new_row AS MATERIALIZED (
         SELECT r.*, r AS whole, least(r.updated_at, read_at) AS seen_at,
-               fencewatch.needs_operator(r.state, r.lease_expires_at, read_at) AS is_kept
-          FROM unnest(given) r),
+               k.is_kept, r.failing_since IS NOT NULL AND NOT k.is_kept AS is_retrying
+          FROM unnest(given) r, fencewatch.needs_operator(r.state, r.lease_expires_at, read_at) k (is_kept)),
     item AS (
         INSERT INTO fencewatch.work_item (
             tenant_id, operation_id, payload_hash, payload_ref, job_type, state, fence, attempts, max_attempts,
             lease_owner, lease_expires_at, outcome_code, updated_at, available_at, enqueued_at, claimed_at,
             foreign_claimed, effect_system, enqueue_timeline, timeline_shift, op_digest, tenant_digest,
-            digest_key_version, fault)
+            digest_key_version, fault, failing_since, failed_with)
         SELECT n.tenant_id, n.item_operation, n.payload_hash, n.payload_ref, fencewatch.type_of_read_row(n.whole, a),
                n.state, n.fence, n.attempts, n.max_attempts, n.lease_owner,
                CASE WHEN n.state = 'claimed' THEN coalesce(n.lease_expires_at, n.seen_at - interval '1 ms') END,
                n.outcome_code, coalesce(CASE WHEN n.facts IS NULL THEN n.updated_at END, n.seen_at),
-               n.seen_at, n.seen_at,
+               greatest(n.seen_at, n.due_at), n.seen_at,
                fencewatch.claim_of_read_row(n.whole, read_at, a), n.was_claimed,
                CASE WHEN n.was_claimed THEN '?' ELSE '' END, fencewatch.timeline(),
                (n.fence >> 32) - fencewatch.timeline(),
                fencewatch.item_digest(k.inner_pad, k.outer_pad, n.tenant_id, n.item_operation), t.tenant_digest,
-               k.version, coalesce(n.fault, '')
+               k.version, coalesce(n.fault, ''), CASE WHEN n.is_retrying THEN least(n.failing_since, read_at) END,
+               CASE WHEN n.is_retrying THEN coalesce(nullif(n.failed_with, ''), '-') END
           FROM new_row n
           JOIN fencewatch.tenant t USING (tenant_id)
          CROSS JOIN LATERAL (SELECT * FROM fencewatch.tenant_key y WHERE y.tenant_id = n.tenant_id
@@ -264,6 +273,9 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
         SELECT i.*, n.operation_id AS their_operation, n.version, n.is_shared, n.is_kept, n.row_key, n.row_state,
                n.facts, fencewatch.due_since(n.whole, read_at, a) AS due_at,
                fencewatch.relabel_time(n.whole) AS relabel_at,
+               -- A row's xid has 32 bits, and wraps around. A view has none.
+               n.row_state = 'dead' AND a.quiet_before_xid IS NOT NULL
+               AND ((n.xid - a.quiet_before_xid) & 4294967295 < 2147483648) IS NOT TRUE AS is_quiet,
                -- A profile's updated_at may be the row's creation time. A row that the last scan did not list has only
                -- just run, so its settle time starts now.
                greatest(n.lease_expires_at, CASE WHEN n.facts IS NOT NULL AND a.is_complete THEN read_at END)
@@ -283,11 +295,28 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
          WHERE m.is_kept)
     INSERT INTO fencewatch.mirrored_row (item_id, tenant_id, operation_id, item_operation, version, fence, lease_until,
                                          is_open, is_shared, is_kept, written_at, row_key, row_state, facts, due_at,
-                                         relabel_at)
+                                         relabel_at, is_quiet)
     SELECT m.item_id, m.tenant_id, m.their_operation, nullif(m.operation_id, m.their_operation), m.version, m.fence,
            m.lease_until, m.state <> 'succeeded', m.is_shared, m.is_kept, clock_timestamp(), m.row_key, m.row_state,
-           m.facts, m.due_at, m.relabel_at
+           m.facts, m.due_at, m.relabel_at, m.is_quiet
       FROM made m
+$$;
+
+-- Since when a known item has been retrying, or null. An item that somebody has queued again has attempts too, and that
+-- may add one. So an item that has needed an operator must first fail again.
+CREATE OR REPLACE FUNCTION fencewatch.retrying_since(
+    r fencewatch.read_row, m fencewatch.mirrored_row, was fencewatch.work_item, read_at timestamptz)
+RETURNS timestamptz
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+SELECT CASE WHEN r.state = 'claimed' AND was.failing_since IS NOT NULL THEN was.failing_since
+            WHEN r.failing_since IS NULL THEN NULL
+            WHEN was.failing_since IS NOT NULL THEN was.failing_since
+            WHEN NOT m.is_kept THEN least(r.failing_since, read_at)
+            WHEN r.state = 'queued'
+                 AND (was.state = 'claimed' OR r.attempts > was.attempts + 1
+                      OR was.state = 'queued' AND CASE WHEN r.facts IS NULL THEN r.attempts > was.attempts
+                                                       ELSE fencewatch.was_claimed_again(r, m) END)
+            THEN read_at END
 $$;
 
 -- Bring a locked item up to date with its row. Under a profile, the fence is Fencewatch's own counter, which rises with
@@ -306,6 +335,7 @@ DECLARE
     was_listed boolean;
     new_alarm text;
     ends_alarm boolean;
+    first_failure timestamptz;
 BEGIN
     SELECT * INTO m FROM fencewatch.mirrored_row o WHERE o.item_id = was.item_id;
     IF m.written_at >= read_at
@@ -350,11 +380,15 @@ BEGIN
     END IF;
     IF r.state = 'gone' THEN
         UPDATE fencewatch.work_item w
-           SET state = 'gone', closed = false, lease_expires_at = NULL, updated_at = read_at
+           SET state = 'gone', closed = false, lease_expires_at = NULL, updated_at = read_at,
+               outcome_code = CASE WHEN (w.state, w.outcome_code) <> ('gone', 'unreadable') THEN w.outcome_code END
          WHERE w.tenant_id = was.tenant_id AND w.operation_id = was.operation_id
            AND w.state = was.state AND w.fence = was.fence
         RETURNING * INTO item;
     ELSE
+        IF coalesce(r.failing_since, was.failing_since) IS NOT NULL THEN
+            first_failure := fencewatch.retrying_since(r, m, was, read_at);
+        END IF;
         UPDATE fencewatch.work_item w
            SET (payload_hash, payload_ref, state, fence, attempts, max_attempts, lease_owner, outcome_code)
              = (r.payload_hash, r.payload_ref, r.state, r.fence, r.attempts, r.max_attempts, r.lease_owner,
@@ -371,7 +405,10 @@ BEGIN
                                  WHEN is_heartbeat THEN was.updated_at
                                  WHEN has_profile AND is_same_run THEN least(was.updated_at, read_at)
                                  ELSE read_at END,
-               available_at = least(r.updated_at, read_at),
+               available_at = greatest(least(r.updated_at, read_at), r.due_at),
+               failing_since = first_failure,
+               failed_with = CASE WHEN first_failure IS NOT NULL
+                                  THEN coalesce(nullif(r.failed_with, ''), was.failed_with, '-') END,
                claimed_at = CASE WHEN is_heartbeat THEN was.claimed_at
                                  ELSE fencewatch.claim_of_read_row(r, read_at, a) END,
                foreign_claimed = was.foreign_claimed OR r.was_claimed,
@@ -405,6 +442,7 @@ BEGIN
            due_at = (SELECT CASE WHEN fencewatch.was_claimed_again(r, m) THEN since ELSE least(since, o.due_at) END
                        FROM fencewatch.due_since(r, read_at, a) since WHERE since IS NOT NULL),
            is_decided = o.is_decided AND (is_same_run OR r.state = 'gone'),
+           is_quiet = o.is_quiet AND is_same_run,
            alarm = CASE WHEN ends_alarm THEN new_alarm ELSE least(o.alarm, new_alarm) END,   -- the worst sorts first
            alarm_at = CASE WHEN new_alarm IS NOT NULL THEN clock_timestamp()
                            WHEN ends_alarm IS NOT TRUE THEN o.alarm_at END,
@@ -460,8 +498,9 @@ BEGIN
     PERFORM set_config('fencewatch.syncs', '', true);
 END $$;
 
--- Store the status of a scan, and its counts by tenant, state and flaw. Of the states in `cut`, the rows that the
--- mirror lacks are counted as `unlisted`. A partial scan never replaces a complete one, nor an older scan a newer one.
+-- Store the status of a scan, and its counts by tenant, state, flaw and job type. Of the states in `cut`, the rows that
+-- the mirror lacks are counted as `unlisted`; only keepers from before schema 30 name `dead` there. A partial scan
+-- never replaces a complete one, nor an older scan a newer one.
 CREATE OR REPLACE FUNCTION fencewatch.take_scan(status jsonb, counts jsonb, cut text[]) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
 DECLARE
@@ -480,21 +519,26 @@ BEGIN
         RETURN;
     END IF;
     PERFORM fencewatch.admit_mirrored_tenants(ARRAY(SELECT c ->> 'tenant_id' FROM jsonb_array_elements(counts) c));
+    PERFORM fencewatch.admit_mirrored_types(   -- old rows must not use up the job types
+        ARRAY(SELECT c ->> 'job_type' FROM jsonb_array_elements(counts) c WHERE c ->> 'flaw' <> 'old'));
     DELETE FROM fencewatch.mirror_count;
     WITH counted AS MATERIALIZED (
-        SELECT t.tenant_digest, c.state, c.flaw, c.items, c.oldest_at
+        SELECT t.tenant_digest, c.state, c.flaw, c.items, c.oldest_at,
+               CASE WHEN c.job_type IS NULL OR c.flaw = 'old' THEN c.job_type
+                    ELSE coalesce(j.name, 'legacy') END AS job_type
           FROM jsonb_to_recordset(counts) AS c (tenant_id text, state text, flaw text, items bigint,
-                                                oldest_at timestamptz)
-          LEFT JOIN fencewatch.tenant t USING (tenant_id))
-    INSERT INTO fencewatch.mirror_count
+                                                oldest_at timestamptz, job_type text)
+          LEFT JOIN fencewatch.tenant t USING (tenant_id)
+          LEFT JOIN fencewatch.job_type j ON j.name = c.job_type)
+    INSERT INTO fencewatch.mirror_count (tenant_digest, state, flaw, items, oldest_at, job_type)
     SELECT * FROM counted c WHERE c.flaw <> ''
      UNION ALL
-    SELECT t.tenant_digest, 'queued', 'overdue', count(*), min(nullif(m.due_at, '-infinity'))
+    SELECT t.tenant_digest, 'queued', 'overdue', count(*), min(nullif(m.due_at, '-infinity')), NULL
       FROM fencewatch.mirrored_row m JOIN fencewatch.tenant t USING (tenant_id)
      WHERE m.due_at < s.scanned_at - interval '300 seconds'
      GROUP BY t.tenant_digest
      UNION ALL
-    SELECT u.tenant_digest, u.state, 'unlisted', sum(u.items), min(u.oldest_at)
+    SELECT u.tenant_digest, u.state, 'unlisted', sum(u.items), min(u.oldest_at), NULL
       FROM (SELECT c.tenant_digest, c.state, c.items, c.oldest_at FROM counted c
              WHERE c.state = ANY (cut) AND c.flaw NOT IN ('unmapped', 'no_key')
              UNION ALL

@@ -6,10 +6,13 @@ CREATE OR REPLACE FUNCTION fencewatch.salted(id text, a fencewatch.attachment) R
 LANGUAGE sql STABLE
 RETURN encode(sha256(uuid_send(a.salt) || convert_to(id, 'UTF8')), 'hex');
 
--- Return the items that must stay although they have ended: those with an open alarm or an unconfirmed change.
+-- Return the items that must stay although they have ended: those with an open alarm, a row that cannot be read, or an
+-- unconfirmed change.
 CREATE OR REPLACE FUNCTION fencewatch.unsettled_items() RETURNS SETOF bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp ROWS 10 AS $$
     SELECT m.item_id FROM fencewatch.mirrored_row m WHERE m.alarm IS NOT NULL
+     UNION ALL
+    SELECT m.item_id FROM fencewatch.mirrored_row m WHERE m.unreadable IS NOT NULL
      UNION ALL
     SELECT i.item_id FROM fencewatch.intent i
 $$;
@@ -195,6 +198,7 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
     UPDATE fencewatch.mirrored_row m SET tenant_id = '' WHERE m.tombstone IS NOT NULL AND m.tenant_id = OLD.tenant_id;
     DELETE FROM fencewatch.mirror_count c WHERE c.tenant_digest = OLD.tenant_digest;
+    DELETE FROM fencewatch.old_rows o WHERE o.tenant_digest = OLD.tenant_digest;
     RETURN NULL;
 END $$;
 

@@ -29,6 +29,9 @@ SETTINGS = {
     "bytea_output": "hex",
     "standard_conforming_strings": "on",  # so that a string ends where sql_text.py finds its end
 }
+# SQLSTATEs: too many rows from a subquery, bad data, a failed domain, a function's error, no memory, a limit such as
+# that of nesting, a timeout, an error in PL/pgSQL, and damaged data.
+_OF_ROWS = ("21", "22", "23", "2F", "38", "39", "53200", "54", "57014", "P0", "XX")
 _CONNECTION = {
     "application_name": "fencewatch mirror",
     "connect_timeout": "5",
@@ -81,6 +84,11 @@ def cause_of(error: Exception) -> str:
     if isinstance(error, psycopg.DataError) and error.sqlstate and not error.diag.statement_position:
         return f"a row's value causes the error {type(error).__name__}"  # even its first line may quote the value
     return str(error).strip().partition("\n")[0].removeprefix("connection failed: ").rstrip(".")
+
+
+def is_of_rows(error: psycopg.Error) -> bool:
+    """Return whether the rows that a statement reads may have caused its error, or its timeout."""
+    return (error.sqlstate or "").startswith(_OF_ROWS)
 
 
 def pause_after(seconds: float) -> float:
@@ -157,12 +165,20 @@ class Source:
         began = time.monotonic()
         try:
             return _in_one_trip(connection, statement.encode(), values, SETTINGS | dict(settings or {}))
-        except psycopg.Error:
-            self.close()
+        except psycopg.Error as error:
+            self._recover(error)
             raise
         finally:
             self.last_seconds = time.monotonic() - began
             self._free_at = time.monotonic() + pause_after(self.last_seconds) / (5 if self.is_in_a_hurry else 1)
+
+    def _recover(self, error: psycopg.Error) -> None:
+        """Close the connection after an error, unless a row has caused it: a search for such rows meets many."""
+        if self._connection and is_of_rows(error):
+            with contextlib.suppress(psycopg.Error):
+                self._connection.execute("ROLLBACK")
+                return
+        self.close()
 
     def rest(self, *, seconds: float = 0.0) -> None:
         """Sleep for `seconds`, or longer if the pause after the last query is not over. Raises Stopped on shutdown."""

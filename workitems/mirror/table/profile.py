@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, NamedTuple
 
-from fencewatch.workitems.mirror.table.names import COLUMNS, TEXT, Names
+from fencewatch.workitems.mirror.table.names import COLUMNS, TEXT, TIME, Names
 from fencewatch.workitems.states import WORKER_LOST, State
 
 CONDITION = "a condition"
@@ -16,6 +16,7 @@ WHY_NOT = {name: f"why_not_{name}" for name in WRITE}
 READ = {
     **COLUMNS,
     **dict.fromkeys(("claimable", "unfinished", "invalid_payload"), CONDITION),
+    **dict.fromkeys(("due_at", "failing_since"), TIME),
     **dict.fromkeys(("claim", "error", "payload", *WHY_NOT.values()), TEXT),
 }
 """The keys of `[read]`, with the kind of value of each."""

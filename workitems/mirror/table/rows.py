@@ -30,6 +30,8 @@ class Row(NamedTuple):
     updated_at: float | None
     updated_early: float | None  # updated_at at two fixed times: see STILL_CLOCKS in table.py
     updated_late: float | None
+    due_at: float | None
+    failing_since: float | None
     fence: int | None
     attempts: int | None
     max_attempts: int | None
@@ -47,6 +49,7 @@ class Row(NamedTuple):
     why_not: Mapping[str, str]  # by the names of the SET lists that are unsafe for this row
     key: list[str]
     version: int
+    xid: int | None  # its xmin; a view has none
     place: int  # among the rows that were found by the same key, from 1
     is_shared: bool
 
@@ -93,25 +96,38 @@ def look_up(source: Reads, table: Table, keys: Collection[Key], *, searches: boo
     """
     if not keys:
         return []
-    # A profile may name columns without `t.`, so this query's own names have the prefix fencewatch_ to avoid a clash.
-    columns, value = dict(enumerate(table.found_by, start=1)), table.values
-    same = " AND ".join(f"t.{column.quoted} = fencewatch_{n}::{column.type}" for n, column in columns.items())
+    value = table.values
     # Even a unique key may be repeated, by a table that inherits from this one.
-    order = ", ".join(f"t.{column.quoted}" for column in table.key[len(columns) :]) or value["version"]
+    order = ", ".join(f"t.{column.quoted}" for column in table.key[len(table.found_by) :]) or value["version"]
+    rows, values, settings = by_keys(table, keys)
     statement = f"""
 SELECT {", ".join(value[name] for name in Row._fields[:-2])},
        row_number() OVER (PARTITION BY fencewatch_n ORDER BY {order}), count(*) OVER (PARTITION BY fencewatch_n) > 1
-  FROM unnest({", ".join(f"${n}::text[]" for n in columns)}) WITH ORDINALITY
-       AS fencewatch_wanted ({", ".join(f"fencewatch_{n}" for n in columns)}, fencewatch_n)
-  JOIN {table.name} t ON {same}
- WHERE {has_identity(value["tenant_id"], value["operation_id"])}
+  {rows}
+ WHERE CASE WHEN {_has_key(table)} THEN {has_identity(value["tenant_id"], value["operation_id"])} END
 """
-    settings: Mapping[str, str] = (OF_VIEW if table.is_view else _BY_KEY) | table.settings
-    values = [list(column) for column in zip(*keys, strict=True)]
     if searches and SEARCH in value["why_not"]:
         with contextlib.suppress(psycopg.errors.QueryCanceled):  # a write searches again, in its own condition
             return list(map(Row._make, source.read(statement, values, {**settings, SEARCH: "on"})))
     return list(map(Row._make, source.read(statement, values, {**settings, SEARCH: "off"})))
+
+
+def by_keys(table: Table, keys: Collection[Key]) -> tuple[str, list[list[str]], dict[str, str]]:
+    """Return the FROM clause for the rows `t` that have one of these keys, its parameters and its settings."""
+    # A profile may name columns without `t.`, so the clause's own names have the prefix fencewatch_ to avoid a clash.
+    numbers = range(1, len(table.found_by) + 1)
+    rows = f"""
+  FROM unnest({", ".join(f"${n}::text[]" for n in numbers)}) WITH ORDINALITY
+       AS fencewatch_wanted ({", ".join(f"fencewatch_{n}" for n in numbers)}, fencewatch_n)
+  JOIN {table.name} t ON {_has_key(table)}"""
+    values = [[key[n - 1] for key in keys] for n in numbers]
+    return rows, values, (OF_VIEW if table.is_view else _BY_KEY) | table.settings
+
+
+def _has_key(table: Table) -> str:
+    """Return the join condition of `by_keys`. In a CASE, it keeps a failing expression away from all other rows."""
+    columns = enumerate(table.found_by, start=1)
+    return " AND ".join(f"t.{column.quoted} = fencewatch_{n}::{column.type}" for n, column in columns)
 
 
 def has_identity(tenant_id: str, operation_id: str) -> str:

@@ -13,7 +13,7 @@ from fencewatch.workitems.mirror.table.catalog import WITH_ZONE, WITHOUT_ZONE, C
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads
 from fencewatch.workitems.mirror.table.mapping import Mapped
 from fencewatch.workitems.mirror.table.names import COLUMNS, NUMBER, TIME, Names
-from fencewatch.workitems.mirror.table.profile import ROW_STATES, WHY_NOT, Description, Mistake, Profile
+from fencewatch.workitems.mirror.table.profile import READ, ROW_STATES, WHY_NOT, Description, Mistake, Profile
 
 ONLY_TENANT = "main"  # the tenant id used for a table without tenants
 NO_TENANT = "(no tenant)"  # and for a row whose profile gives it none
@@ -134,6 +134,19 @@ class Table:
         return self.profile.read.get("unfinished") or f"{self._text('state')} IS DISTINCT FROM 'succeeded'"
 
     @property
+    def was_tried(self) -> str:
+        """The SQL condition for a queued row that is retrying, as `failing_since` in conversion.py decides it."""
+        read, value = self.profile.read, self.values
+        if "failing_since" in read:
+            has_failed = f"{value['failing_since']} IS NOT NULL"
+        elif "attempts" not in read and "error" in read:
+            has_failed = f"{self._text('error')} <> ''"
+        else:
+            has_failed = f"{value['attempts']} > 0"
+        has_attempts = f"({value['attempts']} >= nullif({value['max_attempts']}, 0)) IS NOT TRUE"
+        return f"({has_failed} AND {has_attempts}) IS TRUE"
+
+    @property
     def index(self) -> str:
         """The CREATE INDEX statement that makes scanning the unfinished rows cheap, or "" if none can be suggested."""
         if self.is_view or "unfinished" not in self.profile.read:
@@ -152,9 +165,10 @@ class Table:
         read, state = self.profile.read, self._text("state")
         column = _STATE_COLUMN.match(read["state"])
         reasons = (f"'{name}', nullif(left({self._text(key)}, 300), '')" for name, key in WHY_NOT.items())
-        values = {name: self._value(name) for name in COLUMNS} | {
+        values = {name: self._value(name) for name in (*COLUMNS, "due_at", "failing_since")} | {
             "state": self.state,
             "own_state": f"{column[1]}::text" if column else state,
+            "xid": "NULL::bigint" if self.is_view else "t.xmin::text::bigint",
             "is_claimable": f"(({read['claimable']}) IS TRUE)",
             "claim": f"hashtextextended({self._text('claim')}, 0)",
             "error": f"hashtextextended({self._text('error')}, 0)",
@@ -214,9 +228,9 @@ class Table:
         sql = self.profile.read.get(name)
         if sql is None:
             return f"'{ONLY_TENANT}'::text" if name == "tenant_id" else "NULL::int"
-        if COLUMNS[name] == TIME:
+        if READ[name] == TIME:
             return f"date_part('epoch', ({sql})::timestamptz)"
-        if COLUMNS[name] == NUMBER:
+        if READ[name] == NUMBER:
             return f"({sql})::bigint"
         text = self._text(name)
         return text if name in ("tenant_id", "operation_id") else f"left({text}, {_LONGEST.get(name, 200)})"

@@ -63,7 +63,8 @@ BEGIN
         DROP CONSTRAINT IF EXISTS tenant_id_bounded, DROP CONSTRAINT IF EXISTS tenant_label_is_not_the_id;
     FOR former IN SELECT t.tgname FROM pg_trigger t
                    WHERE t.tgrelid = 'fencewatch.work_item'::regclass AND NOT t.tgisinternal
-                     AND t.tgname NOT IN ('never_truncated', 'count_new', 'count_changed', 'count_removed') LOOP
+                     AND t.tgname NOT IN ('never_truncated', 'count_new', 'count_changed', 'count_removed',
+                                          'note_retrying') LOOP
         EXECUTE format('DROP TRIGGER %I ON fencewatch.work_item', former);
     END LOOP;
     EXECUTE format('

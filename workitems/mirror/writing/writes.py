@@ -142,6 +142,9 @@ class _Write:
             )
             if not self._has_moved(item_id, item) and len(rows) == 1 and known.is_of(rows[0]):
                 self._held = _Held(item=item, item_id=item_id, theirs=theirs, table=table, server=server, row=rows[0])
+        except psycopg.DataError as error:
+            cause = f"a value of its row causes the error {type(error).__name__}"
+            self._fail(item_id, item, TableRefused(cause, because="row_unreadable"))
         except (psycopg.Error, CannotWatch, TableRefused) as error:
             self._fail(item_id, item, error)
 

@@ -4,7 +4,7 @@ import functools
 import re
 
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
-from fencewatch.workitems.states import GAVE_UP, State, Target
+from fencewatch.workitems.states import AWAY, GAVE_UP, RETRYING, State, Target
 from fencewatch.workitems.text.error_kinds import NO_CODE as NO_CODE
 
 ENDED_BY_PERSON = ("abandoned", "rejected", "superseded")
@@ -23,6 +23,8 @@ _CODES = {
     "returned_without_begin": "the job did not say whether it made the call",
     **dict.fromkeys(ENDED_BY_PERSON, "a person ended it, but it may have acted"),
 }
+_NO_ERROR = "no error on record"
+_OF_WORKERS = {code: sentence[0].lower() + sentence[1:] for code, sentence in AWAY.items()}
 _FAILED = {
     NO_CODE: "no reason on record",
     "never_begun": "no worker began it",
@@ -65,8 +67,8 @@ def is_given_up(code: str | None) -> bool:
 
 
 def error_kind(state: str, shown_code: str | None) -> str | None:
-    """Return the kind of an unknown, quarantined or failed item's error, given its outcome code as pages show it."""
-    if state not in (State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL) or shown_code in _NO_ERRORS:
+    """Return the kind of an unknown, quarantined, failed or retrying item's error, given its outcome code as pages show it."""
+    if state not in (State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL, RETRYING) or shown_code in _NO_ERRORS:
         return None
     return (shown_code or "").removeprefix(f"{GAVE_UP}:").removeprefix("ambiguous:") or None
 
@@ -75,8 +77,9 @@ def error_kind(state: str, shown_code: str | None) -> str | None:
 def went_wrong(state: str, code: str | None, fault: str = "", *, target: str = "") -> str:
     """Return a readable label for what went wrong with an item, such as `the call timed out`.
 
-    `state` is its state or `stalled`, `code` its outcome code, `fault` its payload's validation error, and `target` its
-    target type (A to F). An unrecognised code is returned unchanged. With the code "", `fault` is an error's kind.
+    `state` is its state, `stalled` or `retrying`, `code` its outcome code, `fault` its payload's validation error, and
+    `target` its target type (A to F).
+    An unrecognised code is returned unchanged. With the code "", `fault` is an error's kind.
     """
     if state == "stalled":
         return "the worker stopped or stands still"
@@ -85,12 +88,13 @@ def went_wrong(state: str, code: str | None, fault: str = "", *, target: str = "
     if state == State.QUARANTINED:
         return quarantined_because(None if code == NO_CODE else code, fault)
     code = code or NO_CODE
+    if state == RETRYING:
+        return _NO_ERROR if code == NO_CODE else _OF_WORKERS.get(code, code)
     if state == State.FAILED_TERMINAL:
         is_refusal = target == Target.C and code.startswith("refused_")
         return _FAILED.get(code, f"the API refused it ({code.removeprefix('refused_')})" if is_refusal else code)
     if is_given_up(code):
-        own = code.partition(":")[2]
-        return f"its queue gave up{f' ({own})' if own else ''}, but it may have acted"
+        return code.partition(":")[2] or _NO_ERROR
     if code.startswith("contested:") and code not in _CODES:
         return f"the job gave up ({code.removeprefix('contested:')}), but its call may have acted"
     kind = code.removeprefix("ambiguous:")

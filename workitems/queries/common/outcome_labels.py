@@ -30,6 +30,8 @@ def outcome_label(code: str, *, is_own: bool = False, target: str = "") -> str:
     """
     if not code or ((code.isalpha() or is_given_up(code)) and not is_own):
         return ""
+    if is_given_up(code):
+        return f"failed with {own}" if (own := code.partition(":")[2]) else "failed"
     if code in _LABELS:
         return _LABELS[code]
     if code.startswith("away:"):

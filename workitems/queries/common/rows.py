@@ -10,11 +10,11 @@ from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.jobs.classification.advice import classify_for
 from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.queries.common import situations
-from fencewatch.workitems.queries.common.cause_labels import went_wrong
+from fencewatch.workitems.queries.common.cause_labels import is_given_up, went_wrong
 from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of
 from fencewatch.workitems.queries.common.situations import duration_in_words as duration_in_words
 from fencewatch.workitems.queries.common.stored import stored_items
-from fencewatch.workitems.states import MirrorState, State, Target, state_of
+from fencewatch.workitems.states import RETRYING, UNREADABLE, MirrorState, State, Target, state_of
 
 AFTER_PAUSE = "Workers, after the pause"
 _UNCHANGED = (  # the columns that a Row copies from the stored item
@@ -83,6 +83,26 @@ class Row:
     def went_wrong(self) -> str:
         """The readable label for the problem of an unknown, quarantined or failed item."""
         return went_wrong(self.state, self.outcome_code, self.fault, target=self.facts.target)
+
+    @property
+    def is_retrying(self) -> bool:
+        """True if the item's last attempt has failed, and it is queued for another or runs again."""
+        return self.stored.failing_since is not None
+
+    @property
+    def last_failure(self) -> str:
+        """The readable label for the error of a retrying item's last attempt."""
+        return went_wrong(RETRYING, self.stored.failed_with)
+
+    @property
+    def is_dead(self) -> bool:
+        """True if the item is unknown because an attached table's queue has failed it."""
+        return self.state is State.UNKNOWN and is_given_up(self.outcome_code)
+
+    @property
+    def is_unread(self) -> bool:
+        """True if the item stands for an attached table's row that no scan has been able to read."""
+        return self.state is MirrorState.GONE and self.outcome_code == UNREADABLE
 
     @property
     def cause(self) -> str:

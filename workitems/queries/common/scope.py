@@ -19,7 +19,7 @@ from fencewatch.workitems.db.begun import BEGUN
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.queries.common.cause_labels import NO_CODE
 from fencewatch.workitems.queries.common.filter_row import Filter
-from fencewatch.workitems.states import TARGET_NAME, State, Target
+from fencewatch.workitems.states import GAVE_UP, TARGET_NAME, State, Target
 
 CAP = 10_000  # row-by-row counts stop here and are shown as 10,000+
 ANY_TIME = 1_000_000  # hours; longer than any retention period
@@ -33,6 +33,8 @@ SORTS = ("age", "state", "type", "situation", "effect", "worker", "attempts", "f
 UNREGISTERED = "?"  # shown as the target of job types that are not registered
 
 _PENDING = "i.pending_since IS NOT NULL"
+_RETRYING = "i.failing_since IS NOT NULL"
+DEAD = f"split_part(i.outcome_code, ':', 1) = '{GAVE_UP}'"
 LAPSED = "i.lease_expires_at < %(at)s"
 _PROGRESS_DUE = (
     "coalesce(i.progress_at, i.claimed_at)"
@@ -114,6 +116,16 @@ class Filters:
     pending: bool = Filter(
         "pending", "Only items that are pending at their provider.", "switch", flag="--pending"
     ).field(False)
+    retrying: bool = Filter(
+        "retrying", "Only items whose last attempt has failed, and that get another.", "switch", flag="--retrying"
+    ).field(False)
+    dead: bool = Filter(
+        "dead",
+        "Only unknown items that an attached table's queue has failed.",
+        "switch",
+        condition=DEAD,
+        in_counters=True,
+    ).field(False)
     closed: bool = Filter(
         "closed",
         "Only items closed as unresolved, rejected, replaced or cancelled.",
@@ -144,7 +156,7 @@ class Filters:
     ).field()
     fault: str | None = Filter(
         "fault",
-        "The exact fault of a quarantined item, or of an attached table's cause.",
+        "The exact fault of a quarantined item, of a retrying one, or of an attached table's cause.",
         exact=True,
         condition="i.fault = %(value)s",
         in_counters=True,
@@ -239,6 +251,10 @@ class Filters:
             )
         if self.pending and (self.closed or set(self.states) - set(OPEN)):
             raise BadFilter("only queued and claimed items can be pending. Remove the other filters.")
+        if self.retrying and (self.closed or self.pending or self.dead or set(self.states) - set(OPEN)):
+            raise BadFilter("only queued and claimed items can be retrying. Remove the other filters.")
+        if self.dead and (self.stalled or self.without_progress or self.pending or set(self.states) - {State.UNKNOWN}):
+            raise BadFilter("only unknown items can be dead. Remove the other filters.")
         if self.closed and (self.stalled or self.without_progress or set(self.states) - set(CLOSED)):
             raise BadFilter("only unknown and failed items can be closed. Remove the other filters.")
 
@@ -252,7 +268,9 @@ class Filters:
         """The item states that these filters select."""
         if self.stalled or self.without_progress:
             return (State.CLAIMED,)
-        if self.pending:
+        if self.dead:
+            return (State.UNKNOWN,)
+        if self.pending or self.retrying:
             return tuple(dict.fromkeys(self.states)) or OPEN
         if self.closed:
             return tuple(dict.fromkeys(self.states)) or CLOSED
@@ -280,7 +298,7 @@ class Filters:
     @property
     def of_any_state(self) -> bool:
         """True if the list has items whatever became of them, including those that a user closed."""
-        conditions = (self.stalled, self.without_progress, self.pending, self.closed)
+        conditions = (self.stalled, self.without_progress, self.pending, self.retrying, self.dead, self.closed)
         return self.looks_back and not self.states and not any(conditions)
 
     @property
@@ -319,6 +337,8 @@ class Filters:
         found = ["i.updated_at > %(window_start)s"] if state is State.SUCCEEDED else []
         for one, value in self.given:
             if condition := one.condition_if_no if value is False else one.condition:
+                if self.retrying:
+                    condition = condition.replace("i.fault", "i.failed_with")
                 found.append(f"({condition.replace('%(value)s', f'%(filter_{one.name})s')})")
         return found
 
@@ -406,7 +426,17 @@ def pending_range(state: State, scope: Scope) -> IndexRange:
     if state is State.CLAIMED:
         claimed = range_of(state, scope)
         return replace(claimed, within=f"{claimed.within} AND {_PENDING}", since="i.pending_since")
-    # The index starts with (tenant, job type). A recursive skip scan finds the distinct pairs without reading them all.
+    return _by_tenant_and_type(state, scope, f"i.state = 'queued' AND {_PENDING}", since="i.pending_since")
+
+
+def retrying_range(state: State, scope: Scope) -> IndexRange:
+    """Return an SQL builder that scans the items in `state` that are retrying, by their first failure."""
+    return _by_tenant_and_type(state, scope, _RETRYING, since="i.failing_since")
+
+
+def _by_tenant_and_type(state: State, scope: Scope, indexed: str, *, since: str) -> IndexRange:
+    """Return an SQL builder for the index with the condition `indexed`, which starts with tenant and job type."""
+    # A recursive skip scan finds the distinct pairs without reading them all.
     start, further = "SELECT ''::bytea, ''::text", "(i.tenant_digest, i.job_type) > (walk.tenant, walk.kind)"
     if not scope.sees_all:
         start = "SELECT unnest(%(tenants)s::bytea[]), ''::text"
@@ -414,17 +444,21 @@ def pending_range(state: State, scope: Scope) -> IndexRange:
     pairs = (
         f"WITH RECURSIVE walk (tenant, kind) AS ({start} UNION ALL SELECT n.* FROM walk"  # noqa: S608
         " CROSS JOIN LATERAL (SELECT i.tenant_digest, i.job_type FROM fencewatch.work_item i"
-        f" WHERE i.state = 'queued' AND {_PENDING} AND {further} ORDER BY i.tenant_digest, i.job_type LIMIT 1) n)"
+        f" WHERE {indexed} AND {further} ORDER BY i.tenant_digest, i.job_type LIMIT 1) n)"
         " SELECT * FROM walk WHERE kind <> ''"
     )
-    within = f"{_PENDING} AND i.tenant_digest = part.tenant AND i.job_type = part.kind"
-    return IndexRange(state=state, source=f"({pairs}) AS part", within=within, since="i.pending_since")
+    within = f"{indexed} AND i.tenant_digest = part.tenant AND i.job_type = part.kind"
+    return IndexRange(state=state, source=f"({pairs}) AS part", within=within, since=since)
 
 
-def ranges_of(state: State, scope: Scope, *, closed: bool, pending: bool = False) -> tuple[IndexRange, ...]:
+def ranges_of(
+    state: State, scope: Scope, *, closed: bool, pending: bool = False, retrying: bool = False
+) -> tuple[IndexRange, ...]:
     """Return SQL builders that scan the items in `state`: one for the work table, and one for the archive if needed."""
     if pending:
         return (pending_range(state, scope),)
+    if retrying:
+        return (retrying_range(state, scope),)
     found = range_of(state, scope, closed=closed)
     is_archived = state is State.SUCCEEDED or (state is State.FAILED_TERMINAL and closed)
     return (found, replace(found, table="archived_item")) if is_archived else (found,)

@@ -10,10 +10,21 @@ from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.jobs.payloads.explanations import quarantined_because
 from fencewatch.workitems.protocol.lease import FOREIGN
-from fencewatch.workitems.queries.common.cause_labels import is_given_up
+from fencewatch.workitems.queries.common.cause_labels import is_given_up, went_wrong
 from fencewatch.workitems.queries.common.job_facts import JobFacts, held_words
 from fencewatch.workitems.queries.common.outcome_labels import outcome_label
-from fencewatch.workitems.states import AWAY, CANCELLED, RAN_OUT, RATE_LIMITED, RETRY, MirrorState, State, Target
+from fencewatch.workitems.states import (
+    AWAY,
+    CANCELLED,
+    RAN_OUT,
+    RATE_LIMITED,
+    RETRY,
+    RETRYING,
+    UNREADABLE,
+    MirrorState,
+    State,
+    Target,
+)
 from fencewatch.workitems.text.zones import abbreviation, in_zone
 from fencewatch.workitems.worker.provider_steps import REPEAT_PENDING_SECONDS
 
@@ -25,6 +36,7 @@ _GONE = (
     "Its row is no longer seen: it was deleted, row security hides it, or its state is not mapped. How it ended is not"
     " known."
 )
+_UNREAD = "Fencewatch has not been able to read its row, so its state is not known."
 _NO_LEASE = datetime.timedelta(milliseconds=1)  # the sync dates a missing lease this long before the row's last change
 _ENDED = {
     "rejected": "A person rejected it",
@@ -111,7 +123,7 @@ def acted(item: Any) -> str:
     if item.state == State.SUCCEEDED:
         return "it is done"
     if item.state == MirrorState.GONE:
-        return "its row is gone, so it may have acted"
+        return f"its row is {'not read' if item.outcome_code == UNREADABLE else 'gone'}, so it may have acted"
     if item.pending_since is not None and item.state != State.FAILED_TERMINAL:
         return f"the provider has called it pending since {_moment(item.pending_since)}"
     if item.effect_at is not None:
@@ -143,9 +155,9 @@ def reason(item: Any, *, state: State | MirrorState, facts: JobFacts, lapsed: bo
         return _pending_reason(item, facts=facts)
     match state:
         case MirrorState.GONE:
-            return _GONE
+            return _UNREAD if item.outcome_code == UNREADABLE else _GONE
         case State.QUEUED if is_mirror():
-            return f"Queued for your workers. Its row last changed {duration_in_words(item.age)} ago."
+            return _last_failure(item) + _mirrored_queue_reason(item)
         case State.CLAIMED if is_mirror():
             return _mirrored_claim_reason(item, facts=facts)
         case State.CLAIMED:
@@ -155,6 +167,8 @@ def reason(item: Any, *, state: State | MirrorState, facts: JobFacts, lapsed: bo
         case State.UNKNOWN if item.is_denied:
             late = "" if item.is_denial_final else " An earlier call may still arrive."
             return f"It did not happen, as the latest answer says.{late}"
+        case State.UNKNOWN if is_given_up(item.outcome_code):
+            return f"Failed: {went_wrong(state, item.outcome_code)}. Its queue gave up, but it may have acted."
         case State.UNKNOWN:
             return f"Nobody knows whether the effect happened; {acted(item)}."
         case State.QUARANTINED:
@@ -167,7 +181,21 @@ def reason(item: Any, *, state: State | MirrorState, facts: JobFacts, lapsed: bo
         case State.SUCCEEDED:
             return f"Done{f': {_outcome(item, facts)}' if item.outcome_code else ''}."
         case State.QUEUED:
-            return _queued_reason(item, facts=facts)
+            return ("" if item.outcome_code in AWAY else _last_failure(item)) + _queued_reason(item, facts=facts)
+
+
+def _last_failure(item: Any) -> str:
+    """Return the sentence about a retrying item's failures, with a space after it. It is empty for other items."""
+    if item.failing_since is None:
+        return ""
+    error = went_wrong(RETRYING, item.failed_with)
+    return f"Its last attempt failed: {error}. It has been failing since {_moment(item.failing_since)}. "
+
+
+def _mirrored_queue_reason(item: Any) -> str:
+    if item.age < 0:
+        return f"Due in {duration_in_words(-item.age)}."
+    return f"Queued for your workers. Its row last changed {duration_in_words(item.age)} ago."
 
 
 def _outcome(item: Any, facts: JobFacts) -> str:

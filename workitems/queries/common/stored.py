@@ -14,7 +14,7 @@ from fencewatch.workitems.queries.common.cause_labels import error_kind
 from fencewatch.workitems.queries.common.job_facts import stored_types
 from fencewatch.workitems.queries.common.limit_waits import limit_waits
 from fencewatch.workitems.queries.common.scope import OPEN, WITHOUT_PROGRESS
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import RETRYING, State
 from fencewatch.workitems.text.error_kinds import NO_CODE, is_token, shown_code, without_text
 
 _SHARED = [column.name for column in Item._meta.concrete_fields]
@@ -23,6 +23,8 @@ _NAMES = (
     *_SHARED,
     *(
         "priority",
+        "failing_since",
+        "failed_with",
         "archived_at",
         "label",
         "is_without_progress",
@@ -44,10 +46,11 @@ SELECT i.*, (SELECT t.label FROM fencewatch.tenant t WHERE t.tenant_digest = i.t
        CASE WHEN i.state = 'unknown' AND EXISTS (SELECT FROM fencewatch.reconcile_run r WHERE r.item_id = i.item_id
                                                     AND r.fence = i.fence AND r.verdict = 'did_not_happen')
             THEN (SELECT bool_or(d.is_final) FROM fencewatch.denied_items(%(at)s, ARRAY[i.item_id]) d) END
-  FROM (SELECT {_COLUMNS}, i.claim_priority, NULL::timestamptz FROM fencewatch.work_item i
+  FROM (SELECT {_COLUMNS}, i.claim_priority, i.failing_since, i.failed_with, NULL::timestamptz
+          FROM fencewatch.work_item i
          WHERE i.ctid = ANY ((SELECT fencewatch.places_of(%(digests)b::bytea[]))::tid[])
         UNION ALL
-        SELECT {_COLUMNS}, NULL, i.archived_at FROM fencewatch.archived_item i
+        SELECT {_COLUMNS}, NULL, NULL, NULL, i.archived_at FROM fencewatch.archived_item i
          WHERE i.op_digest = ANY (%(digests)b::bytea[])) i
   LEFT JOIN fencewatch.rate_limit r ON r.job_type = i.job_type AND r.until > %(at)s
   LEFT JOIN fencewatch.tenant_holds() h ON h.job_type = i.job_type AND h.tenant_digest = i.tenant_digest
@@ -102,7 +105,7 @@ def _stored(values: Sequence[Any], *, at: datetime.datetime) -> SimpleNamespace:
         item.outcome_code, item.fault = None if shown == NO_CODE else shown, ""
     else:
         shown = item.outcome_code and without_text(item.outcome_code)
-    item.error_kind = error_kind(item.state, shown)
+    item.error_kind = error_kind(RETRYING, item.failed_with) or error_kind(item.state, shown)
     item.since = item.updated_at
     if item.start_when_approved is not None:
         item.since = item.enqueued_at
@@ -118,6 +121,6 @@ def _stored(values: Sequence[Any], *, at: datetime.datetime) -> SimpleNamespace:
     if item.is_pending:
         item.since = item.pending_since
     item.age = (at - item.since).total_seconds()
-    if item.age < 0 and is_mirror():  # it changed after the scan began; no mirrored row has a due time
+    if item.age < 0 and is_mirror() and item.available_at <= item.updated_at:  # it changed after the scan began
         item.age = 0.0
     return item

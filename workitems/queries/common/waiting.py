@@ -1,14 +1,14 @@
-"""Exact counts of unknown, quarantined and failed items, read from maintained counters instead of a table scan."""
+"""Counts of unknown, quarantined and failed items, from maintained counters, and of retrying ones, from their index."""
 
 import datetime
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all, statements
-from fencewatch.workitems.queries.common.scope import Scope
+from fencewatch.workitems.queries.common.scope import DEAD, Scope
 from fencewatch.workitems.states import State
 
 MAX_TALLIES = 300  # maximum tallies per state, since every item may have its own outcome code
@@ -18,11 +18,22 @@ _SQL = Path(__file__).with_name("waiting.sql")
 
 
 @dataclass(frozen=True, slots=True)
+class Retries:
+    """The attempts of some retrying items. `lasting` counts those that withhold "All clear"."""
+
+    lasting: int
+    fewest_failures: int
+    most_failures: int
+    next_at: datetime.datetime | None  # None if all are running
+    is_cut: bool
+
+
+@dataclass(frozen=True, slots=True)
 class Tally:
     """A count of the items that share a job type, a `condition`, an outcome code and a payload error.
 
-    `condition` is an item state or a kind of stall. `begun` counts the items that may have had an effect. For unknown
-    items, `oldest` holds the digests of the oldest few.
+    `condition` is an item state, a kind of stall, or `retrying`. `begun` counts the items that may have had an
+    effect. For unknown items, `oldest` holds the digests of the oldest few.
     """
 
     condition: str
@@ -36,6 +47,7 @@ class Tally:
     begun: int
     oldest: Sequence[bytes] = ()
     paused: int = 0  # of stalled claims: those whose job type or tenant is paused
+    retries: Retries | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,3 +73,17 @@ def tallies(
         sql, scope.params | {"states": [state.value for state in states], "most": maximum, "few": FEW}, using=DASHBOARD
     )
     return [Tally(*row[:-2]) for row in rows], {row[0]: Total(count=row[-2], begun=row[-1]) for row in rows}
+
+
+def retrying_tallies(scope: Scope, *, maximum: int = MAX_TALLIES) -> tuple[list[Tally], Total]:
+    """Count the retrying items by job type and kind of error. Return up to `maximum` groups, and the total."""
+    given = {"tenants": None if scope.sees_all else list(scope.tenants), "most": maximum, "few": FEW}
+    rows = fetch_all(statements(_SQL)["retrying"], given, using=DASHBOARD)
+    found = [replace(Tally(*row[:10]), retries=Retries(*row[10:15])) for row in rows]
+    return found, Total(count=rows[0][-2], begun=rows[0][-1]) if rows else Total()
+
+
+def dead_count(scope: Scope) -> int:
+    """Return the number of unknown items that an attached table's queue has failed."""
+    sql = statements(_SQL)["dead"].format(dead=DEAD, own=scope.condition)
+    return int(fetch_all(sql, scope.params, using=DASHBOARD)[0][0])

@@ -75,3 +75,22 @@ SELECT c.state, c.job_type, c.because, c.fault, c.tenants, c.items, oldest.at, n
                               WHERE {is_mirror}) f) newest
  WHERE c.rank <= %(most)s AND oldest.at IS NOT NULL
  ORDER BY oldest.at, c.state, c.job_type, c.because, c.fault;
+
+-- name: retrying
+-- One row per job type and kind of error, with the total. Causes with lasting failures come first, and among them each
+-- job type's largest. Zero rows: nothing is retrying.
+SELECT 'retrying', g.job_type, '', g.kind, array_agg(g.tenant_digest), sum(g.items)::bigint, min(g.since),
+       max(g.latest), sum(g.begun)::bigint, (array_agg(g.oldest ORDER BY g.since))[:%(few)s], sum(g.lasting)::bigint,
+       min(g.fewest_failures), max(g.most_failures), min(g.next_at), bool_or(g.is_cut),
+       (sum(sum(g.items)) OVER ())::bigint, (sum(sum(g.begun)) OVER ())::bigint
+  FROM fencewatch.visible_retrying_work(%(tenants)s::bytea[]) g
+ GROUP BY g.job_type, g.kind
+ ORDER BY sum(g.lasting) = 0, row_number() OVER (PARTITION BY g.job_type ORDER BY sum(g.items) DESC, g.kind),
+          sum(g.items) DESC, g.job_type
+ LIMIT %(most)s;
+
+-- name: dead
+-- The number of unknown items that an attached table's queue has failed. Always one row.
+SELECT coalesce(sum(i.items), 0)::bigint
+  FROM (SELECT *, because AS outcome_code FROM fencewatch.waiting_count) i
+ WHERE i.state = 'unknown' AND {dead} AND {own};

@@ -14,10 +14,10 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.queries.common.rows import Row, rows_of
-from fencewatch.workitems.queries.common.scope import Filters, Scope, range_of
+from fencewatch.workitems.queries.common.scope import Filters, IndexRange, Scope, ranges_of
 from fencewatch.workitems.queries.overview.cause_history import COUNTED
 from fencewatch.workitems.queries.overview.causes import STALLED, Cause, Kind, Waiting
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import RETRYING, State
 from fencewatch.workitems.verbs import ON_ITEMS
 
 FIRST = 10  # items that the page lists
@@ -90,9 +90,10 @@ class CauseReader:
     def by_tenant(self) -> Split:
         """Split the items by tenant. Stalled claims have no counters, so only the oldest are read."""
         is_stalled = self.cause.state == STALLED
+        query = {STALLED: "stalled_tenants", RETRYING: "retrying_tenants"}.get(self.cause.state, "tenants")
         shares = [
             Share(label=label or show(bytes(tenant), prefix="tn"), count=count, query=self._link(tenant=tenant.hex()))
-            for tenant, label, count in self._query("stalled_tenants" if is_stalled else "tenants", take=SAMPLE)
+            for tenant, label, count in self._query(query, take=SAMPLE, kind=self.cause.fault)
         ]
         whole = sum(share.count for share in shares)
         return _split("tenant", shares, whole=whole, is_sample=is_stalled and self.cause.count > SAMPLE)
@@ -135,22 +136,31 @@ class CauseReader:
 
     def _query(self, name: str, **given: Any) -> list[tuple[Any, ...]]:
         filters, job_type = _filters_of(self.cause), self.cause.facts.name
-        (state,) = filters.wanted
-        items = range_of(state, self.scope).where("i.job_type = %(job_type)s", *filters.conditions(state))
-        holder = "i.lease_owner" if state is State.CLAIMED or not abilities().see_claims else "NULL::text"
-        columns = f"i.item_id, i.op_digest, i.tenant_digest, {items.since} AS since, {holder} AS holder"
-        of_cause = " AND ".join((f"i.state = '{state}'", self.scope.condition, *items.conditions))
-        # Every item has `attempts >= 0`, but the cause indexes for all tenants serve only a query that says so.
-        oldest = items.head(columns=columns, conditions=["i.attempts >= 0"] if self.scope.sees_all else [])
-        sql = statements(_SQL)[name].format(oldest=oldest, of_cause=of_cause)
+        ranges = [
+            items.where("i.job_type = %(job_type)s", *filters.conditions(state))
+            for state in filters.wanted
+            for items in ranges_of(state, self.scope, closed=False, retrying=filters.retrying)
+        ]
+        states = ", ".join(f"'{items.state}'" for items in ranges)
+        of_cause = " AND ".join((f"i.state IN ({states})", self.scope.condition, *ranges[0].conditions))
+        oldest = " UNION ALL ".join(f"({self._oldest(items)})" for items in ranges)
+        sql = statements(_SQL)[name].format(oldest=oldest, of_cause=of_cause, own=self.scope.condition)
         params = self.scope.params | filters.params(self.at) | {"job_type": job_type, "kinds": [job_type]}
         return fetch_all(sql, params | given, using=DASHBOARD)
+
+    def _oldest(self, items: IndexRange) -> str:
+        holder = "i.lease_owner" if items.state is State.CLAIMED or not abilities().see_claims else "NULL::text"
+        columns = f"i.item_id, i.op_digest, i.tenant_digest, {items.since} AS since, {holder} AS holder"
+        # Every item has `attempts >= 0`, but the cause indexes for all tenants serve only a query that says so.
+        return items.head(columns=columns, conditions=["i.attempts >= 0"] if self.scope.sees_all else [])
 
 
 def _filters_of(cause: Cause) -> Filters:
     """Return the work list's filters for a cause's items, apart from their job type."""
     if cause.state == STALLED:
         return Filters(stalled=True)
+    if cause.state == RETRYING:
+        return Filters(retrying=True, fault=cause.fault)
     return Filters(states=(State(cause.state),), because=cause.because or None, fault=cause.fault or None)
 
 

@@ -23,6 +23,13 @@ SELECT c.tenant_digest, t.label, c.items
          GROUP BY o.tenant_digest) c
   JOIN fencewatch.tenant t ON t.tenant_digest = c.tenant_digest;
 
+-- name: retrying_tenants
+-- The same for retrying items. Zero rows: the cause is over.
+SELECT i.tenant_digest, t.label, i.items
+  FROM fencewatch.visible_retrying_work(NULL) i
+  JOIN fencewatch.tenant t ON t.tenant_digest = i.tenant_digest
+ WHERE i.job_type = %(job_type)s AND i.kind = %(kind)s AND {own};
+
 -- name: history
 -- Of the oldest items, in one pass over their events: how many each worker has held, as the work list's filter
 -- `worker` selects them; then on how many each user has taken each action, and when last. Zero rows: neither happened.

@@ -20,12 +20,12 @@ from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.jobs.classification.advice import classify_for
-from fencewatch.workitems.queries.common.cause_labels import ENDED_BY_PERSON, error_kind, went_wrong
+from fencewatch.workitems.queries.common.cause_labels import ENDED_BY_PERSON, error_kind, is_given_up, went_wrong
 from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.common.reading import Parts
 from fencewatch.workitems.queries.common.rows import AFTER_PAUSE
 from fencewatch.workitems.queries.common.scope import Filters
-from fencewatch.workitems.queries.common.waiting import FEW, Tally
+from fencewatch.workitems.queries.common.waiting import FEW, Retries, Tally
 from fencewatch.workitems.queries.overview.cause_history import (
     Assignment,
     Key,
@@ -36,7 +36,7 @@ from fencewatch.workitems.queries.overview.cause_history import (
     marks,
 )
 from fencewatch.workitems.queries.work.item import NextReconcile
-from fencewatch.workitems.states import RAN_OUT, SideEffect, State
+from fencewatch.workitems.states import RAN_OUT, RETRYING, SideEffect, State
 from fencewatch.workitems.text.error_kinds import without_text
 from fencewatch.workitems.verbs import VERBS
 
@@ -54,7 +54,7 @@ _SQL = Path(__file__).with_name("causes.sql")
 class Cause:
     """A problem shared by items of one job type.
 
-    `state` is an item state or `stalled`. `because` is an outcome code, `-` for no code, or empty for any code.
+    `state` is an item state, `stalled` or `retrying`. `because` is an outcome code, `-` for no code, or empty for any code.
     """
 
     facts: JobFacts
@@ -93,6 +93,11 @@ class Cause:
             case "stalled":
                 return "revoke"
         return "redrive" if self.ran_out and self.facts.redrive_failed else ""
+
+    @property
+    def shown_state(self) -> str:
+        """The state or condition that its badge shows."""
+        return "dead" if self.state == State.UNKNOWN and is_given_up(self.fault or self.because) else self.state
 
     @property
     def has_failed(self) -> bool:
@@ -149,6 +154,7 @@ class Waiting(Cause):
     oldest: tuple[bytes, ...]  # digests of the oldest few items
     kinds: tuple[Kind, ...]  # most frequent first
     urgency: int
+    retries: Retries | None = None  # only for retrying items
     is_mine: bool = False  # this user may act on the items
     next_ask: NextReconcile | None = None  # the earliest scheduled reconcile of the oldest items
     left_to_people: bool | None = None  # an old item has no scheduled reconcile; None if the query timed out
@@ -163,6 +169,13 @@ class Waiting(Cause):
     def count_text(self) -> str:
         """The count for display: `67`, or `67+` if there may be more."""
         return f"{self.count:,}{'+' if self.is_cut else ''}"
+
+    @property
+    def needs_attention(self) -> bool:
+        """False for the final failures of other programs' workers, and for retries after one or two recent failures."""
+        if self.retries:
+            return self.retries.lasting > 0
+        return not (self.has_failed and self.facts.is_foreign)
 
     @property
     def may_have_acted(self) -> int:
@@ -193,7 +206,7 @@ class Waiting(Cause):
             self.tenants,
             [(kind.because, kind.count) for kind in self.kinds],
         )
-        schedule = (self.next_ask, self.left_to_people, self.in_decision, self.is_paused, self.next_owner)
+        schedule = (self.next_ask, self.left_to_people, self.in_decision, self.is_paused, self.next_owner, self.retries)
         people = (self.marks, self.is_later, self.last_time, self.open_batch)
         return self.database, self.query, self.since, self.latest, self.urgency, numbers, schedule, people
 
@@ -210,6 +223,8 @@ class Waiting(Cause):
     @property
     def next_owner(self) -> str:
         """The party that must act next on these items, such as on-call or the producer team."""
+        if self.state == RETRYING:
+            return "On-call" if self.needs_attention else self.facts.next_owner(State.QUEUED)
         if self.state != STALLED:
             return self.facts.next_owner(State(self.state))
         if self.key_is_over:
@@ -293,7 +308,8 @@ def filters_of(state: str, job_type: str, because: str, fault: str) -> dict[str,
     """Return the filters of the work list that select a cause's items. They also name the cause's own page."""
     if state == STALLED:
         return {"stalled": "yes", "type": job_type}
-    named = {"state": state, "type": job_type, "because": because, "fault": fault}
+    condition = {RETRYING: "yes"} if state == RETRYING else {"state": state}
+    named = condition | {"type": job_type, "because": because, "fault": fault}
     return {name: value for name, value in named.items() if value}
 
 
@@ -308,10 +324,14 @@ def cause_of(filters: Filters) -> Cause | None:
 
 def named_by(filters: Filters) -> Cause | None:
     """Return `cause_of` without a query, and so with only the name of its job type."""
-    if len(filters.job_types) != 1 or filters.closed or filters.pending:
+    if len(filters.job_types) != 1 or filters.closed or filters.pending or filters.dead:
         return None
     if filters.stalled:
         state, because = STALLED, "-"
+    elif filters.retrying:
+        if filters.states or filters.because or not filters.fault:
+            return None
+        state, because = RETRYING, ""
     elif filters.states == (State.UNKNOWN,) or (
         len(filters.states) == 1 and (filters.because is not None or filters.fault)
     ):
@@ -354,13 +374,15 @@ def _waiting(
     if urgency == _BY_ITSELF and is_mirror():  # nobody knows whether the team's workers take over
         urgency -= 1
     tenants = frozenset(tenant for tally in tallies for tenant in tally.tenants)
+    retries = tallies[0].retries  # a retrying cause has one tally
     lapsed = [tally for tally in tallies if tally.condition == "lapsed"]
     paused = sum(tally.paused for tally in lapsed)
     valid, is_later = active_assignments(taken, tenants=tenants, since=since, at=at)
     return Waiting(
         **vars(cause),
         count=sum(tally.count for tally in tallies),
-        is_cut=is_cut,
+        is_cut=is_cut or bool(retries and retries.is_cut),
+        retries=retries,
         since=since,
         latest=max(tally.latest for tally in tallies),
         begun=sum(tally.begun for tally in tallies),
@@ -401,6 +423,8 @@ def _urgency(tally: Tally, facts: JobFacts) -> int:
             return 6
         case "lapsed", _:
             return _BY_ITSELF
+        case "retrying", _ if tally.retries and tally.retries.lasting:
+            return 5
     return 8
 
 

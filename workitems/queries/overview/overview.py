@@ -11,6 +11,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.begun import BEGUN
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, statements
+from fencewatch.workitems.queries.common.cause_labels import is_given_up
 from fencewatch.workitems.queries.common.reading import Parts, in_parts, items_clock, stamp_of
 from fencewatch.workitems.queries.common.scope import (
     CAP,
@@ -22,18 +23,21 @@ from fencewatch.workitems.queries.common.scope import (
     pending_range,
     range_of,
 )
-from fencewatch.workitems.queries.common.waiting import Tally, Total, tallies
+from fencewatch.workitems.queries.common.waiting import Tally, Total, dead_count, retrying_tallies, tallies
 from fencewatch.workitems.queries.overview.causes import Cause, Waiting, causes
 from fencewatch.workitems.queries.overview.rates import Rates, rates
 from fencewatch.workitems.queries.work.lists import capped_count_sql, open_job_types
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import RETRYING, State
 
+LONG_WAIT_SECONDS = 15 * 60
 OF_EACH_TYPE = 100  # stalled claims read per job type, even if other types have used up the cap
 
 # The tiles in display order, with the age in seconds beyond which the oldest item is flagged (None: never).
 THRESHOLDS: Mapping[str, float | None] = {
     "stalled": 60,
     "unknown": 15 * 60,
+    "dead": None,
+    "retrying": 15 * 60,
     "quarantined": 60 * 60,
     "without_progress": 60,
     "failed_terminal": 24 * 60 * 60,
@@ -92,13 +96,18 @@ class Overview:
 
     @property
     def is_waiting(self) -> bool:
-        """True if any item needs a user's decision. The failures of other programs' workers do not count."""
-        return any(cause.state != State.FAILED_TERMINAL or not cause.facts.is_foreign for cause in self.causes)
+        """True if any item needs a user's attention."""
+        return any(cause.needs_attention for cause in self.causes)
+
+    @property
+    def has_long_wait(self) -> bool:
+        """True if due work has waited for a quarter of an hour, even if a limit or a pause holds it back."""
+        return any(tile.key == "queued" and (tile.oldest_seconds or 0) > LONG_WAIT_SECONDS for tile in self.tiles)
 
     @property
     def has_only_failures(self) -> bool:
         """True if nothing is stalled, unknown or quarantined."""
-        return all(cause.has_failed for cause in self.causes)
+        return all(cause.has_failed or cause.state == RETRYING for cause in self.causes)
 
     @property
     def has_unregistered(self) -> bool:
@@ -132,11 +141,12 @@ def overview(scope: Scope) -> Overview:
         waiting = parts.read("unknown, quarantined and failed items", lambda: _waiting(scope, at=at)) or ([], [])
         claimed = parts.read("claimed and stalled items", lambda: _claimed(scope, params())) or ([], [])
         queued = parts.read("queued items", lambda: _queued(scope, params())) or []
+        retrying = parts.read("retrying items", lambda: _retrying(scope, at=at)) or ([], [])
         of_hour = parts.read("the rates", lambda: rates(scope, at=at))
-        tiles = {tile.key: tile for tile in (*waiting[0], *claimed[0], *queued)}
+        tiles = {tile.key: tile for tile in (*waiting[0], *claimed[0], *queued, *retrying[0])}
         cut = {tile.key for tile in waiting[0] if tile.count > _sum(waiting[1], tile.key)}
         cut |= {tile.key for tile in claimed[0] if tile.capped}
-        found = causes([*waiting[1], *claimed[1]], cut=cut, at=at, parts=parts)
+        found = causes([*waiting[1], *claimed[1], *retrying[1]], cut=cut, at=at, parts=parts)
     in_order = tuple(tiles[key] for key in THRESHOLDS if key in tiles)
     return Overview(at=at, tiles=in_order, causes=found, rates=of_hour, left_out=parts.left_out)
 
@@ -146,6 +156,8 @@ def causes_like(scope: Scope, named: Cause, *, at: datetime.datetime, parts: Par
     name = named.facts.name
 
     def count() -> tuple[list[Tally], bool]:
+        if named.state == RETRYING:
+            return retrying_tallies(scope)[0], False
         if named.state not in WAITING:
             found = _stalled(scope, scope.params | {"at": at, "kinds": [name]})
             return found, sum(one.count for one in found) > CAP
@@ -166,7 +178,18 @@ def _waiting(scope: Scope, *, at: datetime.datetime) -> _Counted:
         }
         oldest = dict(fetch_all(statements(_SQL)["oldest"].format(**heads), scope.params, using=DASHBOARD))
     of_states = {state.value: totals.get(state, Total()) for state in WAITING}
-    return [_tile(key, total.count, oldest.get(key), total.begun, at=at) for key, total in of_states.items()], found
+    tiles = [_tile(key, total.count, oldest.get(key), total.begun, at=at) for key, total in of_states.items()]
+    if is_mirror():
+        first = min((one.since for one in found if is_given_up(one.fault or one.because)), default=None)
+        tiles.append(_tile("dead", dead_count(scope), first, None, at=at))
+    return tiles, found
+
+
+def _retrying(scope: Scope, *, at: datetime.datetime) -> _Counted:
+    found, total = retrying_tallies(scope)
+    since = min((one.since for one in found), default=None)
+    is_cut = any(one.retries and one.retries.is_cut for one in found)
+    return [_tile(RETRYING, total.count, since, total.begun, at=at, capped=is_cut)], found
 
 
 def _stalled(scope: Scope, params: dict[str, Any]) -> list[Tally]:

@@ -3,8 +3,9 @@
 import datetime
 import json
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
@@ -13,6 +14,7 @@ from fencewatch.workitems.mirror.scanning.reader import NOT_LISTED
 from fencewatch.workitems.mirror.table.profile import DEAD, LATE_WRITES
 from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA
 from fencewatch.workitems.queries.overview.overview import Overview, Tile
+from fencewatch.workitems.states import RETRYING, State
 from fencewatch.workitems.text.access_faults import Fault
 
 STALE_SECONDS = 120  # beyond the interval between scans, as in fencewatch.mirror_troubles
@@ -20,6 +22,8 @@ SLOW_SECONDS = 15  # the threshold for suggesting the index after a slow scan, a
 MAX_COUNTS = 20  # in the banner; doubts come from all counts
 MAX_ALARMS = 1_000  # as in fencewatch.alarm_counts
 ALARMS = ("already_happened", "vanished", "contradicted")
+NAMED_TYPES = 3  # job types in one line of the banner
+OLD, WRITTEN_OFF = "old", "written_off"  # the `flaw` of dead rows from long before the first scan
 UNLISTED = "unlisted"  # the `flaw` of rows that exceed the listing limit of their state
 DOUBTS = {
     "unreadable": "The table cannot be read",
@@ -30,8 +34,11 @@ DOUBTS = {
     "odd_rows": "Some rows are left out, or no worker will claim them",
     "hidden_rows": "The profile hides rows that have not ended",
     "dead_rows": "Some dead rows are only counted",
+    "retrying_rows": "Some retrying rows are only counted",
+    "unreadable_rows": "Some rows cannot be read",
     "maybe_dead": "Some failed rows may have acted",
     "overdue": "Some queued rows are still unclaimed",
+    "held_back": "Some queued rows are due, but their queue holds them back",
     "off_clock": "The table's times seem to be in another time zone",
     "lag_unknown": "The replica does not tell how far behind it is",
     "already_happened": "Rows are run again although their effects were found",
@@ -43,7 +50,10 @@ NEXT_STEPS = {
     "row_security": "The dashboard shows only what Fencewatch's role may read.",
     "odd_rows": "The top of each dashboard page counts them.",
     "hidden_rows": "Let read.unfinished be true for each row that is neither succeeded nor failed_terminal.",
-    "dead_rows": "Let read.state call them 'unknown' to bring them in, or 'failed_terminal' to write them off.",
+    "dead_rows": "The dashboard's page /unlisted/ counts them by job type. Bring old ones in there, or write them off.",
+    "retrying_rows": "The dashboard's page /unlisted/ counts them by job type.",
+    "unreadable_rows": "The dashboard's page /unlisted/ lists them. Correct or delete them in your table.",
+    "held_back": "Look for a lock or a key that another job has, a paused queue, or a job that they depend on.",
     "maybe_dead": "A mapping takes them as final. Use --profile, and let read.state call them 'dead'.",
     "overdue": "Check that your workers run. If the rows are not due, say so in a profile's read.claimable.",
     "off_clock": "Leases may be judged wrongly. Name the zone with --time-zone.",
@@ -54,19 +64,35 @@ _DOUBT_OF_FLAW = {
     **dict.fromkeys((*NOT_LISTED, "no_attempts"), "odd_rows"),
     "maybe_dead": "maybe_dead",
     "overdue": "overdue",
+    "held_back": "held_back",
+    "unreadable": "unreadable_rows",
+    OLD: "dead_rows",
 }
+_DOUBT_OF_UNLISTED = {DEAD: "dead_rows", RETRYING: "retrying_rows"}
 _STATUS = """
 SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_complete, fault, lag_seconds,
        took_seconds, scanned_at, coalesce(date_part('epoch', clock_timestamp() - scanned_at), 0), read_only,
        coalesce(names -> 'columns' ->> 'job_type', '') <> '', names ? 'key', coalesce(names ->> 'late_writes', ''),
        ARRAY(SELECT jsonb_object_keys(names -> 'write')), doubts, database_name, interval_seconds,
+       names -> 'columns' ? 'due_at', has_more_job_types IS TRUE,
        (SELECT ARRAY[code, detail, process] FROM fencewatch.access_fault()),
        (SELECT json_object_agg(kind, items ORDER BY kind)::text FROM fencewatch.alarm_counts())
   FROM fencewatch.attachment
 """
 # Row security hides other users' tenants. Unmapped states sort last, since there may be a hundred of them.
 _COUNTS = """
-SELECT state, flaw, sum(items)::bigint, min(oldest_at) FROM fencewatch.mirror_count
+SELECT state, flaw, sum(items)::bigint, min(oldest_at),
+       json_object_agg(job_type, items ORDER BY items DESC, job_type) FILTER (WHERE job_type IS NOT NULL)::text
+  FROM (SELECT state, flaw, job_type, sum(items) AS items, min(oldest_at) AS oldest_at
+          FROM (SELECT state, flaw, job_type, items, oldest_at FROM fencewatch.mirror_count WHERE flaw <> 'old'
+                 UNION ALL
+                SELECT 'dead', n.flaw, o.job_type, n.items, o.oldest_at
+                  FROM fencewatch.counted_old_rows() o,
+                       LATERAL (VALUES ('old', o.undecided),
+                                       (CASE WHEN o.is_brought_in THEN 'unlisted' ELSE 'written_off' END,
+                                        o.items - o.undecided)) n (flaw, items)
+                 WHERE n.items > 0) c
+         GROUP BY state, flaw, job_type) t
  GROUP BY state, flaw ORDER BY flaw = 'unmapped', flaw, 3 DESC, state
 """
 
@@ -79,11 +105,22 @@ class Count:
     flaw: str  # how the rows are malformed, or UNLISTED if they exceed the number that the dashboard lists
     items: int
     oldest_at: datetime.datetime | None
+    by_type: Mapping[str, int] = field(default_factory=dict)  # largest first; empty if scans do not count them so
+
+    @property
+    def named_types(self) -> list[tuple[str, int]]:
+        """The job types with most of these rows, with their numbers."""
+        return list(self.by_type.items())[:NAMED_TYPES]
+
+    @property
+    def other_types(self) -> int:
+        """The number of job types that `named_types` omits."""
+        return max(len(self.by_type) - NAMED_TYPES, 0)
 
     @property
     def doubt(self) -> str | None:
         """The code, of `DOUBTS`, that these rows give rise to, if any."""
-        return "dead_rows" if (self.state, self.flaw) == (DEAD, UNLISTED) else _DOUBT_OF_FLAW.get(self.flaw)
+        return _DOUBT_OF_UNLISTED.get(self.state) if self.flaw == UNLISTED else _DOUBT_OF_FLAW.get(self.flaw)
 
 
 @dataclass(frozen=True)
@@ -110,6 +147,8 @@ class Status:
     scan_doubts: Sequence[str]  # the codes, of `DOUBTS`, that the scan itself has stored
     database: str  # as mirror/table/database_name.py names it; empty until a scan has begun
     interval_seconds: int  # between two scans
+    has_due_times: bool  # the profile says when a queued row is due
+    has_more_job_types: bool  # the table has named more job types than the mirror takes
     access_fault: Fault | None  # why actions fail, although they should work
     alarms: Mapping[str, int]  # the open ones, by kind
     counts: Sequence[Count]
@@ -122,7 +161,26 @@ class Status:
     @property
     def shown_counts(self) -> Sequence[Count]:
         """The counts that the banner has room for."""
-        return self.counts[:MAX_COUNTS]
+        return [count for count in self.counts[:MAX_COUNTS] if count.flaw != WRITTEN_OFF]
+
+    @property
+    def unlisted(self) -> dict[str, int]:
+        """The number of rows that are only counted, by their state. Retrying ones are among the queued ones."""
+        found = Counter[str]()
+        for count in self.counts:
+            if count.flaw in (UNLISTED, OLD, WRITTEN_OFF) and count.state != RETRYING:
+                found[count.state] += count.items
+        return dict(found)
+
+    @property
+    def unreadable(self) -> int:
+        """The number of rows that cannot be read."""
+        return sum(count.items for count in self.counts if count.flaw == "unreadable")
+
+    @property
+    def written_off(self) -> int:
+        """The number of old dead rows that operators have written off."""
+        return sum(count.items for count in self.counts if count.flaw == WRITTEN_OFF)
 
     @property
     def other_rows(self) -> int:
@@ -171,8 +229,13 @@ class Status:
 
     @property
     def lacks(self) -> Mapping[str, bool]:
-        """True for each of the usual columns that the table lacks. The mirror has placeholders in them."""
-        return dict.fromkeys(self.absent, True)
+        """True for each usual column that the table lacks, and for `due_at`. The mirror has placeholders in them."""
+        return dict.fromkeys(self.absent, True) | {"due_at": not self.has_due_times}
+
+    @property
+    def has_dead_rows(self) -> bool:
+        """True if the table can have rows on which their queue has given up."""
+        return self.has_profile
 
     @property
     def parks_rows(self) -> bool:
@@ -213,13 +276,18 @@ class Status:
             return f"{self.access_fault.reason.cause} {self.access_fault.reason.next_step}"
         return NEXT_STEPS.get(doubt, "Items may be old or missing.")
 
-    def misses(self, state: str) -> bool:
-        """Return whether the table may have rows in this state that the mirror does not list."""
-        return not self.is_complete or any((one.state, one.flaw) == (state, UNLISTED) for one in self.counts)
+    def misses(self, state: str, job_type: str | None = None) -> bool:
+        """Return whether the table may have rows in this state or condition that the mirror does not list."""
+        states = (state, DEAD) if state == State.UNKNOWN else (state,)
+        found = [one for one in self.counts if one.state in states and one.flaw == UNLISTED]
+        return not self.is_complete or any(not (one.by_type and job_type) or job_type in one.by_type for one in found)
 
     def corrected(self, overview: Overview) -> Overview:
         """Return `overview` with the mirrored table's unlisted rows added to its counts, and without rates."""
         unlisted = {count.state: count for count in self.counts if count.flaw == UNLISTED}
+        # A count without job types is an earlier release's, and scans are listing its rows just now.
+        if (dead := unlisted.pop(DEAD, None)) and dead.by_type:
+            unlisted |= {DEAD: dead, State.UNKNOWN: dead}
 
         def tile(of: Tile) -> Tile:
             of = replace(of, capped=of.capped or not self.is_complete)
@@ -230,13 +298,15 @@ class Status:
             seconds = None if oldest is None else max(0.0, (overview.at - oldest).total_seconds())
             return replace(of, count=of.count + more.items, oldest_at=oldest, oldest_seconds=seconds, begun=None)
 
-        causes = tuple(replace(one, is_cut=one.is_cut or self.misses(one.state)) for one in overview.causes)
+        causes = tuple(
+            replace(one, is_cut=one.is_cut or self.misses(one.state, one.facts.name)) for one in overview.causes
+        )
         return replace(overview, tiles=tuple(map(tile, overview.tiles)), causes=causes, rates=None)  # no history
 
 
 def status(*, using: str = DASHBOARD) -> Status:
     """Return the status of the mirrored table's latest scan. The dashboard's role needs a signed context."""
-    counts = [Count(*count) for count in fetch_all(_COUNTS, using=using)]
+    counts = [replace(Count(*row[:4]), by_type=json.loads(row[4] or "{}")) for row in fetch_all(_COUNTS, using=using)]
     *scan, access, alarms = fetch_row(_STATUS, using=using)
     found = Status(*scan, access and Fault(*access), json.loads(alarms or "{}"), counts)  # type: ignore[call-arg]
     # If the library's schema was migrated since attaching, the stored profile's `late_writes` may no longer be true.

@@ -9,7 +9,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.queries.common.cause_labels import NO_CODE, went_wrong
-from fencewatch.workitems.queries.common.scope import BECAUSE, WAITING, IndexRange, Scope
+from fencewatch.workitems.queries.common.scope import BECAUSE, OPEN, WAITING, IndexRange, Scope
 
 # Labels are made in Python. The counters of waiting items name the few errors whose labels need to be compared.
 _ERRORS = """
@@ -18,6 +18,7 @@ SELECT DISTINCT i.state, i.job_type, i.because, i.fault, coalesce(j.target, '')
  WHERE {tenants}
 """
 _IN_CODE = "strpos(lower(concat(i.outcome_code, ' ', i.fault)), lower(%(error)s)) > 0"
+_IN_OPEN_CODE = "strpos(lower(concat(i.outcome_code, ' ', i.failed_with)), lower(%(error)s)) > 0"
 _AMONG = (
     f"((i.state, i.job_type, {BECAUSE}, i.fault) IN (SELECT * FROM unnest(%(error_states)s::text[],"  # noqa: S608
     " %(error_types)s::text[], %(error_codes)s::text[], %(error_faults)s::text[]))) IS TRUE"
@@ -40,7 +41,7 @@ def narrow(ranges: list[IndexRange], params: dict[str, Any], scope: Scope, text:
         params[name] = [error[place] for error in errors]
     states = {state for state, *_ in errors}
     return [
-        found.where(_AMONG if _is_counted(found) else _IN_CODE)
+        found.where(_AMONG if _is_counted(found) else _IN_OPEN_CODE if found.state in OPEN else _IN_CODE)
         for found in ranges
         if found.state in states or not _is_counted(found)
     ]

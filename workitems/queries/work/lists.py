@@ -155,7 +155,7 @@ def _ranges(scope: Scope, filters: Filters, *, at: datetime.datetime) -> tuple[l
         found.where(*filters.conditions(state))
         for state in filters.wanted
         for closed in ((False, True) if filters.of_any_state and state in CLOSED else (filters.closed,))
-        for found in ranges_of(state, scope, closed=closed, pending=filters.pending)
+        for found in ranges_of(state, scope, closed=closed, pending=filters.pending, retrying=filters.retrying)
     ]
     if filters.job_types or filters.targets:
         condition, params["types"] = of_types(filters)
@@ -258,6 +258,10 @@ def _note(filters: Filters) -> str:
         return "Items that a person closed or the application cancelled. They need no action."
     if filters.pending:
         return "Their provider has taken them, and has not finished them. They need no action."
+    if filters.retrying:
+        return "Their last attempt has failed, and they get another by themselves."
+    if filters.dead:
+        return "Their queue has given up on them. They may have acted, so their state is unknown."
     if is_mirror() and (State.SUCCEEDED in filters.wanted or filters.looks_back):
         return "Not all finished work is here: only what once needed a person, and the last few that scans saw finish."
     if State.SUCCEEDED in filters.wanted and filters.hours != ANY_TIME:

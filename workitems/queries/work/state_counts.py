@@ -6,7 +6,7 @@ from pathlib import Path
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, statements
-from fencewatch.workitems.queries.common.scope import LAPSED, WAITING, WITHOUT_PROGRESS, Filters, Scope
+from fencewatch.workitems.queries.common.scope import DEAD, LAPSED, WAITING, WITHOUT_PROGRESS, Filters, Scope
 from fencewatch.workitems.queries.work.lists import of_types
 
 CAP = 1_000  # the most items that one scan reads; lower than a list's cap, because every list pays for all states
@@ -37,7 +37,8 @@ def state_counts(scope: Scope, filters: Filters, *, at: datetime.datetime) -> di
     other than tenant, job type and target is set, because it would have to read items that do not match.
     """
     kept = Filters(job_types=filters.job_types, targets=filters.targets, tenant=filters.tenant)
-    chosen = {name: getattr(kept, name) for name in ("states", "stalled", "without_progress", "pending", "closed")}
+    conditions = ("stalled", "without_progress", "pending", "retrying", "dead", "closed")
+    chosen = {name: getattr(kept, name) for name in ("states", *conditions)}
     others = replace(filters, **chosen, because=None, fault=None, window_hours=None, sort=None, order="newest")
     if others != kept:
         return {}
@@ -48,6 +49,7 @@ def state_counts(scope: Scope, filters: Filters, *, at: datetime.datetime) -> di
         of_types=condition,
         queued_by="i.job_type" if allowed.sees_all else "i.tenant_digest",  # the first column of an index
         lapsed=LAPSED,
+        dead=DEAD,
         without_progress=WITHOUT_PROGRESS,
         cap=CAP,
     )

@@ -27,12 +27,22 @@ SELECT c.key, c.items, c.is_cut
                  WHERE i.state = 'queued' AND i.pending_since IS NOT NULL AND {own}
                  ORDER BY i.tenant_digest, i.job_type
                  LIMIT (SELECT {cap} + 1)) i) pending,
+       (SELECT count(*) FILTER (WHERE {of_types}) AS items, count(*) > {cap} AS is_cut
+          FROM (SELECT i.job_type FROM fencewatch.work_item i
+                 WHERE i.failing_since IS NOT NULL AND {own}
+                 ORDER BY i.tenant_digest, i.job_type
+                 LIMIT (SELECT {cap} + 1)) i) retrying,
        LATERAL (VALUES ('claimed', claimed.items, claimed.is_cut),
                        ('stalled', claimed.lapsed + claimed.without_progress, claimed.is_cut),
                        ('without_progress', claimed.without_progress, claimed.is_cut),
                        ('queued', queued.items, queued.is_cut),
+                       ('retrying', retrying.items, retrying.is_cut),
                        ('pending', pending.items + claimed.pending, pending.is_cut OR claimed.is_cut))
        AS c (key, items, is_cut)
+UNION ALL
+SELECT 'dead', coalesce(sum(i.items), 0)::bigint, false
+  FROM (SELECT *, because AS outcome_code FROM fencewatch.waiting_count) i
+ WHERE i.state = 'unknown' AND {dead} AND {own} AND {of_types}
 UNION ALL
 SELECT i.state, sum(i.items)::bigint, false   -- no row for a state that never had an item
   FROM fencewatch.waiting_count i

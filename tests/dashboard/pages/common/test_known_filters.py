@@ -12,8 +12,8 @@ from tests.factories.people import add_person, signed_in
         (
             "/work/?state=unknown",
             (
-                "state, stalled, without_progress, pending, closed, begun, type, because, fault, target, tenant, hours,"
-                " worker, since, until, event, error, attempts, order, sort, cursor"
+                "state, stalled, without_progress, pending, retrying, dead, closed, begun, type, because, fault, target,"
+                " tenant, hours, worker, since, until, event, error, attempts, order, sort, cursor"
             ),
         ),
         (

@@ -13,10 +13,14 @@ from tests.factories.people import add_person, signed_in
 from tests.factories.random_fates import fill
 from tests.factories.work_list import counts_on
 
-COUNTED = {"stalled", "without_progress", "unknown", "quarantined", "failed_terminal", "claimed", "queued", "pending"}
+COUNTED = {
+    *("stalled", "without_progress", "pending", "retrying"),
+    *("unknown", "quarantined", "failed_terminal", "claimed", "queued"),
+}
 PEND = """
 UPDATE work_item SET pending_since = now()
- WHERE operation_id = 'waits-1' OR item_id = (SELECT min(item_id) FROM work_item WHERE state = 'claimed')
+ WHERE operation_id = 'waits-1' OR item_id = (SELECT min(item_id) FROM work_item WHERE state = 'claimed');
+UPDATE work_item SET failing_since = now(), failed_with = '-' WHERE operation_id = 'waits-2'
 """
 
 

@@ -341,6 +341,22 @@ tests:
                 The worker of an item of payout lost its lease 30m 0s ago, and no other worker has taken the item over.
               runbook_url: https://fencewatch.example/runbooks/work-stalled/?type=payout
 
+  - name: FencewatchKeepsFailing
+    interval: 1m
+    input_series:
+      - {series: 'fencewatch_counted_until_timestamp_seconds{job="shop"}', values: 0+60x120}
+      - {series: 'fencewatch_retrying_items{job="shop",job_type="webhook",failure="lasting"}', values: 40x120}
+      - {series: 'fencewatch_retrying_items{job="shop",job_type="email",failure="brief"}', values: 9x120}
+    alert_rule_test:
+      - alertname: FencewatchKeepsFailing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: shop, job_type: webhook, severity: ticket}
+            exp_annotations:
+              summary: Jobs of webhook keep failing
+              description: 40 jobs of webhook have failed three times, or have been retrying for a quarter of an hour.
+              runbook_url: https://fencewatch.example/runbooks/keeps-failing/?type=webhook
+
   - name: FencewatchLongPause
     interval: 1m
     input_series:

@@ -466,18 +466,23 @@ def test_the_task_tells_and_never_raises(
 # ---------------------------------------------------------------------------------------------------------------------
 # How much
 # ---------------------------------------------------------------------------------------------------------------------
-def test_beyond_ten_thousand_the_count_is_capped_and_news_are_still_seen(
-    hook: Webhook, north: str, superuser: Any
-) -> None:
+def flood(superuser: Any, north: str) -> None:
+    """Add 12,000 unknown items of one cause."""
     with guard_off(superuser):
         superuser.execute(
             "INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref, state, fence, attempts, outcome_code, updated_at,"
             " job_type, op_digest, tenant_digest, digest_key_version)"
-            " SELECT t.tenant_id, 'bulk-' || n, '\\x01', 'ref', 'unknown', 1, 1, 'why', clock_timestamp() - interval '1 hour' + n * interval '1 ms',"
+            " SELECT t.tenant_id, 'flood-' || n, '\\x01', 'ref', 'unknown', 1, 1, 'why', clock_timestamp() - interval '1 hour' + n * interval '1 ms',"
             "        'test.job', sha256(n::text::bytea), t.tenant_digest, 1"
             "   FROM generate_series(1, 12000) n, tenant t WHERE t.tenant_id = %s",
             [north],
         )
+
+
+def test_beyond_ten_thousand_the_count_is_capped_and_news_are_still_seen(
+    hook: Webhook, north: str, superuser: Any
+) -> None:
+    flood(superuser, north)
     one = channel(hook.url)
     assert notify([one]) == 1
     assert "test.job: 10,000+ waiting, the oldest for 1 h" in hook.texts[0]
@@ -487,7 +492,7 @@ def test_beyond_ten_thousand_the_count_is_capped_and_news_are_still_seen(
     assert "other.job: 1+ waiting" in hook.texts[1]
     assert "test.job:" not in hook.texts[1]
     with guard_off(superuser):  # the sample slides on, and its counts with it
-        superuser.execute("UPDATE work_item SET state = 'succeeded' WHERE operation_id ~ '^bulk-[1-9]..$'")
+        superuser.execute("UPDATE work_item SET state = 'succeeded' WHERE operation_id ~ '^flood-[1-9]..$'")
     pass_time(superuser, mins=6)
     assert notify([one]) == 0
 
@@ -496,6 +501,7 @@ def test_looking_reads_ranges_of_indexes_and_never_the_table(
     north: str, superuser: Any, cluster: Cluster, database: Database
 ) -> None:
     fill(superuser, rows=60_000)
+    flood(superuser, north)  # the statistics do not know of it
     (digest,) = superuser.execute("SELECT tenant_digest FROM tenant WHERE tenant_id = %s", [north]).fetchone()
     plans: list[str] = []
     with cluster.connect(database=database.name) as session:
@@ -517,6 +523,8 @@ def test_looking_reads_ranges_of_indexes_and_never_the_table(
         "Index Scan Backward using work_item_attention",
         "Index Scan using work_item_attention_of_tenant",
         "Index Scan Backward using work_item_attention_of_tenant",
+        "Index Scan Backward using work_item_cause",
+        "Index Scan Backward using work_item_cause_of_tenant",
         "Index Only Scan using work_item_in_flight",
         "Index Scan using work_item_in_flight",
         "Index Only Scan using work_item_first_run",  # whose rows all wait for an approval

@@ -1,5 +1,6 @@
 """A worker that sends the statements of Oban's basic engine for Elixir, written from that engine's source."""
 
+import datetime
 import json
 import signal
 import time
@@ -32,7 +33,8 @@ def execute(job: int, payload: object, attempt: int, max_attempts: int) -> None:
         text = f"** (Shop.{type(error).__name__}) {error}\n    (shop 1.0.0) lib/shop/pay.ex:9: Shop.Pay.perform/1\n"
         outcome = RETRY if attempt < max_attempts else DISCARD
         statement = f"UPDATE oban_jobs SET {outcome}, errors = array_append(errors, %s::jsonb) WHERE id = %s"
-        database.execute(statement, [json.dumps({"attempt": attempt, "error": text}), job])
+        at = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+        database.execute(statement, [json.dumps({"at": at, "attempt": attempt, "error": text}), job])
     else:
         database.execute(COMPLETE, [job])
 

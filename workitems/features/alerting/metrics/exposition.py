@@ -63,6 +63,12 @@ METRICS = (
         name="pending_items",
         about="Queued items that are pending at their provider, counted up to 10,000 of all job types.",
     ),
+    Metric(
+        name="retrying_items",
+        about="Items whose last attempt has failed. A failure is lasting from the third, or after a quarter of an hour.",
+        label="failure",
+        values=("brief", "lasting"),
+    ),
     Metric(name="claimed_items", about="Items that workers have claimed, counted up to 50,000 of all job types."),
     Metric(
         name="stalled_items",
@@ -78,12 +84,12 @@ METRICS = (
     ),
     Metric(
         name="unknown_items",
-        about="Items with an unknown outcome that nobody has closed, counted up to 30,000 of all job types.",
+        about="Items with an unknown outcome that nobody has closed.",
     ),
     Metric(name="unknown_age_seconds", about="How long the oldest unknown item has been unknown."),
     Metric(
         name="quarantined_items",
-        about="Items quarantined for an invalid payload, counted up to 30,000 of all job types.",
+        about="Items quarantined for an invalid payload.",
     ),
     Metric(name="quarantined_age_seconds", about="How long the oldest quarantined item has been in quarantine."),
     _of_all(

@@ -72,35 +72,47 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
     SELECT 'sweep_lag_seconds', NULL, '', coalesce(extract(epoch FROM clock - min(h.to_sweep_since)), 0) FROM held h
 $$;
 
--- Gauges of unknown or quarantined items by job type. Reads the 20,000 oldest items in the state plus the 10,000
--- newest, so that a new problem is visible behind any backlog.
+-- Gauges of unknown or quarantined items by job type. The age is that of the 20,000 oldest items in the state, or
+-- behind such a backlog, that of the job type's largest causes. A mirror's dead rows beyond its limit count too.
 CREATE OR REPLACE FUNCTION fencewatch.open_gauges(of_state text, clock timestamptz)
 RETURNS TABLE (metric text, job_type text, label text, number float8)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
-    WITH oldest AS MATERIALIZED (
-        SELECT o.job_type, count(*) AS items, min(o.updated_at) AS since, max(o.updated_at) AS until
-          FROM (SELECT i.job_type, i.updated_at
-                  FROM fencewatch.work_item i
-                 WHERE i.state = of_state AND i.state IN ('unknown', 'quarantined', 'failed_terminal') AND NOT i.closed
-                 ORDER BY i.updated_at, i.op_digest
-                 LIMIT 20000) o
-         GROUP BY o.job_type),
-    newest AS (
-        SELECT n.job_type, count(*) AS items, min(n.updated_at) AS since
-          FROM (SELECT i.job_type, i.updated_at
-                  FROM fencewatch.work_item i
-                 WHERE i.state = of_state AND i.state IN ('unknown', 'quarantined', 'failed_terminal') AND NOT i.closed
-                   AND i.updated_at > (SELECT max(o.until) FROM oldest o HAVING sum(o.items) = 20000)
-                 ORDER BY i.updated_at DESC, i.op_digest DESC
-                 LIMIT 10000) n
-         GROUP BY n.job_type),
-    found AS (
-        SELECT f.job_type, sum(f.items) AS items, extract(epoch FROM clock - min(f.since)) AS age
-          FROM (SELECT o.job_type, o.items, o.since FROM oldest o UNION ALL SELECT * FROM newest) f
-         GROUP BY f.job_type)
-    SELECT of_state || '_items', f.job_type, '', f.items FROM found f
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
+    SELECT of_state || '_items', c.job_type, '', sum(c.items)
+      FROM (SELECT w.job_type, w.items FROM fencewatch.waiting_count w WHERE w.state = of_state
+             UNION ALL
+            SELECT m.job_type, m.items FROM fencewatch.mirror_count m
+             WHERE (of_state, m.state, m.flaw) = ('unknown', 'dead', 'unlisted') AND m.job_type IS NOT NULL) c
+     GROUP BY c.job_type
+    HAVING sum(c.items) > 0
     UNION ALL
-    SELECT of_state || '_age_seconds', f.job_type, '', f.age FROM found f
+    SELECT of_state || '_age_seconds', o.job_type, '', extract(epoch FROM clock - min(o.updated_at))
+      FROM ((SELECT i.job_type, i.updated_at
+               FROM fencewatch.work_item i
+              WHERE i.state = of_state AND i.state IN ('unknown', 'quarantined', 'failed_terminal') AND NOT i.closed
+              ORDER BY i.updated_at, i.op_digest
+              LIMIT 20000)
+            UNION ALL
+            SELECT c.job_type, first.updated_at
+              FROM fencewatch.largest_causes(of_state, NULL) c
+             CROSS JOIN LATERAL (SELECT i.updated_at FROM fencewatch.work_item i
+                                  WHERE i.state NOT IN ('queued', 'claimed', 'succeeded') AND NOT i.closed
+                                    AND i.attempts >= 0 AND i.state = of_state AND i.job_type = c.job_type
+                                    AND CASE WHEN i.outcome_code IS NULL THEN '-' ELSE i.outcome_code END = c.because
+                                    AND i.fault = c.fault
+                                  ORDER BY i.updated_at
+                                  LIMIT 1) first) o
+     GROUP BY o.job_type
+$$;
+
+-- Gauges of retrying items by job type. A mirror's retrying rows beyond its limit count as lasting.
+CREATE OR REPLACE FUNCTION fencewatch.retrying_gauges()
+RETURNS TABLE (metric text, job_type text, label text, number float8)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT 'retrying_items', g.job_type, n.label, n.items
+      FROM fencewatch.retrying_work(NULL) g,
+           LATERAL (VALUES ('lasting', g.lasting), ('brief', g.items - g.lasting)) n (label, items)
+    UNION ALL
+    SELECT 'retrying_items', m.job_type, 'lasting', m.items FROM fencewatch.mirror_count m WHERE m.state = 'retrying'
 $$;
 
 -- Gauges of pending approvals, workers and health problems (features/alerting/notifications/health.sql).
@@ -218,6 +230,7 @@ BEGIN
             UNION ALL SELECT * FROM fencewatch.claim_gauges(least(clock, fencewatch.page_clock()))
             UNION ALL SELECT * FROM fencewatch.open_gauges('unknown', clock)
             UNION ALL SELECT * FROM fencewatch.open_gauges('quarantined', clock)
+            UNION ALL SELECT * FROM fencewatch.retrying_gauges()
             UNION ALL SELECT * FROM fencewatch.crew_gauges(clock)
             UNION ALL SELECT * FROM fencewatch.keeping_gauges(clock)) m
       LEFT JOIN fencewatch.job_type j ON j.name = m.job_type

@@ -72,7 +72,10 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
         HAVING sum(w.items) > 0
          UNION ALL
         SELECT s.tenant_digest, s.items, fencewatch.cause_hash('stalled', s.job_type, '-', '')
-          FROM fencewatch.sample_stalled(least(clock, fencewatch.page_clock())) s)
+          FROM fencewatch.sample_stalled(least(clock, fencewatch.page_clock())) s
+         UNION ALL
+        SELECT r.tenant_digest, r.items, fencewatch.cause_hash('retrying', r.job_type, '', r.kind)
+          FROM fencewatch.retrying_work(NULL) r)
     INSERT INTO fencewatch.cause_rollup AS r (minutes, bucket, tenant_digest, cause, items)
     SELECT s.minutes, date_bin(make_interval(mins => s.minutes), sampled_minute, 'epoch'), c.tenant_digest, c.cause,
            c.items

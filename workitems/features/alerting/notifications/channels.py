@@ -23,14 +23,14 @@ import apprise
 from fencewatch.workitems.conf.private_file import BadFile, named_entries, read_toml
 from fencewatch.workitems.features.alerting.notifications.lengths import fitting_title, room, shortened
 from fencewatch.workitems.features.alerting.notifications.pagers import close_by_alias, pager_of
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import RETRYING, State
 from fencewatch.workitems.text.invisible import visible
 
 KEY_RECORD = "key_record"  # a key record expires soon, after which no item of its job type is claimed
 ATTESTATION = "statement"  # an attestation about a job type expires soon
 STATES = (
     *(State.UNKNOWN.value, State.QUARANTINED.value, State.FAILED_TERMINAL.value),
-    *("stalled", "first_run", "second_person", KEY_RECORD, ATTESTATION),
+    *("stalled", RETRYING, "first_run", "second_person", KEY_RECORD, ATTESTATION),
 )
 CONNECT_SECONDS, READ_SECONDS = 4.0, 8.0
 DEADLINE_SECONDS = 20.0  # for all messages of a run, which are sent concurrently

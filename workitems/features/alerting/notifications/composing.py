@@ -33,6 +33,7 @@ PROBLEMS_IN_SUBJECT = 2
 ORDER = (
     "unknown",
     "stalled",
+    "retrying",
     "second_person",
     "quarantined",
     "first_run",

@@ -19,7 +19,7 @@ from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.queries.common.rows import duration_in_words
 from fencewatch.workitems.queries.common.scope import CAP
 from fencewatch.workitems.queries.work.double_effects import RUNBOOK, OpenDoubles
-from fencewatch.workitems.states import LEGACY, State
+from fencewatch.workitems.states import LEGACY, RETRYING, State
 from fencewatch.workitems.verbs import VERBS
 
 WORDS = {
@@ -27,6 +27,7 @@ WORDS = {
     "quarantined": "quarantined",
     "failed_terminal": "failed",
     "stalled": "stalled",
+    "retrying": "retrying",
     "second_person": "waiting for a second approver",
     "first_run": "waiting for approval",
     "key_record": "with an old key record",
@@ -82,6 +83,8 @@ class Line:
             return AttestationsLine(lines=(self,)).text
         age = duration_in_words((self.checked_at - self.oldest_at).total_seconds())
         when = f"in the last day, the first {age} ago" if self.state in _ENDED else f"waiting, the oldest for {age}"
+        if self.state == RETRYING:
+            when = f"failing again and again, the first for {age}"
         causes = ", ".join(f"{words} ({count:,})" for words, count in self.causes)
         digests = ", ".join(show(digest) for digest in self.oldest)
         reminder = "Reminder: " if self.is_reminder else ""
@@ -103,7 +106,7 @@ class Line:
             return ""
         if self.state in _PAGE:
             return at + _PAGE[self.state]
-        kind = {"stalled": "yes"} if self.state == "stalled" else {"state": self.state}
+        kind = {self.state: "yes"} if self.state in ("stalled", RETRYING) else {"state": self.state}
         order = {} if self.state in _ENDED else {"order": "oldest"}
         query = urlencode(kind | {"type": self.job_type} | order)
         return f"{at}work/?{query}"

@@ -40,7 +40,7 @@ from fencewatch.workitems.features.cluster import shards
 from fencewatch.workitems.queries.common.cause_labels import went_wrong
 from fencewatch.workitems.queries.common.scope import CAP
 from fencewatch.workitems.queries.work.double_effects import open_doubles
-from fencewatch.workitems.states import LEGACY, State, Target, next_owner
+from fencewatch.workitems.states import LEGACY, RETRYING, State, Target, next_owner
 from fencewatch.workitems.text.error_kinds import without_text
 
 ANSWER_SECONDS = 10.0
@@ -170,6 +170,8 @@ def _owner(
         return _NO_OWNER
     if state == "stalled":
         return "On-call" if is_mirror() else "On-call: a worker does not make progress"
+    if state == RETRYING:
+        return "On-call"
     if state == "second_person":
         return "Another user with this permission"
     if state == "first_run":

@@ -3,63 +3,52 @@
 -- during sending. If the notifier crashes then, the message may be sent twice, but is never lost.
 
 -- Return the items that have waited longest in a state, for one tenant or all (null). Beyond the cap the newest items
--- follow, so that new ones are seen behind any backlog. Closed items are omitted, and so are failed items older than a
--- day, since those never leave the state.
+-- follow, and the newest of each job type's largest causes, so that a backlog hides nothing. An item may then be
+-- returned twice. Closed items are omitted, and so are failed items older than a day, since those never leave the
+-- state. So are a mirror's quiet items, whose rows an earlier release had only counted.
 CREATE OR REPLACE FUNCTION fencewatch.waiting_sample(of_state text, of_tenant bytea)
 RETURNS TABLE (kind text, since timestamptz, digest bytea, because text, fault text)
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_sort = off SET jit = off AS $$
 DECLARE
     cap CONSTANT int := 10000;
     start timestamptz := CASE of_state WHEN 'failed_terminal' THEN clock_timestamp() - interval '1 day'
                                        ELSE '-infinity' END;
+    items CONSTANT text := $items$
+        SELECT i.job_type, i.updated_at, i.op_digest, coalesce(i.outcome_code, '-'), i.fault
+          FROM fencewatch.work_item i
+         WHERE i.state = $1 AND NOT i.closed AND i.updated_at > $3 AND ($2 IS NULL OR i.tenant_digest = $2)
+           AND (SELECT true FROM fencewatch.mirrored_row m WHERE m.item_id = i.item_id AND m.is_quiet) IS NULL $items$;
     found_rows bigint;
 BEGIN
-    IF of_tenant IS NULL THEN
-        RETURN QUERY
-        SELECT i.job_type, i.updated_at, i.op_digest, coalesce(i.outcome_code, '-'), i.fault
-          FROM fencewatch.work_item i
-         WHERE i.state = of_state
-           AND i.state IN ('unknown', 'quarantined', 'failed_terminal')
-           AND NOT i.closed
-           AND i.updated_at > start
-         ORDER BY i.updated_at, i.op_digest
-         LIMIT cap;
-        GET DIAGNOSTICS found_rows = ROW_COUNT;
-        RETURN QUERY
-        SELECT i.job_type, i.updated_at, i.op_digest, coalesce(i.outcome_code, '-'), i.fault
-          FROM fencewatch.work_item i
-         WHERE i.state = of_state
-           AND i.state IN ('unknown', 'quarantined', 'failed_terminal')
-           AND NOT i.closed
-           AND i.updated_at > start
-           AND found_rows = cap
-         ORDER BY i.updated_at DESC, i.op_digest DESC
-         LIMIT cap;
-    ELSE
-        RETURN QUERY
-        SELECT i.job_type, i.updated_at, i.op_digest, coalesce(i.outcome_code, '-'), i.fault
-          FROM fencewatch.work_item i
-         WHERE i.tenant_digest = of_tenant
-           AND i.state = of_state
-           AND i.state IN ('unknown', 'quarantined', 'failed_terminal')
-           AND NOT i.closed
-           AND i.updated_at > start
-         ORDER BY i.updated_at, i.op_digest
-         LIMIT cap;
-        GET DIAGNOSTICS found_rows = ROW_COUNT;
-        RETURN QUERY
-        SELECT i.job_type, i.updated_at, i.op_digest, coalesce(i.outcome_code, '-'), i.fault
-          FROM fencewatch.work_item i
-         WHERE i.tenant_digest = of_tenant
-           AND i.state = of_state
-           AND i.state IN ('unknown', 'quarantined', 'failed_terminal')
-           AND NOT i.closed
-           AND i.updated_at > start
-           AND found_rows = cap
-         ORDER BY i.updated_at DESC, i.op_digest DESC
-         LIMIT cap;
+    -- EXECUTE plans each statement for its values, and so finds the index for one tenant or for all. Sorting is off,
+    -- because the statistics may not know of a flood yet.
+    RETURN QUERY EXECUTE items || 'ORDER BY i.updated_at, i.op_digest LIMIT $4' USING of_state, of_tenant, start, cap;
+    GET DIAGNOSTICS found_rows = ROW_COUNT;
+    IF found_rows < cap THEN
+        RETURN;
     END IF;
+    RETURN QUERY EXECUTE items || 'ORDER BY i.updated_at DESC, i.op_digest DESC LIMIT $4'
+        USING of_state, of_tenant, start, cap;
+    RETURN QUERY EXECUTE format($causes$
+        SELECT n.* FROM fencewatch.largest_causes($1, $2) c
+         CROSS JOIN LATERAL (%s AND i.attempts >= 0 AND i.job_type = c.job_type AND i.fault = c.fault
+                                AND CASE WHEN i.outcome_code IS NULL THEN '-' ELSE i.outcome_code END = c.because
+                              ORDER BY i.updated_at DESC LIMIT 500) n$causes$, items)
+        USING of_state, of_tenant, start;
 END $$;
+
+-- Return up to 200 causes of the items in a state, for one tenant or all (null). Each job type's largest comes first.
+CREATE OR REPLACE FUNCTION fencewatch.largest_causes(of_state text, of_tenant bytea)
+RETURNS TABLE (job_type text, because text, fault text)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp ROWS 10 AS $$
+    SELECT c.job_type, c.because, c.fault
+      FROM fencewatch.waiting_count c
+     WHERE c.state = of_state AND (of_tenant IS NULL OR c.tenant_digest = of_tenant)
+     GROUP BY c.job_type, c.because, c.fault
+    HAVING sum(c.items) > 0
+     ORDER BY row_number() OVER (PARTITION BY c.job_type ORDER BY sum(c.items) DESC), sum(c.items) DESC
+     LIMIT 200
+$$;
 
 -- Return the oldest claims of each job type that have been stalled for at least a minute; most expired leases are taken
 -- over sooner. `since` is the earlier of the lease's expiry and the progress deadline, so it does not change when the
@@ -225,6 +214,19 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
       FROM seen s
       LEFT JOIN fencewatch.job_type j ON j.name = s.kind
      GROUP BY s.state, s.kind, j.name
+    UNION ALL
+    -- Items that keep failing. One or two failures are normal.
+    SELECT 'retrying', r.job_type, least(sum(r.items), 10001)::int, bool_or(r.is_cut), min(r.since), max(r.newest),
+           (array_agg(r.oldest ORDER BY r.since))[1:3],
+           jsonb_path_query_array(jsonb_agg(jsonb_build_array('', r.kind, r.items) ORDER BY r.items DESC), '$[0 to 1]'),
+           j.target, j.runbook, j.owner, j.producer_team, j.system_owner, (SELECT c.now FROM clock c)
+      FROM (SELECT g.job_type, g.kind, sum(g.lasting) AS items, bool_or(g.is_cut) AS is_cut, min(g.since) AS since,
+                   max(g.lasting_since) AS newest, (array_agg(g.oldest ORDER BY g.since))[1] AS oldest
+              FROM fencewatch.retrying_work(of_tenants) g
+             WHERE 'retrying' = ANY (of_states) AND g.lasting > 0
+             GROUP BY g.job_type, g.kind) r
+      LEFT JOIN fencewatch.job_type j ON j.name = r.job_type
+     GROUP BY r.job_type, j.name
     UNION ALL
     -- Key records that run out within four weeks or already have: `oldest_at` is that day. Each week before and after
     -- it counts as new, so that it is reported again.
@@ -436,7 +438,7 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON notice_channel, notice TO fencewatch_kee
 
 GRANT EXECUTE ON FUNCTION fencewatch.waiting_sample(text, bytea), fencewatch.stalled_sample(bytea[]),
     fencewatch.asked_sample(text[], bytea[]), fencewatch.first_of_batch(uuid, bytea[]),
-    fencewatch.ending_statements(text, date) TO fencewatch_keeping;
+    fencewatch.ending_statements(text, date), fencewatch.largest_causes, fencewatch.retrying_work TO fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION
     fencewatch.waiting_work(text[], bytea[]), fencewatch.ended_batches(bytea[]),
     fencewatch.open_notice(text, jsonb, timestamptz, int, int, text[]),

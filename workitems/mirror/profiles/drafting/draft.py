@@ -98,6 +98,7 @@ def _read(evidence: Evidence, lifecycle: Lifecycle) -> dict[str, str]:
         "unfinished": lifecycle.unfinished,
         "lease_expires_at": lifecycle.lease,
         "updated_at": _last_change(evidence),
+        "due_at": latest([one.time for one in evidence.having("due", "retry_due")]),
         **{key: str(evidence.fields.get(role, "")) for key, role in _AS_THEY_ARE.items()},
         "max_attempts": lifecycle.limit,
     }

@@ -19,6 +19,7 @@ _ABOUT = {
     "unfinished": "Scans read only these rows. An index with this condition makes them cheap.",
     "lease_expires_at": "After this time, a claimed row is stalled.",
     "updated_at": 'When the row last changed or fell due. The age of dead rows and "long due" rest on it.',
+    "due_at": "When a queued row may run. One that is due, and still not claimable after a quarter of an hour, is reported.",
     "tenant_id": "Users can be limited to tenants. This line can be added later, but not changed.",
     "fence": "A counter that each claim raises. Remove this line if a heartbeat changes it too.",
     "claim": "Tells one claim from the next. Remove this line if a heartbeat changes it too.",

@@ -1,0 +1,53 @@
+-- What a scan needs to decide which dead and retrying rows it lists (scanning/limits.py).
+
+-- Return, as a JSON array: when the table was first read; the job types; their prefixes, in the order of
+-- fencewatch.type_of_row; the undecided dead items and the retrying ones, by tenant and job type; and the tenants and
+-- job types whose old rows were brought in.
+CREATE OR REPLACE FUNCTION fencewatch.listing() RETURNS jsonb
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
+    SELECT jsonb_build_array(
+        date_part('epoch', a.first_read_at),
+        ARRAY(SELECT j.name FROM fencewatch.job_type j),
+        ARRAY(SELECT jsonb_build_array(j.name, j.operation_prefix, j.payload_ref_prefix)
+                FROM fencewatch.job_type j
+               WHERE j.operation_prefix || j.payload_ref_prefix IS NOT NULL
+               ORDER BY length(j.operation_prefix) + length(j.payload_ref_prefix) DESC, j.name COLLATE "C"),
+        ARRAY(SELECT jsonb_build_array(c.kind, t.tenant_id, c.job_type, c.items)
+                FROM (SELECT 'dead' AS kind, w.tenant_digest, w.job_type, sum(w.items) AS items
+                        FROM fencewatch.waiting_count w
+                       WHERE w.state = 'unknown' AND split_part(w.because, ':', 1) = 'gave_up'
+                       GROUP BY 2, 3
+                       UNION ALL
+                      SELECT 'retrying', w.tenant_digest, w.job_type, count(*)
+                        FROM fencewatch.work_item w
+                       WHERE w.failing_since IS NOT NULL
+                       GROUP BY 2, 3) c
+                JOIN fencewatch.tenant t USING (tenant_digest)),
+        ARRAY(SELECT jsonb_build_array(t.tenant_id, o.job_type)
+                FROM fencewatch.old_rows o JOIN fencewatch.tenant t USING (tenant_digest)
+               WHERE o.is_brought_in))
+      FROM fencewatch.attachment a
+$$;
+
+-- Do two things after a complete scan. Lower each write-off to the number of old rows that are left, unless row
+-- security may hide some, so that a write-off never covers rows that appear later. And if the scan has postponed no
+-- dead row, end the time after an upgrade in which newly listed dead rows notify nobody.
+CREATE OR REPLACE FUNCTION fencewatch.end_listing(has_postponed boolean) RETURNS void
+LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    UPDATE fencewatch.old_rows o SET written_off = n.items
+      FROM (SELECT w.tenant_digest, w.job_type, coalesce(sum(c.items), 0) AS items
+              FROM fencewatch.old_rows w
+              LEFT JOIN fencewatch.mirror_count c
+                ON (c.tenant_digest, c.job_type, c.flaw) = (w.tenant_digest, w.job_type, 'old')
+             GROUP BY w.tenant_digest, w.job_type) n
+     WHERE (o.tenant_digest, o.job_type) = (n.tenant_digest, n.job_type) AND o.written_off > n.items
+       AND NOT (SELECT a.hides_rows FROM fencewatch.attachment a);
+    UPDATE fencewatch.attachment a SET quiet_before_xid = NULL
+     WHERE a.quiet_before_xid IS NOT NULL AND NOT has_postponed
+$$;
+
+ALTER TABLE old_rows ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY owner_all ON old_rows TO fencewatch_owner USING (true) WITH CHECK (true);
+CREATE POLICY keeping_quiet ON mirrored_row FOR SELECT TO fencewatch_keeping USING (is_quiet);   -- for the notifier
+GRANT SELECT (item_id, is_quiet) ON mirrored_row TO fencewatch_keeping;
+GRANT EXECUTE ON FUNCTION fencewatch.listing, fencewatch.end_listing TO fencewatch_keeper;
