@@ -14,9 +14,9 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import httpx
 import psycopg
@@ -31,9 +31,12 @@ from tests.factories.plain_table import INDEX, KEY, TABLE
 
 HOME = FOLDER / "attach"
 FIRST_PAGE_SECONDS, DELAY_SECONDS, MEGABYTES, SLOWDOWN = 60, 30, 400, 0.05
-PARTS = ("memory", "batches", "scans")
+PARTS = ("memory", "batches", "scans", "failures")
+FAILURES, ROWS_BESIDE_FAILURES, PAGE_SECONDS = (10_000, 100_000), 1_000_000, 1
+PAGES = ("/", "/work/?dead=yes", "/work/?retrying=yes", "/causes/?retrying=yes&type=legacy&fault=gateway_1")
 ROUND_SECONDS, UNBROKEN_SECONDS, PATIENCE_SECONDS = 20, 40, 300
 PROBES, PROBE_EVERY_SECONDS = 12, 3.5
+CACHE_SECONDS = 3  # longer than the dashboard keeps a page's data
 POLL_SECONDS = 5  # of an open overview
 WORKERS, ITEMS_A_SECOND = 4, 200
 # One row in a hundred is stuck, and these are spread over the whole table. The claims have no attempts left, so
@@ -51,6 +54,13 @@ SELECT 'tenant-' || n %% 97, 'refund-' || n, sha256(n::text::bytea), 'payloads/'
        LATERAL (SELECT CASE state WHEN 'queued' THEN 0 WHEN 'claimed' THEN 5 WHEN 'unknown' THEN 5 ELSE 1 END,
                        CASE WHEN state IN ('claimed', 'unknown') THEN 'worker-1' END) t (tried, owner)
 """
+# As many dead as retrying rows, with five kinds of error each. The next attempts are a day away.
+FAILING = """
+INSERT INTO work_item
+SELECT 'tenant-' || n %% 97, state || '-' || n, sha256(n::text::bytea), 'payloads/' || n, state, 3, NULL,
+       CASE state WHEN 'retry' THEN now() + interval '1 day' END, 3, 5, 'gateway_' || n %% 5, now() - n * interval '10 ms'
+  FROM generate_series(1, %(rows)s) n, unnest('{failed_terminal,retry}'::text[]) state
+"""
 # Without it, each claim would read the whole table.
 FOR_CLAIMS = (
     "CREATE INDEX for_claims ON work_item (updated_at) WHERE state IN ('queued', 'claimed') AND attempts < max_attempts"
@@ -65,10 +75,11 @@ PROFILE = """
 table = "work_item"
 key = ["tenant_id", "operation_id"]
 [read]
-state = "CASE state WHEN 'failed_terminal' THEN 'dead' ELSE state END"
+state = "CASE state WHEN 'failed_terminal' THEN 'dead' WHEN 'retry' THEN 'queued' ELSE state END"
 claimable = "attempts < max_attempts AND (state = 'queued' OR state = 'claimed' AND lease_expires_at < now())"
 unfinished = "state <> 'succeeded'"
 lease_expires_at = "lease_expires_at"
+due_at = "CASE state WHEN 'retry' THEN lease_expires_at END"
 tenant_id = "tenant_id"
 operation_id = "operation_id"
 attempts = "attempts"
@@ -119,10 +130,13 @@ def main() -> int:
         parts = options.only or PARTS
         missed += attach_service.memory(server) if "memory" in parts else []
         missed += attach_service.batches(server) if "batches" in parts else []
-        if "scans" in parts:
-            with psycopg.connect(server.url(), autocommit=True) as superuser:
+        with psycopg.connect(server.url(), autocommit=True) as superuser:
+            superuser.execute("CREATE ROLE reader LOGIN PASSWORD 'reader'")
+            rounds = max(2, options.rounds)
+            if "scans" in parts:
                 _fill(superuser, rows=options.rows)
-                missed += _measure(server, superuser, rounds=max(2, options.rounds), has_profile=options.profile)
+                missed += _measure(server, superuser, rounds=rounds, has_profile=options.profile).missed
+            missed += _failures(server, superuser, rounds=rounds) if "failures" in parts else []
     finally:
         server.stop()
         servers.erase_postgres(folder=HOME / "source")
@@ -130,13 +144,34 @@ def main() -> int:
     return 1 if missed else 0
 
 
-def _fill(superuser: psycopg.Connection[Any], *, rows: int) -> None:
+class Measured(NamedTuple):
+    missed: list[str]
+    seconds: float  # until all rows are listed
+    megabytes: float
+
+
+def _failures(server: servers.Postgres, superuser: psycopg.Connection[Any], *, rounds: int) -> list[str]:
+    """Measure with few and with many dead and retrying rows. Returns the missed targets."""
+    found = []
+    for failing in FAILURES:
+        print(f"\n{failing:,} dead and {failing:,} retrying rows", flush=True)
+        _fill(superuser, rows=ROWS_BESIDE_FAILURES, failing=failing)
+        found.append(_measure(server, superuser, rounds=rounds, has_profile=True, pages=PAGES))
+    (few, many), more_rows = found, FAILURES[1] / FAILURES[0]
+    growth = {"time": many.seconds / few.seconds, "memory": many.megabytes / few.megabytes}
+    print("".join(f"\n  {name} grows {times:.1f} times (limit {more_rows:.0f})" for name, times in growth.items()))
+    missed = [f"{rows:,} failures: {name}" for rows, one in zip(FAILURES, found, strict=True) for name in one.missed]
+    return missed + [f"growth of {name}" for name, times in growth.items() if times > more_rows]
+
+
+def _fill(superuser: psycopg.Connection[Any], *, rows: int, failing: int = 0) -> None:
     superuser.execute(f"DROP TABLE IF EXISTS work_item; {TABLE}")
     superuser.execute(FILL, {"rows": rows})
+    superuser.execute(FAILING, {"rows": failing})
     superuser.execute("SET maintenance_work_mem = '1GB'")
     for statement in (KEY, FOR_CLAIMS, INDEX, "VACUUM ANALYZE work_item", "CHECKPOINT"):
         superuser.execute(statement)
-    superuser.execute("CREATE ROLE reader LOGIN PASSWORD 'reader'; GRANT SELECT, UPDATE ON work_item TO reader")
+    superuser.execute("GRANT SELECT, UPDATE ON work_item TO reader")
     superuser.execute("ALTER ROLE reader SET log_min_duration_statement = 0")
     superuser.execute("ALTER ROLE reader SET log_parameter_max_length = 0")
     (HOME / "item.sql").write_text(ONE_ITEM)
@@ -145,12 +180,18 @@ def _fill(superuser: psycopg.Connection[Any], *, rows: int) -> None:
 
 
 def _measure(
-    server: servers.Postgres, superuser: psycopg.Connection[Any], *, rounds: int, has_profile: bool
-) -> list[str]:
+    server: servers.Postgres,
+    superuser: psycopg.Connection[Any],
+    *,
+    rounds: int,
+    has_profile: bool,
+    pages: Sequence[str] = ("/",),
+) -> Measured:
     with contextlib.closing(Dashboard(server, has_profile=has_profile)) as dashboard:
-        with _workers(server, "--rate", str(ITEMS_A_SECOND), "--time", str(PATIENCE_SECONDS)), dashboard.sampled():
+        with _workers(server, "--rate", str(ITEMS_A_SECOND), "--time", str(3 * PATIENCE_SECONDS)), dashboard.sampled():
             first, whole = dashboard.start()
             delays = _delays(dashboard, superuser)
+            page_seconds = {path: dashboard.page_seconds(path) for path in pages}
         before = dashboard.processor_seconds()
         with dashboard.sampled():
             busy, longest = _statements(server, lambda: _speed(server, dashboard, seconds=UNBROKEN_SECONDS))
@@ -172,7 +213,11 @@ def _measure(
     print(
         f"\n  first page             {first:.0f} s (limit {FIRST_PAGE_SECONDS}); the whole table after {whole:.0f} s\n"
         f"  a newly stuck row      {max(delays):.0f} s at most (limit {DELAY_SECONDS}); median {statistics.median(delays):.0f} s\n"
-        f"  most memory            {megabytes:.0f} MB (limit {MEGABYTES})\n"
+        + "".join(
+            f"  a page                 {took * 1000:.0f} ms (limit {PAGE_SECONDS} s): {path}\n"
+            for path, took in page_seconds.items()
+        )
+        + f"  most memory            {megabytes:.0f} MB (limit {MEGABYTES})\n"
         f"  items a second         {statistics.mean(speeds[False]):,.0f} without Fencewatch,"
         f" {statistics.mean(speeds[True]):,.0f} with it\n"
         f"  slowdown               {slowdown:.1%} (limit {SLOWDOWN:.0%}); standard error {error:.1%}\n"
@@ -183,10 +228,11 @@ def _measure(
     over = {
         "first page": first > FIRST_PAGE_SECONDS,
         "a newly stuck row": max(delays) > DELAY_SECONDS,
+        "pages": max(page_seconds.values()) > PAGE_SECONDS,
         "memory": megabytes > MEGABYTES,
         "slowdown": slowdown > SLOWDOWN,
     }
-    return [name for name, is_over in over.items() if is_over]
+    return Measured([name for name, is_over in over.items() if is_over], whole, megabytes)
 
 
 def _delays(dashboard: "Dashboard", superuser: psycopg.Connection[Any]) -> list[float]:
@@ -285,7 +331,16 @@ class Dashboard:
         (token,) = [value for name, value in self._client.cookies.items() if "csrf" in name]
         self._client.post("/sign-in/", data=form | {"csrfmiddlewaretoken": token}).raise_for_status()
         first = self._await(lambda: "stalled=yes&amp;type=legacy" in self.overview())
-        return first, self._await(lambda: self._client.get("/health/").is_success)
+        self._await(lambda: self._client.get("/health/").is_success)
+        return first, self._await(lambda: "not listed yet" not in self._client.get("/unlisted/").text, every=1)
+
+    def page_seconds(self, path: str) -> float:
+        """The median of five requests, so far apart that no cache answers them."""
+        took = []
+        for _ in range(5):
+            time.sleep(CACHE_SECONDS)
+            took.append(self._client.get(path).raise_for_status().elapsed.total_seconds())
+        return statistics.median(took)
 
     def overview(self) -> str:
         return self._client.get("/").raise_for_status().text
