@@ -11,6 +11,7 @@ from fencewatch.workitems.protocol import Verb
 from fencewatch.workitems.queries.common.scope import Filters
 from fencewatch.workitems.queries.overview.overview import Overview, overview
 from fencewatch.workitems.queries.work.lists import read_items
+from tests.factories.actions import act_on
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, row, write_all
 from tests.factories.people import add_person, signed_in
 from tests.factories.readers import EVERYBODY, NORTH, reading_as
@@ -73,6 +74,28 @@ def test_a_claim_that_spent_no_attempt_is_a_failure_only_if_a_dependency_is_down
     assert causes() == []
     write_all(Verb.RELEASE, [claim(superuser)], away="payloads")
     assert causes() == [("retrying", "the payload store did not answer", 1, 0)]
+
+
+def test_an_attempt_without_an_error_does_not_get_the_kind_of_an_earlier_one(north: str, superuser: Any) -> None:
+    fail(superuser)
+    protocol.release(claim(superuser))
+    assert (row(north)["failed_with"], len(causes())) == ("-", 1)
+
+
+def test_waiting_for_a_provider_is_no_failure(people: tuple[str, str], superuser: Any) -> None:
+    add_job_type(JOB, target="C", max_attempts=5)
+    enqueue(people[0], job_type=JOB)
+    write_all(Verb.DEFER, [claim(superuser)], outcome_code="away:rate_limited")
+    assert (row(people[0])["state"], causes()) == ("queued", [])
+    fail(superuser)
+    assert len(causes()) == 1
+    write_all(Verb.DEFER, [claim(superuser)], outcome_code="pending")
+    assert (row(people[0])["state"], causes()) == ("queued", [])
+
+
+def test_taking_an_item_from_its_worker_is_no_failure(north: str, superuser: Any) -> None:
+    assert act_on(add_person("olga", north), "revoke", claim(superuser)).outcome == "applied"
+    assert (row(north)["state"], causes()) == ("queued", [])
 
 
 def test_another_tenants_retrying_items_are_not_counted_even_if_the_query_names_none(

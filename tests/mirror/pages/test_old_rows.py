@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 from django.test import Client
 
+from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.mirror.scanning import reader
 from tests.factories.people import add_person, signed_in
 from tests.fixtures.attach_folder import WHY, words
@@ -71,12 +72,13 @@ def test_old_rows_are_written_off_or_brought_in_by_job_type_without_a_write(atta
 def test_an_operator_decides_only_about_the_old_rows_of_their_own_tenant(attached: Attached) -> None:
     sue = attached.person("sue", "south")
     assert "charge" not in attached.text("/unlisted/", sue)
+    add_membership(user_id=attached.people["sue"].pk, tenant_id="north", role="viewer")
     fields = form(sue, "email")
     viewer = signed_in(add_person("vic", "south", role="viewer"))
-    assert form(viewer, "email") == {}
+    assert (form(viewer, "email"), fields["write_off"]) == ({}, "4")
     assert send(sue, "write_off", fields | {"write_off": "999"}).status_code == 303
     assert entries(attached) == [("write_off", "applied", "south", {"of": "email", "rows": 4})]
-    assert ("All clear" in attached.text("/", sue), "32 jobs failed long before" in attached.text()) == (True, True)
+    assert ("All clear" in attached.text("/", viewer), "32 jobs failed long before" in attached.text()) == (True, True)
 
 
 def test_a_write_off_covers_only_the_rows_that_the_user_saw(attached: Attached, team: Team) -> None:
@@ -85,6 +87,7 @@ def test_a_write_off_covers_only_the_rows_that_the_user_saw(attached: Attached, 
     attached.scan()
     answer = send(attached.ada, "write_off", stale)
     assert (answer.status_code, "more were found" in words(answer), escape(WHY) in answer.text) == (409, True, True)
+    assert [entry[:3] for entry in entries(attached)] == [("write_off", "changed", None)]
 
     assert send(attached.ada, "write_off", form(attached.ada, "charge")).status_code == 303
     team.run("DELETE FROM jobs")
@@ -92,6 +95,20 @@ def test_a_write_off_covers_only_the_rows_that_the_user_saw(attached: Attached, 
     add(team, "failed", of="charge", ago=LONG_AGO)
     attached.scan()
     assert "1 job failed long before" in attached.text()
+
+
+def test_rows_that_a_colleague_has_decided_about_get_no_second_entry(attached: Attached) -> None:
+    def decided_in() -> list[tuple[str, str]]:
+        return [(verb, tenant) for verb, outcome, tenant, _ in entries(attached) if outcome == "applied"]
+
+    sue = attached.person("sue", "south")
+    assert send(sue, "bring_in", form(sue, "email")).status_code == 303
+    stale = form(attached.ada, "email")
+    assert send(attached.ada, "write_off", form(attached.ada, "email")).status_code == 303
+    assert send(attached.ada, "write_off", stale).status_code == 409
+    assert decided_in() == [("write_off", "north"), ("bring_in", "south")]
+    assert send(attached.ada, "bring_in", form(attached.ada, "email")).status_code == 303
+    assert decided_in() == [("write_off", "north"), ("bring_in", "north"), ("bring_in", "south")]
 
 
 def test_watch_counts_old_rows_and_says_where_to_decide(team: Team, watch, watch_pages) -> None:
