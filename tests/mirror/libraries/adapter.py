@@ -224,9 +224,9 @@ class Adapter(ABC):
         self.wait_for_end(job)
         return [job]
 
-    def hold_back(self) -> str:
-        """Return a due job that the library does not hand to a worker, unless it `lacks` that."""
-        raise NotImplementedError
+    def hold_back(self) -> list[str]:
+        """Return a due job for each way in which the library keeps one from its workers, such as a lock."""
+        return []
 
     def wait_for_end(self, *jobs: str) -> None:
         """Wait until these jobs are neither running nor due."""

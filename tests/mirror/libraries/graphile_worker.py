@@ -50,7 +50,7 @@ class GraphileWorker(Adapter):
 
     def hold_back(self):
         self.freeze_worker(self.enqueue(queueName="ledger")).kill()
-        return self.enqueue(queueName="ledger")
+        return [self.enqueue(queueName="ledger")]
 
     def enqueue(self, payload=None, *, later=False, retries=False, **options):
         now = datetime.datetime.now(datetime.UTC)

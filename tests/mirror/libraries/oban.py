@@ -55,7 +55,7 @@ class Oban(Adapter):
         """Oban Pro suspends a job in this way until the jobs before it in a workflow have ended."""
         job = self.enqueue()
         self.team.run(f"UPDATE oban_jobs SET state = 'suspended' WHERE id = {job}")
-        return job
+        return [job]
 
     def enqueue(self, payload=None, *, later=False, retries=False, key=None):
         """A `key` is stored as Oban Pro stores a unique job's."""

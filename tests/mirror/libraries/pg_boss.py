@@ -46,7 +46,7 @@ class PgBoss(Adapter):
         assert self.call("fetch", "one-at-a-time")
         job = self.enqueue(to="one-at-a-time")
         assert not self.call("fetch", "one-at-a-time")
-        return job
+        return [job]
 
     def enqueue(self, payload=None, *, later=False, retries=False, to="pay", **options):
         usual = {"retryLimit": 2, "retryDelay": DAY} if retries else {"retryLimit": 0}

@@ -21,7 +21,7 @@ class Procrastinate(Adapter):
 
     def hold_back(self):
         self.enqueue(later=True, lock="ledger")
-        return self.enqueue(lock="ledger")
+        return [self.enqueue(lock="ledger")]
 
     def enqueue(self, payload=None, *, later=False, retries=False, task="pay", priority=0, lock=None, once=None):
         """`once` is the job's queueing lock."""

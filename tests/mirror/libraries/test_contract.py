@@ -308,7 +308,8 @@ def test_the_redrive_of_a_job_that_its_queue_gave_up_on_asks_whether_it_still_ru
 def test_held_back_and_unreadable_jobs_are_counted_and_stop_no_start(adapter, team, tmp_path, attach) -> None:
     with adapter.installed(team, tmp_path) as queue:
         grant_as_printed(team, queue.schema)
-        held = [] if "holding back" in queue.lacks else [queue.hold_back()]
+        held = queue.hold_back()
+        assert len(held) == (0 if "holding back" in queue.lacks else 1)
         queue.let_pass("16 minutes")
         payload, tenant = queue.unreadable
         bad, good = queue.enqueue(payload, later=True), queue.enqueue(FAILS | {"shop": "7"})
