@@ -4,7 +4,6 @@ from dataclasses import dataclass
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all
-from fencewatch.workitems.identifiers import full, show
 
 
 @dataclass(frozen=True)
@@ -15,16 +14,6 @@ class UnreadableItem:
     tenant_digest: bytes
     job_type: str
     cause: str
-
-    @property
-    def full(self) -> str:
-        """The item's full digest, as in the URL of its page."""
-        return full(self.digest)
-
-    @property
-    def short(self) -> str:
-        """The item's digest, as lists show it."""
-        return show(self.digest)
 
 
 def unreadable_items(*, most: int, item: bytes | None = None) -> list[UnreadableItem]:
