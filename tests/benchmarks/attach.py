@@ -338,7 +338,7 @@ class Dashboard:
         """The median of five requests, so far apart that no cache answers them."""
         took = []
         for _ in range(5):
-            time.sleep(CACHE_SECONDS)
+            time.sleep(CACHE_SECONDS)  # the dashboard's cache must expire, or the request would measure no query
             took.append(self._client.get(path).raise_for_status().elapsed.total_seconds())
         return statistics.median(took)
 

@@ -57,7 +57,7 @@ def test_a_rescue_by_procrastinate_is_counted_and_its_retry_during_a_last_lookup
         (folder.path / "job-types.toml").write_text(LOOKUP)
         running = folder.attach("--url", team.url, "--user=ada", "--user=ben", "--job-types=job-types.toml")
         ada, ben, page = running.user("ada"), running.user("ben"), folder.page(dead)
-        # A form from the moment in which the lookup ends may have the item's earlier version, and is then refused.
+        # The lookup's end raises the item's version, so a form that is loaded just then is refused as stale.
         wait_until(
             lambda: (form := ada.form(page, "redrive")) and ada.send(form).status_code == 303,
             what="the lookup says that it did not happen, and the redrive is requested",

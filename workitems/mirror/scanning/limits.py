@@ -36,7 +36,7 @@ class Prefixes(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True)
 class Listing:
-    """What the mirror has at the start of a scan."""
+    """The mirror's job types and its counts of listed rows, read before a scan to apply the limits."""
 
     first_read_at: float = 0.0  # in Unix seconds
     job_types: Collection[str] = ()
@@ -96,7 +96,7 @@ class Groups:
 
 
 class Admission:
-    """One scan's decisions about the rows that the mirror lacks."""
+    """Applies the limits during one scan: admits a new row to the mirror if there is room, and otherwise counts it."""
 
     def __init__(self, listing: Listing, limits: Mapping[str, int], groups: Groups) -> None:
         self.groups, self._brought_in = groups, listing.brought_in

@@ -18,10 +18,10 @@ _BY_PLACE = {"enable_seqscan": "off"}
 
 
 class Place(NamedTuple):
-    """What can be read of any row, because no expression of the profile is involved."""
+    """A row's ctid, version hash, key and size. Reading them evaluates no expression of the profile, so it cannot fail."""
 
     ctid: str  # empty in a view
-    mark: int
+    mark: int  # see `mark_of`
     key: list[str]  # the values of `Table.found_by`
     stored_bytes: int
 
