@@ -9,6 +9,7 @@ from typing import Any
 import psycopg
 
 from tests.fixtures.cluster import ADDRESS, Cluster
+from tests.fixtures.processes import wait_until
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,6 +32,12 @@ class Team:
             " (SELECT (%(state)s <> 'queued')::int, %(state)s IN ('claimed', 'unknown')) s (tried, leased)",
             {"tenant": tenant, "name": name or state, "state": state, "rows": rows, "lease": lease},
         )
+
+    def await_older_transactions(self) -> None:
+        """Wait for other tests' transactions on this server. While one is open, scans read all newer rows in full."""
+        ((now,),) = self.run("SELECT pg_current_xact_id()::text")
+        is_oldest = f"SELECT pg_snapshot_xmin(pg_current_snapshot()) > '{now}'"
+        wait_until(lambda: self.run(is_oldest).fetchone()[0], what="older transactions end")
 
 
 @contextmanager

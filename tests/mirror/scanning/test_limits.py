@@ -77,6 +77,25 @@ def test_a_scan_postpones_a_flood_and_lists_the_rows_behind_it(team: Team, attac
     assert seen == [({EMAILS: rows, CHARGES: 5}, 100 - rows) for rows in (40, 80, 100)]
 
 
+@pytest.mark.parametrize("status", ["failed", "waits"])
+def test_a_scan_reads_only_those_postponed_rows_that_it_lists(team: Team, attach, monkeypatch, status: str) -> None:
+    monkeypatch.setattr(limits, "OF_ONE_SCAN", 40)
+    monkeypatch.setattr(reader, "MANY", 10)
+    attached = SHOP.attached(team, attach, scans=False)
+    add(team, status, 100)
+    team.await_older_transactions()
+    attached.scan()
+    read, passed, seen = reader.Reader.read, [], []
+    monkeypatch.setattr(
+        reader.Reader, "read", lambda *given: (passed.extend(one.passed) or one for one in read(*given))
+    )
+    for _ in range(3):
+        passed.clear()
+        attached.scan()
+        seen.append((100 - len(passed), len(attached.items()), sum(left_out(attached).values())))
+    assert seen == [(40, 80, 20), (20, 100, 0), (0, 100, 0)]
+
+
 def test_listed_rows_that_change_at_the_limit_are_not_counted_twice(team: Team, attach) -> None:
     attached = SHOP.attached(team, attach, limits=SMALL, scans=False)
     add(team, "failed", 50)

@@ -198,6 +198,32 @@ def test_scans_that_pass_over_unchanged_stuck_rows_miss_no_change(team: Team, wa
         assert set(watched.ours.execute(rows)) == set(team.run(rows)), change
 
 
+def test_a_claim_that_stalls_between_the_two_queries_of_a_slice_is_listed(
+    team: Team, source: Source, monkeypatch
+) -> None:
+    monkeypatch.setattr(reader, "MANY", 10)
+    team.add("unknown", 20)
+    team.add("claimed")
+    team.run("CREATE TABLE lease AS SELECT now() + interval '1 hour' AS ends_at")
+    team.await_older_transactions()
+    read = {"state": "state", "tenant_id": "tenant_id", "claimable": "false", "unfinished": "true"}
+    read |= {"lease_expires_at": "(SELECT ends_at FROM lease)"}
+    table = inspect(source, Profile(table="work_item", key=("tenant_id", "operation_id"), read=read))
+    same, query = Reader(source), source.read
+    list(same.read(Scan(table=table)))
+
+    def then_stall(statement: str, *rest: Any) -> list[Any]:
+        rows = query(statement, *rest)
+        if "fencewatch_met" in statement:
+            team.run("UPDATE lease SET ends_at = now() - interval '1 hour'")
+        return rows
+
+    monkeypatch.setattr(source, "read", then_stall)
+    scan = Scan(table=table)
+    keys = {key for listed in same.read(scan) for key in listed.without(set())}
+    assert (bool(scan.known), len(keys), ("acme", "claimed-1") in keys, same.admission.left_out) == (True, 21, True, [])
+
+
 def test_few_rows_are_listed_of_a_long_queue_that_turns_over_between_scans(team: Team, watch, monkeypatch) -> None:
     monkeypatch.setattr(reader, "FEW_QUEUED", 2)
     team.add("queued", 8)

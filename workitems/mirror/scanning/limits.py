@@ -1,7 +1,8 @@
 """Decides which dead and retrying rows a scan lists, and counts the others by tenant and job type."""
 
+import copy
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -114,13 +115,16 @@ class Admission:
 
     def admit(self, entry: Entry) -> bool:
         """Give a row a place and return True, or else count it."""
-        if not self.admits(entry[1]):
-            self.leave_out([entry])
-            return False
-        if group := self.groups.by_number.get(entry[1]):
-            self._of_mirror[group.kind].take(group.pair)
-            self._of_scan[group.kind].take(group.pair)
-        return True
+        if self._take_place(entry[1]):
+            return True
+        self.leave_out([entry])
+        return False
+
+    def would_admit(self, entries: Iterable[Entry]) -> list[bool]:
+        """Return for each row whether it would get a place, if the rows came in this order. No place is taken."""
+        trial = copy.copy(self)
+        trial._of_mirror, trial._of_scan = copy.deepcopy((self._of_mirror, self._of_scan))
+        return [trial._take_place(number) for _, number, _ in entries]
 
     def leave_out(self, entries: Collection[Entry]) -> None:
         """Count rows that are not listed."""
@@ -146,6 +150,14 @@ class Admission:
     def has_postponed_dead(self) -> bool:
         """True if dead rows were left to the next scan, although the mirror has room for them."""
         return any(group.kind == DEAD and self._has_place(group) for group, _, _ in self.left_out)
+
+    def _take_place(self, number: int) -> bool:
+        if not self.admits(number):
+            return False
+        if group := self.groups.by_number.get(number):
+            self._of_mirror[group.kind].take(group.pair)
+            self._of_scan[group.kind].take(group.pair)
+        return True
 
     def _has_place(self, group: Limited) -> bool:
         return not self._stays_out(group) and self._of_mirror[group.kind].has_place(group.pair)

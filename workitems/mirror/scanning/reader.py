@@ -14,7 +14,7 @@ import psycopg
 
 from fencewatch.workitems.mirror.scanning.limits import ALWAYS_LISTED, LIMITS, Admission, Groups, Listing
 from fencewatch.workitems.mirror.scanning.scan import RANKS, Group, Known, Ranked, Scan, slice_query
-from fencewatch.workitems.mirror.scanning.stamps import Entry
+from fencewatch.workitems.mirror.scanning.stamps import Entry, as_numbers
 from fencewatch.workitems.mirror.scanning.unreadable import UnreadableRows
 from fencewatch.workitems.mirror.table import row_errors, sql_text
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, is_of_rows
@@ -65,6 +65,20 @@ class Slice(NamedTuple):
     settings: Mapping[str, str] = {}
     last_of: int | None = None  # the number of rows that a slice along an index has if it is full
     uses_index: bool = False
+
+
+class Found(NamedTuple):
+    """What one run of a slice's query has returned."""
+
+    counts: Any
+    firsts: Any
+    last: list[str] | None
+    stamps_of_passed: bytes
+    passed: list[Entry]
+    absent: list[Entry]  # those of `passed` that the mirror lacks
+    stamps_of_read: bytes
+    read: list[Entry]
+    columns: list[list[str] | None]  # of the keys of the rows in `read`
 
 
 class Reader:
@@ -239,26 +253,41 @@ class Reader:
                 scan.cut.add(state)
 
     def _ask(self, scan: Scan, part: Slice) -> tuple[Any, Any, list[str] | None, Listed]:
-        """Run a slice's query. If it has passed over a row that is to be listed, run it again to read each row."""
+        """Run a slice's query. If it has passed over rows that are to be listed, run it again to read those too."""
+        found = self._query(scan, part, scan.known)
+        if scan.known and (wanted := self._wanted(scan, found)):
+            found = self._query(scan, part, scan.known._replace(wanted=wanted))
+        if any(number == ALWAYS_LISTED for _, number, _ in found.absent):  # a lease has ended between the two queries
+            found = self._query(scan, part, None)
+        self.admission.leave_out(found.absent)
+        if scan.known and scan.stamps is not scan.known.stamps:
+            scan.stamps.add(found.stamps_of_passed, found.passed)
+        scan.stamps.add(found.stamps_of_read, found.read)
+        scan.tracked += len(found.passed) + len(found.read)
+        is_listed = [entry[0] in scan.mirrored or self._admit(entry) for entry in found.read]
+        versions = [version for version, _, _ in itertools.compress(found.read, is_listed)]
+        columns = [list(itertools.compress(column or (), is_listed)) for column in found.columns]
+        listed = Listed(versions, columns, [version for version, _, _ in found.passed])
+        return found.counts, found.firsts, found.last, listed
+
+    def _query(self, scan: Scan, part: Slice, known: Known | None) -> Found:
         chosen = f"{self.unreadable.unfinished(scan.table, uses_index=part.uses_index)} {part.rest}"
-        for known in (scan.known, None):
-            statement = slice_query(scan, chosen, self._limits, last_of=part.last_of, known=known)
-            ((counts, firsts, last, of_passed, of_read, versions, groups, *columns),) = self._source.read(
-                statement, part.values, {**part.settings, **scan.table.settings}
-            )
-            passed = known.stamps.find(of_passed) if known else []
-            absent = [entry for entry in passed if entry[0] not in scan.mirrored]
-            if not any(map(self.admission.admits, {number for _, number, _ in absent})):
-                break
-        self.admission.leave_out(absent)
-        if known and scan.stamps is not known.stamps:
-            scan.stamps.add(of_passed, passed)
+        statement = slice_query(scan, chosen, self._limits, last_of=part.last_of, known=known)
+        ((counts, firsts, last, of_passed, of_read, versions, groups, *columns),) = self._source.read(
+            statement, part.values, {**part.settings, **scan.table.settings}
+        )
+        passed = known.stamps.find(of_passed) if known else []
+        absent = [entry for entry in passed if entry[0] not in scan.mirrored]
         read = list(map(self._entry, versions or (), groups or ()))
-        scan.stamps.add(of_read, read)
-        scan.tracked += len(passed) + len(read)
-        is_listed = [entry[0] in scan.mirrored or self._admit(entry) for entry in read]
-        versions, *columns = (list(itertools.compress(column or (), is_listed)) for column in (versions, *columns))
-        return counts, firsts, last, Listed(versions, columns, [version for version, _, _ in passed])
+        return Found(counts, firsts, last, of_passed or b"", passed, absent, of_read or b"", read, columns)
+
+    def _wanted(self, scan: Scan, found: Found) -> list[int]:
+        """Return the stamps of the rows that were passed over, that the mirror lacks, and for which it has room."""
+        if not any(map(self.admission.admits, {number for _, number, _ in found.absent})):
+            return []
+        is_absent = (version not in scan.mirrored for version, _, _ in found.passed)
+        stamps = itertools.compress(as_numbers(found.stamps_of_passed), is_absent)
+        return list(itertools.compress(stamps, self.admission.would_admit(found.absent)))
 
     def _entry(self, version: int, group: list[Any] | None) -> Entry:
         if group is None:

@@ -1,9 +1,10 @@
 """The state of one scan of the team's table, and the query that counts and lists the rows of its next slice."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from fencewatch.workitems.db.statements import array_text
 from fencewatch.workitems.mirror.scanning.limits import MOST_JOB_TYPES, OLD_SECONDS, Groups, Listing
 from fencewatch.workitems.mirror.scanning.stamps import Stamped
 from fencewatch.workitems.mirror.table.rows import MOST_TENANT_BYTES, has_identity
@@ -56,6 +57,7 @@ class Known(NamedTuple):
     stamps: Stamped
     groups: Groups
     tracked: int
+    wanted: Sequence[int] = ()  # the stamps of rows that are read although they are unchanged
 
 
 @dataclass(kw_only=True)
@@ -161,13 +163,17 @@ CASE ({table.profile.state})::text
      WHEN 'claimed' THEN CASE WHEN ({read.get("lease_expires_at", "NULL")}) < now() THEN 'claimed' END
      WHEN 'queued' THEN CASE WHEN ({read.get("due_at", "NULL")}) > now() AND {table.was_tried} THEN 'queued' END
 END END"""
+    unless_wanted = "state"
+    if known.wanted:  # PostgreSQL hashes a constant array for = ANY, whatever its work_mem
+        is_wanted = f"coalesce({_STAMP}, 0) = ANY ('{array_text(known.wanted)}'::bigint[])"
+        unless_wanted = f"CASE WHEN {is_wanted} THEN NULL ELSE state END"
     return f"""fencewatch_met AS MATERIALIZED (
     SELECT tenant_id, part, state, count(*) AS passed, max(last) AS last,
            array_agg(place) FILTER (WHERE state IS NULL) AS places,
            string_agg(int8send(coalesce({_STAMP}, 0)), '') FILTER (WHERE state IS NOT NULL) AS stamps
-      FROM (SELECT tenant_id, part, state, place, xid, {last} AS last
+      FROM (SELECT tenant_id, part, {unless_wanted} AS state, place, xid, {last} AS last
               FROM (SELECT {table.values["tenant_id"]} AS tenant_id, t.tableoid AS part, {state} AS state,
-                           t.ctid AS place, t.xmin AS xid, {keys_of_slice} OFFSET 0) r) n
+                           t.ctid AS place, t.xmin AS xid, {keys_of_slice} OFFSET 0) r {"OFFSET 0" if known.wanted else ""}) n
      GROUP BY 1, 2, 3),"""
 
 

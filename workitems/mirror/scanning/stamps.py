@@ -13,6 +13,11 @@ _ENTRY = struct.Struct("=qII")
 _SIZE = _STAMP_BYTES + _ENTRY.size
 
 
+def as_numbers(stamps: bytes) -> list[int]:
+    """Return the bigints of which int8send has made `stamps`."""
+    return [stamp for (stamp,) in struct.iter_unpack(">q", stamps)]
+
+
 class Stamped:
     """A map from stamps to entries, in packed buckets, because a dict would take seven times the memory.
 
