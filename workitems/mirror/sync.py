@@ -229,7 +229,7 @@ class Sync:
             ranked = [row for row in rows if row.state in scan.cut and failing_since(scan.table, row) is None]
             beyond = {(row.tenant_id, row.operation_id) for row in ranked if not row.is_shared}
             unlisted += [item for item in items if (item.tenant_id, item.operation_id) in beyond and not item.is_kept]
-        self._reader.take_back(versions)
+        self._reader.admission.take_back(versions)
         mirror.drop_passed(unlisted)
 
     def _take(

@@ -1,6 +1,8 @@
 """Decides which dead and retrying rows a scan lists, and counts the others by tenant and job type."""
 
 import copy
+import itertools
+from array import array
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -22,7 +24,7 @@ RESERVE = 0.2  # beyond a limit, as a share of it
 FEW = 20  # so many rows of a job type in a tenant are listed in any case
 MOST_JOB_TYPES = 500  # as in fencewatch.admit_mirrored_types
 OLD_SECONDS = 7 * 24 * 3600  # a row that died this long before the table was first read is old
-ALWAYS_LISTED = 0  # the group number of claimed, unknown and quarantined rows
+ALWAYS_LISTED = 0  # the group number of claimed, unknown and quarantined rows, and of any row that has an item
 
 type Pair = tuple[str, str]  # a tenant and a job type
 
@@ -73,6 +75,10 @@ class Room:
         self._listed[pair] += 1
         self._total += 1
 
+    def copy(self) -> "Room":
+        """Return a room with the same rows."""
+        return Room(self._limit, self._listed)
+
 
 class Groups:
     """Numbers the groups of rows, for as long as scans remember rows by those numbers."""
@@ -105,6 +111,7 @@ class Admission:
         self._of_scan = {kind: Room(OF_ONE_SCAN, {}) for kind in (DEAD, RETRYING)}
         self._counts = Counter[int]()  # of the rows that are left out, by group number
         self._oldest: dict[int, int] = {}
+        self._rows = array("q")  # the version and the group number of each row that is left out
 
     def admits(self, number: int) -> bool:
         """Return whether one more row of a group may be listed in this scan."""
@@ -123,19 +130,23 @@ class Admission:
     def would_admit(self, entries: Iterable[Entry]) -> list[bool]:
         """Return for each row whether it would get a place, if the rows came in this order. No place is taken."""
         trial = copy.copy(self)
-        trial._of_mirror, trial._of_scan = copy.deepcopy((self._of_mirror, self._of_scan))
+        trial._of_mirror = {kind: room.copy() for kind, room in self._of_mirror.items()}
+        trial._of_scan = {kind: room.copy() for kind, room in self._of_scan.items()}
         return [trial._take_place(number) for _, number, _ in entries]
 
     def leave_out(self, entries: Collection[Entry]) -> None:
         """Count rows that are not listed."""
         self._counts.update(number for _, number, _ in entries)
-        for _, number, at in entries:
+        for version, number, at in entries:
+            self._rows.extend((version, number))
             if 0 < at < self._oldest.get(number, at + 1):
                 self._oldest[number] = at
 
-    def take_back(self, number: int) -> None:
-        """Count one row less, because the mirror has an item for it after all."""
-        self._counts[number] -= 1
+    def take_back(self, versions: Collection[int]) -> None:
+        """Stop counting the rows with these versions, because they have items after all. Call it once, after the scan."""
+        rows = itertools.batched(self._rows if versions else (), 2)
+        self._counts.subtract(number for version, number in rows if version in versions)
+        self._rows = array("q")
 
     @property
     def left_out(self) -> list[tuple[Limited, int, int | None]]:

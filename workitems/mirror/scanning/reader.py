@@ -6,8 +6,7 @@ scan may be missed. Each scan reads all unfinished rows, without relying on time
 
 import itertools
 import re
-from array import array
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import psycopg
@@ -94,7 +93,6 @@ class Reader:
         self._trusts_index = True
         self._known: Known | None = None
         self._queued: set[int] = set()  # the versions of the oldest queued rows, if they have reached their limit
-        self._left_out = array("q")  # the version and the group number of each row that was read, and is not listed
 
     def read(self, scan: Scan) -> Iterator[Listed]:
         """Scan `scan.table` once, yielding the listed rows in parts. Raises what `Source.read` raises."""
@@ -116,19 +114,12 @@ class Reader:
         columns = [[row.key[n] for row in firsts] for n in range(len(scan.table.found_by))]
         yield Listed([row.version for row in firsts], columns)
 
-    def take_back(self, versions: Collection[int]) -> None:
-        """Stop counting the rows with these versions as left out by the last scan, because they have items."""
-        for version, number in itertools.batched(self._left_out if versions else (), 2):
-            if version in versions:
-                self.admission.take_back(number)
-        self._left_out = array("q")
-
     def _begin(self, scan: Scan) -> None:
         known = scan.known = self._known if self._known and self._known.basis == scan.basis else None
         if known and known.stamps.added <= SLACK * known.tracked:
             scan.stamps = known.stamps
         groups = known.groups if known else Groups(scan.listing.job_types)
-        self.admission, self._left_out = Admission(scan.listing, self._limits, groups), array("q")
+        self.admission = Admission(scan.listing, self._limits, groups)
 
     def _limit_queued(self, scan: Scan) -> None:
         """List only FEW_QUEUED rows of a long queue whose oldest rows have all changed since the last scan.
@@ -262,9 +253,11 @@ class Reader:
         self.admission.leave_out(found.absent)
         if scan.known and scan.stamps is not scan.known.stamps:
             scan.stamps.add(found.stamps_of_passed, found.passed)
-        scan.stamps.add(found.stamps_of_read, found.read)
         scan.tracked += len(found.passed) + len(found.read)
-        is_listed = [entry[0] in scan.mirrored or self._admit(entry) for entry in found.read]
+        is_listed = [entry[0] in scan.mirrored or self.admission.admit(entry) for entry in found.read]
+        # A listed row loses its group. So if its item gets another version, the row is read again and not counted.
+        pairs = zip(found.read, is_listed, strict=True)
+        scan.stamps.add(found.stamps_of_read, ((one[0], ALWAYS_LISTED, 0) if listed else one for one, listed in pairs))
         versions = [version for version, _, _ in itertools.compress(found.read, is_listed)]
         columns = [list(itertools.compress(column or (), is_listed)) for column in found.columns]
         listed = Listed(versions, columns, [version for version, _, _ in found.passed])
@@ -294,12 +287,6 @@ class Reader:
             return version, ALWAYS_LISTED, 0
         kind, tenant_id, job_type, is_old, updated_at = group
         return version, self.admission.groups.number(kind, tenant_id, job_type, is_old=is_old), updated_at
-
-    def _admit(self, entry: Entry) -> bool:
-        if self.admission.admit(entry):
-            return True
-        self._left_out.extend(entry[:2])
-        return False
 
     def _sets_rows_aside(self, scan: Scan, part: Slice, error: psycopg.Error, *, is_smallest: bool) -> bool:
         """Find the rows that have made a slice fail, and return whether there are any.

@@ -1,4 +1,4 @@
--- What a scan needs to decide which dead and retrying rows it lists (scanning/limits.py).
+-- What a scan needs to decide which dead and retrying rows it lists (scanning/limits.py), and to count the others.
 
 -- Return, as a JSON array: when the table was first read; the job types; their prefixes, in the order of
 -- fencewatch.type_of_row; the undecided dead items and the retrying ones, by tenant and job type; and the tenants and
@@ -27,6 +27,37 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
                 FROM fencewatch.old_rows o JOIN fencewatch.tenant t USING (tenant_digest)
                WHERE o.is_brought_in))
       FROM fencewatch.attachment a
+$$;
+
+-- Take dead and retrying rows that have got items off the counts of unlisted rows. The totals then stay as the last
+-- complete scan found them. A retrying row is also counted as queued, without a job type.
+CREATE OR REPLACE FUNCTION fencewatch.uncount_rows(given fencewatch.read_row[], a fencewatch.attachment) RETURNS void
+LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = on AS $$
+    WITH listed AS MATERIALIZED (
+        SELECT t.tenant_digest, k.state, CASE WHEN k.state <> 'queued' THEN fencewatch.type_of_read_row(r, a) END
+               AS job_type, count(*) AS items
+          FROM unnest(given) r
+          JOIN fencewatch.tenant t USING (tenant_id),
+               unnest(CASE WHEN r.row_state = 'dead' THEN '{dead}'::text[]
+                           WHEN r.state = 'queued' AND r.failing_since IS NOT NULL THEN '{retrying,queued}' END) k (state)
+         GROUP BY 1, 2, 3),
+    counted AS MATERIALIZED (   -- a count that is locked is being replaced
+        SELECT c.ctid AS place, c.items, l.items AS listed, c.tenant_digest, c.state, c.job_type
+          FROM fencewatch.mirror_count c
+          JOIN listed l ON (l.tenant_digest, l.state) = (c.tenant_digest, c.state)
+                       AND l.job_type IS NOT DISTINCT FROM c.job_type
+         WHERE c.flaw = 'unlisted'
+            OR c.flaw = 'old' AND EXISTS (SELECT FROM fencewatch.old_rows o
+                                           WHERE (o.tenant_digest, o.job_type) = (c.tenant_digest, c.job_type)
+                                             AND o.is_brought_in)
+           FOR UPDATE OF c SKIP LOCKED),
+    remaining AS MATERIALIZED (   -- a job type may have several counts, which are used up in turn
+        SELECT c.place, least(c.items, sum(c.items) OVER (PARTITION BY c.tenant_digest, c.state, c.job_type
+                                                          ORDER BY c.place) - c.listed) AS items
+          FROM counted c),
+    lowered AS (
+        UPDATE fencewatch.mirror_count c SET items = r.items FROM remaining r WHERE c.ctid = r.place AND r.items > 0)
+    DELETE FROM fencewatch.mirror_count c USING remaining r WHERE c.ctid = r.place AND r.items <= 0
 $$;
 
 -- Do two things after a complete scan. Lower each write-off to the number of old rows that are left, unless row

@@ -180,6 +180,7 @@ BEGIN
     IF cardinality(new_rows) > 0 THEN
         PERFORM fencewatch.take_new_rows(new_rows, read_at, a);
         PERFORM fencewatch.inherit_from_tombstones(new_rows, a);
+        PERFORM fencewatch.uncount_rows(new_rows, a);
     END IF;
     PERFORM fencewatch.note_repeated_ids(given);
     PERFORM set_config('fencewatch.syncs', '', true);
