@@ -39,7 +39,8 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = on AS $$
           FROM unnest(given) r
           JOIN fencewatch.tenant t USING (tenant_id),
                unnest(CASE WHEN r.row_state = 'dead' THEN '{dead}'::text[]
-                           WHEN r.state = 'queued' AND r.failing_since IS NOT NULL THEN '{retrying,queued}' END) k (state)
+                           WHEN r.state = 'queued' AND r.failing_since IS NOT NULL THEN '{retrying,queued}'
+                      END) k (state)
          GROUP BY 1, 2, 3),
     counted AS MATERIALIZED (   -- a count that is locked is being replaced
         SELECT c.ctid AS place, c.items, l.items AS listed, c.tenant_digest, c.state, c.job_type
