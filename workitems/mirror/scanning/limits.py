@@ -24,7 +24,7 @@ RESERVE = 0.2  # beyond a limit, as a share of it
 FEW = 20  # so many rows of a job type in a tenant are listed in any case
 MOST_JOB_TYPES = 500  # as in fencewatch.admit_mirrored_types
 OLD_SECONDS = 7 * 24 * 3600  # a row that died this long before the table was first read is old
-ALWAYS_LISTED = 0  # the group number of claimed, unknown and quarantined rows, and of any row that has an item
+ALWAYS_LISTED = 0  # the group number of claimed, unknown and quarantined rows, and of rows once they are listed
 
 type Pair = tuple[str, str]  # a tenant and a job type
 
@@ -76,7 +76,7 @@ class Room:
         self._total += 1
 
     def copy(self) -> "Room":
-        """Return a room with the same rows."""
+        """Return a copy whose counts of listed rows change independently."""
         return Room(self._limit, self._listed)
 
 
@@ -128,7 +128,7 @@ class Admission:
         return False
 
     def would_admit(self, entries: Iterable[Entry]) -> list[bool]:
-        """Return for each row whether it would get a place, if the rows came in this order. No place is taken."""
+        """Do a dry run of `admit`: return for each row, in order, whether the limits would let it be listed."""
         trial = copy.copy(self)
         trial._of_mirror = {kind: room.copy() for kind, room in self._of_mirror.items()}
         trial._of_scan = {kind: room.copy() for kind, room in self._of_scan.items()}

@@ -13,7 +13,7 @@ import psycopg
 
 from fencewatch.workitems.mirror.scanning.limits import ALWAYS_LISTED, LIMITS, Admission, Groups, Listing
 from fencewatch.workitems.mirror.scanning.scan import RANKS, Group, Known, Ranked, Scan, slice_query
-from fencewatch.workitems.mirror.scanning.stamps import Entry, as_numbers
+from fencewatch.workitems.mirror.scanning.stamps import Entry, as_bigints
 from fencewatch.workitems.mirror.scanning.unreadable import UnreadableRows
 from fencewatch.workitems.mirror.table import row_errors, sql_text
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, is_of_rows
@@ -66,8 +66,8 @@ class Slice(NamedTuple):
     uses_index: bool = False
 
 
-class Found(NamedTuple):
-    """What one run of a slice's query has returned."""
+class SliceResult(NamedTuple):
+    """The result of `slice_query`: counts, the unchanged rows that it skipped (`passed`), and the rows that it read."""
 
     counts: Any
     firsts: Any
@@ -246,7 +246,7 @@ class Reader:
     def _ask(self, scan: Scan, part: Slice) -> tuple[Any, Any, list[str] | None, Listed]:
         """Run a slice's query. If it has passed over rows that are to be listed, run it again to read those too."""
         found = self._query(scan, part, scan.known)
-        if scan.known and (wanted := self._wanted(scan, found)):
+        if scan.known and (wanted := self._stamps_to_read(scan, found)):
             found = self._query(scan, part, scan.known._replace(wanted=wanted))
         if any(number == ALWAYS_LISTED for _, number, _ in found.absent):  # a lease has ended between the two queries
             found = self._query(scan, part, None)
@@ -255,7 +255,7 @@ class Reader:
             scan.stamps.add(found.stamps_of_passed, found.passed)
         scan.tracked += len(found.passed) + len(found.read)
         is_listed = [entry[0] in scan.mirrored or self.admission.admit(entry) for entry in found.read]
-        # A listed row loses its group. So if its item gets another version, the row is read again and not counted.
+        # Remember listed rows as ALWAYS_LISTED, so that a later scan rereads one whose item has another version.
         pairs = zip(found.read, is_listed, strict=True)
         scan.stamps.add(found.stamps_of_read, ((one[0], ALWAYS_LISTED, 0) if listed else one for one, listed in pairs))
         versions = [version for version, _, _ in itertools.compress(found.read, is_listed)]
@@ -263,7 +263,7 @@ class Reader:
         listed = Listed(versions, columns, [version for version, _, _ in found.passed])
         return found.counts, found.firsts, found.last, listed
 
-    def _query(self, scan: Scan, part: Slice, known: Known | None) -> Found:
+    def _query(self, scan: Scan, part: Slice, known: Known | None) -> SliceResult:
         chosen = f"{self.unreadable.unfinished(scan.table, uses_index=part.uses_index)} {part.rest}"
         statement = slice_query(scan, chosen, self._limits, last_of=part.last_of, known=known)
         ((counts, firsts, last, of_passed, of_read, versions, groups, *columns),) = self._source.read(
@@ -272,14 +272,14 @@ class Reader:
         passed = known.stamps.find(of_passed) if known else []
         absent = [entry for entry in passed if entry[0] not in scan.mirrored]
         read = list(map(self._entry, versions or (), groups or ()))
-        return Found(counts, firsts, last, of_passed or b"", passed, absent, of_read or b"", read, columns)
+        return SliceResult(counts, firsts, last, of_passed or b"", passed, absent, of_read or b"", read, columns)
 
-    def _wanted(self, scan: Scan, found: Found) -> list[int]:
-        """Return the stamps of the rows that were passed over, that the mirror lacks, and for which it has room."""
+    def _stamps_to_read(self, scan: Scan, found: SliceResult) -> list[int]:
+        """Return the stamps of the skipped rows that are not in the mirror yet, and that the limits now admit."""
         if not any(map(self.admission.admits, {number for _, number, _ in found.absent})):
             return []
         is_absent = (version not in scan.mirrored for version, _, _ in found.passed)
-        stamps = itertools.compress(as_numbers(found.stamps_of_passed), is_absent)
+        stamps = itertools.compress(as_bigints(found.stamps_of_passed), is_absent)
         return list(itertools.compress(stamps, self.admission.would_admit(found.absent)))
 
     def _entry(self, version: int, group: list[Any] | None) -> Entry:

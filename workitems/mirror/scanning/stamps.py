@@ -13,8 +13,8 @@ _ENTRY = struct.Struct("=qII")
 _SIZE = _STAMP_BYTES + _ENTRY.size
 
 
-def as_numbers(stamps: bytes) -> list[int]:
-    """Return the bigints of which int8send has made `stamps`."""
+def as_bigints(stamps: bytes) -> list[int]:
+    """Decode stamps from the output of int8send: eight big-endian bytes each."""
     return [stamp for (stamp,) in struct.iter_unpack(">q", stamps)]
 
 

@@ -29,8 +29,8 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
       FROM fencewatch.attachment a
 $$;
 
--- Take dead and retrying rows that have got items off the counts of unlisted rows. The totals then stay as the last
--- complete scan found them. A retrying row is also counted as queued, without a job type.
+-- Subtract newly listed dead and retrying rows from mirror_count, so that no total has them twice until the scan ends.
+-- A retrying row is also in the count of queued rows, which has no job type.
 CREATE OR REPLACE FUNCTION fencewatch.uncount_rows(given fencewatch.read_row[], a fencewatch.attachment) RETURNS void
 LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = on AS $$
     WITH listed AS MATERIALIZED (
@@ -42,7 +42,7 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp SET enable_seqscan = on AS $$
                            WHEN r.state = 'queued' AND r.failing_since IS NOT NULL THEN '{retrying,queued}'
                       END) k (state)
          GROUP BY 1, 2, 3),
-    counted AS MATERIALIZED (   -- a count that is locked is being replaced
+    counted AS MATERIALIZED (   -- skip locked counts: another transaction is replacing them
         SELECT c.ctid AS place, c.items, l.items AS listed, c.tenant_digest, c.state, c.job_type
           FROM fencewatch.mirror_count c
           JOIN listed l ON (l.tenant_digest, l.state) = (c.tenant_digest, c.state)
