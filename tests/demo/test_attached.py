@@ -136,6 +136,8 @@ def test_two_users_settle_a_timed_out_charge_by_the_url_alone_and_it_is_paid_onc
     shows(ada.page.locator("#item"), "Succeeded")
     assert dict(shop.ask(TIMED_OUT)) == payments | {unpaid: 1}
     assert shop.provider("/")["charges"]["repeats"] == 0
+    for person in (ada, ben):
+        person.page.close()  # an open page would poll the server after it has stopped
 
     second = subprocess.run(command(shop.folder, servers.free_port()), capture_output=True, text=True, check=False)
     assert (second.returncode, second.stderr.partition(".")[0]) == (1, "This demo already runs")
