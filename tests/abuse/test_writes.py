@@ -261,7 +261,7 @@ MAY_CALL: dict[str, set[str]] = {
             "close_tombstones",
             "analyze_mirror",
         ),
-        *("decided_dead", "listing", "end_listing", "take_unreadable"),
+        *("decided_dead", "listing", "rows_with_items", "end_listing", "take_unreadable"),
         "items_to_relabel",
         *("missed_items", "first_read", "mirrored_item", "open_row_intent", "take_described_rows", "alarms"),
         *("unsent_change", "open_intent", "close_intent", "open_intents", "settle_intent", "note_failed_write"),

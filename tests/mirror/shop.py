@@ -2,13 +2,17 @@
 
 import html
 import re
+from collections.abc import Callable, Iterator
 from typing import Any
 
+import pytest
 from django.test import Client
 
 from fencewatch.dashboard.pages.overview import charts
 from fencewatch.workitems.features.alerting.notifications.channels import Channel, Message, Sent
 from fencewatch.workitems.features.alerting.notifications.notifier import notify
+from fencewatch.workitems.mirror.scanning.reader import Listed, Reader
+from fencewatch.workitems.mirror.scanning.scan import Scan
 from tests.factories.api_client import api_of
 from tests.mirror.attached import Attached
 from tests.mirror.queues import Queue
@@ -86,6 +90,19 @@ def left_out(attached: Attached) -> dict[tuple[str, str, str], int]:
     statement = """SELECT flaw, tenant_id, job_type, sum(items) FROM mirror_count JOIN tenant USING (tenant_digest)
                     WHERE job_type IS NOT NULL GROUP BY 1, 2, 3"""
     return {tuple(key): rows for *key, rows in attached.ours.execute(statement)}
+
+
+def after_first_slice(monkeypatch: pytest.MonkeyPatch, change: Callable[[], object]) -> None:
+    """Call `change` in each scan, when its first slice has been stored."""
+    read = Reader.read
+
+    def read_and_change(reader: Reader, scan: Scan) -> Iterator[Listed]:
+        slices = read(reader, scan)
+        yield next(slices)
+        change()
+        yield from slices
+
+    monkeypatch.setattr(Reader, "read", read_and_change)
 
 
 def flow(client: Client) -> dict[str, str]:

@@ -16,7 +16,7 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.mirror.profiles.mistakes import BadProfile, UnfitSchema, check_profile
 from fencewatch.workitems.mirror.scanning.cadence import REST_SECONDS, Cadence
 from fencewatch.workitems.mirror.scanning.limits import LIMITS
-from fencewatch.workitems.mirror.scanning.reader import MANY, Reader
+from fencewatch.workitems.mirror.scanning.reader import KEYS_AT_ONCE, MANY, Reader
 from fencewatch.workitems.mirror.scanning.scan import RANKS, Group, Scan
 from fencewatch.workitems.mirror.store.conversion import failing_since
 from fencewatch.workitems.mirror.store.mirror import Mirror
@@ -29,7 +29,7 @@ from fencewatch.workitems.mirror.table.rows import Item, Key, Row, by_keys, look
 from fencewatch.workitems.mirror.table.server import Server, identify
 from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA, Table, inspect
 from fencewatch.workitems.mirror.writing.access_check import KeeperCheck
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import RETRYING, State
 
 log = logging.getLogger(__name__)
 
@@ -37,7 +37,6 @@ WAKE_TRIES = 3  # connection attempts to a server that may be asleep, before a f
 # The number of initial scans with shorter pauses. The first reads each stuck row in full, which may take minutes. The
 # second catches up on what changed meanwhile.
 HURRIED_SCANS = 2
-KEYS_AT_ONCE = 1_000
 # Limits on looking up the queued and failed items that a scan has not listed. Items that have needed an operator
 # (MOST_KEPT) take turns. The others (MOST_PASSING) are looked up once, because somebody may be looking at one.
 MOST_KEPT, MOST_PASSING = 2_000, 200
@@ -145,7 +144,7 @@ class Sync:
         table = inspect(self._source, mirror.description())
         server = identify(self._source, table, our_clock=mirror.clock)
         mirror.take_server(server)
-        scan = Scan(table=table, listing=mirror.listing(), mirrored=unmet)
+        scan = Scan(table=table, listing=mirror.listing(), mirrored=unmet, find_items=mirror.find_items)
         shown_at = 0.0
         for listed in self._reader.read(scan):
             for keys in itertools.batched(listed.without(unmet), KEYS_AT_ONCE):
@@ -211,9 +210,8 @@ class Sync:
         limited = [item for item in missed if item.row_state in RANKS]
         kept = sorted((item for item in limited if item.is_kept), key=lambda item: item.row_state != "queued")
         passing = [item for item in limited if not item.is_kept]
-        # The scan may have left out the new version of a retrying item. If it were dropped, it would lose its first failure.
-        has_left_out = any(group.kind != DEAD for group, _, _ in self._reader.admission.left_out)
-        most = len(passing) if has_left_out else MOST_PASSING
+        # Any of them may be a retrying item whose row has moved. If it were dropped, it would lose its first failure.
+        most = len(passing) if scan.listing.listed.get(RETRYING) else MOST_PASSING
         expected: defaultdict[Key | None, list[Item]] = defaultdict(list)
         for item in (
             *(one for one in missed if one.row_state not in RANKS),
@@ -221,15 +219,13 @@ class Sync:
             *passing[:most],
         ):
             expected[item.key_in(scan.table)].append(item)
-        unlisted, versions = passing[most:], set()
+        unlisted = passing[most:]
         for keys in itertools.batched(expected, KEYS_AT_ONCE):
             items = [item for key in keys for item in expected[key]]
             rows = self._take(mirror, scan.table, server, [key for key in keys if key], items)
-            versions |= {row.version for row in rows}
             ranked = [row for row in rows if row.state in scan.cut and failing_since(scan.table, row) is None]
             beyond = {(row.tenant_id, row.operation_id) for row in ranked if not row.is_shared}
             unlisted += [item for item in items if (item.tenant_id, item.operation_id) in beyond and not item.is_kept]
-        self._reader.admission.take_back(versions)
         mirror.drop_passed(unlisted)
 
     def _take(

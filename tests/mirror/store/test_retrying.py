@@ -7,13 +7,13 @@ import pytest
 
 from fencewatch.workitems.features.alerting.metrics.exposition import exposition
 from fencewatch.workitems.mirror import sync
-from fencewatch.workitems.mirror.scanning import limits
+from fencewatch.workitems.mirror.scanning import limits, reader
 from fencewatch.workitems.mirror.scanning.limits import LIMITS
 from fencewatch.workitems.mirror.store import mirror
 from fencewatch.workitems.mirror.store.conversion import as_read_row
 from tests.factories.api_client import api_of
 from tests.mirror.attached import Attached
-from tests.mirror.shop import SHOP, TIMEOUT, add, counts, left_out, told
+from tests.mirror.shop import SHOP, TIMEOUT, add, after_first_slice, counts, left_out, told
 from tests.mirror.team import Team
 
 RETRYING = ("retrying", "email", "connection refused")
@@ -122,6 +122,21 @@ def test_retrying_rows_keep_their_first_failure_when_more_change_than_a_scan_lis
     attached.scan()
     lasting = "SELECT count(*) FROM work_item WHERE attempts = 2 AND failing_since < now() - interval '20 minutes'"
     assert (attached.ours.execute(lasting).fetchall(), left_out(attached)) == ([(100,)], {})
+
+
+def test_retrying_rows_keep_their_first_failure_when_an_update_moves_them_past_the_scan(
+    team: Team, attach, monkeypatch
+) -> None:
+    monkeypatch.setattr(reader, "FIRST", 1)
+    monkeypatch.setattr(reader, "LARGEST", 1)
+    monkeypatch.setattr(sync, "MOST_PASSING", 2)
+    attached = SHOP.attached(team, attach)
+    add(team, "waits", 200, ago="20 minutes")
+    attached.scan()
+    after_first_slice(monkeypatch, lambda: team.run("UPDATE jobs SET attempts = 2, changed_at = now()"))
+    attached.scan()
+    lasting = "SELECT count(*) FROM work_item WHERE failing_since < now() - interval '20 minutes'"
+    assert attached.ours.execute(lasting).fetchall() == [(200,)]
 
 
 def test_a_row_that_an_earlier_keeper_has_stored_becomes_retrying(team: Team, attach, monkeypatch) -> None:

@@ -23,6 +23,7 @@ from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.states import State
 
 FEW_QUEUED = 100
+KEYS_AT_ONCE = 1_000
 MANY = 10_000  # with more stuck, dead and retrying rows, a scan passes over those that are unchanged
 SLACK = 1.5  # how many stamps for each such row may build up before a scan collects them anew
 SMALLEST, FIRST, LARGEST = 1, 256, 4096  # slice sizes in pages; an index slice has ROWS_OF_PAGE rows per page
@@ -254,7 +255,11 @@ class Reader:
         if scan.known and scan.stamps is not scan.known.stamps:
             scan.stamps.add(found.stamps_of_passed, found.passed)
         scan.tracked += len(found.passed) + len(found.read)
-        is_listed = [entry[0] in scan.mirrored or self.admission.admit(entry) for entry in found.read]
+        changed = self._changed_rows(scan, found)
+        is_listed = [
+            entry[0] in scan.mirrored or n in changed or self.admission.admit(entry)
+            for n, entry in enumerate(found.read)
+        ]
         # Remember listed rows as ALWAYS_LISTED, so that a later scan rereads one whose item has another version.
         pairs = zip(found.read, is_listed, strict=True)
         scan.stamps.add(found.stamps_of_read, ((one[0], ALWAYS_LISTED, 0) if listed else one for one, listed in pairs))
@@ -262,6 +267,23 @@ class Reader:
         columns = [list(itertools.compress(column or (), is_listed)) for column in found.columns]
         listed = Listed(versions, columns, [version for version, _, _ in found.passed])
         return found.counts, found.firsts, found.last, listed
+
+    def _changed_rows(self, scan: Scan, found: SliceResult) -> set[int]:
+        """Return the positions in `found.read` of the dead and retrying rows that are listed with another version.
+
+        The limits apply only to new rows, so these stay listed and are not counted.
+        """
+        groups, columns = self.admission.groups.by_number, [column or [] for column in found.columns]
+        unknown = (
+            (n, groups[number].pair[0])
+            for n, (version, number, _) in enumerate(found.read)
+            if number != ALWAYS_LISTED and version not in scan.mirrored
+        )
+        changed: set[int] = set()
+        for batch in itertools.batched(unknown, KEYS_AT_ONCE):
+            rows = [(tenant_id, tuple(column[n] for column in columns)) for n, tenant_id in batch]
+            changed.update(batch[position][0] for position in scan.find_items(rows))
+        return changed
 
     def _query(self, scan: Scan, part: Slice, known: Known | None) -> SliceResult:
         chosen = f"{self.unreadable.unfinished(scan.table, uses_index=part.uses_index)} {part.rest}"

@@ -1,13 +1,13 @@
 """The state of one scan of the team's table, and the query that counts and lists the rows of its next slice."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from fencewatch.workitems.db.statements import array_text
 from fencewatch.workitems.mirror.scanning.limits import MOST_JOB_TYPES, OLD_SECONDS, Groups, Listing
 from fencewatch.workitems.mirror.scanning.stamps import Stamped
-from fencewatch.workitems.mirror.table.rows import MOST_TENANT_BYTES, has_identity
+from fencewatch.workitems.mirror.table.rows import MOST_TENANT_BYTES, Key, has_identity
 from fencewatch.workitems.mirror.table.sql_text import literal
 from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.states import State
@@ -67,6 +67,8 @@ class Scan:
     table: Table
     listing: Listing = field(default_factory=Listing)
     mirrored: set[int] = field(default_factory=set)  # the versions that need no key, because the mirror has them
+    # Given the tenants and keys of rows, it returns the positions of those that have an open item in the mirror.
+    find_items: Callable[[Sequence[tuple[str, Key]]], Collection[int]] = lambda _: ()
     known: Known | None = None
     stamps: Stamped = field(default_factory=Stamped)
     tracked: int = 0  # stuck, dead and retrying rows so far

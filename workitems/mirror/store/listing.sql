@@ -29,6 +29,19 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET j
       FROM fencewatch.attachment a
 $$;
 
+-- Return the numbers of those rows that have an open item. A profile finds the item by the row's key, and a mapping by
+-- the tenant and the key's last part, which is the operation id.
+CREATE OR REPLACE FUNCTION fencewatch.rows_with_items(rows jsonb) RETURNS SETOF int
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off AS $$
+    SELECT r.n
+      FROM jsonb_to_recordset(rows) AS r (n int, tenant_id text, key text[])
+     WHERE CASE WHEN (SELECT a.names ? 'key' FROM fencewatch.attachment a)
+                THEN (SELECT bool_or(m.is_open AND m.tombstone IS NULL) FROM fencewatch.mirrored_row m
+                       WHERE m.row_key = r.key)
+                ELSE (SELECT m.is_open FROM fencewatch.work_item w JOIN fencewatch.mirrored_row m USING (item_id)
+                       WHERE (w.tenant_id, w.operation_id) = (r.tenant_id, r.key[cardinality(r.key)])) END
+$$;
+
 -- Subtract newly listed dead and retrying rows from mirror_count, so that no total has them twice until the scan ends.
 -- A retrying row is also in the count of queued rows, which has no job type.
 CREATE OR REPLACE FUNCTION fencewatch.uncount_rows(given fencewatch.read_row[], a fencewatch.attachment) RETURNS void
@@ -82,4 +95,4 @@ ALTER TABLE old_rows ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
 CREATE POLICY owner_all ON old_rows TO fencewatch_owner USING (true) WITH CHECK (true);
 CREATE POLICY keeping_quiet ON mirrored_row FOR SELECT TO fencewatch_keeping USING (is_quiet);   -- for the notifier
 GRANT SELECT (item_id, is_quiet) ON mirrored_row TO fencewatch_keeping;
-GRANT EXECUTE ON FUNCTION fencewatch.listing, fencewatch.end_listing TO fencewatch_keeper;
+GRANT EXECUTE ON FUNCTION fencewatch.listing, fencewatch.rows_with_items, fencewatch.end_listing TO fencewatch_keeper;

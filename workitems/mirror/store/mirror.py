@@ -15,7 +15,7 @@ from fencewatch.workitems.mirror.scanning.scan import Scan
 from fencewatch.workitems.mirror.scanning.unreadable import Unreadable
 from fencewatch.workitems.mirror.store.conversion import as_gone, as_read_row, as_unreadable, moment
 from fencewatch.workitems.mirror.table.profile import Description, from_stored
-from fencewatch.workitems.mirror.table.rows import Item, Row
+from fencewatch.workitems.mirror.table.rows import Item, Key, Row
 from fencewatch.workitems.mirror.table.server import Server
 from fencewatch.workitems.mirror.table.table import Table
 
@@ -63,6 +63,11 @@ class Mirror:
             listed=listed,
             brought_in={(tenant_id, job_type) for tenant_id, job_type in brought_in},
         )
+
+    def find_items(self, rows: Sequence[tuple[str, Key]]) -> list[int]:
+        """Given the tenants and keys of rows, return the positions of those that have an open item."""
+        given = json.dumps([{"n": n, "tenant_id": tenant_id, "key": key} for n, (tenant_id, key) in enumerate(rows)])
+        return [n for (n,) in self.call("SELECT * FROM fencewatch.rows_with_items(%s::jsonb)", given)]
 
     def end_listing(self, *, has_postponed: bool) -> None:
         """Follow up a complete scan. `has_postponed` says that it has left dead rows to the next one."""
