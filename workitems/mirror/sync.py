@@ -210,8 +210,9 @@ class Sync:
         limited = [item for item in missed if item.row_state in RANKS]
         kept = sorted((item for item in limited if item.is_kept), key=lambda item: item.row_state != "queued")
         passing = [item for item in limited if not item.is_kept]
-        # Any of them may be a retrying item whose row has moved. If it were dropped, it would lose its first failure.
-        most = len(passing) if scan.listing.listed.get(RETRYING) else MOST_PASSING
+        # Any of them may be a retrying item. If it were dropped, it would leave the total and lose its first failure.
+        has_retrying = scan.listing.listed.get(RETRYING) or self._reader.admission.has_met_retrying
+        most = len(passing) if has_retrying else MOST_PASSING
         expected: defaultdict[Key | None, list[Item]] = defaultdict(list)
         for item in (
             *(one for one in missed if one.row_state not in RANKS),
@@ -219,13 +220,15 @@ class Sync:
             *passing[:most],
         ):
             expected[item.key_in(scan.table)].append(item)
-        unlisted = passing[most:]
+        unlisted, versions = passing[most:], set()
         for keys in itertools.batched(expected, KEYS_AT_ONCE):
             items = [item for key in keys for item in expected[key]]
             rows = self._take(mirror, scan.table, server, [key for key in keys if key], items)
+            versions |= {row.version for row in rows}
             ranked = [row for row in rows if row.state in scan.cut and failing_since(scan.table, row) is None]
             beyond = {(row.tenant_id, row.operation_id) for row in ranked if not row.is_shared}
             unlisted += [item for item in items if (item.tenant_id, item.operation_id) in beyond and not item.is_kept]
+        self._reader.admission.take_back(versions)
         mirror.drop_passed(unlisted)
 
     def _take(

@@ -111,6 +111,36 @@ def test_a_mappings_listed_rows_that_fail_again_are_counted_once(team: Team, att
     assert (flow(attached.ada)["Retrying"], set(attached.items())) == ("100", listed)
 
 
+@with_and_without_room
+@pytest.mark.parametrize(("first", "retrying"), [("succeeded", "100"), ("queued", "200")])
+def test_retrying_rows_that_repeat_an_operation_id_are_counted_once(
+    team: Team, attach, monkeypatch, room, first: str, retrying: str
+) -> None:
+    monkeypatch.setattr(sync, "MOST_PASSING", 2)
+    team.run("ALTER TABLE work_item DROP CONSTRAINT work_item_pkey, ADD id serial PRIMARY KEY")
+    team.run("CREATE INDEX ON work_item (tenant_id, operation_id)")
+    for state in (first, "queued"):
+        team.add(state, 100, name="refund")
+    team.run("UPDATE work_item SET attempts = 1")
+    attached = attach(limits=room, scans=False)
+    for _ in range(3):
+        team.await_older_transactions()
+        attached.scan()
+        assert flow(attached.ada)["Retrying"] == retrying
+
+
+@with_and_without_room
+def test_dead_rows_whose_keys_an_inheriting_table_repeats_are_counted_once(team: Team, attach, room) -> None:
+    SHOP.create(team)
+    add(team, "failed", 60)
+    team.run("CREATE TABLE copies () INHERITS (jobs); INSERT INTO copies SELECT * FROM ONLY jobs")
+    attached = attach(profile=SHOP.profile, limits=room, scans=False)
+    for _ in range(3):
+        team.await_older_transactions()
+        attached.scan()
+        assert flow(attached.ada)["Failed"] == "120"
+
+
 def test_requeued_dead_rows_that_keep_failing_are_counted_once(team: Team, attach, monkeypatch) -> None:
     monkeypatch.setattr(sync, "MOST_KEPT", 5)
     attached = SHOP.attached(team, attach, scans=False)

@@ -1,6 +1,8 @@
 """Decides which dead and retrying rows a scan lists, and counts the others by tenant and job type."""
 
 import copy
+import itertools
+from array import array
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -109,6 +111,7 @@ class Admission:
         self._of_scan = {kind: Room(OF_ONE_SCAN, {}) for kind in (DEAD, RETRYING)}
         self._counts = Counter[int]()  # of the rows that are left out, by group number
         self._oldest: dict[int, int] = {}
+        self._rows = array("q")  # the version and the group number of each row that is left out
 
     def admits(self, number: int) -> bool:
         """Return whether one more row of a group may be listed in this scan."""
@@ -134,9 +137,19 @@ class Admission:
     def leave_out(self, entries: Collection[Entry]) -> None:
         """Count rows that are not listed."""
         self._counts.update(number for _, number, _ in entries)
-        for _, number, at in entries:
+        for version, number, at in entries:
+            self._rows.extend((version, number))
             if 0 < at < self._oldest.get(number, at + 1):
                 self._oldest[number] = at
+
+    def take_back(self, versions: Collection[int]) -> None:
+        """Stop counting the rows with these versions, which were listed after all. Call it once, after the scan.
+
+        A read by key stores all rows with that key, also one that the limits have refused.
+        """
+        rows = itertools.batched(self._rows if versions else (), 2)
+        self._counts.subtract(number for version, number in rows if version in versions)
+        self._rows = array("q")
 
     @property
     def left_out(self) -> list[tuple[Limited, int, int | None]]:
@@ -144,8 +157,13 @@ class Admission:
 
         Rows that were brought in are no longer old.
         """
-        found = [(self.groups.by_number[n], rows, self._oldest.get(n)) for n, rows in self._counts.items()]
+        found = [(self.groups.by_number[n], rows, self._oldest.get(n)) for n, rows in self._counts.items() if rows > 0]
         return [(group._replace(is_old=self._stays_out(group)), rows, at) for group, rows, at in found]
+
+    @property
+    def has_met_retrying(self) -> bool:
+        """True if this scan, or an earlier one on whose findings it relies, has met a retrying row."""
+        return any(group.kind == RETRYING for group in self.groups.by_number.values())
 
     @property
     def has_postponed_dead(self) -> bool:
