@@ -210,7 +210,7 @@ class Sync:
         limited = [item for item in missed if item.row_state in RANKS]
         kept = sorted((item for item in limited if item.is_kept), key=lambda item: item.row_state != "queued")
         passing = [item for item in limited if not item.is_kept]
-        # Any of them may be a retrying item. If it were dropped, it would leave the total and lose its first failure.
+        # A missed queued item may be retrying. Dropping it unread would lower the total and lose its first failure.
         has_retrying = scan.listing.listed.get(RETRYING) or self._reader.admission.has_met_retrying
         most = len(passing) if has_retrying else MOST_PASSING
         expected: defaultdict[Key | None, list[Item]] = defaultdict(list)

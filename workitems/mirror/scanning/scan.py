@@ -67,7 +67,7 @@ class Scan:
     table: Table
     listing: Listing = field(default_factory=Listing)
     mirrored: set[int] = field(default_factory=set)  # the versions that need no key, because the mirror has them
-    # Given the tenants and keys of rows, it returns the positions of those that have an open item in the mirror.
+    # Mirror.find_items, with which the scan tells a changed row from a new one. The default suits an empty mirror.
     find_items: Callable[[Sequence[tuple[str, Key]]], Collection[int]] = lambda _: ()
     known: Known | None = None
     stamps: Stamped = field(default_factory=Stamped)
