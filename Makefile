@@ -67,7 +67,7 @@ bench-tests: venv ## run only the tests that measure a speed or a wait; ARGS=tes
 bench-pages: venv ## measure only the dashboard: 40 minutes, 30 GB of disk; ARGS="--share 0.05 --seconds 20" is quicker
 	@exec $(PYTHON) -m tests.benchmarks.pages $(ARGS)
 
-bench-attach: venv ## measure `fencewatch attach` (memory, batches, scans of ten million rows, failures): 45 minutes, 4 GB of disk; ARGS="--only scans --rows 200000" is quicker, ARGS=--profile uses a profile
+bench-attach: venv .venv-procrastinate/installed ## measure `fencewatch attach` (memory, actions, batches, scans of ten million rows, failures): 90 minutes, 4 GB of disk; ARGS="--only scans --rows 200000" is quicker, ARGS=--profile uses a profile
 	@exec $(PYTHON) -m tests.benchmarks.attach $(ARGS)
 
 bench-guest: venv ## measure what an idle installation costs its project, beside procrastinate: eight minutes; ARGS="--seconds 60 --rounds 1" is quicker

@@ -11,11 +11,11 @@ from django.http import HttpRequest, HttpResponse, HttpResponseBase, HttpRespons
 from django.utils import timezone
 from django.utils.cache import patch_vary_headers
 
+from fencewatch.dashboard.pages.common.slow_page import too_slow
 from fencewatch.dashboard.people.access import TooSlow
 from fencewatch.dashboard.people.sessions import ACTED_AT, SEEN_AT, SIGNED_IN_AT
 from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.people.user_sessions import note_client, why_ended
-from fencewatch.dashboard.services.database_errors import FAULT_HEADER, TOO_SLOW
 from fencewatch.dashboard.templating import render_to_string
 from fencewatch.version import __version__
 
@@ -84,8 +84,4 @@ class SlowQueries(Middleware):
     """Middleware that responds with an explanatory 503 page when a query times out (`TooSlow`)."""
 
     def process_exception(self, request: HttpRequest, exception: Exception) -> HttpResponse | None:
-        if not isinstance(exception, TooSlow):
-            return None
-        template = "dashboard/common/_too_slow.html" if is_poll(request) else "dashboard/common/too_slow.html"
-        body = render_to_string(template, {"message": str(exception)}, request)
-        return HttpResponse(body, status=503, headers={FAULT_HEADER: TOO_SLOW.title})
+        return too_slow(request, exception) if isinstance(exception, TooSlow) else None

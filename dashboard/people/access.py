@@ -10,8 +10,8 @@ import functools
 import hashlib
 import hmac
 import time
-from collections.abc import Buffer, Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Buffer, Callable, Iterable, Iterator
+from dataclasses import dataclass, field
 
 from django.db import OperationalError, connections, transaction
 from django.db.models import QuerySet
@@ -116,6 +116,8 @@ class Person:
     source: sources.Source | None = None  # only if the database has a replica
     suspension: str | None = None  # the reason, if the database is suspended
     is_authenticated: bool = True
+    # Gives the open context its full time again, for work of many statements.
+    renew: Callable[[], None] = field(default=lambda: None, compare=False, repr=False)
 
     @property
     def roles(self) -> frozenset[str]:
@@ -294,8 +296,8 @@ def operator_context(
             if tenant:
                 digests, roles = _within((tenant,), digests, roles)
             sees_all = None in digests
-            context = signed(sees_all=sees_all, tenants=() if sees_all else set(digests))
-            cursor.execute("SELECT FROM set_config('fencewatch.context', %s, true)", [context])
+            signed = functools.partial(signed, sees_all=sees_all, tenants=() if sees_all else set(digests))
+            cursor.execute("SELECT FROM set_config('fencewatch.context', %s, true)", [signed()])
             if writes and signed_in_at is not None and token is None:
                 proof = _signed_time(int(signed_in_at), user_id=user_id, expires_at=expires_at, backend_pid=backend_pid)
                 cursor.execute("SELECT FROM set_config('fencewatch.signed_in', %s, true)", [proof])
@@ -309,6 +311,7 @@ def operator_context(
                 since=since,
                 source=source,
                 suspension=suspension,
+                renew=functools.partial(_renew, signed),
             )
             if not is_poll:
                 _ = person.menu  # load it now, because the 404 page is rendered after the context has ended
@@ -319,6 +322,12 @@ def operator_context(
         if isinstance(error.__cause__, PoolTimeout) and not PooledConnection.found_disk_full:
             raise Busy from error
         raise
+
+
+def _renew(signed: Callable[..., str]) -> None:
+    (now,) = fetch_row("SELECT floor(extract(epoch FROM clock_timestamp()))::bigint", using=DASHBOARD)
+    context = signed(expires_at=now + CONTEXT_SECONDS)
+    fetch_row("SELECT set_config('fencewatch.context', %s, true)", [context], using=DASHBOARD)
 
 
 def _within(

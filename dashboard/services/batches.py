@@ -183,7 +183,7 @@ def _freeze(person: Person, verb: str, selection: Selection, chosen_by: Mapping[
         batch_id = operations.open_batch(verb, chosen_by=chosen_by)
         if batch_id is None:
             return None
-        if not operations.fill(batch_id, selection.steps(person)):
+        if not operations.fill(batch_id, selection.steps(person), renew=person.renew):
             raise NotMade("no_items")
         if selection.seen and (changed := _changed(batch_id, selection.seen)):
             raise NotMade("changed_meanwhile", changed)

@@ -272,7 +272,7 @@ MAY_CALL: dict[str, set[str]] = {
         *("pauses", "periodic_jobs"),
         *("archive", "keep_publication", "is_publication_awaited", "retire", "seal", "seal_numbered", "sweep"),
         *("close_notice", "keep_channels", "notice_channels", "open_notice", "waiting_work", "forget"),
-        "run_batch",
+        *("follow_batch", "choose_group", "run_group", "run_batch"),
         "run_turn",
         "next_turns",
         "next_batch_item",

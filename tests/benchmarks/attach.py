@@ -31,7 +31,7 @@ from tests.factories.plain_table import INDEX, KEY, TABLE
 
 HOME = FOLDER / "attach"
 FIRST_PAGE_SECONDS, DELAY_SECONDS, MEGABYTES, SLOWDOWN = 60, 30, 400, 0.05
-PARTS = ("memory", "batches", "scans", "failures")
+PARTS = ("memory", "actions", "batches", "scans", "failures")
 FAILURES, ROWS_BESIDE_FAILURES, PAGE_SECONDS = (10_000, 100_000), 1_000_000, 1
 PAGES = ("/", "/work/?dead=yes", "/work/?retrying=yes", "/causes/?retrying=yes&type=legacy&fault=gateway_1")
 ROUND_SECONDS, UNBROKEN_SECONDS, PATIENCE_SECONDS = 20, 40, 300
@@ -129,6 +129,7 @@ def main() -> int:
         print(machine(server), flush=True)
         parts = options.only or PARTS
         missed += attach_service.memory(server) if "memory" in parts else []
+        missed += attach_service.single_actions(server) if "actions" in parts else []
         missed += attach_service.batches(server) if "batches" in parts else []
         with psycopg.connect(server.url(), autocommit=True) as superuser:
             superuser.execute("CREATE ROLE reader LOGIN PASSWORD 'reader'")

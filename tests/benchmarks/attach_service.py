@@ -1,134 +1,129 @@
-"""The second part of `make bench-attach`: the rate of batches and idle memory, beside the release of data format 4."""
+"""The parts of `make bench-attach` that run beside the release of data format 5: memory, single actions and batches."""
 
 import contextlib
-import tempfile
+import statistics
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Any
+from http.server import BaseHTTPRequestHandler
+from threading import Thread
 
 import psycopg
 
 from fencewatch.demo import servers
-from fencewatch.demo.descendants import descendants
-from tests.benchmarks.usage import memory_bytes
-from tests.factories.plain_table import KEY, TABLE
-from tests.fixtures.attach_folder import Folder, Running
-from tests.fixtures.processes import wait_until
-from tests.fixtures.releases import code_of
+from tests.benchmarks.installations import REDRIVES, VERDICTS, WITH_LOOKUP, Queue, Run, installed
+from tests.factories.payment_provider import Server
 
-BASELINE = "9d72c073"
-LEAST_SPEED_UP, MOST_MEMORY = 8, 0.8
-SPEED, IDLE_SECONDS, POLL_SECONDS = 100, 90, 2
-# The baseline would take half an hour. Its rate is that of its second minute, when autovacuum has analyzed its tables.
-BASELINE_SECONDS, LONGEST_SECONDS = 130, 900
-FILL = """
-INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref, state, fence, attempts, updated_at)
-SELECT 'tenant-' || n %% 7, 'refund-' || n, '', '', 'unknown', 1, 1, now() - interval '1 day' FROM generate_series(1, %s) n
-"""
-WORK = "UPDATE work_item SET state = 'succeeded', fence = fence + 1, attempts = attempts + 1 WHERE state = 'queued'"
-SAFE = '[job_types.refund]\noperation_prefix = "refund-"\ntarget = "safe to repeat"\n'
-WRITES = """
-SELECT date_part('epoch', e.at - coalesce(b.agreed_at, b.started_at))
-  FROM batch b JOIN audit_entry e ON e.verb = b.verb AND e.outcome = 'applied' ORDER BY 1
-"""
-
-
-@dataclass(frozen=True)
-class Installation:
-    folder: Folder
-    running: Running
-    theirs: psycopg.Connection[Any]
-
-    def idle_memory(self) -> tuple[float, int]:
-        """Megabytes and processes, a while after a user has read some pages."""
-        user = self.running.user("ada")
-        for path in ("/", "/work/", self.folder.page("refund-1"), "/audit/") * 3:
-            user.text(path)
-        time.sleep(IDLE_SECONDS)
-        samples = []
-        for _ in range(15):
-            pid = self.running.process.pid
-            samples.append((memory_bytes([pid]) / 1e6, 1 + len(descendants(pid))))
-            time.sleep(1)
-        return sorted(samples)[len(samples) // 2]
-
-    def batch(self, verb: str, *, seconds: int) -> list[float]:
-        """Run a batch of all rows, with its page open. Returns the seconds from its start to each audited write."""
-        tokens = {name: self.folder.token(name, password) for name, password in self.running.passwords.items()}
-        user = self.running.user("ada")
-
-        def command(name: str, *words: str) -> str:
-            return self.folder.run("batch", *words, "--json", FENCEWATCH_TOKEN=tokens[name])
-
-        command("ada", "new", verb, "--state", "unknown")
-        wait_until(lambda: not self.folder.ask("SELECT FROM batch WHERE due_at IS NOT NULL"), what="it is examined")
-        ((batch, takes_two),) = self.folder.ask("SELECT batch_id::text, takes_two FROM batch")
-        verdict = ["--verdict", "happened", "--evidence", "on the statement"] * (verb == "verdict")
-        command("ada", "start", batch, "--reason", "the outage is over", "--speed", str(SPEED), *verdict)
-        if takes_two:
-            command("ben", "agree", batch, "--reason", "I have checked it too")
-        ends_at = time.monotonic() + seconds
-        while (
-            time.monotonic() < ends_at and self.theirs.execute("SELECT FROM work_item WHERE fence = 1 LIMIT 1").rowcount
-        ):
-            self.theirs.execute(WORK)
-            user.text(f"/batches/{batch}/")
-            time.sleep(POLL_SECONDS)
-        time.sleep(1)  # for the last audit entry
-        return [at for (at,) in self.folder.ask(WRITES)]
-
-
-@contextlib.contextmanager
-def installed(server: servers.Postgres, *, rows: int, release: str = "", job_types: str = "") -> Iterator[Installation]:
-    """A new installation on a new table, by this checkout or by an earlier release."""
-    code = {"PYTHONPATH": str(code_of(release) / "deploy/package")} if release else {}
-    with (
-        psycopg.connect(server.url(), autocommit=True) as theirs,
-        tempfile.TemporaryDirectory() as home,
-        contextlib.closing(Folder(Path(home) / "ops", exported=code)) as folder,
-    ):
-        theirs.execute(f"DROP TABLE IF EXISTS work_item; {TABLE}; {KEY}")
-        theirs.execute(FILL, [rows])
-        folder.path.mkdir()
-        (folder.path / "job-types.toml").write_text(job_types)
-        more = ["--job-types", "job-types.toml"] * bool(job_types)
-        running = folder.attach("--url", server.url(), "--user", "ada", "--user", "ben", *more)
-        read = "SELECT count(*) FROM work_item, attachment WHERE is_complete AND (job_type <> 'legacy') = %s"
-        wait_until(lambda: folder.ask(read, bool(job_types)) == [(rows,)], what="the table is read")
-        yield Installation(folder, running, theirs)
+BASELINE = "035e50c7"
+ITEMS, MANY_ITEMS, LOOKED_UP_ITEMS, SINGLE_ACTIONS = 10_000, 100_000, 500, 40
+ROUND_TRIP_SECONDS, LOOKUP_SECONDS = 0.02, 0.05
+LEAST_SPEED_UP, LEAST_WHEN_FAR, LEAST_WHEN_MANY = 3, 0.5, 0.8
+NO_WORSE = 1.05  # two runs of the same code differ by about this much
+SLOW_RUN_SECONDS = 60  # a batch that would take many minutes is measured for this long
 
 
 def memory(server: servers.Postgres) -> list[str]:
     """Returns the target if it is missed."""
     megabytes = {}
     for release in (BASELINE, ""):
-        with installed(server, rows=1_000, release=release) as one:
+        with installed(server, VERDICTS, rows=1_000, release=release) as one:
             megabytes[release], processes = one.idle_memory()
         print(f"  idle memory, {release or 'now'}: {megabytes[release]:.0f} MB in {processes} processes", flush=True)
-    share = megabytes[""] / megabytes[BASELINE]
-    print(f"  that is {share:.2f} of it (limit {MOST_MEMORY})", flush=True)
-    return ["idle memory"] * (share > MOST_MEMORY)
+    return _at_most("idle memory", megabytes[""] / megabytes[BASELINE], NO_WORSE)
+
+
+def single_actions(server: servers.Postgres) -> list[str]:
+    """Returns the missed targets. The two releases take turns, so that a change of the machine's speed hits both."""
+    missed = []
+    for round_trip in (0, ROUND_TRIP_SECONDS):
+        took: dict[str, list[float]] = {BASELINE: [], "": []}
+        for release in (BASELINE, "", "", BASELINE):
+            with installed(server, VERDICTS, rows=SINGLE_ACTIONS, release=release, round_trip=round_trip) as one:
+                took[release] += one.single_verdicts(SINGLE_ACTIONS // 2)
+        before, now = (statistics.median(took[release]) * 1000 for release in (BASELINE, ""))
+        name = f"one action at a round trip of {round_trip * 1000:.0f} ms"
+        print(f"  {name}: {now:.0f} ms; {BASELINE}: {before:.0f} ms", flush=True)
+        missed += _at_most(name, now / before, NO_WORSE)
+    return missed
 
 
 def batches(server: servers.Postgres) -> list[str]:
     """Returns the missed targets."""
-    with installed(server, rows=10_000, release=BASELINE) as one:
-        writes = one.batch("verdict", seconds=BASELINE_SECONDS)
-    baseline = sum(at > writes[-1] - 60 for at in writes) / 60
-    print(f"  10,000 verdicts, {BASELINE}: {baseline:.1f} a second", flush=True)
     missed = []
-    for rows in (1_000, 10_000):
-        for verb, job_types in (("verdict", ""), ("redrive", SAFE)):
-            with installed(server, rows=rows, job_types=job_types) as one:
-                writes = one.batch(verb, seconds=LONGEST_SECONDS)
-            # The first three wait for the team's workers, and for the scan that shows their outcomes.
-            name, rate = f"{rows:,} {verb}s", (len(writes) - 4) / (writes[-1] - writes[3])
-            print(
-                f"  {name}: {rate:.1f} a second after the first three, {rate / baseline:.1f} times as many"
-                f" (limit {LEAST_SPEED_UP}); {len(writes):,} written {writes[-1]:.0f} s after the start",
-                flush=True,
-            )
-            missed += [name] * (rate < LEAST_SPEED_UP * baseline or len(writes) != rows)
+    for queue in (VERDICTS, REDRIVES):
+        name = f"{ITEMS:,} {queue.name}"
+        before, now = _run(server, queue, release=BASELINE), _run(server, queue)
+        missed += _at_least(name, now.rate / before.rate, LEAST_SPEED_UP)
+        missed += _at_most(f"memory during {name}", now.megabytes / before.megabytes, NO_WORSE)
+        _run(server, queue, release=BASELINE, round_trip=ROUND_TRIP_SECONDS, seconds=SLOW_RUN_SECONDS)
+        far = _run(server, queue, round_trip=ROUND_TRIP_SECONDS)
+        missed += _at_least(f"{name} at a distance", far.rate / now.rate, LEAST_WHEN_FAR)
+        many = _run(server, queue, rows=MANY_ITEMS)
+        missed += _at_least(f"{MANY_ITEMS:,} {queue.name}", many.rate / now.rate, LEAST_WHEN_MANY)
+        print(f"  one plain UPDATE of {ITEMS:,} rows: {_plain_rate(server, queue):,.0f} a second\n", flush=True)
+    with _slow_provider() as url:
+        for release in (BASELINE, ""):
+            _run(server, WITH_LOOKUP, rows=LOOKED_UP_ITEMS, release=release, seconds=SLOW_RUN_SECONDS, provider=url)
     return missed
+
+
+def _run(
+    server: servers.Postgres,
+    queue: Queue,
+    *,
+    rows: int = ITEMS,
+    release: str = "",
+    round_trip: float = 0,
+    seconds: int | None = None,
+    provider: str = "",
+) -> Run:
+    with installed(server, queue, rows=rows, release=release, round_trip=round_trip, provider=provider) as one:
+        run = one.batch(seconds=seconds)
+    where = f" at a round trip of {round_trip * 1000:.0f} ms" if round_trip else ""
+    print(
+        f"  {rows:,} {queue.name}{where}, {release or 'now'}: {run.rate:.1f} a second after the first three;"
+        f" {len(run.writes):,} written {run.writes[-1]:.0f} s after the start; at most {run.megabytes:.0f} MB",
+        flush=True,
+    )
+    if seconds is None and len(run.writes) != rows:
+        raise SystemExit("The batch has not written each row once.")
+    return run
+
+
+def _plain_rate(server: servers.Postgres, queue: Queue) -> float:
+    with psycopg.connect(server.url(), autocommit=True) as theirs:
+        queue.create(theirs, ITEMS)
+        began = time.monotonic()
+        return theirs.execute(queue.plain_update).rowcount / (time.monotonic() - began)
+
+
+@contextlib.contextmanager
+def _slow_provider() -> Iterator[str]:
+    """The URL of a provider that knows only the payments named `paid`, and takes its time to say so."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            time.sleep(LOOKUP_SECONDS)
+            status, body = (200, b'{"status": "paid"}') if "paid" in self.path else (404, b'{"error": "no payment"}')
+            self.send_response(status)
+            self.send_header("Content-Type", "application/json")
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+        def log_message(self, *_: object) -> None:
+            pass
+
+    with Server(("127.0.0.1", 0), Handler) as provider:
+        Thread(target=provider.serve_forever, daemon=True).start()
+        yield f"http://127.0.0.1:{provider.server_port}"
+        provider.shutdown()
+
+
+def _at_least(name: str, ratio: float, limit: float) -> list[str]:
+    print(f"    {name}: {ratio:.2f} times (at least {limit})", flush=True)
+    return [name] if ratio < limit else []
+
+
+def _at_most(name: str, ratio: float, limit: float) -> list[str]:
+    print(f"    {name}: {ratio:.2f} times (at most {limit})", flush=True)
+    return [name] if ratio > limit else []

@@ -1,7 +1,7 @@
 """
-A program that acts on an attached table, and meets a fault at the n-th statement that it sends to any database.
+A program that acts on an attached table, and meets a fault at its n-th round trip to any database.
 
-Each line of its input is a JSON object: `fault`, `step`, and `user` and `item`, or the `place` of a batch's item.
+Each line of its input is a JSON object: `fault`, `step`, and `user` and `item`, or the `place` of a batch's group.
 The program forks a process for each line. It prints "met" if the fault occurred, or "done" if the work ended before it.
 """
 
@@ -69,6 +69,7 @@ class Saboteur:
 def work(order: dict[str, Any]) -> None:
     from fencewatch.dashboard.people.access import operator_context
     from fencewatch.workitems.maintenance import batch_task as tasks
+    from fencewatch.workitems.mirror.writing.pipeline import Pipeline
     from fencewatch.workitems.operations import actions
 
     saboteur = Saboteur(order["fault"], order["step"])
@@ -76,6 +77,7 @@ def work(order: dict[str, Any]) -> None:
     def sabotage() -> None:
         saboteur.wrap(psycopg.Cursor, "execute")
         saboteur.wrap(psycopg.Connection, "commit")
+        saboteur.wrap(Pipeline, "send")
 
     try:
         if "item" in order:
@@ -88,7 +90,7 @@ def work(order: dict[str, Any]) -> None:
             django.db.connections["keeper"].ensure_connection()
             steps = itertools.count(1)
 
-            def stop() -> bool:  # `carry_out` calls this before each item
+            def stop() -> bool:  # `carry_out` calls this before each group
                 if next(steps) == order["place"]:
                     sabotage()
                 return order["place"] == 1 and saboteur.left >= 0 and bool(saboteur.connections)

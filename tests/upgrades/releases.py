@@ -37,6 +37,7 @@ SCHEMAS = {
     27: FORMATS[5],
     28: "b2a59490",
     29: "87dac85f",
+    30: "cc597714",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

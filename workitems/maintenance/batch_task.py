@@ -5,11 +5,14 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
+from uuid import UUID
+
+from django.db import transaction
 
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import options
-from fencewatch.workitems.db.statements import fetch_row, fetch_value
-from fencewatch.workitems.mirror.writing.catching_up import CatchUp
+from fencewatch.workitems.db.statements import fetch_row
+from fencewatch.workitems.mirror.writing.group import GroupTooLarge
 from fencewatch.workitems.mirror.writing.session import Session
 from fencewatch.workitems.mirror.writing.writes import write_through
 from fencewatch.workitems.worker import tasks
@@ -34,22 +37,46 @@ def batches() -> None:
 def carry_out(*, seconds: float, stop: Callable[[], bool] = never, using: str = "keeper") -> int:
     """Run due batches for up to `seconds`, and return the number of items processed."""
     ends_at, processed = time.monotonic() + seconds, 0
-    step = partial(fetch_row, "SELECT acted, pause FROM fencewatch.run_batch(%s)", [__version__], using=using)
-    next_item = partial(fetch_value, "SELECT fencewatch.next_batch_item()", using=using)
-    with closing(Session()) as session, CatchUp(session, using=using) as catch_up:
+    with closing(Session()) as session:
         while not stop():
-            acted, pause = write_through(step, using=using, item=next_item, can_wait=True, session=session)
-            if options.ATTACHED_URL and acted and pause is not None and pause <= 0 and time.monotonic() < ends_at:
-                acted += catch_up.run(stop=lambda: stop() or time.monotonic() > ends_at)
+            acted, pause = _step(session, using=using)
             if acted:
                 processed += acted
                 # Most actions start with a reconcile or a payload check, so wake those processes too.
                 for wake in (tasks.publish, tasks.publish_reconcile, tasks.publish_check):
                     wake()
             elif acted == 0 and pause is not None and pause > 0:  # the batches only await answers or outcomes
-                catch_up.disconnect()
+                session.close()
             if pause is None or time.monotonic() + max(pause, 0) > ends_at:
                 break
             is_held = acted is None and pause <= 0  # by another keeper
             time.sleep(0.5 if is_held else min(max(pause, 0), options.BATCHES_EVERY_SECONDS))
     return processed
+
+
+def _step(session: Session, *, using: str) -> tuple[int | None, float | None]:
+    """Run one step of a due batch. Return the number of items processed, and the seconds until a batch is due."""
+    batch, followed, pause = fetch_row("SELECT batch_id, acted, pause FROM fencewatch.follow_batch()", using=using)
+    if batch is None:
+        return followed, pause
+    while True:
+        try:
+            acted, pause = _run_group(batch, session, using=using) or (None, pause)
+        except GroupTooLarge as error:  # the session has halved the size. In a group of one, the error is its row's
+            log.info("a batch goes on with smaller groups: %s", error)
+        else:
+            return followed + (acted or 0) if followed else acted, pause
+
+
+def _run_group(batch: UUID, session: Session, *, using: str) -> tuple[int | None, float | None] | None:
+    """Choose a group, lock its rows, act, write and commit. Return None if another keeper has the batch."""
+    with transaction.atomic(using=using):
+        statement = "SELECT digests, writes FROM fencewatch.choose_group(%s, %s)"
+        digests, writes = fetch_row(statement, [batch, session.group_size], using=using)
+        if digests is None:
+            return None
+        statement = "SELECT acted, pause FROM fencewatch.run_group(%s, %s, %s::bytea[])"
+        step = partial(fetch_row, statement, [__version__, batch, digests], using=using)
+        items = digests if writes else ()
+        acted, pause = write_through(step, using=using, items=items, skips_locked=True, can_wait=True, session=session)
+    return acted, pause

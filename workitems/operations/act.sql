@@ -64,14 +64,14 @@ BEGIN
     press := fencewatch.with_subject(press);
     BEGIN
         press := fencewatch.open_press(press);
-        IF press.outcome IS NULL THEN
-            press := fencewatch.carry_out_as_seen(press);
-        END IF;
-    EXCEPTION WHEN lock_not_available OR deadlock_detected THEN   -- the token is free again: the form may be sent again
+    EXCEPTION WHEN lock_not_available OR deadlock_detected THEN   -- a request with the same token is under way
         press.token := NULL;
         press.outcome := 'busy';
         press.because := 'locked';
     END;
+    IF press.outcome IS NULL THEN   -- outside that block, so that an item of a batch takes only one subtransaction
+        press := fencewatch.carry_out_as_seen(press);
+    END IF;
     IF NOT press.is_repeated THEN
         press := fencewatch.close_press(press);
     END IF;
@@ -163,20 +163,26 @@ DECLARE
     right_to text := CASE WHEN press.verb IN ('request', 'agree', 'decline') THEN press.subject
                           WHEN press.verb = 'withdraw' THEN 'search'
                           ELSE press.verb END;
+    is_in_batch boolean := press.item IS NOT NULL AND press.batch IS NOT NULL;
 BEGIN
     press.because := coalesce(press.because,
                               CASE WHEN (SELECT v.on_batch FROM fencewatch.verbs() v WHERE v.verb = press.verb)
                                    THEN fencewatch.batch_not_theirs(press.verb, press.batch, press.person)
                                    ELSE fencewatch.not_theirs(right_to, press.tenant, press.job_type) END,
-                              CASE WHEN press.token IS NULL THEN 'token_missing' END);
+                              -- A batch stores its item's result in the same transaction, and so repeats nothing.
+                              CASE WHEN press.token IS NULL AND NOT is_in_batch THEN 'token_missing' END);
     IF press.because IS NOT NULL THEN
         press.token := NULL;
     ELSE
-        press := fencewatch.take_token(press);
+        IF press.token IS NOT NULL THEN
+            press := fencewatch.take_token(press);
+        END IF;
         IF press.is_repeated THEN
             RETURN;
         END IF;
-        press.because := coalesce(press.because, fencewatch.press_sign_in_fault(press), fencewatch.text_fault(press),
+        press.because := coalesce(press.because, fencewatch.press_sign_in_fault(press),
+                                  -- A batch's texts are checked once, at its start.
+                                  CASE WHEN NOT is_in_batch THEN fencewatch.text_fault(press) END,
                                   -- verbs on one item are refused by fencewatch.standing_refusal
                                   CASE WHEN press.verb IN ('request', 'agree', 'start_batch', 'agree_to_batch',
                                                            'resume_batch', 'prove')
@@ -232,8 +238,7 @@ BEGIN
     END IF;
 END $$;
 
--- The refusal code for an invalid reason, evidence or outcome code, or null. A batch's texts are checked once, at its
--- start, and not again for each item.
+-- The refusal code for an invalid reason, evidence or outcome code, or null.
 CREATE OR REPLACE FUNCTION fencewatch.text_fault(press fencewatch.press) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce(
@@ -250,7 +255,6 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
                         THEN ARRAY(SELECT s.op_digest FROM fencewatch.seen_alarms(press) s)
                         ELSE ARRAY[press.item] END
             OFFSET 0) a (items)
-     WHERE press.item IS NULL OR press.batch IS NULL
 $$;
 
 -- Call the action's function. Its name comes from fencewatch.verbs(), never from user input. Audit triggers read the
@@ -275,7 +279,8 @@ EXCEPTION
     WHEN SQLSTATE 'FW001' THEN   -- its tenant takes no new work
         press.outcome := 'refused';
         press.because := 'tenant_closed';
-    WHEN SQLSTATE 'FW006' THEN   -- its tenant is being handed over to another database
+    -- FW006: its tenant is being handed over to another database.
+    WHEN lock_not_available OR deadlock_detected OR SQLSTATE 'FW006' THEN
         press.outcome := 'busy';
         press.because := 'locked';
     WHEN SQLSTATE 'FW004' THEN   -- the verb takes back what it wrote; the message is the short reason
@@ -320,7 +325,7 @@ BEGIN
     END IF;
     IF press.outcome = 'busy' OR press.because = 'sign_in_not_recent' THEN   -- the form may be sent again
         DELETE FROM fencewatch.action_token k WHERE k.token = press.token;
-    ELSE
+    ELSIF press.token IS NOT NULL THEN
         UPDATE fencewatch.action_token k
            SET outcome = press.outcome, because = press.because,
                state_now = press.state_now, fence_now = press.fence_now

@@ -175,7 +175,7 @@ def submit_action(
             answer: ActionResult = write_through(
                 partial(_act, values, using=using),
                 using=using,
-                item=item if verb in _ON_ROW else None,
+                items=[item] if item and verb in _ON_ROW else [],
                 revision=None if verb == "check" else revision or 0,  # a check decides nothing
                 asks=partial(_asked, verb, item, subject, inputs or {}, using=using),
             )

@@ -1,27 +1,28 @@
--- Runs a batch on a mirror, where each item needs its own transaction, and its row must be locked first. A turn is the
--- processing of one item. The runner itself is in batch_runner.sql.
+-- The batch runner for keepers from before schema 31. On a mirror, they change one item in a transaction: a turn.
 
--- The item that run_batch will probably change in this transaction, or null. The keeper locks its row in an attached
--- table first. A wrong guess costs only a second run of the step.
-CREATE OR REPLACE FUNCTION fencewatch.next_batch_item() RETURNS bytea
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
-SET enable_bitmapscan = off SET jit = off AS $$
+-- Run one step of one batch in one transaction. `acted` and `pause` are as in follow_batch.
+CREATE OR REPLACE FUNCTION fencewatch.run_batch(
+    software text, OUT acted int, OUT pause float8)
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
-    due uuid[] := fencewatch.due_batches();
-    b fencewatch.batch;
+    of_batch uuid;
+    digests bytea[];
 BEGIN
-    SELECT * INTO b FROM fencewatch.batch q WHERE q.batch_id = due[1] AND q.stage = 'running' AND q.verb <> 'check';
-    IF NOT FOUND OR fencewatch.suspension() IS NOT NULL
-       OR EXISTS (SELECT FROM fencewatch.attachment a WHERE a.read_only <> '') THEN
-        RETURN NULL;
+    SELECT f.batch_id, f.acted, f.pause INTO of_batch, acted, pause FROM fencewatch.follow_batch() f;
+    SELECT c.digests INTO digests
+      FROM fencewatch.choose_group(of_batch, CASE WHEN fencewatch.is_attached() THEN 1 END) c;
+    IF digests IS NOT NULL THEN
+        SELECT run_batch.acted + g.acted, g.pause INTO acted, pause
+          FROM fencewatch.run_group(software, of_batch, digests) g;
     END IF;
-    RETURN coalesce(
-        (SELECT i.op_digest FROM fencewatch.batch_item i
-          WHERE i.batch_id = b.batch_id AND i.result = 'asking' AND b.verb <> 'reconcile'
-            AND fencewatch.answer_about(i) IN ('did_not_happen', 'checked')
-          ORDER BY i.place
-          LIMIT 1),
-        CASE WHEN fencewatch.room_for_turns(b) > 0 THEN fencewatch.next_waiting(b) END);
+END $$;
+
+-- The item that run_batch will probably change in this transaction, or null. The keeper locks its row first.
+CREATE OR REPLACE FUNCTION fencewatch.next_batch_item() RETURNS bytea
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN (SELECT c.digests[1] FROM fencewatch.choose_group((fencewatch.due_batches())[1], 1) c
+             WHERE c.writes AND fencewatch.suspension() IS NULL);
 END $$;
 
 CREATE OR REPLACE FUNCTION fencewatch.is_past_first(b fencewatch.batch) RETURNS boolean
@@ -29,8 +30,7 @@ LANGUAGE sql IMMUTABLE
 RETURN b.stage = 'running' AND b.ended_well + b.ended_badly >= b.first_items;
 
 -- The items that a due batch on a mirror may process now, once its first items have ended. The keeper passes each to
--- run_turn (mirror/writing/catching_up.py). A batch that awaits answers gets none, because the write that follows an
--- answer must not be delayed.
+-- run_turn. A batch that awaits answers gets none, because the write that follows an answer must not be delayed.
 CREATE OR REPLACE FUNCTION fencewatch.next_turns() RETURNS TABLE (batch_id uuid, place int, op_digest bytea)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_bitmapscan = off SET jit = off AS $$
@@ -44,7 +44,7 @@ BEGIN
         RETURN QUERY SELECT i.batch_id, i.place, i.op_digest FROM fencewatch.batch_item i
                       WHERE i.batch_id = b.batch_id AND i.result = 'waiting' AND i.place > b.at_place
                       ORDER BY i.place
-                      LIMIT fencewatch.room_for_turns(b);
+                      LIMIT fencewatch.room_for_items(b);
     END IF;
 END $$;
 
@@ -75,10 +75,10 @@ BEGIN
     PERFORM set_config('fencewatch.software_version', software, true);
     PERFORM fencewatch.stand_in(b.made_by);
     PERFORM fencewatch.stand_in_signed_in();
-    IF fencewatch.batch_trouble(b) IS NULL THEN
-        acted := fencewatch.take_turn(b, i)::int;
+    IF fencewatch.stop_reason(b) IS NULL THEN
+        acted := fencewatch.process_item(b, i)::int;
         UPDATE fencewatch.batch q
-           SET at_place = greatest(q.at_place, of_place), due_at = fencewatch.due_after(q, 1)
+           SET at_place = greatest(q.at_place, of_place), due_at = fencewatch.due_after(q, 1, clock_timestamp())
          WHERE q.batch_id = of_batch AND q.stage = 'running' AND q.resumed_at IS NOT DISTINCT FROM b.resumed_at
         RETURNING * INTO STRICT b;
     END IF;
@@ -88,4 +88,5 @@ EXCEPTION WHEN no_data_found THEN   -- the batch was paused or cancelled meanwhi
     RETURN NULL;
 END $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.next_batch_item, fencewatch.next_turns, fencewatch.run_turn TO fencewatch_keeper;
+GRANT EXECUTE ON FUNCTION fencewatch.run_batch, fencewatch.next_batch_item, fencewatch.next_turns, fencewatch.run_turn
+    TO fencewatch_keeper;

@@ -5,7 +5,7 @@ functions inside `operator_context(writes=True)`.
 """
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 from uuid import UUID
 
@@ -14,8 +14,9 @@ from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.operations.actions import ActionResult, submit_action
 
 MAX_ITEMS = 100_000  # maximum items in a batch
-STEP = 10_000  # items added per statement
-EXAMINED_AT_ONCE = 500  # items forecast during the request; the keeper forecasts the rest
+STEP = 10_000  # items that a caller reads and adds at a time
+ADDED_AT_ONCE = 1_000  # by one statement, which must stay far below its timeout on a busy server
+EXAMINED_AT_ONCE = 500  # items forecast during the request, if a second suffices; the keeper forecasts the rest
 
 
 def open_batch(
@@ -38,14 +39,25 @@ def add(
 
     `given` holds the action's inputs for each item, in the order of `digests`.
     """
-    inputs = None if given is None else [json.dumps(each) for each in given]
-    sql = "SELECT fencewatch.add_to_batch(%s, %s::bytea[], %s::text[]::jsonb[])"
-    return int(fetch_value(sql, [batch, list(digests), inputs], using=using))
+    sql, added = "SELECT fencewatch.add_to_batch(%s, %s::bytea[], %s::text[]::jsonb[])", 0
+    for start in range(0, len(digests), ADDED_AT_ONCE):
+        part = slice(start, start + ADDED_AT_ONCE)
+        inputs = None if given is None else [json.dumps(each) for each in given[part]]
+        added += fetch_value(sql, [batch, list(digests[part]), inputs], using=using)
+    return added
 
 
-def fill(batch: UUID, steps: Iterable[Sequence[bytes]], *, using: str = DASHBOARD) -> int:
-    """Add items to a batch, forecast their results, and return the number added. `steps` yields chunks of digests."""
-    added = sum(add(batch, digests, using=using) for digests in steps)
+def fill(
+    batch: UUID, steps: Iterable[Sequence[bytes]], *, renew: Callable[[], None] = lambda: None, using: str = DASHBOARD
+) -> int:
+    """Add items to a batch, forecast their results, and return the number added. `steps` yields chunks of digests.
+
+    `renew` is called after each chunk, to keep the signed context from expiring.
+    """
+    added = 0
+    for digests in steps:
+        added += add(batch, digests, using=using)
+        renew()
     examine(batch, using=using)
     return added
 

@@ -40,7 +40,7 @@ END $$;
 -- per-item inputs. Items that the user cannot see, or that are already in the batch, are skipped.
 CREATE OR REPLACE FUNCTION fencewatch.add_to_batch(of_batch uuid, digests bytea[], givens jsonb[] DEFAULT NULL)
 RETURNS int
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off SET jit = off AS $$
 DECLARE
     last_place int;
     added int;
@@ -59,8 +59,11 @@ BEGIN
         SELECT of_batch, last_place + d.n, w.item_id, w.op_digest, w.tenant_digest, w.job_type, w.state, w.fence,
                coalesce(givens[d.n], '{}')
           FROM unnest(digests) WITH ORDINALITY d (digest, n)
-          JOIN fencewatch.item_key k ON k.op_digest = d.digest
-          JOIN fencewatch.items() w ON w.tenant_id = k.tenant_id AND w.operation_id = k.operation_id
+         -- After a flood the statistics are out of date. Each LIMIT makes the planner find one row by its key.
+         CROSS JOIN LATERAL (SELECT * FROM fencewatch.item_key y WHERE y.op_digest = d.digest LIMIT 1) k
+         CROSS JOIN LATERAL (SELECT * FROM fencewatch.items() n
+                              WHERE n.tenant_id = k.tenant_id AND n.operation_id = k.operation_id
+                              LIMIT 1) w
          WHERE (SELECT fencewatch.context_sees_all())
             OR k.tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[])
         ON CONFLICT DO NOTHING
@@ -105,46 +108,52 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
                 WHEN because IN ('no_fresh_check', 'check_runs') THEN 'check' END
 $$;
 
--- Forecast up to `most` items of a batch, as its user, and return their number.
+-- Forecast up to `most` items of a batch, as its user, and return their number. It stops after a second, so that a busy
+-- server only leaves more to the next call.
 CREATE OR REPLACE FUNCTION fencewatch.examine_batch(of_batch uuid, most int) RETURNS int
-LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET enable_bitmapscan = off SET jit = off AS $$
 DECLARE
-    looked int;
+    ends_at timestamptz := clock_timestamp() + interval '1 second';
+    looked int := 0;
     needs_two boolean;
     of_verb text;
     question text;
+    expected text;
+    i fencewatch.batch_item;
 BEGIN
-    SELECT b.verb, CASE b.verb WHEN 'approve' THEN 'check' ELSE 'reconcile' END
-      INTO of_verb, question
+    SELECT b.verb, CASE b.verb WHEN 'approve' THEN 'check' ELSE 'reconcile' END, b.takes_two
+      INTO of_verb, question, needs_two
       FROM fencewatch.batch b
      WHERE b.batch_id = of_batch AND b.stage = 'preview' AND b.made_by = fencewatch.context_user()
        FOR UPDATE;
-    WITH f AS MATERIALIZED (   -- without statistics of the new rows, a join would look at each item once for each other
-        SELECT n.place, fencewatch.forecast(of_verb, n) AS forecast
-          FROM fencewatch.batch_item n
-         WHERE of_verb IS NOT NULL AND n.batch_id = of_batch AND n.forecast IS NULL
-         ORDER BY n.place
-         LIMIT most),
-    looked_at AS (
-        UPDATE fencewatch.batch_item i
-           SET forecast = f.forecast,
-               result = CASE WHEN f.forecast IN ('acts', 'asks') THEN 'waiting' ELSE 'refused' END,
-               because = CASE WHEN f.forecast NOT IN ('acts', 'asks') THEN f.forecast END
-          FROM f
-         WHERE i.batch_id = of_batch AND i.place = f.place
-        RETURNING i.op_digest, i.forecast)
-    SELECT count(*), bool_or(CASE WHEN l.forecast IN ('acts', 'asks') THEN fencewatch.takes_two(of_verb, w) END
-                             OR l.forecast = 'asks' AND fencewatch.takes_two(question, w))
-      INTO looked, needs_two
-      FROM looked_at l
-      LEFT JOIN fencewatch.item_key k ON k.op_digest = l.op_digest
-      LEFT JOIN LATERAL (SELECT * FROM fencewatch.work_item i
-                          WHERE i.tenant_id = k.tenant_id AND i.operation_id = k.operation_id
-                          LIMIT 1) w ON true;   -- LIMIT keeps the planner from reading the whole table
+    IF NOT FOUND THEN
+        RETURN 0;
+    END IF;
+    FOR i IN SELECT * FROM fencewatch.batch_item n
+              WHERE n.batch_id = of_batch AND n.forecast IS NULL
+              ORDER BY n.place
+              LIMIT most LOOP
+        expected := fencewatch.forecast(of_verb, i);
+        UPDATE fencewatch.batch_item n
+           SET forecast = expected,
+               result = CASE WHEN expected IN ('acts', 'asks') THEN 'waiting' ELSE 'refused' END,
+               because = CASE WHEN expected NOT IN ('acts', 'asks') THEN expected END
+         WHERE n.batch_id = of_batch AND n.place = i.place;
+        IF expected IN ('acts', 'asks') AND NOT needs_two THEN
+            needs_two := EXISTS (
+                SELECT FROM fencewatch.work_item w
+                 WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(i.op_digest))
+                   AND (fencewatch.takes_two(of_verb, w) OR expected = 'asks' AND fencewatch.takes_two(question, w)));
+        END IF;
+        looked := looked + 1;
+        EXIT WHEN clock_timestamp() > ends_at;
+    END LOOP;
     UPDATE fencewatch.batch b
-       SET takes_two = b.takes_two OR coalesce(needs_two, false),
-           due_at = CASE WHEN looked = most THEN clock_timestamp() END
-     WHERE b.batch_id = of_batch AND b.stage = 'preview' AND of_verb IS NOT NULL;
+       SET takes_two = needs_two,
+           due_at = CASE WHEN EXISTS (SELECT FROM fencewatch.batch_item n
+                                       WHERE n.batch_id = of_batch AND n.forecast IS NULL) THEN clock_timestamp() END
+     WHERE b.batch_id = of_batch;
     RETURN looked;
 END $$;
 

@@ -13,15 +13,17 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.sign_in_fault(seconds int) RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET debug_print_plan = off AS $$
 DECLARE
-    parts CONSTANT text[] := regexp_match(current_setting('fencewatch.signed_in', true),
-                                          '^([0-9]{1,12})\|([0-9a-f]{64})$');
+    parts text[];
 BEGIN
-    IF seconds IS NULL
-       OR parts[1]::bigint + seconds >= extract(epoch FROM clock_timestamp())
-          AND EXISTS (SELECT FROM fencewatch.context_key k
-                       WHERE k.retired_at IS NULL
-                         AND sha256(decode(parts[2], 'hex')) = sha256(fencewatch.keyed_digest(
-                                 k.inner_pad, k.outer_pad, fencewatch.sign_in_message(parts[1])))) THEN
+    IF seconds IS NULL THEN
+        RETURN NULL;
+    END IF;
+    parts := regexp_match(current_setting('fencewatch.signed_in', true), '^([0-9]{1,12})\|([0-9a-f]{64})$');
+    IF parts[1]::bigint + seconds >= extract(epoch FROM clock_timestamp())
+       AND EXISTS (SELECT FROM fencewatch.context_key k
+                    WHERE k.retired_at IS NULL
+                      AND sha256(decode(parts[2], 'hex')) = sha256(fencewatch.keyed_digest(
+                              k.inner_pad, k.outer_pad, fencewatch.sign_in_message(parts[1])))) THEN
         RETURN NULL;
     END IF;
     RETURN 'sign_in_not_recent';

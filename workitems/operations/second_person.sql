@@ -47,24 +47,27 @@ $$;
 
 -- The refusal code if a second approver is needed and has not agreed in this transaction, otherwise null.
 CREATE OR REPLACE FUNCTION fencewatch.second_person_refusal(of_verb text, of_item bytea) RETURNS text
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    WITH live AS (
-        SELECT r.ended_as, r.ended_at, r.ended_xid, fencewatch.waits(r) AS waits
-          FROM fencewatch.second_person_request r
-          JOIN fencewatch.work_item i ON (i.tenant_id, i.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
-         WHERE r.op_digest = of_item
-           AND r.verb = of_verb
-           AND r.state = i.state
-           AND r.fence = i.fence
-           AND r.payload_hash = i.payload_hash)
-    SELECT CASE WHEN NOT fencewatch.takes_two(of_verb, w) THEN NULL
-                WHEN EXISTS (SELECT FROM live l
-                              WHERE l.ended_as = 'agreed' AND l.ended_xid = pg_current_xact_id_if_assigned())
-                     OR fencewatch.agreed_to_batch(of_verb, of_item) IS NOT NULL THEN NULL
-                WHEN EXISTS (SELECT FROM live l WHERE l.waits) THEN 'second_person_asked'
-                ELSE 'second_person_needed' END
-      FROM fencewatch.work_item w WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
-$$;
+LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    w fencewatch.work_item;
+BEGIN
+    SELECT * INTO w
+      FROM fencewatch.work_item i
+     WHERE (i.tenant_id, i.operation_id) = (SELECT * FROM fencewatch.key_of(of_item));
+    IF NOT FOUND OR NOT fencewatch.takes_two(of_verb, w)
+       OR fencewatch.agreed_to_batch(of_verb, of_item) IS NOT NULL THEN
+        RETURN NULL;
+    END IF;
+    RETURN (SELECT CASE WHEN bool_or(r.ended_as = 'agreed' AND r.ended_xid = pg_current_xact_id_if_assigned()) THEN NULL
+                        WHEN bool_or(fencewatch.waits(r)) THEN 'second_person_asked'
+                        ELSE 'second_person_needed' END
+              FROM fencewatch.second_person_request r
+             WHERE r.op_digest = of_item
+               AND r.verb = of_verb
+               AND r.state = w.state
+               AND r.fence = w.fence
+               AND r.payload_hash = w.payload_hash);
+END $$;
 
 -- The request that a second user has approved in this transaction.
 CREATE OR REPLACE FUNCTION fencewatch.agreed(of_verb text, of_item bytea) RETURNS SETOF fencewatch.second_person_request

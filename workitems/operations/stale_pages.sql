@@ -40,10 +40,16 @@ BEGIN
     END IF;
     press.because := fencewatch.position_fault(seen);
     IF press.because IS NULL AND press.verb = 'resume_batch' THEN
-        SELECT CASE WHEN b.stopped_at > (seen ->> 'at')::timestamptz THEN 'not_seen' END INTO press.because
-          FROM fencewatch.batch b
-         WHERE b.batch_id = press.batch
-           FOR UPDATE;
+        BEGIN
+            SELECT CASE WHEN b.stopped_at > (seen ->> 'at')::timestamptz THEN 'not_seen' END INTO press.because
+              FROM fencewatch.batch b
+             WHERE b.batch_id = press.batch
+               FOR UPDATE;
+        EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+            press.outcome := 'busy';
+            press.because := 'locked';
+            RETURN;
+        END;
     END IF;
     IF press.because IS NULL THEN
         BEGIN

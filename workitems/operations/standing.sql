@@ -255,7 +255,7 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                                 AND next_state = ANY (v.leads_to)
                                 -- if the verb can end an item as failed, earlier claims decide between failed and
                                 -- unknown
-                                AND (next_state = fencewatch.ended_to(of_item) OR 'failed_terminal' <> ALL (v.leads_to))
+                                AND ('failed_terminal' <> ALL (v.leads_to) OR next_state = fencewatch.ended_to(of_item))
                                 AND fencewatch.refusal(of_verb, of_item) IS NULL
                                 AND fencewatch.last_lookup_refusal(of_verb, of_item, of_fence) IS NULL) END
 $$;

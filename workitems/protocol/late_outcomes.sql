@@ -206,6 +206,18 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET enable_seqscan = off 
 DECLARE
     noted record;
 BEGIN
+    -- Most items have no replacement and at most one reported success. Starting the search would cost them far more.
+    IF NOT EXISTS (SELECT FROM fencewatch.replacement r WHERE r.replaced_digest = of_item)
+       AND NOT EXISTS (SELECT FROM fencewatch.replacement r WHERE r.new_digest = of_item)
+       AND NOT EXISTS (SELECT FROM fencewatch.work_event e
+                        WHERE e.item_id = (SELECT i.item_id FROM fencewatch.items() i
+                                            WHERE (i.tenant_id, i.operation_id)
+                                                  = (SELECT * FROM fencewatch.key_of(of_item))
+                                            LIMIT 1)
+                          AND e.verb IN ('complete', 'late_outcome')
+                       OFFSET 1) THEN
+        RETURN;
+    END IF;
     FOR noted IN
     WITH RECURSIVE line (last, digest) AS (
         SELECT n.digest, n.digest FROM unnest(of_item || fencewatch.replacements_of(ARRAY[of_item])) n (digest)

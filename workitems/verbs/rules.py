@@ -4,14 +4,17 @@ from collections.abc import Iterable
 
 from fencewatch.workitems.verbs import NOT_ON_MIRROR, ON_BATCHES, ON_ITEMS, ON_JOB_TYPES, VERBS
 
-_FUNCTION = """\
-CREATE OR REPLACE FUNCTION fencewatch.verbs()
-RETURNS TABLE (
+_COLUMNS = """
     verb text, on_item boolean, states text[], wrong_state text, leads_to text[], changes text[],
-    by_team boolean, has_trigger boolean, takes_reason boolean, for_many boolean, on_batch boolean)
-LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
-    VALUES {rows}
-$$;
+    by_team boolean, has_trigger boolean, takes_reason boolean, for_many boolean, on_batch boolean"""
+# Each action reads this function ten times. A constant array is inlined, whereas VALUES would be computed anew.
+_FUNCTION = """\
+CREATE TYPE fencewatch.verb_rule AS ({columns});
+CREATE OR REPLACE FUNCTION fencewatch.verbs() RETURNS TABLE ({columns})
+LANGUAGE sql IMMUTABLE
+BEGIN ATOMIC
+    SELECT * FROM unnest(ARRAY[{rows}]::fencewatch.verb_rule[]);
+END;
 """
 
 
@@ -22,12 +25,12 @@ def verbs_function() -> str:
     other columns mirror `Verb`.
     """
     rows = (
-        f"('{verb.code}', {verb in ON_ITEMS}, {_array(verb.states)}, nullif('{verb.wrong_state}', ''),"
-        f" {_array(verb.leads_to)}, {_array(verb.changes)}, {verb.by_team},"
-        f" {bool(verb.leads_to) or verb in ON_JOB_TYPES}, {verb.takes_reason}, {verb.allows_batch}, {verb in ON_BATCHES})"
+        f"'({verb.code},{verb in ON_ITEMS},{_field(verb.states)},{verb.wrong_state},{_field(verb.leads_to)},"
+        f"{_field(verb.changes)},{verb.by_team},{bool(verb.leads_to) or verb in ON_JOB_TYPES},{verb.takes_reason},"
+        f"{verb.allows_batch},{verb in ON_BATCHES})'"
         for verb in VERBS.values()
     )
-    return _FUNCTION.format(rows=",\n           ".join(rows))
+    return _FUNCTION.format(columns=_COLUMNS, rows=",\n           ".join(rows))
 
 
 def not_on_mirror_function() -> str:
@@ -46,3 +49,8 @@ def verb_functions_rights() -> str:
 
 def _array(words: Iterable[str]) -> str:
     return f"'{{{','.join(words)}}}'::text[]"
+
+
+def _field(words: Iterable[str]) -> str:
+    """Return an array as a field in the text of a row."""
+    return f'"{{{",".join(words)}}}"'

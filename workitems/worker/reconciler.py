@@ -157,7 +157,7 @@ def land(run: Run, answer: Answer, *, using: str = "reconciler") -> Landed:
     parameters = [run.run_id, run.owner, str(answer.verdict), code, json.dumps(dict(answer.evidence))]
     step = partial(fetch_value, "SELECT fencewatch.land_verdict(%s, %s, %s, %s, %s::jsonb)", parameters, using=using)
     try:
-        state = write_through(step, using=using, item=bytes(run.claim.op_digest), can_wait=True)
+        state = write_through(step, using=using, items=[bytes(run.claim.op_digest)], can_wait=True)
     except Unreachable as error:  # no verdict can count then, but a found effect and a count are kept
         log.warning("%s stays as it is: %s", show(run.claim.op_digest), error)
         with transaction.atomic(using=using):

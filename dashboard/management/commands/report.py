@@ -107,6 +107,6 @@ class Command(UserCommand):
         self.stdout.write(f"{skipped_of(described)}\n\n")
 
     def _prepare(self, caller: Caller, report: Report) -> None:
-        with caller.context(writes=True):
-            batch = comparison.make_batch(report)
+        with caller.context(writes=True) as person:
+            batch = comparison.make_batch(report, renew=person.renew)
         self.stdout.write(f"Nothing has changed yet. Next: fencewatch batch start {batch} --reason …")

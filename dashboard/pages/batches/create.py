@@ -12,9 +12,10 @@ from django.urls import reverse
 
 from fencewatch.dashboard.pages.common.context import PersonRequest, caller_of, request_context
 from fencewatch.dashboard.pages.common.rendering import SeeOther, missing, page
+from fencewatch.dashboard.pages.common.slow_page import too_slow
 from fencewatch.dashboard.pages.inbox.views import group_in
 from fencewatch.dashboard.pages.work.filters import FilterBar, chips
-from fencewatch.dashboard.people.access import CONTEXT_SECONDS
+from fencewatch.dashboard.people.access import CONTEXT_SECONDS, TooSlow
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.services import batches
 from fencewatch.dashboard.services.batches import NotMade
@@ -25,6 +26,7 @@ from fencewatch.workitems.queries.common.scope import CAP, BadFilter
 from fencewatch.workitems.verbs import FOR_MANY
 
 _OWN = ("verb", "item", "reason")  # the fields of the form that are no filters
+_NOT_SENT_AGAIN = ("csrfmiddlewaretoken", "reason")
 _OF_GROUP = ("type", "because", "fault", "first")
 
 
@@ -40,6 +42,9 @@ def new(request: Any) -> HttpResponse:
         made = batches.create(caller, verb, selection)
     except ShardsMissing:
         made = {}
+    except TooSlow as error:
+        fields = [(name, one) for name, given in request.POST.lists() if name not in _NOT_SENT_AGAIN for one in given]
+        return too_slow(request, error, sent_again=fields)
     except BadFilter as error:
         with request_context(request):
             return page(request, "work/work", _list_context(request, error), status=400)

@@ -91,9 +91,9 @@ def listing(request: HttpRequest, report: UUID, finding: str) -> HttpResponseBas
 def verdicts(request: HttpRequest, report: UUID) -> HttpResponseBase:
     """Create a batch that records the outcomes which a provider's report proves, and redirect to its preview."""
     try:
-        with request_context(request, writes=True):
+        with request_context(request, writes=True) as person:
             found = comparison.find(report)
-            batch = None if found is None else comparison.make_batch(found)
+            batch = None if found is None else comparison.make_batch(found, renew=person.renew)
     except comparison.NoBatch as refused:
         messages.error(request, f"Nothing was done: {refused}")
         return SeeOther(reverse("report", args=[report]))

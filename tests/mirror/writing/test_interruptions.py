@@ -1,4 +1,4 @@
-"""The audit log stays true if Fencewatch is killed, or a connection is cut, at any statement of an action or batch."""
+"""The audit log stays true if Fencewatch is killed, or a connection is cut, at any round trip of an action or batch."""
 
 import itertools
 import json
@@ -114,42 +114,44 @@ def test_the_audit_log_matches_the_row_wherever_an_action_is_interrupted(
             assert changes == answer.startswith("applied"), "what the user was told is true"
         if answer.endswith("done"):
             break
-    assert (step > 20, changes) == (True, 1)
+    assert (step > 15, changes) == (True, 1)
     expected = {"theirs cut": {"busy"}, "ours cut": {"applied"}, "the intent's cut": set()}
     assert recovered(attached) == expected.get(fault, {"applied", "busy"})
 
 
 @pytest.mark.programs
 @pytest.mark.parametrize(
-    ("fault", "has_fence", "place", "stride"),
+    ("fault", "has_fence", "place"),
     [
-        ("killed", True, 2, 7),
-        *(pytest.param(*one, 1, marks=pytest.mark.long) for one in itertools.product(FAULTS, [True, False], [1, 2])),
+        pytest.param(*one, marks=[] if one == ("killed", True, 2) else [pytest.mark.long])
+        for one in itertools.product(FAULTS, [True, False], [1, 2])
     ],
 )
-def test_a_batch_changes_each_row_once_wherever_it_is_interrupted(
-    team: Team, attach, interrupt, fault, has_fence, place: int, stride: int
+def test_a_batch_changes_each_row_once_wherever_a_group_is_interrupted(
+    team: Team, attach, interrupt, fault, has_fence, place: int
 ) -> None:
-    """From the second item on, two run at a time, and one reuses the first's connections and inspected table."""
-    attached = with_rows(team, attach, 450, has_fence=has_fence)
+    """The first group has two rows. The second reuses its connections, and has three, of which the table refuses one."""
+    team.run("ALTER TABLE work_item ADD CHECK (state = 'quarantined' OR operation_id !~ '[49]$')")
+    attached = with_rows(team, attach, 250, has_fence=has_fence)
     assert attached.ada
-    for step in itertools.count(step=stride):
-        operations = [f"op-{3 * step + n}" for n in (1, 2, 3)]
+    for step in itertools.count():
+        operations = [f"op-{5 * step + n}" for n in range(1, 6)]
         batch = batches.preview(attached.people["ada"], "reject", [attached.digest(one) for one in operations])
-        batches.start(attached.people["ada"], batch, first=1, speed=10_000)
+        batches.start(attached.people["ada"], batch, first=2, speed=10_000)
         answer = interrupt(fault=fault, step=step, place=place)
         settle(attached)
-        for operation in operations:
-            check(attached, operation)
+        changes = [check(attached, operation) for operation in operations]
+        assert changes in ([0, 0, 0, 0, 0], [1, 1, 0, 0, 0], [1, 1, 1, 0, 1]), "a group commits as a whole"
         for _ in range(6):
             if batches.standing(attached.ours, batch)[0] != "ended":
                 attached.run_batches()
-        assert [check(attached, operation) for operation in operations] == [1, 1, 1]
-        assert [result for result, _ in batches.results(attached.ours, batch)] == ["done"] * 3
+        assert [check(attached, operation) for operation in operations] == [1, 1, 1, 0, 1]
+        assert [result for result, _ in batches.results(attached.ours, batch)] == [*["done"] * 3, "refused", "done"]
+        assert attached.entries(operations[3]) == [("reject", "refused")]
         if answer == "done":
             break
     assert step > 20
-    assert recovered(attached) or fault == "the intent's cut" or stride > 1
+    assert recovered(attached) or fault == "the intent's cut"
 
 
 @pytest.fixture

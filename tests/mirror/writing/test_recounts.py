@@ -79,7 +79,7 @@ def test_a_lookup_that_ends_while_the_table_is_out_of_reach_is_kept_and_ends_not
         provider.refund("ch_1")
     attached.act("ch_1", "reconcile")
 
-    def fail(*_):
+    def fail(*_, **__):
         raise psycopg.OperationalError("the server is away")
 
     with pytest.MonkeyPatch.context() as patch:

@@ -8,7 +8,7 @@ from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.mirror import sync
 from fencewatch.workitems.mirror.table import server
 from fencewatch.workitems.mirror.table.rows import look_up
-from fencewatch.workitems.mirror.writing import session
+from fencewatch.workitems.mirror.writing import group, session
 from fencewatch.workitems.mirror.writing import transaction as their_row
 from fencewatch.workitems.mirror.writing.writes import Unreachable
 from tests.factories import batches
@@ -315,9 +315,9 @@ def test_row_and_log_agree_if_the_signed_context_ends_during_an_action(team, att
     """A context ends early if the machine sleeps, or if its clock is set forward."""
     form, real = attached.form("unknown-1", "verdict"), getattr(their_row.Transaction, step)
 
-    def without_context(*arguments):
+    def without_context(*arguments, **options):
         execute("SET LOCAL fencewatch.context = ''", using="default")
-        return real(*arguments)
+        return real(*arguments, **options)
 
     monkeypatch.setattr(their_row.Transaction, step, without_context)
     assert (attached.send(form, **DENIAL).status_code == 303) is is_applied
@@ -344,13 +344,13 @@ def test_an_action_that_has_lost_its_lock_does_not_store_what_it_read(team: Team
     form = attached.form("unknown-1", "verdict")
 
     def move_after_the_reading(*arguments, **options):
-        rows = look_up(*arguments, **options)
+        found = server.identify(*arguments, **options)  # in the same round trip as the rows
         holder = f"SELECT pid FROM pg_stat_activity WHERE usename = '{team.role}' AND state = 'idle in transaction'"
         team.run(f"SELECT pg_terminate_backend(pid, 5000) FROM ({holder}) h; UPDATE work_item SET fence = 9")
         attached.scan()
-        return rows
+        return found
 
-    monkeypatch.setattr(their_row, "look_up", move_after_the_reading)
+    monkeypatch.setattr(group, "identify", move_after_the_reading)
     assert attached.send(form, **DENIAL).status_code in (409, 503)
     assert attached.ours.execute("SELECT fence, fencewatch.suspension() FROM work_item").fetchall() == [(9, None)]
 

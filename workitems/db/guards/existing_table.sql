@@ -218,10 +218,10 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                             WHERE m.item_id = of_item AND m.failed_at > clock_timestamp() - interval '1 minute')
 $$;
 
--- The item that this transaction has changed in the mirror, and not yet in the team's table. There is at most one.
-CREATE OR REPLACE FUNCTION fencewatch.unsent_item() RETURNS bytea
+-- The ids of the items that this transaction has changed in the mirror, and not yet in the team's table.
+CREATE OR REPLACE FUNCTION fencewatch.unsent_items() RETURNS bigint[]
 LANGUAGE sql VOLATILE
-RETURN decode(nullif(current_setting('fencewatch.unsent', true), ''), 'hex');
+RETURN coalesce(nullif(current_setting('fencewatch.unsent', true), ''), '{}')::bigint[];
 
 GRANT EXECUTE ON FUNCTION fencewatch.is_adopted_type, fencewatch.own_columns, fencewatch.changes_more,
     fencewatch.queued_time TO fencewatch_worker, fencewatch_keeping, fencewatch_actions, fencewatch_reconciling;

@@ -117,6 +117,7 @@ FILES = (
     "operations/revoked_tokens.sql",
     "operations/second_person.sql",
     "operations/batches.sql",
+    "operations/batch_items.sql",
     "operations/batch_runner.sql",
     "operations/batch_turns.sql",
     "operations/interrupted.sql",

@@ -15,6 +15,7 @@ from fencewatch.workitems.mirror.table.rows import look_up
 from fencewatch.workitems.mirror.table.table import NO_TENANT, Table, inspect
 from fencewatch.workitems.mirror.writing.changes import TableRefused
 from fencewatch.workitems.mirror.writing.transaction import Transaction
+from fencewatch.workitems.mirror.writing.twins import ask_twins
 from fencewatch.workitems.protocol import Claim
 
 NEIGHBOURS = 5_000  # the rows on each side of a key among which successes are sought first
@@ -129,7 +130,7 @@ class _Search:
     def has_operation_twin(self, key: Sequence[str]) -> bool:
         rows = look_up(self._theirs, self.table, [tuple(key)])
         try:
-            return any(self._theirs.has_twin(self.table, row, counts_failed=True) for row in rows)
+            return bool(ask_twins(self._theirs, self.table, rows, counts_failed=True)())
         except TableRefused as error:
             raise SourceError(str(error)) from None
 

@@ -5,7 +5,7 @@ Call these functions inside `operator_context`; the database checks the user's p
 
 import hashlib
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, replace
 from itertools import count, islice
 from tempfile import TemporaryFile
@@ -182,11 +182,11 @@ def items(report: UUID, finding: str, *, after: bytes = b"", take: int) -> list[
     return list(found.order_by("op_digest")[:take])
 
 
-def make_batch(report: Report) -> UUID:
+def make_batch(report: Report, *, renew: Callable[[], None] = lambda: None) -> UUID:
     """Create a batch that records the verdicts which a provider report proves for unknown items, and return its id.
 
     The batch is not started, needs two-person approval, and omits items that have changed since the comparison. Raises
-    NoBatch, after which the caller must roll back the transaction.
+    NoBatch, after which the caller must roll back the transaction. `renew` is as in `batches.fill`.
     """
     if report.basis is None:
         raise NoBatch("map the columns of this file first.")
@@ -205,6 +205,7 @@ def make_batch(report: Report) -> UUID:
         added += batches.add(batch, [bytes(item.op_digest) for item in same], given=given)
         if len(_unchanged(same)) < len(same):  # one of them changed before it was added
             raise NoBatch("an item changed just now. Try again.")
+        renew()
     if batch is None or not added:
         raise NoBatch("all of these items have changed since the comparison. Send the file again.")
     batches.examine(batch)

@@ -4,7 +4,7 @@ import contextlib
 import json
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 import psycopg
 from django.db import connections
@@ -18,6 +18,14 @@ from fencewatch.workitems.mirror.table.profile import Description, from_stored
 from fencewatch.workitems.mirror.table.rows import Item, Key, Row
 from fencewatch.workitems.mirror.table.server import Server
 from fencewatch.workitems.mirror.table.table import Table
+
+
+class Found(NamedTuple):
+    """An item that was sought by its digest."""
+
+    digest: bytes
+    revision: int
+    item: Item
 
 
 class Mirror:
@@ -82,17 +90,22 @@ class Mirror:
         """Return what is needed to find an item's row."""
         return Item(*self.call("SELECT * FROM fencewatch.mirrored_item(%s)", item_id)[0])
 
-    def find(self, digest: bytes) -> tuple[Item, int, Description] | None:
-        """Return the item with this digest, its revision, and the `description` to which its key belongs."""
+    def find(self, digests: Sequence[bytes]) -> tuple[list[Found], Description] | None:
+        """Return the items with these digests, and the `description` to which their keys belong. None if there is none."""
         found = self.call(
-            "SELECT i.*, k.revision, fencewatch.mirror_names()::text"
-            " FROM fencewatch.mirrored_key(%s) k, fencewatch.mirrored_item(k.item_id) i",
-            digest,
+            "SELECT CASE WHEN row_number() OVER () = 1 THEN fencewatch.mirror_names()::text END, d, k.revision, i.*"
+            " FROM unnest(%s::bytea[]) d, fencewatch.mirrored_key(d) k, fencewatch.mirrored_item(k.item_id) i",
+            list(digests),
         )
         if not found:
             return None
-        ((*item, revision, self._described),) = found
-        return Item(*item), revision, from_stored(json.loads(self._described))
+        self._described = found[0][0]
+        items = [Found(digest, revision, Item(*item)) for _, digest, revision, *item in found]
+        return items, from_stored(json.loads(self._described))
+
+    def revisions(self, digests: Sequence[bytes]) -> dict[bytes, int | None]:
+        """Return the revisions of the items with these digests."""
+        return dict(self.call("SELECT d, fencewatch.revision_of(d) FROM unnest(%s::bytea[]) d", list(digests)))
 
     def versions(self) -> set[int]:
         """Return the versions of the open items. Rows that share an identity are left out."""

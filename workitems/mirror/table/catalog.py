@@ -27,6 +27,8 @@ _STAMP = """concat(
             FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 ORDER BY a.attnum),
     ARRAY(SELECT i.xmin FROM pg_index i WHERE i.indrelid = c.oid ORDER BY i.indexrelid),
     ARRAY(SELECT p.xmin FROM pg_policy p WHERE p.polrelid = c.oid ORDER BY p.polname))"""
+STAMP_OF = f"SELECT {_STAMP} FROM pg_class c WHERE c.oid = to_regclass($1)"
+"""It gives a relation's `stamp` for as long as its name refers to it, and no migration has altered it."""
 # The name is parsed as an SQL identifier first. If no such table exists, it is taken literally. A name with a schema is
 # also passed as $3 (schema) and $4 (table), because to_regclass would need USAGE on that schema.
 _FIND = f"""
@@ -122,12 +124,6 @@ def find(source: Reads, table: str, *, time_zone: str = "") -> Relation | None:
     if relation and not relation.may_use_schema:
         raise _needs_usage(relation.role, relation.schema, table)
     return relation
-
-
-def is_current(source: Reads, relation: Relation) -> bool:
-    """Return whether the relation's name still refers to it, and no migration has altered it. Raises psycopg.Error."""
-    statement = f"SELECT {_STAMP} FROM pg_class c WHERE c.oid = to_regclass($1)"
-    return source.read(statement, [relation.name]) == [(relation.stamp,)]
 
 
 def _needs_usage(role: str, schema: str, table: str) -> CannotWatch:

@@ -63,6 +63,10 @@ class Row(NamedTuple):
         """True if no worker holds the row, and none will claim it."""
         return self.state in PARKED and not self.is_claimable
 
+    def key_in(self, table: Table) -> Key:
+        """Return the key by which to look up this row."""
+        return tuple(self.key[: len(table.found_by)])
+
 
 class Item(NamedTuple):
     """What the mirror knows of an item in order to find its row."""
@@ -96,6 +100,16 @@ def look_up(source: Reads, table: Table, keys: Collection[Key], *, searches: boo
     """
     if not keys:
         return []
+    if searches and SEARCH in table.values["why_not"]:
+        with contextlib.suppress(psycopg.errors.QueryCanceled):  # a write searches again, in its own condition
+            return list(map(Row._make, source.read(*look_up_query(table, keys, searches=True))))
+    return list(map(Row._make, source.read(*look_up_query(table, keys, searches=False))))
+
+
+def look_up_query(
+    table: Table, keys: Collection[Key], *, searches: bool
+) -> tuple[str, list[list[str]], dict[str, str]]:
+    """Return the statement of `look_up`, its parameters and its settings."""
     value = table.values
     # Even a unique key may be repeated, by a table that inherits from this one.
     order = ", ".join(f"t.{column.quoted}" for column in table.key[len(table.found_by) :]) or value["version"]
@@ -106,10 +120,7 @@ SELECT {", ".join(value[name] for name in Row._fields[:-2])},
   {rows}
  WHERE CASE WHEN {_has_key(table)} THEN {has_identity(value["tenant_id"], value["operation_id"])} END
 """
-    if searches and SEARCH in value["why_not"]:
-        with contextlib.suppress(psycopg.errors.QueryCanceled):  # a write searches again, in its own condition
-            return list(map(Row._make, source.read(statement, values, {**settings, SEARCH: "on"})))
-    return list(map(Row._make, source.read(statement, values, {**settings, SEARCH: "off"})))
+    return statement, values, {**settings, SEARCH: "on" if searches else "off"}
 
 
 def by_keys(table: Table, keys: Collection[Key]) -> tuple[str, list[list[str]], dict[str, str]]:

@@ -8,13 +8,13 @@ LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     refused text;
 BEGIN
-    IF TG_OP = 'UPDATE' AND NOT fencewatch.changes_more(
+    IF TG_OP = 'UPDATE' AND NEW.fence = OLD.fence AND NOT fencewatch.changes_more(
            OLD, NEW, '{op_digest,digest_key_version,job_type,enqueue_timeline,cleared_for_attempt}') THEN
         RETURN NEW;   -- the team's table has none of these
     ELSIF TG_OP <> 'UPDATE' OR NEW.fence <= OLD.fence OR NEW.state = 'claimed' THEN
         RAISE EXCEPTION 'this table mirrors another one, and takes no write of its own' USING ERRCODE = 'FW002';
-    ELSIF fencewatch.unsent_item() IS NOT NULL THEN
-        RAISE EXCEPTION 'a mirror changes one item at a time' USING ERRCODE = 'FW002';
+    ELSIF OLD.item_id = ANY (fencewatch.unsent_items()) THEN
+        RAISE EXCEPTION 'a mirror sends an item''s change before it takes another' USING ERRCODE = 'FW002';
     END IF;
     refused := CASE WHEN coalesce(current_setting('fencewatch.obstacles', true), '') = '' THEN 'not_connected'
                     ELSE fencewatch.mirror_refusal(OLD.item_id) END;
@@ -29,7 +29,7 @@ BEGIN
         NEW.lease_owner := OLD.lease_owner;
         NEW.fault := OLD.fault;
     END IF;
-    PERFORM set_config('fencewatch.unsent', encode(OLD.op_digest, 'hex'), true);
+    PERFORM set_config('fencewatch.unsent', (fencewatch.unsent_items() || OLD.item_id)::text, true);
     RETURN NEW;
 END $$;
 

@@ -10,44 +10,53 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
      LIMIT 1
 $$;
 
--- Describe the change that this transaction has made to the mirror but not yet sent to the team's table: the item after
--- the change, the row version that it is based on, its event and its audit entry. The description holds no raw id. The
--- signature keeps the role that stores intents from making up audit entries.
+-- Describe each change that this transaction has made to the mirror but not yet sent to the team's table: the item
+-- after the change, the row version and the revision that it is based on, its event and its audit entry. The
+-- description holds no raw id. The signature keeps the role that stores intents from making up audit entries.
 CREATE OR REPLACE FUNCTION fencewatch.unsent_change() RETURNS TABLE (change text, signature bytea)
-LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
+SET jit = off AS $$
     SELECT c.change, fencewatch.change_signature(c.change)
-      FROM fencewatch.work_item w
-      JOIN fencewatch.mirrored_row m ON m.item_id = w.item_id AND m.fence < w.fence
+      FROM unnest(fencewatch.unsent_items()) WITH ORDINALITY u (item_id, n)
+     -- Each LIMIT makes the planner find one row by its key.
+     CROSS JOIN LATERAL (SELECT * FROM fencewatch.mirrored_row o WHERE o.item_id = u.item_id LIMIT 1) m
+     CROSS JOIN LATERAL (SELECT * FROM fencewatch.work_item i
+                          WHERE i.tenant_id = m.tenant_id AND i.fence > m.fence
+                            AND i.operation_id = coalesce(m.item_operation, m.operation_id)
+                          LIMIT 1) w
      CROSS JOIN LATERAL (SELECT * FROM fencewatch.audit_entry a
                           WHERE a.op_digest = w.op_digest AND a.xid = pg_current_xact_id() AND a.fence_after = w.fence
                           ORDER BY a.entry_id
                           LIMIT 1) entry
-      LEFT JOIN fencewatch.audit_text t ON t.entry_id = entry.entry_id
+      LEFT JOIN LATERAL (SELECT * FROM fencewatch.audit_text x WHERE x.entry_id = entry.entry_id LIMIT 1) t ON true
      CROSS JOIN LATERAL (SELECT * FROM fencewatch.work_event e
                           WHERE e.item_id = w.item_id AND e.fence = w.fence AND e.xid = txid_current()
                           ORDER BY e.event_id
                           LIMIT 1) event
      CROSS JOIN LATERAL (
          SELECT jsonb_build_object(
-                    'version', m.version, 'entry', to_jsonb(entry), 'text', to_jsonb(t), 'event', to_jsonb(event),
+                    'version', m.version, 'revision', m.moves,
+                    'entry', to_jsonb(entry), 'text', to_jsonb(t), 'event', to_jsonb(event),
                     'item', jsonb_build_object(
                         'item_id', w.item_id, 'state', w.state, 'fence', w.fence, 'outcome_code', w.outcome_code,
                         'max_attempts', w.max_attempts, 'unspent_attempts', w.unspent_attempts, 'closed', w.closed,
                         'lease_owner', w.lease_owner, 'updated_at', w.updated_at, 'available_at', w.available_at))::text
-         ) c (change)
-     WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(fencewatch.unsent_item()))
+         OFFSET 0) c (change)
+     ORDER BY u.n
 $$;
 
--- Store an intent. This runs on a second connection, and commits before the team's transaction does. The action must
--- still hold its item, so that no other action can have made the same change under the same transaction id.
--- `written` is the row after the change, as a fencewatch.read_row. Its ids are not stored.
+-- Store one row's part of an intent. A group stores all its parts in one statement. This runs on a second connection,
+-- and commits before the team's transaction does. The action must still hold its item, so that no other action can have
+-- made the same change under the same transaction id. `written` is the row after the change, as a fencewatch.read_row.
+-- Its ids are not stored.
 CREATE OR REPLACE FUNCTION fencewatch.open_row_intent(
     change text, signature bytea, their_xid xid8, their_server jsonb, written jsonb)
 RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET lock_timeout = '2s' AS $$
 DECLARE
-    our_xid xid8 := change::jsonb -> 'entry' ->> 'xid';
-    of_item bigint := change::jsonb -> 'item' ->> 'item_id';
+    parts jsonb := change;
+    our_xid xid8 := parts -> 'entry' ->> 'xid';
+    of_item bigint := parts -> 'item' ->> 'item_id';
 BEGIN
     IF signature IS DISTINCT FROM fencewatch.change_signature(change) THEN
         RAISE EXCEPTION 'no action has made this change' USING ERRCODE = 'FW002';
@@ -55,10 +64,10 @@ BEGIN
     IF current_setting('synchronous_commit') = 'off' THEN
         SET LOCAL synchronous_commit = on;
     END IF;
-    UPDATE fencewatch.mirrored_row m SET is_kept = true WHERE m.item_id = of_item;
+    UPDATE fencewatch.mirrored_row m SET is_kept = true WHERE m.item_id = of_item AND NOT m.is_kept;
     INSERT INTO fencewatch.intent (item_id, change, our_xid, their_xid, server, version)
     VALUES (of_item,
-            change::jsonb
+            parts
             || (SELECT jsonb_object_agg(k, written -> k)
                   FROM unnest('{outcome_code,row_state,facts,attempts,max_attempts,updated_at}'::text[]) k),
             our_xid, their_xid, their_server, (written ->> 'version')::bigint);
@@ -76,14 +85,18 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                                       jsonb_build_object('version', new_version, 'outcome_code', new_code))
 $$;
 
--- Record in the action's transaction that the team's table has committed its change.
+-- Record in the action's transaction that the team's table has committed its changes.
 CREATE OR REPLACE FUNCTION fencewatch.close_intent() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     i fencewatch.intent;
 BEGIN
-    DELETE FROM fencewatch.intent o WHERE o.our_xid = pg_current_xact_id() RETURNING * INTO STRICT i;
-    PERFORM fencewatch.take_own_write(i);
+    FOR i IN DELETE FROM fencewatch.intent o WHERE o.our_xid = pg_current_xact_id() RETURNING * LOOP
+        PERFORM fencewatch.take_own_write(i);
+    END LOOP;
+    IF NOT FOUND THEN
+        RAISE no_data_found USING MESSAGE = 'this transaction has no intent';
+    END IF;
     PERFORM set_config('fencewatch.unsent', '', true);
 END $$;
 

@@ -1,41 +1,58 @@
-"""An action's short transaction in the team's database: it locks one row, updates it conditionally, and commits."""
+"""A short transaction in the team's database: it locks a group of rows, updates each conditionally, and commits."""
 
-import contextlib
 import threading
 import time
-from collections.abc import Collection, Mapping, Sequence
-from dataclasses import replace
-from functools import lru_cache
-from typing import Any
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import lru_cache, partial
+from typing import Any, NamedTuple
 
 import psycopg
 from psycopg import sql
 from psycopg.pq import TransactionStatus
 
 from fencewatch.workitems.db.interrupting import interrupt
-from fencewatch.workitems.mirror.table.catalog import Column
-from fencewatch.workitems.mirror.table.connection import SETTINGS, CannotWatch, connect
-from fencewatch.workitems.mirror.table.profile import WHY_NOT
-from fencewatch.workitems.mirror.table.rows import SEARCH, Key, Row, look_up
-from fencewatch.workitems.mirror.table.table import NO_TENANT, Table, has_known_schema
-from fencewatch.workitems.mirror.writing import changes
-from fencewatch.workitems.mirror.writing.changes import TableRefused
-from fencewatch.workitems.states import State
+from fencewatch.workitems.mirror.table.connection import SETTINGS, connect
+from fencewatch.workitems.mirror.table.rows import SEARCH, Key, Row, by_keys, look_up, look_up_query
+from fencewatch.workitems.mirror.table.table import Table
+from fencewatch.workitems.mirror.writing.pipeline import Pipeline, Reply
 
-# If this process freezes, the server ends its transaction, and so frees the row for the team's workers.
-_SETTINGS = SETTINGS | {"statement_timeout": "4s", "lock_timeout": "2s", "idle_in_transaction_session_timeout": "10s"}
-_SETTINGS |= {SEARCH: "on"}
+BUSY = (psycopg.errors.LockNotAvailable, psycopg.errors.DeadlockDetected, psycopg.errors.QueryCanceled)
+GROUP_SECONDS = 0.5  # for each read of several locked rows, and for their updates together
+_STATEMENT_SECONDS = 4
+# If this process freezes, the server ends its transaction, and so frees the rows for the team's workers.
+_SETTINGS = SETTINGS | {"idle_in_transaction_session_timeout": "10s", SEARCH: "on"}
+_SETTINGS |= {"statement_timeout": f"{_STATEMENT_SECONDS}s", "lock_timeout": "2s"}
 _DURABLE = "SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'"
+# A worker that waits for one of our rows looks for a deadlock once, after deadlock_timeout, and is aborted if it finds
+# one. So whatever we wait for while we hold rows, we give up in the first half of that time.
+_BRIEF_WAITS = """set_config('lock_timeout', greatest(1, 1000 * date_part('epoch',
+    now() + least(current_setting('deadlock_timeout')::interval, '1 s') / 2 - clock_timestamp()))::int::text, true)"""
+_TIME_LEFT = """set_config('statement_timeout',
+    greatest(1, 1000 * ($1 - date_part('epoch', clock_timestamp() - now())))::int::text, true)"""
+# SKIP LOCKED and row security both leave rows out. The select list is computed between the two, so this setting lists
+# the rows that the role may update.
+_UPDATABLE = "current_setting('fencewatch.updatable', true)"
+_NOTE_UPDATABLE = f"set_config('fencewatch.updatable', concat({_UPDATABLE}, ' ', fencewatch_n), true) IS NULL"
+
+
+class Locks(NamedTuple):
+    """What has become of the keys that a transaction has tried to lock."""
+
+    held: Collection[Key]
+    skipped: Collection[Key]  # another transaction has their rows
 
 
 class Transaction:
-    """A transaction in the team's database, on a connection of its own. Closing it without `commit` rolls it back."""
+    """A transaction in the team's database, on a connection of its own. Closing it without `commit` rolls it back.
+
+    Methods that return a `Reply` or a function only queue their statements. Using a result sends all that are queued.
+    """
 
     def __init__(self, address: Mapping[str, str]) -> None:
         self.address = address
         self._connection = connect(address)
+        self._pipeline = Pipeline(self._connection)
         self.server_version = self._connection.info.server_version
-        self._missed_lock = False
         # A full pooler accepts the connection, and then holds its first statement for minutes.
         seconds = max(0, float(self._connection.info.get_parameters().get("connect_timeout") or 0))
         deadline, began = threading.Timer(seconds, interrupt, [self._connection]), time.monotonic()
@@ -43,6 +60,7 @@ class Transaction:
             if seconds:
                 deadline.start()
             self.begin()
+            self._pipeline.send()
         except psycopg.Error:
             self.close()
             if 0 < seconds <= time.monotonic() - began:
@@ -52,128 +70,119 @@ class Transaction:
             deadline.cancel()
 
     def begin(self) -> None:
-        """Begin the next transaction on this connection, after `commit` or `roll_back`. Raises psycopg.Error."""
-        self._connection.execute(f"BEGIN ISOLATION LEVEL READ COMMITTED; {_locally(**_SETTINGS)}; {_DURABLE}".encode())
+        """Queue the start of the next transaction on this connection, after `commit` or `roll_back`."""
+        self._began, self._has_updates = time.monotonic(), False
+        self._read_timeout = _SETTINGS["statement_timeout"]
+        for statement in ("BEGIN ISOLATION LEVEL READ COMMITTED", _locally(**_SETTINGS), _DURABLE):
+            self._pipeline.add(statement)
+
+    def ask(self, statement: str, values: Sequence[Any] = (), settings: Mapping[str, str] | None = None) -> Reply:
+        """Queue one read-only statement. A savepoint confines its settings and errors."""
+        self._pipeline.add("SAVEPOINT r")
+        self._pipeline.add(_locally(**settings or {}, transaction_read_only="on"), may_fail=True)
+        reply = self._pipeline.add(statement, values, may_fail=True)
+        self._pipeline.sync()
+        self._pipeline.add("ROLLBACK TO r")
+        self._pipeline.add("RELEASE r")
+        return reply
 
     def read(self, statement: str, values: Sequence[Any] = (), settings: Mapping[str, str] | None = None) -> list[Any]:
-        """Run one read-only statement, and return its rows. A savepoint confines its settings and errors."""
-        try:
-            self._connection.execute(f"SAVEPOINT r; {_locally(**settings or {}, transaction_read_only='on')}".encode())
-            return self._connection.execute(statement.encode(), values).fetchall()
-        finally:
-            if not self._connection.closed:
-                self._connection.execute("ROLLBACK TO r; RELEASE r")
+        """Run one read-only statement, and return its rows."""
+        return self.ask(statement, values, settings).rows()
 
-    def lock(self, table: Table, key: Key) -> None:
-        """Lock the rows with this key, unless the profile never writes: a lock needs UPDATE. Raises psycopg.Error."""
-        if settings := table.settings:
-            self._connection.execute(_locally(**settings).encode())
-        if table.profile.write:
-            statement = f"SELECT FROM {table.name} t WHERE {_equal(table.found_by)} FOR NO KEY UPDATE"
-            self._missed_lock = not self._connection.execute(statement.encode(), key).rowcount
+    def ask_rows(self, table: Table, keys: Collection[Key]) -> Callable[[], list[Row]]:
+        """Queue `look_up` with searches. The returned function gives the rows, or raises psycopg.Error."""
+        if not keys:
+            return list
+        reply = self.ask(*look_up_query(table, keys, searches=True))
 
-    def locked_rows(self, table: Table, key: Key) -> list[Row]:
-        """Return the rows that `lock` has locked. Raises CannotWatch, TableRefused or psycopg.Error."""
-        # The lock may have waited for a migration.
-        if cause := replace(table, is_known=has_known_schema(self, table)).read_only:
-            raise CannotWatch(cause)
-        rows = look_up(self, table, [key], searches=True)
-        if rows and self._missed_lock:
-            raise TableRefused("row security lets the role read the row, but not update it")
+        def rows() -> list[Row]:
+            try:
+                return list(map(Row._make, reply.rows()))
+            except psycopg.errors.QueryCanceled:  # a write searches again, in its own condition
+                if SEARCH not in table.values["why_not"]:
+                    raise
+                return look_up(self, table, keys)
+
         return rows
 
-    def update(self, table: Table, row: Row, item: Mapping[str, Any]) -> tuple[str, Row]:
-        """Make the locked `row` follow its changed `item`. Return this transaction's id and the row as it is then.
+    def lock(self, table: Table, keys: Sequence[Key], *, waits: bool) -> Callable[[], Locks]:
+        """Queue the locking of the rows with these keys. Unless it `waits`, it skips those that others have locked.
 
-        Raises TableRefused or psycopg.Error.
+        Nothing is locked if the profile never writes, because a lock needs the privilege UPDATE.
         """
-        lists = changes.lists_for(table, row, item)
-        for n, (name, set_list) in enumerate(lists.items()):
-            # Another row with this operation id may have run the operation, or may still, unless it has failed for
-            # good.
-            if name == "requeue" and self.has_twin(table, row, counts_failed=False):
-                raise TableRefused("another row has its operation id", because="identity_shared")
-            before, row = row, self._set(table, row, set_list, safe_for=() if n else lists)
-            changes.check(table, name, before, self._a_moment_later(table, row), item)
-        ((xid,),) = self._connection.execute("SELECT pg_current_xact_id()::text").fetchall()
-        return xid, row
+        if settings := table.settings:
+            self._pipeline.add(_locally(**settings))
+        if not (keys and table.profile.write):
+            return lambda: Locks(held=keys, skipped=())
+        rows, values, by_key = by_keys(table, keys)
+        self._pipeline.add(_locally(**by_key))
+        how = "FOR NO KEY UPDATE OF t" if waits else "FOR NO KEY UPDATE OF t SKIP LOCKED"
+        locked = self._pipeline.add(f"SELECT fencewatch_n, {_NOTE_UPDATABLE} {rows} {how}", values)
+        for name in by_key.keys() - table.settings.keys():  # the team's triggers must get their usual plans
+            self._pipeline.add(f"SET LOCAL {name} TO DEFAULT")
+        if len(keys) > 1:
+            self._read_timeout = f"{GROUP_SECONDS}s"
+        self._limit_reads()
+        updatable = self._pipeline.add(f"SELECT coalesce({_UPDATABLE}, '')")
 
-    def rehearse(self, table: Table, row: Row, items: Sequence[Mapping[str, Any]]) -> None:
-        """Dry-run `update` for each item until one succeeds. If the table refuses all, raise the last one's error."""
-        for item in items:
-            passed_over = () if item is items[-1] else (TableRefused, psycopg.Error)
-            with contextlib.suppress(*passed_over), self._connection.transaction(force_rollback=True):
-                self.update(table, row, item)
-                return
+        def locks() -> Locks:
+            held = {n for n, _ in locked.rows()}
+            skipped = set() if waits else set(map(int, updatable.rows()[0][0].split())) - held
+            return Locks(held={keys[n - 1] for n in held}, skipped={keys[n - 1] for n in skipped})
 
-    def _set(self, table: Table, row: Row, set_list: str, *, safe_for: Collection[str]) -> Row:
-        """Run one UPDATE, if the row is as it was read, and no reason has arisen against the lists in `safe_for`.
+        return locks
 
-        The row's lock does not ensure that, because a profile may also read other rows and tables.
+    def update(self, statements: Sequence[tuple[str, Sequence[Any]]]) -> Sequence[Callable[[], int]]:
+        """Queue UPDATEs, each in a subtransaction that its error rolls back. Each function gives one's number of rows.
+
+        The first has as much time as any statement. The others are cancelled once all have taken `GROUP_SECONDS`.
         """
-        names = ["state", "fence", "attempts", "payload_hash", "payload"]
-        names.append("claim" if row.state == State.CLAIMED and table.profile.tells_claims else "version")
-        conditions = [_equal(table.key)]
-        conditions += [
-            f"{table.values[one]} IS NOT DISTINCT FROM ${n}" for n, one in enumerate(names, len(row.key) + 1)
-        ]
-        barred = [name for name in safe_for if WHY_NOT.get(name) in table.profile.read]
-        conditions += [f"NOT {table.values['why_not']} ? '{name}'" for name in barred]
-        seen = [getattr(row, name) for name in names]
-        statement = f"UPDATE {table.name} t SET {set_list} WHERE {' AND '.join(conditions)}"
-        changed = self._connection.execute(statement.encode(), [*row.key, *seen]).rowcount
-        self._connection.execute("SET CONSTRAINTS ALL IMMEDIATE")  # so that the commit has nothing left to refuse
-        after = look_up(self, table, [tuple(row.key[: len(table.found_by)])], searches=True)
-        if len(after) == 1 and not changed and seen != [getattr(after[0], name) for name in names]:
-            raise TableRefused("the row's claim has changed", because="changed_meanwhile")
-        if len(after) == 1 and not changed and after[0].why_not.keys() & barred:
-            raise TableRefused("the profile now gives a reason against it", because="unsafe_for_row")
-        if changed != 1 or len(after) != 1:
-            raise TableRefused(changes.UNDONE)
-        return after[0]
+        add, counts = self._pipeline.add, []
+        if not self._has_updates:
+            add("SAVEPOINT updates")
+            self._has_updates = True
+        elapsed = time.monotonic() - self._began
+        add("SAVEPOINT one")
+        for n, (statement, values) in enumerate(statements):
+            add("SET CONSTRAINTS ALL DEFERRED")
+            ends_after = elapsed + (GROUP_SECONDS if n else _STATEMENT_SECONDS)
+            add(f"SELECT {_BRIEF_WAITS}, {_TIME_LEFT}", [ends_after], may_fail=True)
+            updated = add(statement, values, may_fail=True)
+            add("SET CONSTRAINTS ALL IMMEDIATE", may_fail=True)  # so that the commit has nothing left to refuse
+            add(f"SET LOCAL statement_timeout = '{_STATEMENT_SECONDS}s'", may_fail=True)
+            released = add("RELEASE one", may_fail=True)
+            add("SAVEPOINT one")
+            self._pipeline.sync()
+            add("ROLLBACK TO one")  # after an error, this undoes the row. Otherwise the savepoint is new and empty
+            counts.append(partial(_rows_changed, updated, released))
+        add("RELEASE one")
+        self._limit_reads()
+        return counts
 
-    def _a_moment_later(self, table: Table, row: Row) -> Row:
-        """Return a written row with the state and the `claimable` that a worker's next claim will find."""
-        if not (value := table.later_values):
-            return row
-        statement = f"SELECT {value['state']}, {value['is_claimable']} FROM {table.name} t WHERE {_equal(table.key)}"
-        ((state, is_claimable),) = self.read(statement, row.key)
-        return row._replace(state=state, is_claimable=is_claimable)
+    def undo_updates(self) -> None:
+        """Queue the rollback of all updates. The rows stay locked."""
+        if self._has_updates:
+            self._pipeline.add("ROLLBACK TO updates")
 
-    def has_twin(self, table: Table, row: Row, *, counts_failed: bool) -> bool:
-        """Return whether a row with another key has this row's tenant and operation id. Raises TableRefused."""
-        read, value = table.profile.read, table.values
-        if table.mapped or "operation_id" not in read:  # the key has found all of them
-            return False
-        # The ids are compared in their own types, so that the team's index can be used.
-        of_row = f"FROM {table.name} t WHERE {_equal(table.key)}"
-        twins = (
-            f"SELECT 1 FROM {table.name} t WHERE ({read['operation_id']}) = (SELECT ({read['operation_id']}) {of_row})"
-            f" AND NOT ({_equal(table.key)})"
-        )
-        if not counts_failed:
-            twins += f" AND {value['state']} IS DISTINCT FROM 'failed_terminal'"
-        # A row without a tenant may belong to any tenant.
-        if (tenant := read.get("tenant_id")) and row.tenant_id != NO_TENANT:
-            of_type = f"SELECT typcategory = 'S' FROM pg_type WHERE oid = pg_typeof((SELECT ({tenant}) {of_row}))"
-            ((is_text,),) = self.read(of_type, row.key)
-            has_none = f"({tenant}) IS NULL OR ({tenant}) = ''" if is_text else f"({tenant}) IS NULL"
-            twins += f" AND (({tenant}) = (SELECT ({tenant}) {of_row}) OR {has_none})"
-        try:
-            return bool(self.read(f"{twins} LIMIT 1", row.key, table.settings))
-        except psycopg.errors.QueryCanceled:
-            raise TableRefused("the search for rows with the same read.operation_id needs an index on it") from None
+    def ask_xid(self) -> Reply:
+        """Queue the query for this transaction's id."""
+        return self._pipeline.add("SELECT pg_current_xact_id()::text")
+
+    def _limit_reads(self) -> None:
+        self._pipeline.add(f"{_locally(statement_timeout=self._read_timeout)}, {_BRIEF_WAITS}")
 
     def commit(self) -> None:
         """Commit. After a psycopg.Error, the change may or may not be committed."""
-        if self._connection.execute("COMMIT").statusmessage != "COMMIT":
+        if self._pipeline.add("COMMIT").result().command_status != b"COMMIT":
             raise psycopg.OperationalError("the transaction was rolled back")
 
     def roll_back(self) -> None:
         """Roll back what is not committed. If that fails, end the connection, which does the same."""
+        self._pipeline.clear()
         try:
             if self._connection.info.transaction_status != TransactionStatus.IDLE:
-                self._connection.execute("ROLLBACK")
+                self._pipeline.add("ROLLBACK").result()
         except psycopg.Error:
             self.close()
 
@@ -182,16 +191,13 @@ class Transaction:
         self._connection.close()
 
 
+def _rows_changed(updated: Reply, released: Reply) -> int:
+    released.result()  # it has the error of any statement for this row
+    return updated.result().command_tuples or 0
+
+
 @lru_cache
 def _locally(**settings: str) -> str:
-    """Return a statement that changes settings until the transaction ends.
-
-    It has no parameters, so it can share a round trip with other statements.
-    """
+    """Return a statement that changes settings until the transaction ends."""
     calls = (f"set_config({sql.quote(name)}, {sql.quote(value)}, true)" for name, value in settings.items())
     return f"SELECT {', '.join(calls)}"
-
-
-def _equal(columns: Sequence[Column]) -> str:
-    """Return the condition that these columns have the values of the first parameters, which are text."""
-    return " AND ".join(f"t.{one.quoted} = ${n}::text::{one.type}" for n, one in enumerate(columns, start=1))

@@ -60,7 +60,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Return the item for which a running batch has waited 30 seconds, because it can begin no other. Zero rows: it moves.
--- The limits are those of room_for_turns.
+-- The limits are those of room_for_items.
 CREATE OR REPLACE FUNCTION fencewatch.awaited_item(b fencewatch.batch) RETURNS SETOF fencewatch.batch_item
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 BEGIN

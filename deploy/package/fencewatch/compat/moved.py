@@ -37,7 +37,7 @@ _AUDIT = (
     " signing_keys tasks"
 )
 _MIRRORED_TABLE = "catalog database_name hidden_rows mapping names profile rows server sql_text"
-_MIRROR_WRITES = "catching_up changes recovery session writes"
+_MIRROR_WRITES = "changes recovery session writes"
 _PRESETS = (
     "adyen adyen_operations call_record operations paypal paypal_operations preset preset_lookup stripe"
     " stripe_operations"
