@@ -12,8 +12,8 @@ from django.db import transaction
 from fencewatch.version import __version__
 from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_row
-from fencewatch.workitems.mirror.writing.group import GroupTooLarge
 from fencewatch.workitems.mirror.writing.session import Session
+from fencewatch.workitems.mirror.writing.updates import GroupTooLarge
 from fencewatch.workitems.mirror.writing.writes import write_through
 from fencewatch.workitems.worker import tasks
 from fencewatch.workitems.worker.runner import never
@@ -21,6 +21,7 @@ from fencewatch.workitems.worker.runner import never
 log = logging.getLogger(__name__)
 
 ATTACHED_SECONDS = 45  # of one run. The next begins up to a second later, with new connections
+ACT_SECONDS = 0.45  # for a group's actions, while its rows are locked. The items that find no time join the next group
 
 
 def batches() -> None:
@@ -62,8 +63,9 @@ def _step(session: Session, *, using: str) -> tuple[int | None, float | None]:
     while True:
         try:
             acted, pause = _run_group(batch, session, using=using) or (None, pause)
-        except GroupTooLarge as error:  # the session has halved the size. In a group of one, the error is its row's
+        except GroupTooLarge as error:  # this ends with a group of one, in which each error is its row's
             log.info("a batch goes on with smaller groups: %s", error)
+            session.shrink(error)
         else:
             return followed + (acted or 0) if followed else acted, pause
 
@@ -75,8 +77,9 @@ def _run_group(batch: UUID, session: Session, *, using: str) -> tuple[int | None
         digests, writes = fetch_row(statement, [batch, session.group_size], using=using)
         if digests is None:
             return None
-        statement = "SELECT acted, pause FROM fencewatch.run_group(%s, %s, %s::bytea[])"
-        step = partial(fetch_row, statement, [__version__, batch, digests], using=using)
+        statement = "SELECT acted, pause FROM fencewatch.run_group(%s, %s, %s::bytea[], %s)"
+        seconds = ACT_SECONDS if options.ATTACHED_URL else None
+        step = partial(fetch_row, statement, [__version__, batch, digests, seconds], using=using)
         items = digests if writes else ()
         acted, pause = write_through(step, using=using, items=items, skips_locked=True, can_wait=True, session=session)
     return acted, pause

@@ -103,10 +103,10 @@ BEGIN
                   LIMIT room;
 END $$;
 
--- Finish a step: process those of the chosen items that are still in the batch's next group. `acted` is their number,
--- or null if the batch could not be taken.
+-- Finish a step: process those of the chosen items that are still in the batch's next group, for at most about
+-- `seconds`. `acted` is their number, or null if the batch could not be taken.
 CREATE OR REPLACE FUNCTION fencewatch.run_group(
-    software text, of_batch uuid, digests bytea[], OUT acted int, OUT pause float8)
+    software text, of_batch uuid, digests bytea[], seconds float8 DEFAULT NULL, OUT acted int, OUT pause float8)
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_bitmapscan = off SET jit = off AS $$
 DECLARE
@@ -124,7 +124,8 @@ BEGIN
         PERFORM set_config('fencewatch.software_version', software, true);
         PERFORM fencewatch.stand_in(b.made_by);
         PERFORM fencewatch.stand_in_signed_in();
-        acted := CASE WHEN fencewatch.stop_reason(b) IS NULL THEN fencewatch.process_group(b, digests) ELSE 0 END;
+        acted := CASE WHEN fencewatch.stop_reason(b) IS NOT NULL THEN 0
+                      ELSE fencewatch.process_group(b, digests, began + make_interval(secs => seconds)) END;
         PERFORM fencewatch.end_or_go_on(b.batch_id, acted, began, had_group => digests <> '{}');
         PERFORM set_config('fencewatch.context', '', true);
     END IF;
@@ -132,7 +133,8 @@ BEGIN
 END $$;
 
 -- The loop of run_group. It ends early with a running item's cancellation, which may have waited for its worker.
-CREATE OR REPLACE FUNCTION fencewatch.process_group(b fencewatch.batch, digests bytea[]) RETURNS int
+CREATE OR REPLACE FUNCTION fencewatch.process_group(b fencewatch.batch, digests bytea[], ends_at timestamptz)
+RETURNS int
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     i fencewatch.batch_item;
@@ -148,14 +150,14 @@ BEGIN
             EXIT WHEN (SELECT fencewatch.stop_reason(q) IS NOT NULL FROM fencewatch.batch q
                         WHERE q.batch_id = b.batch_id);
         END IF;
-        EXIT WHEN fencewatch.interrupts(b.verb, i.state);
+        EXIT WHEN fencewatch.interrupts(b.verb, i.state) OR clock_timestamp() > ends_at;
     END LOOP;
     UPDATE fencewatch.batch q SET at_place = reached WHERE q.batch_id = b.batch_id AND q.at_place <> reached;
     RETURN acted;
 END $$;
 
--- When a batch is due after so many items, which `began` then. Their own time counts towards the pace, but a longer
--- delay earns no credit.
+-- When a batch is due again after a group of `items` that started at `began`. The group's own time counts towards the
+-- pace, but a longer delay earns no credit.
 CREATE OR REPLACE FUNCTION fencewatch.due_after(b fencewatch.batch, items int, began timestamptz) RETURNS timestamptz
 LANGUAGE sql STABLE
 RETURN greatest(b.due_at, began - interval '100 ms') + interval '1 second' * items / b.per_second;

@@ -33,17 +33,24 @@ def open_batch(
 
 
 def add(
-    batch: UUID, digests: Sequence[bytes], *, given: Sequence[Mapping[str, Any]] | None = None, using: str = DASHBOARD
+    batch: UUID,
+    digests: Sequence[bytes],
+    *,
+    given: Sequence[Mapping[str, Any]] | None = None,
+    renew: Callable[[], None] = lambda: None,
+    using: str = DASHBOARD,
 ) -> int:
     """Add up to `STEP` items to a batch, with their current state and fence. Return how many were not in it yet.
 
-    `given` holds the action's inputs for each item, in the order of `digests`.
+    `given` holds the action's inputs for each item, in the order of `digests`. `renew` is called between the
+    statements, to keep the signed context from expiring.
     """
     sql, added = "SELECT fencewatch.add_to_batch(%s, %s::bytea[], %s::text[]::jsonb[])", 0
     for start in range(0, len(digests), ADDED_AT_ONCE):
         part = slice(start, start + ADDED_AT_ONCE)
         inputs = None if given is None else [json.dumps(each) for each in given[part]]
         added += fetch_value(sql, [batch, list(digests[part]), inputs], using=using)
+        renew()
     return added
 
 
@@ -52,12 +59,9 @@ def fill(
 ) -> int:
     """Add items to a batch, forecast their results, and return the number added. `steps` yields chunks of digests.
 
-    `renew` is called after each chunk, to keep the signed context from expiring.
+    `renew` is as in `add`.
     """
-    added = 0
-    for digests in steps:
-        added += add(batch, digests, using=using)
-        renew()
+    added = sum(add(batch, digests, renew=renew, using=using) for digests in steps)
     examine(batch, using=using)
     return added
 

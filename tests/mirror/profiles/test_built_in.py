@@ -82,7 +82,9 @@ def test_a_migration_just_before_the_lock_stops_the_action_and_the_promise_about
     promise = "cannot write to the row while it is parked"
     assert promise in attached.text(attached.page(taken))
 
-    monkeypatch.setattr(Transaction, "lock", lambda *values: (queue.team.run(MIGRATE), lock(*values)))
+    monkeypatch.setattr(
+        Transaction, "lock", lambda *values, **more: (queue.team.run(MIGRATE), lock(*values, **more))[1]
+    )
     attached.send(attached.form(job, "revoke"))
     assert queue.of(job) == "doing"
     for change in ("SELECT", "DROP TABLE procrastinate_workers CASCADE"):

@@ -55,6 +55,7 @@ def without_hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     """Keeps a busy machine from making the groups smaller."""
     monkeypatch.setattr(session, "HOLD_SECONDS", 60)
     monkeypatch.setattr(their_row, "GROUP_SECONDS", 30)
+    monkeypatch.setattr(batch_task, "ACT_SECONDS", 30)
 
 
 def run_with(attached: Attached, between: Callable[[], object]) -> None:
@@ -208,13 +209,14 @@ def test_a_row_that_stays_locked_is_refused_in_the_end_with_one_entry(team: Team
     assert attached.entries("quarantined-1") == [("reject", "busy")]
 
 
-def test_a_batch_waits_for_a_migration_and_spends_no_tries(team: Team, attach, monkeypatch) -> None:
+@pytest.mark.parametrize("migration", ["ALTER TABLE work_item ADD note text", "CREATE INDEX ON work_item (fence)"])
+def test_a_batch_waits_for_a_migration_and_spends_no_tries(team: Team, attach, monkeypatch, migration: str) -> None:
     team.add("quarantined", 2)
     attached = attach()
     started(attached, "reject")
     monkeypatch.setitem(their_row._SETTINGS, "lock_timeout", "20ms")
     with worker(team) as other:
-        other.execute("LOCK work_item")
+        other.execute(migration)
         with pytest.raises(Unreachable, match="is locked"):
             attached.run_batches()
     assert attached.ours.execute("SELECT result, tries FROM batch_item").fetchall() == [("waiting", 0)] * 2
@@ -247,7 +249,7 @@ def test_a_worker_is_not_the_victim_of_a_deadlock(team: Team, attach, monkeypatc
         assert claim().result().rowcount == 2
 
 
-def test_slow_triggers_cut_a_group_short_and_make_the_next_ones_smaller(team, attach, monkeypatch) -> None:
+def test_a_group_that_slow_triggers_keep_past_its_deadline_gives_way_to_smaller_ones(team, attach, monkeypatch) -> None:
     team.add("quarantined", 4)
     team.run(TRIGGER.format("PERFORM pg_sleep(0.2)", BEFORE))
     attached = attach()
@@ -256,7 +258,65 @@ def test_slow_triggers_cut_a_group_short_and_make_the_next_ones_smaller(team, at
     monkeypatch.setattr(session, "HOLD_SECONDS", 0.19)
     batch_task.carry_out(seconds=600)
     assert (batches.results(attached.ours, batch), groups(attached)) == ([DONE] * 4, [1] * 4)
-    assert attached.ours.execute("SELECT FROM batch_item WHERE tries > 2").rowcount == 0, "a cut-off, and a write"
+    assert attached.ours.execute("SELECT DISTINCT tries FROM batch_item").fetchall() == [(1,)]
+
+
+def test_items_for_which_a_slow_mirror_has_no_time_join_the_next_group(team: Team, attach, monkeypatch) -> None:
+    team.add("quarantined", 3)
+    attached = attach()
+    started(attached, "reject")
+    monkeypatch.setattr(batch_task, "ACT_SECONDS", 0)
+    batch_task.carry_out(seconds=600)
+    assert (groups(attached), changed(team)) == ([1, 1, 1], [1, 2, 3])
+
+
+def test_groups_stay_smaller_once_the_teams_trigger_has_overflowed_the_subtransactions(team: Team, attach) -> None:
+    team.add("quarantined", 80)
+    team.run(f"CREATE TABLE history (id text); GRANT INSERT ON history TO {team.role}")
+    team.run(TRIGGER.format("BEGIN INSERT INTO history VALUES ('x'); EXCEPTION WHEN others THEN NULL; END", BEFORE))
+    attached = attach()
+    started(attached, "reject")
+    batch_task.carry_out(seconds=600)
+    assert (groups(attached), team.run("TABLE history").rowcount) == ([25, 25, 25, 5], 80)
+
+
+def test_the_commit_may_wait_for_a_lock_as_long_as_usual(team: Team, attach, monkeypatch) -> None:
+    """A trigger's NOTIFY makes the commit queue behind those of the workers."""
+    team.add("quarantined", 2)
+    attached, commit, seen = attach(), their_row.Transaction.commit, []
+    started(attached, "reject")
+
+    def show_and_commit(theirs: their_row.Transaction) -> None:
+        seen.extend(theirs._pipeline.add("SHOW lock_timeout").rows())
+        commit(theirs)
+
+    monkeypatch.setattr(their_row.Transaction, "commit", show_and_commit)
+    attached.run_batches()
+    assert seen == [("2s",)]
+
+
+def test_a_row_is_not_refused_for_the_update_of_a_later_one(team: Team, attach) -> None:
+    team.add("unknown", 4)
+    is_oldest = "NOT EXISTS (SELECT FROM work_item o WHERE o.state = 'queued' AND o.updated_at < t.updated_at)"
+    attached = attach(
+        profile=TWO_AT_MOST.partition("claimable")[0] + f"claimable = \"state = 'queued' AND {is_oldest}\""
+    )
+    attached.declare(SAFE)
+    attached.let_settle()
+    batch = started(attached, "redrive")
+    batch_task.carry_out(seconds=600, stop=lambda: "waiting" not in results(attached, batch))
+    assert results(attached, batch) == ["running"] * 4
+
+
+def test_a_row_is_not_refused_for_an_update_that_is_undone(team: Team, attach) -> None:
+    team.add("unknown", 2)
+    team.run(TRIGGER.format("IF NEW.operation_id = 'unknown-1' THEN NEW.payload_ref := 'other'; END IF", BEFORE))
+    attached = attach(profile=TWO_AT_MOST.replace("> 1", "> 0") + 'payload_ref = "payload_ref"')
+    attached.declare(SAFE)
+    attached.let_settle()
+    batch = started(attached, "redrive")
+    attached.run_batches()
+    assert batches.results(attached.ours, batch) == [("refused", "identity_changed"), ("running", "queued")]
 
 
 def test_a_row_that_cannot_be_read_is_found_by_halving_its_group(team: Team, attach) -> None:
@@ -326,7 +386,7 @@ def test_an_item_is_refused_if_an_earlier_one_of_its_group_makes_its_requeue_uns
     attached.declare(SAFE)
     attached.let_settle()
     batch = started(attached, "redrive")
-    attached.run_batches()
+    attached.run_batches(2)
     assert batches.results(attached.ours, batch) == [("running", "queued")] * 2 + [("refused", "unsafe_for_row")] * 2
 
 

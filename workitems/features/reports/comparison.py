@@ -186,7 +186,7 @@ def make_batch(report: Report, *, renew: Callable[[], None] = lambda: None) -> U
     """Create a batch that records the verdicts which a provider report proves for unknown items, and return its id.
 
     The batch is not started, needs two-person approval, and omits items that have changed since the comparison. Raises
-    NoBatch, after which the caller must roll back the transaction. `renew` is as in `batches.fill`.
+    NoBatch, after which the caller must roll back the transaction. `renew` is as in `batches.add`.
     """
     if report.basis is None:
         raise NoBatch("map the columns of this file first.")
@@ -202,10 +202,9 @@ def make_batch(report: Report, *, renew: Callable[[], None] = lambda: None) -> U
         after = bytes(step[-1].op_digest)
         same = _unchanged(step)
         given = [VERDICTS[item.finding] for item in same]
-        added += batches.add(batch, [bytes(item.op_digest) for item in same], given=given)
+        added += batches.add(batch, [bytes(item.op_digest) for item in same], given=given, renew=renew)
         if len(_unchanged(same)) < len(same):  # one of them changed before it was added
             raise NoBatch("an item changed just now. Try again.")
-        renew()
     if batch is None or not added:
         raise NoBatch("all of these items have changed since the comparison. Send the file again.")
     batches.examine(batch)

@@ -28,7 +28,7 @@ _STAMP = """concat(
     ARRAY(SELECT i.xmin FROM pg_index i WHERE i.indrelid = c.oid ORDER BY i.indexrelid),
     ARRAY(SELECT p.xmin FROM pg_policy p WHERE p.polrelid = c.oid ORDER BY p.polname))"""
 STAMP_OF = f"SELECT {_STAMP} FROM pg_class c WHERE c.oid = to_regclass($1)"
-"""It gives a relation's `stamp` for as long as its name refers to it, and no migration has altered it."""
+"""The query for the present `stamp` of the table with a name. That differs if a migration has altered or replaced it."""
 # The name is parsed as an SQL identifier first. If no such table exists, it is taken literally. A name with a schema is
 # also passed as $3 (schema) and $4 (table), because to_regclass would need USAGE on that schema.
 _FIND = f"""

@@ -23,7 +23,7 @@ from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.mirror.writing.changes import TableRefused, foreseen
 from fencewatch.workitems.mirror.writing.session import Session
 from fencewatch.workitems.mirror.writing.transaction import BUSY, Transaction
-from fencewatch.workitems.mirror.writing.updates import Change, Updated, update_rows
+from fencewatch.workitems.mirror.writing.updates import Change, GroupTooLarge, Updated, update_rows
 
 log = logging.getLogger(__name__)
 
@@ -40,10 +40,6 @@ class Unconfirmed(FencewatchError):
 
 class Unreachable(FencewatchError):
     """The team's table takes no change now. Nothing was done."""
-
-
-class GroupTooLarge(FencewatchError):
-    """A statement on several rows has failed, and any of them may be the cause. Nothing was done."""
 
 
 class Asked(NamedTuple):
@@ -91,7 +87,6 @@ class Group:
         self._revisions: dict[int, int] = {}  # the revision that the decision about an item is based on
         self._held: _Held | None = None
         self._locked_at: float | None = None
-        self._late = 0  # how many rows found no time for their update
 
     def lock(self, digests: Sequence[bytes], *, revision: int | None = None) -> None:
         """Lock the items' rows and bring the mirror up to date with them, or note why that is not possible."""
@@ -178,7 +173,6 @@ class Group:
         except (psycopg.Error, TableRefused) as error:
             self._fail_all(error)
             return None
-        self._late += sum(isinstance(error, QueryCanceled) for error in held.updated.errors.values())
         held.written = {one: wanted[one] for one in held.updated.rows}
         for one, refusal in held.updated.errors.items():
             self._fail(one, refusal)
@@ -223,8 +217,7 @@ class Group:
     def _fail_all(self, error: Exception) -> None:
         self.release()
         if len(self._digests) > 1 and _obstacle(error)[0] not in ("unreachable", "read_only"):
-            self._session.group_size = len(self._digests) // 2
-            raise GroupTooLarge(_obstacle(error)[1])
+            raise GroupTooLarge(_obstacle(error)[1], fits=len(self._digests) // 2)  # any row may be the cause
         for one in self._digests:
             self._fail(one, error)
 
@@ -246,9 +239,7 @@ class Group:
     def release(self) -> None:
         """Give up the rows' locks, and any change that is not committed."""
         if self._locked_at is not None:
-            self._session.note_group(
-                max(1, len(self._digests) - self._late), seconds=time.monotonic() - self._locked_at
-            )
+            self._session.note_group(len(self._digests), seconds=time.monotonic() - self._locked_at)
         self._session.unlock()
         self._held = self._locked_at = None
 
@@ -258,7 +249,7 @@ def _obstacle(error: Exception) -> tuple[str, str]:
     if not isinstance(error, psycopg.Error):
         return error.because if isinstance(error, TableRefused) else "read_only", cause_of(error)
     if isinstance(error, BUSY):
-        return "locked", "its row is locked"
+        return "locked", "it has timed out" if isinstance(error, QueryCanceled) else "its row is locked"
     if isinstance(error, psycopg.errors.ReadOnlySqlTransaction):
         return "read_only", cause_of(error)
     if error.sqlstate is None or error.diag.severity_nonlocalized != "ERROR":  # it is about the connection

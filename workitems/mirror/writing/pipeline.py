@@ -63,7 +63,10 @@ class Pipeline:
         """Send the queue, and wait for all replies. Raises the first error of a statement that must not fail."""
         queue, self._queue = [*self._queue, None], []
         try:
-            self._write(queue)
+            try:
+                self._write(queue)
+            except psycopg.OperationalError:  # libpq would speak of its pipeline mode
+                raise psycopg.OperationalError("the connection is lost") from None
             failure = self._read(queue)
         except BaseException:
             self.connection.close()  # its replies would be taken for those of later statements

@@ -16,6 +16,7 @@ from fencewatch.workitems.mirror.table.rows import Item
 from fencewatch.workitems.mirror.table.table import Table, has_known_schema, inspect
 from fencewatch.workitems.mirror.writing.changes import TableRefused
 from fencewatch.workitems.mirror.writing.transaction import BUSY, Locks, Transaction
+from fencewatch.workitems.mirror.writing.updates import GroupTooLarge
 
 MOST_ITEMS = 50  # of a group, as in fencewatch.next_group
 HOLD_SECONDS = 0.6  # for how long a group should hold its rows
@@ -26,7 +27,7 @@ class Session:
     """A connection to the team's database, and one to Fencewatch's outside the action. Each opens at its first use."""
 
     def __init__(self) -> None:
-        self.group_size = MOST_ITEMS  # the most items that the next group should have
+        self.group_size = self._largest = MOST_ITEMS  # the most items that the next group should have
         self._stack = contextlib.ExitStack()
         self._ours: Mirror | None = None
         self._theirs: Transaction | None = None
@@ -72,7 +73,13 @@ class Session:
     def note_group(self, rows: int, *, seconds: float) -> None:
         """Size the next group by the time for which this one has held its rows."""
         fitting = math.ceil(rows * HOLD_SECONDS / seconds)
-        self.group_size = min(fitting, 2 * self.group_size, MOST_ITEMS)
+        self.group_size = min(fitting, 2 * self.group_size, self._largest)
+
+    def shrink(self, error: GroupTooLarge) -> None:
+        """Size the next group so that it avoids this error."""
+        self.group_size = error.fits
+        if error.is_lasting:
+            self._largest = error.fits
 
     def unlock(self) -> None:
         """Roll back the transaction in the team's database, if one is open."""

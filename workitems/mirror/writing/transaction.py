@@ -17,18 +17,22 @@ from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.mirror.writing.pipeline import Pipeline, Reply
 
 BUSY = (psycopg.errors.LockNotAvailable, psycopg.errors.DeadlockDetected, psycopg.errors.QueryCanceled)
-GROUP_SECONDS = 0.5  # for each read of several locked rows, and for their updates together
-_STATEMENT_SECONDS = 4
+GROUP_SECONDS = 0.9  # this long after several rows were locked, their reads and updates are cancelled
 # If this process freezes, the server ends its transaction, and so frees the rows for the team's workers.
-_SETTINGS = SETTINGS | {"idle_in_transaction_session_timeout": "10s", SEARCH: "on"}
-_SETTINGS |= {"statement_timeout": f"{_STATEMENT_SECONDS}s", "lock_timeout": "2s"}
+_SETTINGS = SETTINGS | {"statement_timeout": "4s", "lock_timeout": "2s", "idle_in_transaction_session_timeout": "10s"}
+_SETTINGS |= {SEARCH: "on"}
 _DURABLE = "SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'"
+_NOTE_LOCKED = "SELECT set_config('fencewatch.locked_at', date_part('epoch', clock_timestamp())::text, true)"
+_HELD_SECONDS = "(date_part('epoch', clock_timestamp()) - current_setting('fencewatch.locked_at')::float8)"
 # A worker that waits for one of our rows looks for a deadlock once, after deadlock_timeout, and is aborted if it finds
-# one. So whatever we wait for while we hold rows, we give up in the first half of that time.
-_BRIEF_WAITS = """set_config('lock_timeout', greatest(1, 1000 * date_part('epoch',
-    now() + least(current_setting('deadlock_timeout')::interval, '1 s') / 2 - clock_timestamp()))::int::text, true)"""
-_TIME_LEFT = """set_config('statement_timeout',
-    greatest(1, 1000 * ($1 - date_part('epoch', clock_timestamp() - now())))::int::text, true)"""
+# one. So while we hold rows, we wait for another lock only briefly, and only in the first half of that time.
+_BRIEF_WAITS = f"""set_config('lock_timeout', greatest(1, least(100, 1000 * (
+    date_part('epoch', current_setting('deadlock_timeout')::interval) / 2 - {_HELD_SECONDS})))::int::text, true)"""
+_TIME_LEFT = f"set_config('statement_timeout', greatest(1, 1000 * ({{}} - {_HELD_SECONDS}))::int::text, true)"
+_HAS_OVERFLOWED = """
+SELECT s.subxact_overflowed FROM pg_stat_get_backend_idset() b, pg_stat_get_backend_subxact(b) s
+ WHERE pg_stat_get_backend_pid(b) = pg_backend_pid()
+"""
 # SKIP LOCKED and row security both leave rows out. The select list is computed between the two, so this setting lists
 # the rows that the role may update.
 _UPDATABLE = "current_setting('fencewatch.updatable', true)"
@@ -71,8 +75,8 @@ class Transaction:
 
     def begin(self) -> None:
         """Queue the start of the next transaction on this connection, after `commit` or `roll_back`."""
-        self._began, self._has_updates = time.monotonic(), False
-        self._read_timeout = _SETTINGS["statement_timeout"]
+        self.is_group = self._has_updates = False
+        self._limits = ""  # once rows are locked, the statement that limits the time of the next one
         for statement in ("BEGIN ISOLATION LEVEL READ COMMITTED", _locally(**_SETTINGS), _DURABLE):
             self._pipeline.add(statement)
 
@@ -80,6 +84,8 @@ class Transaction:
         """Queue one read-only statement. A savepoint confines its settings and errors."""
         self._pipeline.add("SAVEPOINT r")
         self._pipeline.add(_locally(**settings or {}, transaction_read_only="on"), may_fail=True)
+        if self._limits:
+            self._pipeline.add(self._limits, may_fail=True)
         reply = self._pipeline.add(statement, values, may_fail=True)
         self._pipeline.sync()
         self._pipeline.add("ROLLBACK TO r")
@@ -115,15 +121,19 @@ class Transaction:
             self._pipeline.add(_locally(**settings))
         if not (keys and table.profile.write):
             return lambda: Locks(held=keys, skipped=())
+        if table.written and not waits:  # take an UPDATE's lock on the table, which CREATE INDEX blocks
+            column = table.written[0].quoted
+            self._pipeline.add(f"EXPLAIN UPDATE {table.name} t SET {column} = t.{column} WHERE false")
         rows, values, by_key = by_keys(table, keys)
         self._pipeline.add(_locally(**by_key))
         how = "FOR NO KEY UPDATE OF t" if waits else "FOR NO KEY UPDATE OF t SKIP LOCKED"
         locked = self._pipeline.add(f"SELECT fencewatch_n, {_NOTE_UPDATABLE} {rows} {how}", values)
         for name in by_key.keys() - table.settings.keys():  # the team's triggers must get their usual plans
             self._pipeline.add(f"SET LOCAL {name} TO DEFAULT")
-        if len(keys) > 1:
-            self._read_timeout = f"{GROUP_SECONDS}s"
-        self._limit_reads()
+        self._pipeline.add(_NOTE_LOCKED)
+        self.is_group, self._limits = len(keys) > 1, f"SELECT {_BRIEF_WAITS}"
+        if self.is_group:
+            self._limits += f", {_TIME_LEFT.format(GROUP_SECONDS)}"
         updatable = self._pipeline.add(f"SELECT coalesce({_UPDATABLE}, '')")
 
         def locks() -> Locks:
@@ -134,31 +144,41 @@ class Transaction:
         return locks
 
     def update(self, statements: Sequence[tuple[str, Sequence[Any]]]) -> Sequence[Callable[[], int]]:
-        """Queue UPDATEs, each in a subtransaction that its error rolls back. Each function gives one's number of rows.
-
-        The first has as much time as any statement. The others are cancelled once all have taken `GROUP_SECONDS`.
-        """
+        """Queue UPDATEs, each in a subtransaction that its error rolls back. Each function gives one's number of rows."""
         add, counts = self._pipeline.add, []
+        usual_limits = _locally(**{name: _SETTINGS[name] for name in ("statement_timeout", "lock_timeout")})
         if not self._has_updates:
             add("SAVEPOINT updates")
             self._has_updates = True
-        elapsed = time.monotonic() - self._began
         add("SAVEPOINT one")
-        for n, (statement, values) in enumerate(statements):
-            add("SET CONSTRAINTS ALL DEFERRED")
-            ends_after = elapsed + (GROUP_SECONDS if n else _STATEMENT_SECONDS)
-            add(f"SELECT {_BRIEF_WAITS}, {_TIME_LEFT}", [ends_after], may_fail=True)
+        for statement, values in statements:
+            add("SET CONSTRAINTS ALL DEFERRED", may_fail=True)
+            add(self._limits, may_fail=True)
             updated = add(statement, values, may_fail=True)
             add("SET CONSTRAINTS ALL IMMEDIATE", may_fail=True)  # so that the commit has nothing left to refuse
-            add(f"SET LOCAL statement_timeout = '{_STATEMENT_SECONDS}s'", may_fail=True)
+            add(usual_limits, may_fail=True)  # also for the commit, which may have to queue for a NOTIFY
             released = add("RELEASE one", may_fail=True)
             add("SAVEPOINT one")
             self._pipeline.sync()
             add("ROLLBACK TO one")  # after an error, this undoes the row. Otherwise the savepoint is new and empty
             counts.append(partial(_rows_changed, updated, released))
         add("RELEASE one")
-        self._limit_reads()
         return counts
+
+    def ask_overflow(self) -> Callable[[], bool]:
+        """Queue the question whether the team's triggers have added more subtransactions than the server caches."""
+        if not self.is_group or self.server_version < 160_000:  # an older server does not tell
+            return bool
+        self.ask("SELECT pg_stat_clear_snapshot()")
+        reply = self.ask(_HAS_OVERFLOWED)
+
+        def has_overflowed() -> bool:
+            try:
+                return reply.rows() == [(True,)]
+            except psycopg.ProgrammingError:  # nor do some hosting services
+                return False
+
+        return has_overflowed
 
     def undo_updates(self) -> None:
         """Queue the rollback of all updates. The rows stay locked."""
@@ -168,9 +188,6 @@ class Transaction:
     def ask_xid(self) -> Reply:
         """Queue the query for this transaction's id."""
         return self._pipeline.add("SELECT pg_current_xact_id()::text")
-
-    def _limit_reads(self) -> None:
-        self._pipeline.add(f"{_locally(statement_timeout=self._read_timeout)}, {_BRIEF_WAITS}")
 
     def commit(self) -> None:
         """Commit. After a psycopg.Error, the change may or may not be committed."""

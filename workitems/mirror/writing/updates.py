@@ -1,10 +1,11 @@
 """Repeats the changes of a group's items in their locked rows, and checks each row afterwards."""
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 
 import psycopg
 
+from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.mirror.table.profile import WHY_NOT
 from fencewatch.workitems.mirror.table.rows import Key, Row, by_keys
 from fencewatch.workitems.mirror.table.table import Table
@@ -15,6 +16,14 @@ from fencewatch.workitems.mirror.writing.twins import ask_twins
 from fencewatch.workitems.states import State
 
 MOST_UPDATES = 60  # each is a subtransaction, and more than 64 would slow down every query on the team's server
+
+
+class GroupTooLarge(FencewatchError):
+    """Nothing was done, but a group of `fits` rows may succeed. If the cause `is_lasting`, so is that size."""
+
+    def __init__(self, cause: str, *, fits: int, is_lasting: bool = False) -> None:
+        super().__init__(cause)
+        self.fits, self.is_lasting = max(1, fits), is_lasting
 
 
 class Change(NamedTuple):
@@ -35,18 +44,17 @@ class Updated(NamedTuple):
 def update_rows(theirs: Transaction, table: Table, wanted: Mapping[int, Change]) -> Updated:
     """Undo earlier updates of this transaction, and make each row follow its item, or else leave it unchanged.
 
-    Raises TableRefused or psycopg.Error if it cannot tell which row has caused an error.
+    Raises GroupTooLarge. Raises TableRefused or psycopg.Error if a statement on all rows fails.
     """
     errors: dict[int, Exception] = {}
-    while True:
-        theirs.undo_updates()
-        attempt = _Attempt(theirs, table, {one: change for one, change in wanted.items() if one not in errors})
-        xid = attempt.run()
-        # An UPDATE that has failed is rolled back alone. One that fails its check has others on top of it.
-        spoiled = {one: error for one, error in attempt.errors.items() if one in attempt.touched}
-        if not spoiled:
-            return Updated(xid, attempt.rows, errors | attempt.errors)
-        errors |= spoiled
+    attempt = _Attempt(theirs, table, wanted).run()
+    if attempt.failed_checks:  # unlike an UPDATE that has raised an error, these have later updates on top of them
+        for one in attempt.failed_checks:  # another row's update may be the cause, so each must also fail alone
+            errors |= _Attempt(theirs, table, {one: wanted[one]}).run().errors if len(wanted) > 1 else attempt.errors
+        attempt = _Attempt(theirs, table, {one: wanted[one] for one in wanted if one not in errors}).run()
+    if attempt.failed_checks:
+        raise GroupTooLarge("its rows affect each other", fits=len(wanted) // 2)
+    return Updated(attempt.xid, attempt.rows, errors | attempt.errors)
 
 
 class _Attempt:
@@ -56,7 +64,7 @@ class _Attempt:
         self._theirs, self._table, self._wanted = theirs, table, wanted
         self.rows = {one: change.row for one, change in wanted.items()}  # those without an error
         self.errors: dict[int, Exception] = {}
-        self.touched: set[int] = set()  # an UPDATE of their rows has run to its end
+        self._touched: set[int] = set()  # an UPDATE of their rows has run to its end
         self._lists: dict[int, dict[str, str]] = {}
         for one, change in wanted.items():
             try:
@@ -64,15 +72,23 @@ class _Attempt:
             except TableRefused as error:
                 self._fail(one, error)
 
-    def run(self) -> str:
-        """Update the rows, and return the transaction's id."""
+    @property
+    def failed_checks(self) -> list[int]:
+        """The items that have an error, although an UPDATE of their row is still part of the transaction."""
+        return [one for one in self.errors if one in self._touched]
+
+    def run(self) -> Self:
+        """Undo earlier updates, and update the rows."""
+        theirs, most_lists = self._theirs, max(map(len, self._lists.values()), default=0)
         if sum(map(len, self._lists.values())) > MOST_UPDATES:
-            raise TableRefused("the rows need too many updates", because="locked")
-        xid = self._theirs.ask_xid()
-        for position in range(max(map(len, self._lists.values()), default=0)):
+            raise GroupTooLarge("its rows need too many updates", fits=MOST_UPDATES // most_lists, is_lasting=True)
+        theirs.undo_updates()
+        xid = theirs.ask_xid()
+        for position in range(most_lists):
             names = {one: [*self._lists[one]][position] for one in self.rows if position < len(self._lists[one])}
             self._run_lists(names, is_first=position == 0)
-        return str(xid.rows()[0][0])
+        self.xid: str = xid.rows()[0][0]
+        return self
 
     def _run_lists(self, names: Mapping[int, str], *, is_first: bool) -> None:
         theirs, table = self._theirs, self._table
@@ -83,13 +99,19 @@ class _Attempt:
         # Another row with this operation id may have run the operation, or may still, unless it has failed for good.
         # The search follows the updates, so that it also finds two rows that this group has both requeued.
         requeued = [self.rows[one] for one, name in names.items() if name == "requeue"]
-        twins = ask_twins(theirs, table, requeued, counts_failed=False)()
+        read_twins = ask_twins(theirs, table, requeued, counts_failed=False)
+        has_overflowed = theirs.ask_overflow()
+        if theirs.is_group and (in_time := _updates_in_time(counts)) < len(counts):
+            raise GroupTooLarge("its updates take too long", fits=in_time // 2)
+        if has_overflowed():
+            raise GroupTooLarge("the table's triggers add subtransactions", fits=len(names) // 2, is_lasting=True)
+        twins = read_twins()
         found, later = {row.key_in(table): row for row in read() if not row.is_shared}, read_later()
         for (one, name), count in zip(names.items(), counts, strict=True):
             before = self.rows[one]
             try:
                 changed = count()
-                self.touched.add(one)  # also with no row changed, because a trigger may have written something
+                self._touched.add(one)  # also with no row changed, because a trigger may have written something
                 if tuple(before.key) in twins:
                     raise TableRefused("another row has its operation id", because="identity_shared")
                 after = self._changed_row(before, found.get(before.key_in(table)), changed=changed, barred=barred[one])
@@ -147,3 +169,15 @@ class _Attempt:
     def _fail(self, one: int, error: Exception) -> None:
         self.errors[one] = error
         del self.rows[one]
+
+
+def _updates_in_time(counts: Sequence[Callable[[], int]]) -> int:
+    """Return the number of UPDATEs before the first that was cancelled."""
+    for position, count in enumerate(counts):
+        try:
+            count()
+        except psycopg.errors.QueryCanceled:
+            return position
+        except psycopg.Error:
+            continue
+    return len(counts)

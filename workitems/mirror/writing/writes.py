@@ -35,10 +35,12 @@ def write_through[Result](
 
     `step` may be rolled back and run again, so it must have no effect outside that connection. It learns of obstacles
     in the team's table from `fencewatch.refusal`. `items` are the digests of its items. With `skips_locked`, a locked
-    row is such an obstacle at once. Without it, the step changes one item, which it need not name. If that item no
-    longer has the `revision` that the user saw, the step finds it changed. `asks` returns the actions for which the
-    step has requested a second approver. Their writes are tried and rolled back, so that the requester learns of a
-    refusal. Consecutive calls may share a `session`.
+    row is such an obstacle at once. Otherwise the call waits for the row, and the step may change only one item. If
+    `items` lacks that item, a first run of the step finds it. If it no longer has the `revision` that the user saw,
+    the step finds it changed.
+
+    `asks` returns the actions for which the step has requested a second approver. Their writes are tried and rolled
+    back, so that the requester learns of a refusal. Consecutive calls may share a `session`.
 
     Raises: Unconfirmed; with `can_wait`, Unreachable; with several items, GroupTooLarge.
     """

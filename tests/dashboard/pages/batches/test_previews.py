@@ -7,7 +7,7 @@ import pytest
 
 from fencewatch.dashboard.people import access
 from fencewatch.dashboard.services import batches as service
-from fencewatch.workitems.db.statements import execute
+from fencewatch.workitems.db.statements import execute, fetch_value
 from fencewatch.workitems.operations import batches as operations
 from fencewatch.workitems.states import State
 from tests.factories.batches import preview, run
@@ -44,14 +44,15 @@ def test_a_slow_server_leaves_the_rest_of_the_forecast_to_the_keeper(ada, digest
 
 
 def test_a_selection_that_outlasts_the_signed_context_is_added_whole(ada, digests, superuser, monkeypatch):
-    def add_and_expire(*given, add=operations.add, **more):
-        added = add(*given, **more)
-        execute("SET LOCAL fencewatch.context = ''", using="default")
-        return added
+    def run_and_expire(statement, *given, **more):
+        result = fetch_value(statement, *given, **more)
+        if "add_to_batch" in statement:
+            execute("SET LOCAL fencewatch.context = ''", using="default")
+        return result
 
     monkeypatch.setattr(operations, "STEP", 3)
     monkeypatch.setattr(operations, "ADDED_AT_ONCE", 2)
-    monkeypatch.setattr(operations, "add", add_and_expire)
+    monkeypatch.setattr(operations, "fetch_value", run_and_expire)
     assert signed_in(ada).post("/batches/new/", {"verb": "redrive", "state": "unknown"}).status_code == 303
     assert superuser.execute(SIZES).fetchall() == [(5, 5)]
 
