@@ -1,6 +1,7 @@
 """The parts of `make bench-attach` that run beside the release of data format 5: memory, single actions and batches."""
 
 import contextlib
+import json
 import statistics
 import time
 from collections.abc import Iterator
@@ -60,7 +61,7 @@ def batches(server: servers.Postgres) -> list[str]:
         many = _run(server, queue, rows=MANY_ITEMS)
         missed += _at_least(f"{MANY_ITEMS:,} {queue.name}", many.rate / now.rate, LEAST_WHEN_MANY)
         print(f"  one plain UPDATE of {ITEMS:,} rows: {_plain_rate(server, queue):,.0f} a second\n", flush=True)
-    with _slow_provider() as url:
+    with _slow_provider(server) as url:
         for release in (BASELINE, ""):
             _run(server, WITH_LOOKUP, rows=LOOKED_UP_ITEMS, release=release, seconds=SLOW_RUN_SECONDS, provider=url)
     return missed
@@ -97,13 +98,17 @@ def _plain_rate(server: servers.Postgres, queue: Queue) -> float:
 
 
 @contextlib.contextmanager
-def _slow_provider() -> Iterator[str]:
-    """The URL of a provider that knows only the payments named `paid`, and takes its time to say so."""
+def _slow_provider(server: servers.Postgres) -> Iterator[str]:
+    """The URL of a provider that has a payment for each row that has succeeded, and takes its time to say so."""
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             time.sleep(LOOKUP_SECONDS)
-            status, body = (200, b'{"status": "paid"}') if "paid" in self.path else (404, b'{"error": "no payment"}')
+            payment = {"id": self.path.rpartition("/")[2], "status": "paid"}
+            statement = "SELECT FROM work_item WHERE operation_id = %s AND state = 'succeeded'"
+            is_paid = theirs.execute(statement, [payment["id"]]).rowcount
+            status, reply = (200, payment) if is_paid else (404, {"error": "no payment"})
+            body = json.dumps(reply).encode()
             self.send_response(status)
             self.send_header("Content-Type", "application/json")
             self.send_header("Content-Length", str(len(body)))
@@ -113,7 +118,7 @@ def _slow_provider() -> Iterator[str]:
         def log_message(self, *_: object) -> None:
             pass
 
-    with Server(("127.0.0.1", 0), Handler) as provider:
+    with psycopg.connect(server.url(), autocommit=True) as theirs, Server(("127.0.0.1", 0), Handler) as provider:
         Thread(target=provider.serve_forever, daemon=True).start()
         yield f"http://127.0.0.1:{provider.server_port}"
         provider.shutdown()

@@ -2,7 +2,6 @@
 
 import contextlib
 import dataclasses
-import datetime
 import tempfile
 import time
 from collections.abc import Callable, Iterator
@@ -34,18 +33,22 @@ UPDATE procrastinate_jobs SET status = 'doing';
 UPDATE procrastinate_jobs SET status = 'aborted', abort_requested = true, attempts = 1;
 UPDATE procrastinate_events SET at = at - interval '1 day'
 """
-LOOKUP = f"""
+# A lookup must find an earlier success before its "not found" counts.
+PAID = """
+INSERT INTO work_item (tenant_id, operation_id, payload_hash, payload_ref, state, fence, attempts, updated_at)
+SELECT 'tenant-' || n, 'refund-paid-' || n, '', '', 'succeeded', 1, 1, now() - interval '2 days' FROM generate_series(0, 6) n
+"""
+LOOKUP = """
 [job_types.refund]
 operation_prefix = "refund-"
 [job_types.refund.reconcile]
-url = "${{PROVIDER}}/payments/{{operation_id}}"
-match = "url"
+url = "${PROVIDER}/payments/{operation_id}"
+match = { id = "{operation_id}" }
 happened = ["paid"]
 not_found = "did not happen"
 not_found_text = "no payment"
 remembers_records = "365d"
 unique_across_tenants = true
-known_success = {{ operation_id = "paid", at = {datetime.datetime.now(datetime.UTC).date() - datetime.timedelta(30)} }}
 """
 WRITES = """
 SELECT date_part('epoch', e.at - coalesce(b.agreed_at, b.started_at))
@@ -98,6 +101,7 @@ REDRIVES = Queue(
 WITH_LOOKUP = dataclasses.replace(
     VERDICTS,
     name="redrives with a lookup of 50 ms",
+    schema=lambda: f"{VERDICTS.schema()}; {PAID}",
     verb="redrive",
     options=(),
     job_types=LOOKUP,
