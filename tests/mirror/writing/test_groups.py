@@ -466,7 +466,10 @@ def test_a_batch_that_only_awaits_outcomes_keeps_no_connection(team: Team, attac
 
 
 def rows_read_by_a_step() -> dict[str, int]:
-    """Run one batch step, roll it back, and return the tables and indexes of which it read over 150 rows."""
+    """Run one batch step, roll it back, and return the tables and indexes of which it read over 300 rows.
+
+    A step lists its 50 candidates twice, and may also meet a dead index entry for each. A scan would read at least 450.
+    """
     read = (
         "SELECT json_object_agg(relname, pg_stat_get_xact_tuples_returned(oid)) FROM pg_class"
         " WHERE relnamespace = 'fencewatch'::regnamespace"
@@ -482,7 +485,7 @@ def rows_read_by_a_step() -> dict[str, int]:
         assert fetch_value("SELECT change FROM fencewatch.unsent_change()", using="keeper")
         after = fetch_value(read, using="keeper")
         transaction.set_rollback(True, using="keeper")
-    return {name: rows - before[name] for name, rows in after.items() if rows - before[name] > 150}
+    return {name: rows - before[name] for name, rows in after.items() if rows - before[name] > 300}
 
 
 @pytest.mark.parametrize("analyzed", ["never", "when empty", "after a small batch", "at the start"])
