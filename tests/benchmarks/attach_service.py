@@ -103,7 +103,7 @@ def _slow_provider(server: servers.Postgres) -> Iterator[str]:
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            time.sleep(LOOKUP_SECONDS)
+            time.sleep(LOOKUP_SECONDS)  # the provider's response time, which this run measures against
             payment = {"id": self.path.rpartition("/")[2], "status": "paid"}
             statement = "SELECT FROM work_item WHERE operation_id = %s AND state = 'succeeded'"
             is_paid = theirs.execute(statement, [payment["id"]]).rowcount

@@ -131,11 +131,11 @@ class Installation:
         user = self.running.user("ada")
         for path in ("/", "/work/", self.folder.page("refund-1"), "/audit/") * 3:
             user.text(path)
-        time.sleep(IDLE_SECONDS)
+        time.sleep(IDLE_SECONDS)  # so that the memory of the start and of these pages is given back
         samples = []
         for _ in range(15):
             samples.append((self._megabytes(), 1 + len(descendants(self.running.process.pid))))
-            time.sleep(1)
+            time.sleep(1)  # between samples, so that they cover the keeper's periodic tasks
         return sorted(samples)[len(samples) // 2]
 
     def single_verdicts(self, number: int) -> list[float]:
@@ -167,7 +167,7 @@ class Installation:
             self.theirs.execute(queue.work)
             user.text(f"/batches/{batch}/")
             megabytes = max(megabytes, self._megabytes())
-            time.sleep(POLL_SECONDS)
+            time.sleep(POLL_SECONDS)  # as an open page and a polling worker would
         time.sleep(1)  # for the last audit entry
         return Run([at for (at,) in self.folder.ask(WRITES)], megabytes)
 
@@ -205,4 +205,4 @@ def _await(happened: Callable[[], bool], what: str) -> None:
     while not happened():
         if time.monotonic() > ends_at:
             raise SystemExit(f"{what} did not end.")
-        time.sleep(1)
+        time.sleep(1)  # a faster poll would take processor time from what it waits for

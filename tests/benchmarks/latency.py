@@ -46,7 +46,7 @@ class Distance:
     def _deliver(self, replies: SimpleQueue[tuple[float, bytes]], client: socket.socket) -> None:
         with suppress(OSError):
             while (reply := replies.get())[1]:
-                time.sleep(max(0, reply[0] - time.monotonic()))
+                time.sleep(max(0, reply[0] - time.monotonic()))  # the simulated network delay
                 client.sendall(reply[1])
             client.shutdown(socket.SHUT_RDWR)
 

@@ -40,7 +40,7 @@ _NOTE_UPDATABLE = f"set_config('fencewatch.updatable', concat({_UPDATABLE}, ' ',
 
 
 class Locks(NamedTuple):
-    """What has become of the keys that a transaction has tried to lock."""
+    """The keys whose rows this transaction has locked, and those that SKIP LOCKED has left out."""
 
     held: Collection[Key]
     skipped: Collection[Key]  # another transaction has their rows
