@@ -226,8 +226,10 @@ def test_the_marks_are_stored_and_the_readers_get_their_own_data(outcome: Outcom
         *("_batches_batch_id_start_reason", "_api_v_batches_batch_id_start_reason", "_data_hold_reason"),
         *("_audit_reviews_period_mark_note", "_audit_export_reason", "_people_user_id_change_reason"),
     }
-    opened = {shape_of(address)[0] for (_, address), text in outcome.after.items() if text.startswith(("200", "302"))}
-    tried = {shape_of(address)[0] for _, address in outcome.after if address.startswith("/")}
+    # A command's output has no status, but may begin with a random id that looks like one.
+    pages = [(shape_of(address)[0], text) for (_, address), text in outcome.after.items() if address.startswith("/")]
+    tried = {route for route, _ in pages}
+    opened = {route for route, text in pages if text.startswith(("200", "302"))}
     assert len(tried) > 40
     assert tried - opened <= {"health/"}
     assert "test.held" in outcome.after["viewer", "work list"]
