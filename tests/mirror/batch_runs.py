@@ -1,8 +1,44 @@
-"""Starts a batch on an attached table, and reads what it has done."""
+"""Starts a batch on an attached table, lets the team interfere with it, and reads what it has done."""
 
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+
+import psycopg
+
+from fencewatch.workitems.maintenance import batch_task
+from fencewatch.workitems.mirror.writing import session
+from fencewatch.workitems.mirror.writing import transaction as their_row
 from tests.factories import batches
 from tests.mirror.attached import Attached
 from tests.mirror.team import Team
+
+TRIGGER = (
+    "CREATE FUNCTION theirs() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {}; RETURN NEW; END $$;"
+    " CREATE {} FOR EACH ROW EXECUTE FUNCTION theirs()"
+)
+BEFORE = "TRIGGER theirs BEFORE UPDATE ON work_item"
+DONE = ("done", "unknown")  # the row of a rejected payload may have run
+
+
+def allow_slow_groups(team: Team, monkeypatch) -> None:
+    """Keep a busy machine from making the groups smaller."""
+    monkeypatch.setattr(session, "HOLD_SECONDS", 60)
+    monkeypatch.setattr(their_row, "GROUP_SECONDS", 30)
+    monkeypatch.setattr(batch_task, "ACT_SECONDS", 30)
+    team.run(f"ALTER DATABASE {team.role} SET deadlock_timeout = '1min'")
+
+
+def before(monkeypatch, method: str, action: Callable[[], object]) -> None:
+    """Call `action` whenever the team's transaction gets to this method."""
+    real = getattr(their_row.Transaction, method)
+    monkeypatch.setattr(their_row.Transaction, method, lambda *given, **more: (action(), real(*given, **more))[1])
+
+
+@contextmanager
+def worker(team: Team) -> Iterator[psycopg.Connection]:
+    """A second session of the team, in a transaction."""
+    with closing(psycopg.connect(team.superuser.info.dsn, password=team.superuser.info.password)) as connection:
+        yield connection
 
 
 def started(attached: Attached, verb: str, digests: list[bytes] | None = None, *, first: int = 1000, speed=10_000):

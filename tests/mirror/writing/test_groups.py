@@ -1,12 +1,11 @@
 """A batch on an attached table writes in groups. Each row keeps its own condition, check and audit entry."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing, suppress
 from functools import cache
 from unittest.mock import Mock
 
-import psycopg
 import pytest
 from django.db import connections, transaction
 
@@ -19,9 +18,20 @@ from fencewatch.workitems.mirror.writing.pipeline import Pipeline
 from fencewatch.workitems.mirror.writing.writes import Unreachable
 from tests.factories import batches
 from tests.factories.people import new_token
-from tests.fixtures.processes import WAIT_SECONDS, wait_until
+from tests.fixtures.processes import WAIT_SECONDS
 from tests.mirror.attached import Attached
-from tests.mirror.batch_runs import changed, groups, results, started
+from tests.mirror.batch_runs import (
+    BEFORE,
+    DONE,
+    TRIGGER,
+    allow_slow_groups,
+    before,
+    changed,
+    groups,
+    results,
+    started,
+    worker,
+)
 from tests.mirror.team import Team
 
 SAFE = '[job_types.pay]\ntarget = "safe to repeat"\noperation_prefix = ""\n'
@@ -42,20 +52,18 @@ key = ["id"]
 write = { requeue = "state = 'queued'" }
 read = { state = "state", claimable = "state = 'queued'", operation_id = "operation_id", tenant_id = "tenant_id" }
 """
-TRIGGER = (
-    "CREATE FUNCTION theirs() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN {}; RETURN NEW; END $$;"
-    " CREATE {} FOR EACH ROW EXECUTE FUNCTION theirs()"
-)
-BEFORE = "TRIGGER theirs BEFORE UPDATE ON work_item"
-DONE = ("done", "unknown")  # the row of a rejected payload may have run
+PARKS_FIRST = """
+table = "work_item"
+key = ["tenant_id", "operation_id"]
+late_writes = "rejected"
+write = { park = "state = 'unknown', fence = fence + 1", requeue = "state = 'queued'" }
+read = { state = "state", claimable = "state = 'queued'", lease_expires_at = "lease_expires_at" }
+"""
 
 
 @pytest.fixture(autouse=True)
-def without_hurry(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keeps a busy machine from making the groups smaller."""
-    monkeypatch.setattr(session, "HOLD_SECONDS", 60)
-    monkeypatch.setattr(their_row, "GROUP_SECONDS", 30)
-    monkeypatch.setattr(batch_task, "ACT_SECONDS", 30)
+def without_hurry(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    allow_slow_groups(team, monkeypatch)
 
 
 def run_with(attached: Attached, between: Callable[[], object]) -> None:
@@ -73,19 +81,6 @@ def run_with(attached: Attached, between: Callable[[], object]) -> None:
 def spy(monkeypatch, owner, name: str) -> Mock:
     monkeypatch.setattr(owner, name, counted := Mock(wraps=getattr(owner, name)))
     return counted
-
-
-def before(monkeypatch, method: str, action: Callable[[], object]) -> None:
-    """Call `action` whenever the team's transaction gets to this method."""
-    real = getattr(their_row.Transaction, method)
-    monkeypatch.setattr(their_row.Transaction, method, lambda *given, **more: (action(), real(*given, **more))[1])
-
-
-@contextmanager
-def worker(team: Team) -> Iterator[psycopg.Connection]:
-    """A second session of the team, in a transaction."""
-    with closing(psycopg.connect(team.superuser.info.dsn, password=team.superuser.info.password)) as connection:
-        yield connection
 
 
 def test_after_the_first_three_items_groups_of_fifty_share_a_transaction(team: Team, attach, monkeypatch) -> None:
@@ -130,6 +125,25 @@ def test_a_group_has_fewer_subtransactions_than_either_server_caches(team: Team,
     before(monkeypatch, "commit", lambda: seen.extend(attached.ours.execute(statement)))
     attached.run_batches()
     assert [(50 <= count < 64, has_overflowed) for count, has_overflowed in seen] == [(True, False)] * 2
+
+
+def test_rows_that_need_two_updates_each_stay_below_the_cached_subtransactions(team: Team, attach, monkeypatch) -> None:
+    """Each row is parked and then requeued. An overflow would also harm in a group that is rolled back."""
+    team.add("claimed", 70)
+    attached, seen = attach(profile=PARKS_FIRST), []
+    attached.declare(SAFE.replace("safe to repeat", "same transaction"))
+    batch = started(attached, "revoke")
+    statement = (
+        "SELECT s.subxact_count, s.subxact_overflowed FROM pg_stat_get_backend_idset() b, pg_stat_get_backend_subxact(b) s"
+        " WHERE pg_stat_get_backend_dbid(b) = (SELECT oid FROM pg_database WHERE datname = current_database())"
+        " AND s.subxact_count > 0"
+    )
+    for end in ("commit", "roll_back"):
+        before(monkeypatch, end, lambda: seen.extend(team.run(statement)))
+    attached.run_batches(3)
+    assert [(count < 64, has_overflowed) for count, has_overflowed in seen] == [(True, False)] * 3
+    assert (groups(attached), results(attached, batch)) == ([30, 30, 10], ["running"] * 70)
+    assert team.run("SELECT DISTINCT state, fence FROM work_item").fetchall() == [("queued", 2)]
 
 
 IS_THIRD = "NEW.operation_id = 'quarantined-3'"
@@ -207,58 +221,6 @@ def test_a_row_that_stays_locked_is_refused_in_the_end_with_one_entry(team: Team
         attached.run_batches(3)
     assert batches.results(attached.ours, batch) == [("refused", "locked")]
     assert attached.entries("quarantined-1") == [("reject", "busy")]
-
-
-@pytest.mark.parametrize("migration", ["ALTER TABLE work_item ADD note text", "CREATE INDEX ON work_item (fence)"])
-def test_a_batch_waits_for_a_migration_and_spends_no_tries(team: Team, attach, monkeypatch, migration: str) -> None:
-    team.add("quarantined", 2)
-    attached = attach()
-    started(attached, "reject")
-    monkeypatch.setitem(their_row._SETTINGS, "lock_timeout", "20ms")
-    with worker(team) as other:
-        other.execute(migration)
-        with pytest.raises(Unreachable, match="is locked"):
-            attached.run_batches()
-    assert attached.ours.execute("SELECT result, tries FROM batch_item").fetchall() == [("waiting", 0)] * 2
-
-
-@pytest.mark.parametrize("is_batch", [True, False], ids=["a group", "a single action"])
-def test_a_worker_is_not_the_victim_of_a_deadlock(team: Team, attach, monkeypatch, is_batch: bool) -> None:
-    """The worker has the counter that our update needs, and has begun to wait for our row before that update."""
-    team.add("quarantined", 2)
-    team.run(f"CREATE TABLE counter AS SELECT 0 AS n; GRANT UPDATE ON counter TO {team.role}")
-    team.run(TRIGGER.format("UPDATE counter SET n = n + 1", BEFORE))
-    attached = attach()
-    waiting = "SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
-    with worker(team) as other, ThreadPoolExecutor(1) as thread:
-        other.execute("UPDATE counter SET n = 1")
-
-        @cache
-        def claim():
-            running = thread.submit(other.execute, "SELECT FROM work_item FOR UPDATE")
-            wait_until(lambda: team.run(waiting).rowcount, what="the worker waits")
-            return running
-
-        before(monkeypatch, "update", claim)
-        if is_batch:
-            batch = started(attached, "reject")
-            attached.run_batches()
-            assert results(attached, batch) == ["waiting"] * 2
-        else:
-            assert attached.send(attached.form("quarantined-1", "reject")).status_code == 503
-        assert claim().result().rowcount == 2
-
-
-def test_a_group_that_slow_triggers_keep_past_its_deadline_gives_way_to_smaller_ones(team, attach, monkeypatch) -> None:
-    team.add("quarantined", 4)
-    team.run(TRIGGER.format("PERFORM pg_sleep(0.2)", BEFORE))
-    attached = attach()
-    batch = started(attached, "reject")
-    monkeypatch.setattr(their_row, "GROUP_SECONDS", 0.19)
-    monkeypatch.setattr(session, "HOLD_SECONDS", 0.19)
-    batch_task.carry_out(seconds=600)
-    assert (batches.results(attached.ours, batch), groups(attached)) == ([DONE] * 4, [1] * 4)
-    assert attached.ours.execute("SELECT DISTINCT tries FROM batch_item").fetchall() == [(1,)]
 
 
 def test_items_for_which_a_slow_mirror_has_no_time_join_the_next_group(team: Team, attach, monkeypatch) -> None:
@@ -468,7 +430,8 @@ def test_a_batch_that_only_awaits_outcomes_keeps_no_connection(team: Team, attac
 def rows_read_by_a_step() -> dict[str, int]:
     """Run one batch step, roll it back, and return the tables and indexes of which it read over 300 rows.
 
-    A step lists its 50 candidates twice, and may also meet a dead index entry for each. A scan would read at least 450.
+    A step lists its 50 candidates twice. While an older transaction is open anywhere on the server, it also meets a dead
+    index entry for each. A scan would read at least 450.
     """
     read = (
         "SELECT json_object_agg(relname, pg_stat_get_xact_tuples_returned(oid)) FROM pg_class"

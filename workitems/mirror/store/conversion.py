@@ -136,12 +136,12 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
     # `state` may derive "quarantined" from the row's error. A clean-up that clears the error must not look like a run.
     if row.own_state != State.QUARANTINED or "error" not in marks:
         marks.append("own_state")
-    keys = {name: _short(sql[name], profile.time_zone if name in STILL_CLOCKS else "") for name in marks}
+    keys = {name: _key_of_sql(sql[name], profile.time_zone if name in STILL_CLOCKS else "") for name in marks}
     facts = {
         "is_parked": row.is_parked,
         "is_due": row.state == State.QUEUED and row.is_claimable,
         "claim": _short(row.fence, row.attempts, row.claim, row.lease_owner, row.payload_hash),
-        "fence": [_short(sql["fence"]), row.fence],
+        "fence": [_key_of_sql(sql["fence"]), row.fence],
         "marks": {key: _mark(getattr(row, name)) for name, key in keys.items()},
         "claim_marks": [keys[name] for name in of_claims],
     }
@@ -153,7 +153,7 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
     # equals one of these three.
     if "fence" not in marks and row.updated_at and sql["updated_at"] != sql["updated_late"]:
         times = (row.updated_at, row.updated_early, row.updated_late)
-        facts["former_marks"] = {_short(sql["updated_at"], profile.time_zone): list(map(_mark, times))}
+        facts["former_marks"] = {_key_of_sql(sql["updated_at"], profile.time_zone): list(map(_mark, times))}
     return facts
 
 
@@ -163,6 +163,12 @@ def _mark(value: object) -> str | None:
 
 def _short(*values: object) -> str:
     return hashlib.sha256(ascii(values).encode()).hexdigest()[:12]
+
+
+@functools.lru_cache
+def _key_of_sql(*texts: str) -> str:
+    """`_short` for a profile's expressions, which are long, and the same for each row."""
+    return _short(*texts)
 
 
 def moment(seconds: float | None, skew: float = 0.0) -> str | None:

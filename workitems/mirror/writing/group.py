@@ -12,6 +12,7 @@ import django.db
 import psycopg
 from psycopg.errors import LockNotAvailable, QueryCanceled
 
+from fencewatch.workitems.db.statements import array_text
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.identifiers import show
 from fencewatch.workitems.mirror.store.conversion import as_read_row
@@ -186,9 +187,9 @@ class Group:
                 row["outcome_code"] = change.item["outcome_code"]
             written.append(json.dumps(row))
         server = json.dumps({"identity": held.server.identity, "run": held.server.run})
-        texts, signatures = [one.text for one in unsent], [one.signature for one in unsent]
+        texts, signatures = array_text([one.text for one in unsent]), [one.signature for one in unsent]
         try:
-            self._session.mirror.call(_OPEN_INTENT, updated.xid, server, texts, signatures, written)
+            self._session.mirror.call(_OPEN_INTENT, updated.xid, server, texts, signatures, array_text(written))
         except psycopg.Error as error:  # if the intent is stored all the same, the keeper finds that nothing was sent
             raise django.db.OperationalError(cause_of(error)) from error
 

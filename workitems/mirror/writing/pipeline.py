@@ -17,8 +17,16 @@ from psycopg.pq.abc import PGresult
 class Reply:
     """The result of a queued statement. Reading it sends the queue. A skipped statement has the error that caused that."""
 
-    def __init__(self, pipeline: "Pipeline", statement: str, values: Sequence[Any], *, may_fail: bool) -> None:
-        self.statement, self.values, self.may_fail = statement, values, may_fail
+    def __init__(
+        self,
+        pipeline: "Pipeline",
+        statement: str,
+        values: Sequence[Any],
+        *,
+        may_fail: bool,
+        fails_as: psycopg.Error | None,
+    ) -> None:
+        self.statement, self.values, self.may_fail, self.fails_as = statement, values, may_fail, fails_as
         self.outcome: PGresult | psycopg.Error | None = None
         self._pipeline = pipeline
 
@@ -45,9 +53,19 @@ class Pipeline:
         self.connection = connection
         self._queue: list[Reply | None] = []  # None is a sync point
 
-    def add(self, statement: str, values: Sequence[Any] = (), *, may_fail: bool = False) -> Reply:
-        """Queue one statement with `$n` parameters. With `may_fail`, only its reply raises its error."""
-        reply = Reply(self, statement, values, may_fail=may_fail)
+    def add(
+        self,
+        statement: str,
+        values: Sequence[Any] = (),
+        *,
+        may_fail: bool = False,
+        fails_as: psycopg.Error | None = None,
+    ) -> Reply:
+        """Queue one statement with `$n` parameters.
+
+        With `may_fail`, only its reply raises its error. `fails_as` replaces any error that leaves the connection open.
+        """
+        reply = Reply(self, statement, values, may_fail=may_fail, fails_as=fails_as)
         self._queue.append(reply)
         return reply
 
@@ -98,6 +116,7 @@ class Pipeline:
                 last_error = error_from_result(result, self.connection.info.encoding)
                 if reply is None or last_error.diag.severity_nonlocalized != "ERROR":  # the connection has ended
                     raise last_error
+                last_error = reply.fails_as or last_error
                 if not reply.may_fail:
                     first_failure = first_failure or last_error
             if reply is not None:

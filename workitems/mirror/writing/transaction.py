@@ -17,18 +17,21 @@ from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.mirror.writing.pipeline import Pipeline, Reply
 
 BUSY = (psycopg.errors.LockNotAvailable, psycopg.errors.DeadlockDetected, psycopg.errors.QueryCanceled)
-GROUP_SECONDS = 0.9  # this long after several rows were locked, their reads and updates are cancelled
+GROUP_SECONDS = 0.9  # from the lock of the rows to the deadline, at most
 # If this process freezes, the server ends its transaction, and so frees the rows for the team's workers.
 _SETTINGS = SETTINGS | {"statement_timeout": "4s", "lock_timeout": "2s", "idle_in_transaction_session_timeout": "10s"}
 _SETTINGS |= {SEARCH: "on"}
 _DURABLE = "SELECT set_config('synchronous_commit', 'on', true) WHERE current_setting('synchronous_commit') = 'off'"
-_NOTE_LOCKED = "SELECT set_config('fencewatch.locked_at', date_part('epoch', clock_timestamp())::text, true)"
-_HELD_SECONDS = "(date_part('epoch', clock_timestamp()) - current_setting('fencewatch.locked_at')::float8)"
 # A worker that waits for one of our rows looks for a deadlock once, after deadlock_timeout, and is aborted if it finds
-# one. So while we hold rows, we wait for another lock only briefly, and only in the first half of that time.
-_BRIEF_WAITS = f"""set_config('lock_timeout', greatest(1, least(100, 1000 * (
-    date_part('epoch', current_setting('deadlock_timeout')::interval) / 2 - {_HELD_SECONDS})))::int::text, true)"""
-_TIME_LEFT = f"set_config('statement_timeout', greatest(1, 1000 * ({{}} - {_HELD_SECONDS}))::int::text, true)"
+# one. So no statement that may wait for a lock runs past a deadline, which comes before that.
+_SET_DEADLINE = """SELECT set_config('fencewatch.deadline', (date_part('epoch', clock_timestamp())
+    + least({}, 0.9 * date_part('epoch', current_setting('deadlock_timeout')::interval)))::text, true)"""
+_MS_LEFT = "(1000 * (current_setting('fencewatch.deadline')::float8 - date_part('epoch', clock_timestamp())))::int"
+# A wait takes at most half of the time left, so that the other rows of its group have the rest.
+_LIMIT_WAITS = f"SELECT set_config('lock_timeout', greatest(1, {_MS_LEFT} / 2)::text, true)"
+# After the deadline this fails, so that the server skips the statement that it guards.
+_LIMIT_TIME = f"""{_LIMIT_WAITS},
+    set_config('statement_timeout', coalesce(nullif(greatest(0, {_MS_LEFT}), 0)::text, 'no time is left'), true)"""
 _HAS_OVERFLOWED = """
 SELECT s.subxact_overflowed FROM pg_stat_get_backend_idset() b, pg_stat_get_backend_subxact(b) s
  WHERE pg_stat_get_backend_pid(b) = pg_backend_pid()
@@ -76,7 +79,7 @@ class Transaction:
     def begin(self) -> None:
         """Queue the start of the next transaction on this connection, after `commit` or `roll_back`."""
         self.is_group = self._has_updates = False
-        self._limits = ""  # once rows are locked, the statement that limits the time of the next one
+        self._holds_rows, self._has_deadline = False, True
         for statement in ("BEGIN ISOLATION LEVEL READ COMMITTED", _locally(**_SETTINGS), _DURABLE):
             self._pipeline.add(statement)
 
@@ -84,8 +87,8 @@ class Transaction:
         """Queue one read-only statement. A savepoint confines its settings and errors."""
         self._pipeline.add("SAVEPOINT r")
         self._pipeline.add(_locally(**settings or {}, transaction_read_only="on"), may_fail=True)
-        if self._limits:
-            self._pipeline.add(self._limits, may_fail=True)
+        if self._holds_rows:
+            self._limit_next(has_deadline=self.is_group)
         reply = self._pipeline.add(statement, values, may_fail=True)
         self._pipeline.sync()
         self._pipeline.add("ROLLBACK TO r")
@@ -121,19 +124,20 @@ class Transaction:
             self._pipeline.add(_locally(**settings))
         if not (keys and table.profile.write):
             return lambda: Locks(held=keys, skipped=())
-        if table.written and not waits:  # take an UPDATE's lock on the table, which CREATE INDEX blocks
+        if table.written and not waits:  # lock the table and its partitions as an UPDATE does: CREATE INDEX blocks that
             column = table.written[0].quoted
-            self._pipeline.add(f"EXPLAIN UPDATE {table.name} t SET {column} = t.{column} WHERE false")
+            self._pipeline.add(f"EXPLAIN UPDATE {table.name} t SET {column} = t.{column} WHERE true")
         rows, values, by_key = by_keys(table, keys)
         self._pipeline.add(_locally(**by_key))
+        self.is_group, self._holds_rows = len(keys) > 1, True
+        if self.is_group:  # its first row is held from the start of the next statement
+            self._pipeline.add(_SET_DEADLINE.format(GROUP_SECONDS))
+            self._limit_next(has_deadline=True)
         how = "FOR NO KEY UPDATE OF t" if waits else "FOR NO KEY UPDATE OF t SKIP LOCKED"
         locked = self._pipeline.add(f"SELECT fencewatch_n, {_NOTE_UPDATABLE} {rows} {how}", values)
         for name in by_key.keys() - table.settings.keys():  # the team's triggers must get their usual plans
             self._pipeline.add(f"SET LOCAL {name} TO DEFAULT")
-        self._pipeline.add(_NOTE_LOCKED)
-        self.is_group, self._limits = len(keys) > 1, f"SELECT {_BRIEF_WAITS}"
-        if self.is_group:
-            self._limits += f", {_TIME_LEFT.format(GROUP_SECONDS)}"
+        self._pipeline.add(_usual_limits() if self.is_group else _SET_DEADLINE.format(GROUP_SECONDS))
         updatable = self._pipeline.add(f"SELECT coalesce({_UPDATABLE}, '')")
 
         def locks() -> Locks:
@@ -146,17 +150,17 @@ class Transaction:
     def update(self, statements: Sequence[tuple[str, Sequence[Any]]]) -> Sequence[Callable[[], int]]:
         """Queue UPDATEs, each in a subtransaction that its error rolls back. Each function gives one's number of rows."""
         add, counts = self._pipeline.add, []
-        usual_limits = _locally(**{name: _SETTINGS[name] for name in ("statement_timeout", "lock_timeout")})
         if not self._has_updates:
             add("SAVEPOINT updates")
             self._has_updates = True
         add("SAVEPOINT one")
         for statement, values in statements:
             add("SET CONSTRAINTS ALL DEFERRED", may_fail=True)
-            add(self._limits, may_fail=True)
+            self._limit_next(has_deadline=self._has_deadline)
             updated = add(statement, values, may_fail=True)
+            self._limit_next(has_deadline=self._has_deadline)
             add("SET CONSTRAINTS ALL IMMEDIATE", may_fail=True)  # so that the commit has nothing left to refuse
-            add(usual_limits, may_fail=True)  # also for the commit, which may have to queue for a NOTIFY
+            add(_usual_limits(), may_fail=True)  # also for the commit, which may have to queue for a NOTIFY
             released = add("RELEASE one", may_fail=True)
             add("SAVEPOINT one")
             self._pipeline.sync()
@@ -164,6 +168,15 @@ class Transaction:
             counts.append(partial(_rows_changed, updated, released))
         add("RELEASE one")
         return counts
+
+    def _limit_next(self, *, has_deadline: bool) -> None:
+        """Queue the limits of the next statement. If its deadline has passed, it fails as if it were cancelled."""
+        too_late = psycopg.errors.QueryCanceled("no time is left")
+        self._pipeline.add(_LIMIT_TIME if has_deadline else _LIMIT_WAITS, may_fail=True, fails_as=too_late)
+
+    def lift_deadline(self) -> None:
+        """Let the updates of a single row run past its deadline. From then on, they wait for no lock."""
+        self._has_deadline = False
 
     def ask_overflow(self) -> Callable[[], bool]:
         """Queue the question whether the team's triggers have added more subtransactions than the server caches."""
@@ -211,6 +224,10 @@ class Transaction:
 def _rows_changed(updated: Reply, released: Reply) -> int:
     released.result()  # it has the error of any statement for this row
     return updated.result().command_tuples or 0
+
+
+def _usual_limits() -> str:
+    return _locally(statement_timeout=_SETTINGS["statement_timeout"], lock_timeout=_SETTINGS["lock_timeout"])
 
 
 @lru_cache

@@ -48,6 +48,9 @@ def update_rows(theirs: Transaction, table: Table, wanted: Mapping[int, Change])
     """
     errors: dict[int, Exception] = {}
     attempt = _Attempt(theirs, table, wanted).run()
+    if any(isinstance(error, psycopg.errors.QueryCanceled) for error in attempt.errors.values()):
+        theirs.lift_deadline()  # it is a single row, because a group would have raised GroupTooLarge
+        attempt = _Attempt(theirs, table, wanted).run()
     if attempt.failed_checks:  # unlike an UPDATE that has raised an error, these have later updates on top of them
         for one in attempt.failed_checks:  # another row's update may be the cause, so each must also fail alone
             errors |= _Attempt(theirs, table, {one: wanted[one]}).run().errors if len(wanted) > 1 else attempt.errors
