@@ -59,7 +59,7 @@ CREATE OR REPLACE FUNCTION fencewatch.vanished_rows(OUT items bigint, OUT until 
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = off AS $$
     SELECT count(*), max(m.alarm_at)
       FROM fencewatch.mirrored_row m JOIN fencewatch.tenant t USING (tenant_id)
-     WHERE m.alarm = 'vanished' AND t.tenant_digest IN (SELECT unnest(fencewatch.tenants_open_to('acknowledge')))
+     WHERE m.alarm = 'vanished' AND t.tenant_digest = ANY ((SELECT fencewatch.tenants_open_to('acknowledge'))::bytea[])
 $$;
 
 -- End those alarms up to a time, and return their numbers by tenant and job type. A queue may prune many thousand rows
@@ -72,7 +72,7 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET jit = of
          WHERE m.item_id = ANY (ARRAY(
                    SELECT o.item_id FROM fencewatch.mirrored_row o JOIN fencewatch.tenant t USING (tenant_id)
                     WHERE o.alarm = 'vanished' AND o.alarm_at <= until
-                      AND t.tenant_digest IN (SELECT unnest(fencewatch.tenants_open_to('acknowledge')))
+                      AND t.tenant_digest = ANY ((SELECT fencewatch.tenants_open_to('acknowledge'))::bytea[])
                       FOR NO KEY UPDATE OF o SKIP LOCKED))
         RETURNING m.tenant_id, coalesce(m.item_operation, m.operation_id) AS operation_id)
     SELECT w.tenant_digest, w.job_type, count(*)

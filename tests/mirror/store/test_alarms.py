@@ -167,6 +167,21 @@ def test_one_step_acknowledges_all_rows_that_a_queue_has_pruned(team: Team, atta
     assert attached.ours.execute(entries).fetchall() == [("vanished", "legacy", rows)]
 
 
+@pytest.mark.parametrize("call", ["vanished_rows()", "end_vanished_alarms(now())"])
+def test_permissions_are_read_once_for_all_vanished_rows_that_the_statistics_lack(team: Team, attach, call) -> None:
+    team.add("unknown", 300)
+    attached = attach()
+    attached.ours.execute("ANALYZE tenant, mirrored_row")
+    vanish(attached)
+    attached.person("nora", "acme")
+    with attached.ours.transaction():
+        attached.ours.execute("SET LOCAL track_functions = 'all'")
+        attached.ours.execute("SELECT stand_in(%s)", [attached.people["nora"].pk])
+        assert attached.ours.execute(f"SELECT items FROM {call}").fetchone() == (300,)
+        calls = "SELECT calls FROM pg_stat_xact_user_functions WHERE funcname = 'tenants_open_to'"
+        assert attached.ours.execute(calls).fetchone() == (1,)
+
+
 def test_each_doubt_about_the_table_replaces_all_clear_with_advice_but_notifies_nobody(team: Team, attach) -> None:
     MAILS.create(team)
     team.run("DELETE FROM mails")
