@@ -22,9 +22,9 @@ venv: ## create .venv from the hash-locked requirements
 system-packages: ## as root, install the Debian packages that tests need and this machine lacks
 	@sh deploy/system_packages.sh
 
-demo-attach: ## run `fencewatch attach` on a shop with an incident, until Ctrl-C; LOOKUP=1 adds a job types file, PORT=8100 chooses the port
+demo-attach: ## run `fencewatch attach` on a shop with an incident, until Ctrl-C; LOOKUP=1 adds a job types file, ALONE=1 makes one user, PORT=8100 chooses the port
 	$(BOOTSTRAP) demo
-	@exec $(PYTHON) -m fencewatch.demo.attached .demo-attach $(if $(filter-out 0,$(LOOKUP)),--lookup) $(if $(PORT),--port $(PORT))
+	@exec $(PYTHON) -m fencewatch.demo.attached .demo-attach $(if $(filter-out 0,$(LOOKUP)),--lookup) $(if $(filter-out 0,$(ALONE)),--alone) $(if $(PORT),--port $(PORT))
 
 demo: ## run the demo of Fencewatch's own queue until Ctrl-C; FRESH=1 deletes its data first, PORT=8000 chooses the port
 	$(BOOTSTRAP) demo

@@ -32,7 +32,7 @@ GAVE_UP = "gave_up"
 """The outcome code of an unknown item whose row is a dead letter. The row's own code follows it after a colon."""
 UNREADABLE = "unreadable"
 """The outcome code of a gone item that stands for a row which no scan has been able to read."""
-WORKER_LOST = ("job_expired", "heartbeat_lost", "job_aborted")
+WORKER_LOST = ("job_expired", "heartbeat_lost", "job_aborted", "attempt_lost")
 """The outcome codes by which a profile says that the queue has given up on a worker, which may still be running."""
 TAKEN_BY_QUEUE = tuple(f"{GAVE_UP}:{code}" for code in WORKER_LOST)
 """The outcome codes of the items whose rows have a code of `WORKER_LOST`."""
@@ -48,6 +48,8 @@ ARROWS: tuple[tuple[State, str, State], ...] = (
     (State.QUEUED, "abandon", State.FAILED_TERMINAL),
     (State.QUEUED, "abandon", State.UNKNOWN),
     (State.QUEUED, "approve", State.QUEUED),
+    (State.QUEUED, "run_now", State.QUEUED),
+    (State.QUEUED, "reconcile", State.SUCCEEDED),
     (State.QUEUED, "reject", State.FAILED_TERMINAL),
     (State.QUEUED, "reject", State.UNKNOWN),
     (State.QUEUED, "cancel", State.FAILED_TERMINAL),
@@ -72,6 +74,7 @@ ARROWS: tuple[tuple[State, str, State], ...] = (
     (State.CLAIMED, "webhook", State.SUCCEEDED),
     (State.CLAIMED, "webhook", State.FAILED_TERMINAL),
     (State.CLAIMED, "void", State.UNKNOWN),
+    (State.UNKNOWN, "confirm_exit", State.UNKNOWN),
     (State.UNKNOWN, "reconcile", State.UNKNOWN),
     (State.UNKNOWN, "reconcile", State.SUCCEEDED),
     (State.UNKNOWN, "reconcile", State.FAILED_TERMINAL),

@@ -65,7 +65,11 @@ class AuditEntry(TypedDict):
     actor: Annotated[int | None, Field(description="The user's id; null for a command or a process.")]
     actor_name: str | None
     actor_rights: list[str]
-    second_person: int | None
+    second_person: Annotated[int | None, Field(description="The other user of a decision that took two.")]
+    requested_by: int | None
+    approved_by: int | None
+    job_type: str | None
+    rests_on: Annotated[int | None, Field(description="The entry of the verdict or reconcile that allowed it.")]
     os_user: str | None
     db_role: str
     tenant: Annotated[str | None, Field(description="The tenant's label, or its short digest.")]
@@ -159,6 +163,10 @@ def _as_json(entry: entries.Entry, names: Mapping[int, str]) -> AuditEntry:
         "actor_name": names.get(entry.actor or 0),
         "actor_rights": entry.actor_rights or [],
         "second_person": entry.second_person,
+        "requested_by": entry.requested_by,
+        "approved_by": entry.approved_by,
+        "job_type": entry.job_type,
+        "rests_on": entry.rests_on,
         "os_user": entry.os_user,
         "db_role": entry.db_role,
         "tenant": entry.tenant if entry.tenant_digest else None,

@@ -15,6 +15,7 @@ PAGE_OF_FORM = {
     "decide": "requests",
     "hold": "job-types",
     "release_hold": "job-types",
+    "approval-rule": "job-types",
     "confirm": "readiness",
     "prove": "readiness",
     "cut_over": "cut-overs",

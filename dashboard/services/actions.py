@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from uuid import UUID
+from uuid import UUID, uuid5
 
 from fencewatch.dashboard.people import sources
 from fencewatch.dashboard.people.access import Person
@@ -22,6 +22,7 @@ from fencewatch.workitems.operations.perform import (
     request_second_approval,
 )
 from fencewatch.workitems.queries.approvals import approval_requests
+from fencewatch.workitems.queries.common.cautions import cautions_about
 from fencewatch.workitems.queries.work import find
 from fencewatch.workitems.queries.work.item import read_item
 from fencewatch.workitems.states import State, Target
@@ -57,6 +58,25 @@ def perform(
         return ActionReport(answer=answer, message=UNCHECKED_PAYLOAD if is_unchecked else "")
 
     return _with_last_looks(caller, of_item(digest), act, may_approve=verb == "approve")
+
+
+def expected_after(first: ActionResult, expected: ExpectedState, verb: str) -> ExpectedState | None:
+    """Return what the action `verb` expects if it follows `first`, or None if that has not left the item unknown.
+
+    Its token derives from the first one, so a form that is sent twice repeats neither action.
+    """
+    if (first.outcome, first.state_now) != ("applied", State.UNKNOWN) or not expected.token or first.fence_now is None:
+        return None
+    token = uuid5(expected.token, verb)
+    return ExpectedState(state=State.UNKNOWN, fence=first.fence_now, reason=expected.reason, token=token)
+
+
+def perform_or_request(caller: Caller, verb: str, digest: bytes, expected: ExpectedState) -> ActionReport:
+    """Perform an action without inputs, or ask a second approver for it if it needs one."""
+    with caller.acting(of_item(digest)) as person:
+        found = cautions_about([current_digest(person, digest)])
+    takes_two = any(verb in one.takes_two for one in found.values())
+    return (request_approval if takes_two else perform)(caller, verb, digest, expected)
 
 
 def perform_each(caller: Caller, verb: str, expected: Mapping[bytes, ExpectedState]) -> list[ActionResult]:

@@ -53,7 +53,7 @@ class Filter:
             return forms.ChoiceField(choices=[("", "Any"), *((one, one.capitalize()) for one in values)], **common)
         if self.pattern:
             return forms.RegexField(rf"\A{self.pattern}\Z", **common)
-        return forms.CharField(max_length=self.max_length, **common)
+        return forms.CharField(max_length=self.max_length, strip=self.name != "job_type", **common)
 
 
 FILTERS = (
@@ -69,6 +69,7 @@ FILTERS = (
         max_length=150,
     ),
     Filter(name="verb", label="Action", description="An action, such as `redrive`.", pattern="[A-Za-z0-9_.-]{1,60}"),
+    Filter(name="job_type", label="Job type", description="A job type's name.", max_length=200),
     Filter(name="outcome", label="Outcome", description="The entry's outcome.", choices=OUTCOMES),
     Filter(name="tenant", label="Tenant", description="A tenant's digest.", pattern=DIGEST),
     Filter(name="item", label="Item", description="An item's digest.", pattern=DIGEST, advice=PASTE_AN_ID),

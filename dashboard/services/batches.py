@@ -148,16 +148,19 @@ def decide(
     items_hash: str | None,
     texts: Mapping[str, str],
     pace: Mapping[str, int],
+    then: str = "",
 ) -> ActionResult:
     """Start, approve, pause, resume or cancel a batch.
 
     `items_hash` stands for the items that the user saw; None takes them as they are. To start, `texts` has the inputs
-    of the batch's action by name, and `pace` may have `first` and `speed`.
+    of the batch's action by name, `pace` may have `first` and `speed`, and `then` names a follow-up.
     """
     with caller.acting(of_batch(batch_id)):
         batch = _batch(batch_id)
         inputs = VERBS[batch.verb].inputs if batch and verb == "start_batch" else ()
         given = {one.name: one.read(texts.get(one.name, "")) for one in inputs}
+        if then and verb == "start_batch":
+            given["then"] = then
         if items_hash is None:
             items_hash = bytes(batch.items_hash).hex() if batch else ""
         return operations.decide(

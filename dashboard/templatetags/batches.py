@@ -22,6 +22,7 @@ from fencewatch.workitems.verbs import VERBS
 register = template.Library()
 register.filter("kind_of_result", kind_of)
 
+NO_LIMIT = 10_000  # items a second, which no batch reaches
 KINDS = {
     "done": "Done",
     "under_way": "Under way",
@@ -89,6 +90,9 @@ _SENTENCES = {
     ("done", "unknown"): "Recorded; it stays unknown",
     ("running", "queued"): "It is in the queue again",
     ("asking", None): "The reconcile is running",
+    ("asking", "follow_up"): "The first step is recorded, and the second is next",
+    ("waiting", "follow_up"): "The first step is recorded, but not the second",
+    ("failed", "retrying"): "It ran, and failed again; it waits for another retry",
     ("asking", "lookup_runs"): "The system is asked once more",
     ("failed", "lookup_unclear"): "The system could not tell, so it did not run again",
     ("failed", "lookup_found_record"): "The system has a new record, so it did not run again",
@@ -114,9 +118,28 @@ def kind_word(kind: str) -> str:
 
 
 @register.filter
-def item_outcome_word(outcome: str) -> str:
-    """Return the label, such as `Done once`, of the real outcome of a batch's item."""
-    return OUTCOMES[outcome]
+def item_outcome_word(outcome: str, batch: Batch | None = None) -> str:
+    """Return the label, such as `Done once`, of the real outcome of an item of `batch`."""
+    return "Ended" if outcome == "never" and batch and ends_items(batch) else OUTCOMES[outcome]
+
+
+@register.filter
+def ends_items(batch: Batch) -> bool:
+    """Return whether a batch is meant to end its items, so that one which was not done is no failure."""
+    return batch.given.get("then", batch.verb) in ("abandon", "reject")
+
+
+@register.filter
+def batch_title(batch: Batch) -> str:
+    """Return the label of a batch's action, and of its follow-up if it has one."""
+    then = VERBS.get(batch.given.get("then"))
+    return f"{VERBS[batch.verb].button}, then {then.button.lower()}" if then else VERBS[batch.verb].button
+
+
+@register.filter
+def limit_words(batch: Batch) -> str:
+    """Describe the limit of a batch's pace."""
+    return "as fast as possible" if batch.per_second >= NO_LIMIT else f"up to {batch.per_second:,} a second"
 
 
 @register.filter
@@ -157,10 +180,8 @@ def pace_words(progress: Progress) -> str:
     if not (progress.rate and progress.seconds_left):
         return ""
     rate = f"{progress.rate:,.0f}" if progress.rate >= 10 else f"{progress.rate:.2g}"
-    return (
-        f"{rate} a second, with a limit of {progress.batch.per_second:,}."
-        f" About {duration_in_words(progress.seconds_left)} left."
-    )
+    limit = f", with a limit of {progress.batch.per_second:,}" if progress.batch.per_second < NO_LIMIT else ""
+    return f"{rate} a second{limit}. About {duration_in_words(progress.seconds_left)} left."
 
 
 @register.simple_tag
@@ -175,9 +196,10 @@ def became(part: Part | Any, batch: Batch) -> str:
     if part.result == "changed":
         now = f"now {state_word(part.because).lower()}" if part.because else "somebody decided about it"
         return f"It had changed: {now}. Nothing was done"
-    if (part.result, part.because) == ("done", "unknown") and batch.verb != "verdict":
+    if (part.result, part.because) == ("done", "unknown") and batch.verb not in ("verdict", "confirm_exit"):
         return "It may have acted, so it is unknown"
-    return _SENTENCES.get((part.result, part.because)) or refusal_message(part.because, verb=batch.verb)
+    verb = batch.given.get("then", batch.verb)
+    return _SENTENCES.get((part.result, part.because)) or refusal_message(part.because, verb=verb)
 
 
 @register.simple_tag
@@ -187,9 +209,10 @@ def will_be(forecast: str, batch: Batch, length: str = "") -> str:
     if length == "short" and forecast in ELIGIBLE:
         return "will be done" if forecast == "acts" else "will be asked about first"
     if forecast == "acts" and batch.verb == "redrive":
-        return "It runs again (redrive), because it did not happen or is declared safe to repeat."
+        return "It runs again (redrive), because it did not happen or a second run is harmless."
     if forecast == "acts":
-        return f"{verb.button}: {does(verb)}."
+        then = VERBS.get(batch.given.get("then"))
+        return " ".join(f"{one.button}: {does(one)}." for one in (verb, then) if one)
     if forecast == "asks":
         if batch.verb == "approve":
             return (
@@ -197,7 +220,7 @@ def will_be(forecast: str, batch: Batch, length: str = "") -> str:
             )
         if batch.verb == "redrive":
             return f"{_ASKS_FIRST}; the others run again (redrive)."
-        return f"{_ASKS_FIRST}."
+        return f"{_ASKS_FIRST}; the others are cancelled." if batch.verb == "abandon" else f"{_ASKS_FIRST}."
     return refusal_message(forecast, verb=batch.verb) if forecast else "Not examined yet"
 
 

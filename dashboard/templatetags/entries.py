@@ -13,7 +13,7 @@ from django.utils.safestring import SafeString
 
 from fencewatch.dashboard.templatetags.durations import exact, to_minute
 from fencewatch.dashboard.templatetags.states import shape_svg, state_word
-from fencewatch.dashboard.templatetags.verbs import field_name, verdict_word
+from fencewatch.dashboard.templatetags.verbs import field_name, rule_label, verdict_word
 from fencewatch.workitems.features.audit.entries import Entry
 from fencewatch.workitems.states import TARGET_NAME, State, Target
 from fencewatch.workitems.verbs import labels
@@ -69,6 +69,11 @@ _REFUSALS = {
     "ceiling_reached": "no attempts are left",
     "check_runs": "a payload check was running",
     "first_run_waits": "its first run waits for approval",
+    "has_lookup": "the job type has a lookup",
+    "has_no_rule": "the job type can have no approval rule",
+    "not_administrator": "only an administrator loosens a rule",
+    "not_in_all_tenants": "it needs a role in all tenants",
+    "ruled_by_file": "the job types file overrides the rule",
     "held_already": "it is on legal hold already",
     "key_exists": "the operation id is in use",
     "key_window_over": "the provider may have forgotten its key",
@@ -114,6 +119,9 @@ _DETAILS = {
     "of": "about",
     "verb": "action",
     "for": "action",
+    "then": "second action",
+    "verdict_stands_in": "a verdict stood in for the lookup",
+    "file_sets_rule": "the file overrides the approval rule",
     "held_until": "paused until",
     "held_reason": "reason for the pause",
     "hold": "legal hold",
@@ -193,12 +201,14 @@ def value(content: Any, name: str = "") -> str:
             return ""
         case _, str() if name.endswith(_OF_TIMES) and _TIME.fullmatch(content):
             return exact(datetime.datetime.fromisoformat(content))
-        case "verb" | "for", str():
+        case "verb" | "for" | "then", str():
             return permission_label(content)
         case "second_person", [str(), *_]:
             return ", ".join(permission_label(str(verb)) for verb in content)
         case "target", str() if content in TARGET_NAME:
             return f"{TARGET_NAME[Target(content)]}, type {content}"
+        case "approval_rule", str():
+            return rule_label(content)
         case "verdict", str():
             return verdict_word(content)
         case "field", str():

@@ -43,6 +43,7 @@ _WHY = {
         "": "A safeguard was lifted",
         "cut_over": "Cut over against the checks’ advice",
         "approve": "Approved without a check of the payload",
+        "rule_loosen": "Fewer people or checks now stand before a second run",
         "confirm_lossless": "People vouched that nothing was lost",
         "resume": "Actions go on, although changes may be lost",
     },
@@ -82,5 +83,7 @@ def entry_badge(entry: Entry, size: str = "") -> SafeString:
 @register.filter
 def why_exception(entry: Entry) -> str:
     """Return why a review lists an entry as an exception, or "" for a routine entry."""
+    if entry.kind == "overrides" and entry.subject and entry.subject.get("verdict_stands_in"):
+        return "A person’s verdict stood in for a lookup that failed"
     reasons = _WHY[entry.kind] if entry.kind else {"": ""}
     return reasons.get(entry.verb, reasons[""])

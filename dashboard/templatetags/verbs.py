@@ -1,20 +1,23 @@
 """Tags and filters for operator actions, approval requests and verdicts."""
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from dataclasses import replace
+from typing import Any, cast
 
 from django import template
 from django.utils.safestring import mark_safe
 
 from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.operations.actions import ActionResult
+from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.approvals.approval_requests import Request, RequestDecision
+from fencewatch.workitems.queries.approvals.approval_rules import RULES
+from fencewatch.workitems.queries.common.cautions import Cautions
 from fencewatch.workitems.queries.common.job_facts import FROZEN
-from fencewatch.workitems.queries.common.rows import Row
 from fencewatch.workitems.queries.status.mirror import Status
 from fencewatch.workitems.queries.work.history import Event
 from fencewatch.workitems.verbs import VERBS, labels
-from fencewatch.workitems.verbs.row import Choice, Verb
+from fencewatch.workitems.verbs.row import Choice, Option, Verb
 
 register = template.Library()
 
@@ -27,6 +30,8 @@ VERDICT_DOES = {
 # Only the team's own statements keep a worker from a mirrored row, so these promise less.
 _MIRROR_DOES = {"revoke": "ends the claim in your table"}
 VERDICTS = {"happened": "it happened", "did_not_happen": "it did not happen", "cannot_tell": "not known"}
+
+_AFTER_VERDICT = {"redrive": "run it again", "abandon": "cancel it"}
 
 REQUEST_STATUS = {"overtaken": "outdated", "void": "no longer valid"}
 RUN_STATUS = {"waits": "not asked yet", "asks": "asking now", "expired": "no answer", "overtaken": "answered too late"}
@@ -100,9 +105,39 @@ def effect_of(context: dict[str, Any], request: Request) -> str:
 
 
 @register.filter
-def caution(item: Row, verb: str) -> str:
-    """Return the warning to show before performing an action on this item, or ""."""
-    return item.facts.caution(verb, claims=item.attempts, begun=item.begun)
+def verdict_options(follow_ups: Mapping[str, bool], mirror: Status | None) -> list[Option]:
+    """Return the options of a verdict's form. `follow_ups` says of each second action whether it needs an approver."""
+    happened, did_not_happen, cannot_tell = cast(Choice, VERBS["verdict"].inputs[0]).options
+    if lacks_write(mirror or None, "requeue"):
+        did_not_happen = replace(did_not_happen, consequence="You can cancel it later.")
+    both = [
+        Option(
+            value=f"{did_not_happen.value}+{verb}",
+            text=f"It did not happen: {words}.",
+            consequence="A second approver must agree." if follow_ups[verb] else "",
+        )
+        for verb, words in _AFTER_VERDICT.items()
+        if verb in follow_ups
+    ]
+    return [*both, did_not_happen, happened, cannot_tell]
+
+
+@register.filter
+def warnings_before(cautions: Cautions, verb: str) -> str:
+    """Return the warnings about an item's payload and its lookup that apply to an action, or ""."""
+    return cautions.before(verb)
+
+
+@register.filter
+def rule_label(rule: str) -> str:
+    """Return the label of an approval rule."""
+    return RULES.get(rule, rule)
+
+
+@register.filter
+def refusal_words(because: str) -> str:
+    """Return the message for a refusal code."""
+    return refusal_message(because)
 
 
 @register.filter

@@ -20,7 +20,7 @@ WITHOUT_ROW_SECURITY = {
     *("archive_round", "retention_rule", "retention_round", "history_part", "history_round", "held_snapshot"),
     *("decided", "erased_tenant", "owed_erasure", "parcel_key", "shared_hold"),
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "epoch", "server_run"),
-    *("counted", "duration_total", "event_total", "rolled_up", "job_name", "attachment"),
+    *("counted", "duration_total", "event_total", "rolled_up", "job_name", "attachment", "approval_rule"),
 }
 OURS = "n.nspname IN ('public', 'fencewatch')"
 TABLES = f"FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE {OURS}"

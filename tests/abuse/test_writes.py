@@ -118,6 +118,8 @@ TIMELINES = {
 CHECK_IN = {"this_run", "check_in", "suspension"}
 MAY_CALL: dict[str, set[str]] = {
     "web": {
+        *("rules_in_force", "rule_status", "rule_requests", "asks_for_default_rule", "change_rule"),
+        *("has_second_approver", "lacking_approver", "cautions_about", "awaiting_exit", "follow_ups_of"),
         *("table_bars", "alarms", "alarm_counts", "vanished_rows"),
         *("counted_old_rows", "unreadable_items", "visible_retrying_work"),
         *("is_attached", "revision_of", "shares_identity", "is_row_parked", "unsent_change", "close_intent"),
@@ -248,6 +250,7 @@ MAY_CALL: dict[str, set[str]] = {
         "report_task",
     },
     "keeper": {
+        "recent_rule_changes",
         *("is_attached", "mirror_names", "mirrored_key", "mirrored_versions", "missed_rows", "revision_of"),
         *(
             "take_read_rows",

@@ -37,6 +37,7 @@ def test_every_audit_entry_has_a_label() -> None:
         *KIND_OF_VERB,
         *action_settings(),
         *results(r"\.enter(?:_erasure|_token)?\((\s*(?:CASE.*? END|['\"]\w+['\"]))"),
+        *results(r"\bverb := (CASE[^;]*'rule_\w+' END)"),
         *results(r"\.enter_own\(\w+,( '\w+')"),
         *results(r"VALUES \(('group_\w+'), OLD"),
         *results(r", \(('group_\w+'), NEW"),

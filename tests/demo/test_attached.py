@@ -12,7 +12,7 @@ from pathlib import Path
 import httpx
 import psycopg
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Locator, Page, expect
 
 from fencewatch.demo import servers
 from fencewatch.demo.descendants import all_processes, descendants
@@ -54,6 +54,7 @@ TIMED_OUT = """
 SELECT id::text, (SELECT count(*) FROM provider.calls WHERE reference = j.id::text) FROM oban_jobs j
  WHERE errors -> 0 ->> 'error' LIKE '%ReadTimeout%' ORDER BY j.id
 """
+KILLED_IMAGES = "SELECT id FROM oban_jobs WHERE worker = 'shop.ResizeImage' AND attempted_by[1] = 'worker-2'"
 RUNNING = (
     "SELECT FROM oban_jobs WHERE state IN ('available', 'executing') AND errors -> 0 ->> 'error' LIKE '%ReadTimeout%'"
 )
@@ -130,8 +131,7 @@ def test_two_users_settle_a_timed_out_charge_by_the_url_alone_and_it_is_paid_onc
     shows(ada.find(unpaid), "ReadTimeout")
     Folder(shop.folder / "ops").let_settle()
     ada.page.reload()
-    ada.choose("Record verdict", option="It did not happen", evidence="the provider lists no such charge")
-    ada.choose("Run again")
+    ada.choose("Record verdict", option="It did not happen: run it again", evidence="the provider lists no such charge")
     ben.agree()
     shows(ada.page.locator("#item"), "Succeeded")
     assert dict(shop.ask(TIMED_OUT)) == payments | {unpaid: 1}
@@ -145,6 +145,116 @@ def test_two_users_settle_a_timed_out_charge_by_the_url_alone_and_it_is_paid_onc
     shop.process.send_signal(signal.SIGINT)
     assert shop.process.wait(WAIT_SECONDS) == 0
     assert (len(programs) > 5, programs & all_processes().keys(), "Traceback" in shop.said) == (True, set(), False)
+
+
+class Steps:
+    """Counts the clicks and the typed fields of one task."""
+
+    def __init__(self, page: Page) -> None:
+        self.page, self.clicks, self.fields = page, 0, 0
+
+    def click(self, where: Locator) -> None:
+        where.click()
+        self.clicks += 1
+
+    def send(self, form: Locator, text: str) -> None:
+        form.locator("[name=reason]").fill(text)
+        self.fields += 1
+        self.click(form.locator("button[type=submit]"))
+        shows(self.page.locator("[data-applied]"), ".")
+
+    def for_cause(self, cause: str, button: str, *, choice: str = "") -> tuple[int, int]:
+        """From the overview, start a batch for a cause. Returns the clicks and fields."""
+        self.click(self.page.locator(".causes tr", has_text=re.compile(cause)).get_by_role("button", name=button))
+        form = self.page.locator("form.start")
+        expect(form).to_be_visible(timeout=WAIT_MS)
+        if choice:
+            self.click(form.get_by_label(choice))
+        self.send(form, "Checked at the provider")
+        shows(self.page.locator(".batch h2"), "Finished")
+        return self.clicks, self.fields
+
+
+def at_overview(person: Person) -> Steps:
+    person.page.goto(person.url)
+    return Steps(person.page)
+
+
+def make_harmless(person: Person, job_type: str) -> tuple[int, int]:
+    steps = at_overview(person)
+    steps.click(person.page.locator("nav a:has-text('Job types')"))
+    steps.click(person.page.get_by_role("link", name=job_type, exact=True))
+    expect(person.page.locator("h1")).to_have_text(job_type)
+    steps.click(person.page.get_by_label("A second run is harmless"))
+    steps.send(person.page.locator("#rule form"), "Twice does no harm")
+    return steps.clicks, steps.fields
+
+
+def alone_in(shop: Shop, page: Page) -> Person:
+    """Sign in as the only user, wait for the whole incident, and answer the overview's question."""
+    assert list(passwords_in(shop.said)) == ["ada"]
+    ada = shop.signed_in(page, "ada")
+    expect(page.locator(".flow .s-dead strong")).to_have_text("5,312", timeout=WAIT_MS)
+    page.get_by_role("button", name="One person").click()
+    shows(page.locator("[data-applied]"), "One person decides")
+    Folder(shop.folder / "ops").let_settle()
+    return ada
+
+
+def calls(shop: Shop, jobs: str) -> list[tuple[int, int]]:
+    """For the jobs that match a condition: each number of effects, and how many jobs have had it."""
+    effects = "SELECT count(*) FROM provider.calls WHERE reference = j.id::text AND status = 'succeeded'"
+    return shop.ask(f"SELECT ({effects}), count(*) FROM oban_jobs j WHERE {jobs} GROUP BY 1 ORDER BY 1")
+
+
+def test_one_user_reruns_emails_and_images_and_discards_declines_in_a_few_steps(start, new_page) -> None:
+    shop = start("--alone")
+    ada = alone_in(shop, new_page())
+    emails = "errors -> 0 ->> 'error' LIKE '%ConnectError%'"
+    ((email,),) = shop.ask(f"SELECT min(id)::text FROM oban_jobs WHERE {emails}")
+
+    assert make_harmless(ada, "shop.SendEmail") == (4, 1)
+    ada.find(email)
+    steps, form = Steps(ada.page), ada.offer("Run again")
+    steps.click(form.locator("> summary"))
+    steps.send(form, "The mail server is back")
+    assert (steps.clicks, steps.fields) == (2, 1)
+    wait_until(lambda: calls(shop, emails) == [(0, 4999), (1, 1)], what="one email is sent")
+
+    declined = "args ->> 'card' = 'overdrawn'"
+    assert at_overview(ada).for_cause("CardDeclined", "Record verdict", choice="It did not happen: cancel it") == (3, 1)
+    shows(ada.page.locator("#outcomes"), "150 Ended")
+    assert calls(shop, declined) == [(0, 150)]
+
+    images = f"id IN ({','.join(str(one) for (one,) in shop.ask(KILLED_IMAGES))})"
+    make_harmless(ada, "shop.ResizeImage")
+    assert at_overview(ada).for_cause("ResizeImage", "Take from worker", choice="Then run them again") == (3, 1)
+    wait_until(lambda: calls(shop, images) == [(1, 4)], what="the images are resized")
+
+    steps = at_overview(ada)
+    steps.click(ada.page.locator(".causes tr", has_text="ConnectError").get_by_role("button", name="Run again"))
+    shows(ada.page.locator("form.start"), "as fast as possible")
+    steps.send(ada.page.locator("form.start"), "The mail server is back")
+    assert (steps.clicks, steps.fields) == (2, 1)
+    for sent in (1000, 2000, 3000, 4000, 5000):  # each wait has its own time limit
+        wait_until(lambda sent=sent: dict(calls(shop, emails))[1] >= sent, what=f"{sent} emails are sent")
+    assert calls(shop, emails) == [(1, 5000)]
+    ada.page.close()
+
+
+def test_one_user_settles_the_timeouts_and_declines_with_a_lookup_and_none_is_paid_twice(start, new_page) -> None:
+    shop = start("--alone", "--lookup")
+    ada = alone_in(shop, new_page())
+    # An automatic lookup that changes an item after the preview would make the batch skip it.
+    asked = "SELECT count(DISTINCT item_id) FROM reconcile_run WHERE verdict IS NOT NULL"
+    folder = Folder(shop.folder / "ops")
+    wait_until(lambda: folder.ask(asked)[0][0] >= 300, what="each charge was looked up")
+    assert at_overview(ada).for_cause("ReadTimeout", "Reconcile and run again") == (2, 1)
+    wait_until(lambda: calls(shop, "errors -> 0 ->> 'error' LIKE '%ReadTimeout%'") == [(1, 90)], what="each is paid")
+    assert at_overview(ada).for_cause("CardDeclined", "Cancel these items") == (2, 1)
+    shows(ada.page.locator("#outcomes"), "150 Ended")
+    assert shop.provider("/")["charges"]["repeats"] == 0
+    ada.page.close()
 
 
 @pytest.mark.long

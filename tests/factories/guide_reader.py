@@ -80,10 +80,8 @@ class Person:
         form = self.offer(name)
         form.locator("> summary").click()
         if option:
-            form.get_by_role("radio", name=option).check()
-        if evidence:
-            form.locator("[name=evidence]").fill(evidence)
-        return self._send(form)
+            form.get_by_role("radio", name=re.compile(rf"^{option}\.")).check()
+        return self._send(form, evidence)
 
     def agree(self) -> Locator:
         """Agree to the one request that waits."""
@@ -93,8 +91,8 @@ class Person:
         form.locator("> summary").click()
         return self._send(form)
 
-    def _send(self, form: Locator) -> Locator:
-        form.locator("[name=reason]").fill("as the guide says")
+    def _send(self, form: Locator, text: str = "") -> Locator:
+        form.locator("[name=reason]").fill(text or "as the guide says")
         with self.page.expect_navigation():
             form.locator("button[type=submit]").click()
         return self.page.locator("main")

@@ -22,6 +22,8 @@ ON_ITEMS = {
     "redrive": (OPERATOR, "unknown"),
     "verdict": (OPERATOR, "unknown"),
     "abandon": (OPERATOR, "unknown"),
+    "confirm_exit": (OPERATOR, "unknown"),
+    "run_now": (OPERATOR, "queued"),
     "check": (OPERATOR | APPROVER, "quarantined"),
     "approve": (APPROVER, "quarantined"),
     "replace": (APPROVER, "quarantined"),
@@ -179,6 +181,8 @@ ROWS = {
     **{f"/batches/<batch_id>/{word}/": on_batch(word) for word in ON_BATCHES},
     "/job-types/hold/": on_job_type("hold"),
     "/job-types/release-hold/": on_job_type("release_hold"),
+    # Fencewatch's own queue has no approval rules. tests/mirror/pages/test_approval_rules.py has the roles.
+    "/job-types/rule/": Row(post=STAFF, form=because, passes=OR_NOT_NOW),
     "/cut-over/start/": on_job_type("cut_over"),
     "/cut-over/back/": on_job_type("switch_back"),
     "/readiness/confirm/": on_job_type("confirm", OPERATOR | AUDITOR),

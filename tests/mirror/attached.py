@@ -29,7 +29,7 @@ from tests.fixtures.attach_folder import WHY, _form, words
 from tests.fixtures.cluster import Database
 from tests.mirror.team import Team
 
-ITEM_VERBS = ("revoke", "reconcile", "redrive", "verdict", "abandon", "approve", "reject")
+ITEM_VERBS = ("revoke", "confirm_exit", "reconcile", "redrive", "run_now", "verdict", "abandon", "approve", "reject")
 # A job type whose target checks the fence. A repeat is harmless, so a redrive needs no second approver.
 FENCED = '[job_types.payout]\ntarget = "checks the fence"\nsettle_time = "2m"\n'
 
@@ -94,6 +94,37 @@ class Attached:
         for role in ("approver", "auditor"):
             add_membership(user_id=user.pk, tenant_id=tenant, role=role)
         return signed_in(user)
+
+    @cached_property
+    def boss(self) -> Client:
+        """Ada, who also administers all tenants."""
+        assert self.ada
+        add_membership(user_id=self.people["ada"].pk, tenant_id=None, role="administrator")
+        return self.ada
+
+    def rule(self, job_type: str) -> str | None:
+        """The approval rule in force for a job type."""
+        return self.ours.execute("SELECT rules_in_force(NULL) ->> %s", [job_type]).fetchone()[0]
+
+    def choose_rule(self, job_type: str, rule: str, client: Client | None = None, **given: str) -> Any:
+        """Send the form of a job type's rule, or for "" that of the default, as a page would have shown it."""
+        seen = "SELECT chosen_rule((SELECT t FROM job_type t WHERE name = %s))"
+        fields = {"job_type": job_type, "rule": rule, "seen": self.ours.execute(seen, [job_type]).fetchone()[0]}
+        return (client or self.boss).post("/job-types/rule/", {**fields, "reason": WHY, **given})
+
+    def decide_rule(self, job_type: str, client: Client, decision: str = "agree") -> Any:
+        """Decide the open request for a looser rule, whether or not a page offers that."""
+        (entry,) = self.ours.execute(
+            "SELECT request_entry FROM approval_rule WHERE job_type = %s", [job_type]
+        ).fetchone()
+        fields = {"job_type": job_type, "decision": decision, "request_entry": entry or 0, "reason": WHY}
+        return client.post("/job-types/rule/", fields)
+
+    def loosen(self, job_type: str, rule: str) -> None:
+        """Choose a looser rule as Ada. If it needs a second approver, agree as Ben."""
+        assert self.choose_rule(job_type, rule).status_code == 303
+        if "ben" in self.people:
+            assert self.decide_rule(job_type, self.ben).status_code == 303
 
     def digest(self, operation: str) -> bytes:
         ((digest,),) = self.ours.execute("SELECT op_digest FROM work_item WHERE operation_id = %s", [operation])

@@ -1,5 +1,6 @@
 /*
- * A redrive or an approval at a target that drops no repeat. An earlier call may arrive at any moment, and any lookup may fail.
+ * A redrive, an approval or a run now, at a target that drops no repeat. An earlier call may arrive at any moment, and any
+ * lookup may fail. A retrying item does not become due by itself here.
  * A user has requested the action, and no earlier lookup has found anything. Spin tries every order of the steps.
  *
  *   spin -a -DLEFT_OUT=ASKS_LAST last_lookup.pml && gcc -DSAFETY -o pan pan.c && ./pan
@@ -38,10 +39,10 @@ mtype = { waiting, taken, happened, absent, unclear };      /* of a lookup */
 
 mtype state = unknown, lookup;
 byte fence, effects, tries, run_id, run_fence;
-bool is_rejected, waits, recount_due, reported;
+bool is_rejected, is_due, waits, recount_due, reported;
 byte effects_at_approval, effects_at_end;                   /* for the properties */
 
-#define is_parked (state == unknown || state == quarantined)
+#define is_parked (state == unknown || state == quarantined || state == queued && !is_due)
 #define move(from, verb, to) state == from -> state = to; fence++
 
 inline write() {
@@ -51,7 +52,9 @@ inline write() {
     :: is_rejected && move(unknown, approve, queued)
     :: !is_rejected && move(unknown, redrive, queued)
     :: move(quarantined, approve, queued)
+    :: move(queued, run_now, queued)
     fi;
+    is_due = true;
     recount_due = rule(RECOUNTS)
 }
 
@@ -92,6 +95,7 @@ end:
             if
             :: answer == happened && move(unknown, reconcile, succeeded)
             :: answer == happened && move(quarantined, reconcile, succeeded)
+            :: answer == happened && move(queued, reconcile, succeeded)
             :: else
             fi
         :: else
@@ -107,7 +111,7 @@ end:
     do
     :: d_step { !arrived -> arrived = true; effects++ }                                    /* the earlier call */
     :: d_step { is_parked && fence == 0 -> fence++ }                                /* another action, or a move of the row */
-    :: d_step { state == queued -> effects++; state = succeeded; effects_at_end = effects }
+    :: d_step { state == queued && is_due -> effects++; state = succeeded; effects_at_end = effects }
     od
 }
 
@@ -117,7 +121,7 @@ init {
             char *given = getenv("MODEL");
             if (given) sscanf(given, "%hhu %hhu", &now.left_out, &now.find);
         };
-        if :: skip :: is_rejected = true :: state = quarantined fi;
+        if :: skip :: is_rejected = true :: state = quarantined :: state = queued fi;
         run Action(); run Keeper(); run Keeper(); run Others()
     };
     timeout ->

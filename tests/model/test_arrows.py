@@ -22,7 +22,18 @@ CHANGE_OF_HOLDER = {
     "heartbeat": "progress = progress + 1",
 }
 OUTCOME = "outcome_code = 'tried', max_attempts = greatest(max_attempts, attempts + 1)"
-PEOPLE = ("revoke", "reconcile", "redrive", "verdict", "abandon", "approve", "reject", "replace")
+PEOPLE = (
+    "revoke",
+    "reconcile",
+    "redrive",
+    "verdict",
+    "abandon",
+    "approve",
+    "reject",
+    "replace",
+    "run_now",
+    "confirm_exit",
+)
 
 BEGUN = "effect_fence = fence, effect_at = now()"
 LEASE_OVER = "lease_expires_at = now() - interval '1 second'"
@@ -31,6 +42,8 @@ FIRST_RUN = "fence = 0, attempts = 0, unspent_attempts = 0, stamping_fence = NUL
 SITUATIONS = (
     (State.QUEUED, ""),
     (State.QUEUED, BEGUN),
+    (State.QUEUED, "failing_since = now(), failed_with = '-', available_at = now() + interval '1 hour'"),
+    (State.QUEUED, "outcome_code = 'paid'"),  # the answer of a last lookup
     (State.QUEUED, FIRST_RUN),
     (State.QUEUED, f"{FIRST_RUN}, enqueue_timeline = 0"),  # a failover may have lost a claim
     (State.CLAIMED, ""),
@@ -51,9 +64,8 @@ SITUATIONS = (
 
 
 def test_the_model_has_the_arrows_of_the_table() -> None:
-    marked = re.findall(
-        r"\bmove\((\w+), (\w+), (\w+)\)", MODEL.read_text() + MODEL.with_name("last_lookup.pml").read_text()
-    )
+    models = (MODEL, MODEL.with_name("last_lookup.pml"), MODEL.with_name("approval_rule.pml"))
+    marked = re.findall(r"\bmove\((\w+), (\w+), (\w+)\)", "".join(model.read_text() for model in models))
     assert {arrow for arrow in marked if arrow != ("from", "verb", "to")} == TABLE
 
 
@@ -80,7 +92,7 @@ def test_the_guard_allows_exactly_the_arrows_of_the_table(
             "CREATE POLICY every_tenant ON work_item TO fencewatch_actions USING (true) WITH CHECK (true)"
         )
         allowed = {arrow for item in items for arrow in allowed_arrows(superuser, item)}
-    assert allowed == TABLE
+    assert allowed == TABLE - {("unknown", "confirm_exit", "unknown")}  # only an attached table has that one
 
 
 def allowed_arrows(superuser: Any, item: str) -> Iterator[Arrow]:

@@ -6,12 +6,13 @@ import psycopg
 import pytest
 
 from fencewatch.dashboard.people.access import operator_context
+from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.operations import approvals, last_check, last_lookup
 from fencewatch.workitems.states import State
 from tests.factories.actions import act, act_on, age_items, answer_waiting_run, check_payload_now, seen
 from tests.factories.items import add_job_type, claim_one, guard_off, make_item, parked, row
 from tests.factories.late_outcomes import deny
-from tests.factories.people import add_person
+from tests.factories.people import add_person, signed_in
 from tests.factories.plain_worker import declare, quarantined_by, swept
 from tests.factories.reconciles import land, schedule, take
 from tests.factories.second_person import answer_last_lookup, decide, request_verb
@@ -94,6 +95,26 @@ def test_a_verdict_stands_in_for_no_answer_only_if_there_was_none_before(
     _, run = agree(ben, request := request_verb(ada, "redrive", tenants[0]))
     superuser.execute("UPDATE reconcile_run SET started_at = started_at - interval '26 s'")
     assert agree(ben, request, run)[0] == because
+
+
+def test_a_colleague_who_agrees_at_the_same_time_waits_for_the_same_lookup(denied, ada, ben, tenants):
+    denied()
+    request, cem = request_verb(ada, "redrive", tenants[0]), add_person("cem", tenants[0])
+    assert agree(ben, request) == (second := agree(cem, request))
+    answer_last_lookup("did_not_happen")
+    assert [agree(person, request, second[1])[0] for person in (ben, cem)] == [None, "decided_already"]
+
+
+def test_on_an_adopted_table_one_person_needs_it_too_and_two_to_contradict_a_lookup(denied, tenants, superuser):
+    digest, boss = denied(), add_person("boss", None)
+    superuser.execute("INSERT INTO adoption (most_attempts, workers, flipped_at) VALUES (5, '{}', now())")
+    add_membership(user_id=boss.pk, tenant_id=None, role="administrator")
+    choice = {"job_type": "payouts", "rule": "one", "seen": "two", "reason": "we are small"}
+    assert signed_in(boss).post("/job-types/rule/", choice).status_code == 303
+    assert act(boss, "redrive", digest, seen(tenants[0])).because == "lookup_runs"
+    answer_last_lookup("did_not_happen")
+    against = {"inputs": {"verdict": "happened"}, "evidence": "the statement"}
+    assert act(boss, "verdict", digest, seen(tenants[0]), **against).because == "second_person_needed"
 
 
 @pytest.mark.parametrize(("seconds", "because"), [(26, "lookup_runs"), (51, "lookup_unanswered")])

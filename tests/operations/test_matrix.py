@@ -33,9 +33,12 @@ def expected(verb: str, state: State, role: str) -> tuple[str, str | None]:
         return "refused", "ended" if state in ENDED else "not_quarantined"
     if verb == "abandon" and state in (State.QUEUED, State.CLAIMED, State.FAILED_TERMINAL):
         return "applied", None
+    if verb == "run_now":
+        return "refused", "not_retrying"
     if state is not State.UNKNOWN:
         return "refused", "ended" if state in ENDED else "not_unknown"
     return {
+        "confirm_exit": ("refused", "not_attached"),
         "reconcile": ("applied", None),
         "redrive": ("refused", "no_fresh_answer"),
         "verdict": ("refused", "ask_first"),

@@ -11,7 +11,8 @@ from fencewatch.workitems.protocol import Verb
 from fencewatch.workitems.queries.common.scope import Filters
 from fencewatch.workitems.queries.overview.overview import Overview, overview
 from fencewatch.workitems.queries.work.lists import read_items
-from tests.factories.actions import act_on
+from tests.factories.actions import act, act_on, age_items
+from tests.factories.actions import seen as as_seen
 from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, row, write_all
 from tests.factories.people import add_person, signed_in
 from tests.factories.readers import EVERYBODY, NORTH, reading_as
@@ -110,3 +111,18 @@ def test_another_tenants_retrying_items_are_not_counted_even_if_the_query_names_
         with reading_as(user_id):
             counted[user_id] = fetch_value(statement, using=DASHBOARD)
     assert counted == {NORTH: 0, EVERYBODY: 1}
+
+
+def test_run_now_waits_for_the_settle_time_and_spends_no_attempt(north: str, superuser: Any) -> None:
+    ada = add_person("ada", None)
+    fail(superuser)
+    with guard_off(superuser):
+        superuser.execute("UPDATE work_item SET available_at = now() + interval '1 day'")
+
+    def run_now() -> str | None:
+        return act(ada, "run_now", bytes(row(north)["op_digest"]), as_seen(north)).because
+
+    assert run_now() == "not_settled"
+    age_items(superuser, seconds=3600)
+    assert (run_now(), run_now()) == (None, "already_due")
+    assert (claim_one(job_type=JOB).attempts, row(north)["max_attempts"]) == (2, 5)

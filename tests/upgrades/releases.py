@@ -38,6 +38,7 @@ SCHEMAS = {
     28: "b2a59490",
     29: "87dac85f",
     30: "cc597714",
+    31: "363fe244",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

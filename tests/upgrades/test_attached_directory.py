@@ -168,6 +168,10 @@ def test_a_request_under_a_profile_of_format_5_is_approved_after_the_upgrade(tea
     ben = new.user("ben", old.passwords["ben"])
     assert ben.send(ben.form("/requests/", "agree")).status_code == 303
     assert (rows(team)["unknown-1"][0], folder.ask(DIGESTS)) == ("QUEUED", digests)
+    assert folder.ask("SELECT rules_in_force(NULL)") == [({"legacy": "two"},)]
+    assert "How many people" not in new.user("ada", old.passwords["ada"]).text()
+    of_type = "SELECT verb FROM audit_entry WHERE job_type = 'legacy' AND op_digest IS NOT NULL ORDER BY entry_id"
+    assert folder.ask(of_type)[:2] == [("verdict",), ("request",)]
     new.stop()
 
 

@@ -3,6 +3,8 @@
 import itertools
 from pathlib import Path
 
+import pytest
+
 from tests.factories.audit_log import verdict_of
 from tests.factories.forgeries import Forgery
 
@@ -17,8 +19,10 @@ def test_a_bundle_of_the_first_format_is_proved_and_says_what_no_seal_covers() -
     assert any(line.startswith("limit:") and "rights.csv" in line for line in said.splitlines())
 
 
-def test_a_bundle_with_a_receipt_is_proved() -> None:
-    assert verdict_of(SAMPLES / "schema_14.zip", "--keys", str(SAMPLES / "schema_14.pub"))[0] == 0
+@pytest.mark.parametrize("schema", [11, 14, 19, 27])  # 11, 19 and 27 are those of the data formats 3 to 5
+def test_a_bundle_of_a_later_release_is_proved(schema: int) -> None:
+    code, said = verdict_of(SAMPLES / f"schema_{schema}.zip", "--keys", str(SAMPLES / f"schema_{schema}.pub"))
+    assert (code, said.split()[0]) == (0, "PROVED:")
 
 
 def test_the_first_format_is_not_proved_without_any_of_its_entries_or_without_its_sign_off(tmp_path: Path) -> None:

@@ -93,7 +93,7 @@ LATER_KINDS = ("destruction", "undecidable")  # each has a column only if it occ
 DESTRUCTIVE = ("erase", "agree_erasure", "retention_shorten", "lift_legal_hold")
 VERBS_OF_KIND = {
     "reveals": "reveal export_ids search export_audit",
-    "overrides": "confirm_lossless end_resend_period lift_legal_hold resume",
+    "overrides": "confirm_lossless end_resend_period lift_legal_hold resume rule_loosen",
     "rights": "member_add member_remove member_change team_add team_remove team_change right_give right_take"
     " group_add group_remove identity_link identity_unlink"
     " member_until team_until team_strict"
@@ -102,6 +102,12 @@ VERBS_OF_KIND = {
     " right_change rights_limit account_deactivate account_activate account_delete worker_allow worker_withdraw"
     " worker_change producer_add producer_revoke producer_change webhook_token_add webhook_token_revoke",
     "doubles": "double_effect close_double",
+}
+# These actions are overrides only if their subject has one of these keys.
+OVERRIDES_WITH = {
+    "cut_over": {"missing"},
+    "approve": {"payload", "verdict_stands_in"},
+    "redrive": {"verdict_stands_in"},
 }
 KIND_OF_VERB = {verb: kind for kind, verbs in VERBS_OF_KIND.items() for verb in verbs.split()}
 EXCEPTIONS_LISTED = 500
@@ -500,8 +506,8 @@ def kind_of(entry):
         return {"refused": "refusals", "undecidable": "undecidable"}.get(entry["outcome"])
     if verb in DESTRUCTIVE and "effective_at" in subject_of(entry):
         return "destruction"
-    if verb in ("cut_over", "approve"):
-        return "overrides" if ("missing" if verb == "cut_over" else "payload") in subject_of(entry) else None
+    if verb in OVERRIDES_WITH:
+        return "overrides" if OVERRIDES_WITH[verb] & subject_of(entry).keys() else None
     if verb == "verdict":
         facts = subject_of(entry)
         hinted = entry["second_person"] is not None and facts.get("verdict") not in (None, "did_not_happen")

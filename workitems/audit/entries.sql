@@ -48,6 +48,25 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
      ORDER BY t.tenant_digest
 $$;
 
+-- The job type that an entry is about: that of its item, the only one of its batch, or the one that its subject names.
+-- The column is no part of the entry's sealed bytes.
+CREATE OR REPLACE FUNCTION fencewatch.job_type_concerned(of_item bytea, of_batch uuid, of_subject jsonb) RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    IF of_item IS NOT NULL THEN
+        RETURN coalesce((SELECT w.job_type FROM fencewatch.items() w
+                          WHERE (w.tenant_id, w.operation_id) = (SELECT k.tenant_id, k.operation_id
+                                                                   FROM fencewatch.item_key k
+                                                                  WHERE k.op_digest = of_item)
+                          LIMIT 1),
+                        (SELECT t.job_type FROM fencewatch.tombstone t WHERE t.op_digest = of_item));
+    ELSIF of_batch IS NOT NULL THEN
+        RETURN (SELECT min(i.job_type) FROM fencewatch.batch_item i WHERE i.batch_id = of_batch
+                HAVING min(i.job_type) = max(i.job_type));
+    END IF;
+    RETURN (SELECT t.name FROM fencewatch.job_type t WHERE t.name = of_subject ->> 'of');
+END $$;
+
 -- Write one audit entry. The actor is the user of the signed context, with their current roles in the tenant. Without a
 -- context the change came from a command, which reports its (unverified) OS user in the setting fencewatch.os_user. The
 -- request id and software version also come from settings. SECURITY DEFINER, because no login role may write entries.
@@ -83,7 +102,7 @@ BEGIN
     END IF;
     INSERT INTO fencewatch.audit_entry (actor, actor_rights, os_user, verb, outcome, outcome_reason, tenant_digest,
                                         op_digest, state_before, state_after, fence_before, fence_after, subject,
-                                        second_person, batch, request_id, software_version, text_hash)
+                                        second_person, batch, request_id, software_version, text_hash, job_type)
     VALUES (person,
             coalesce((SELECT array_agg(DISTINCT m.role ORDER BY m.role)
                         FROM fencewatch.membership m
@@ -94,7 +113,8 @@ BEGIN
             of_tenant, of_item, was_state, is_state, was_fence, is_fence, of_subject, other_person, of_batch,
             left(nullif(current_setting('fencewatch.request_id', true), ''), 100),
             left(nullif(current_setting('fencewatch.software_version', true), ''), 100),
-            sha256(pepper || convert_to(why || E'\x01' || proof, 'UTF8')))
+            sha256(pepper || convert_to(why || E'\x01' || proof, 'UTF8')),
+            fencewatch.job_type_concerned(of_item, of_batch, of_subject))
     RETURNING * INTO made;
     IF why IS NOT NULL THEN
         INSERT INTO fencewatch.audit_text (entry_id, salt, reason, evidence)

@@ -1,5 +1,7 @@
 """Read-only models for reconciles, payload checks, approvals, batches and refused input."""
 
+from typing import Any
+
 from django.db import models
 
 from fencewatch.workitems.models.querysets import ReadOnlyQuerySet, TenantQuerySet
@@ -242,6 +244,7 @@ class Batch(ReadOnlyModel):
     first_items = models.IntegerField()
     per_second = models.IntegerField()
     stops_at = models.IntegerField()
+    notes: Any = models.Field(null=True)  # a list of codes (queries/common/cautions.sql), or None before schema 32
 
     objects = ReadOnlyQuerySet["Batch"].as_manager()
 

@@ -288,6 +288,18 @@ EXCEPTION
         press.because := SQLERRM;
 END $$;
 
+-- Add keys to the subject of the audit entry that the running action's write will get.
+CREATE OR REPLACE FUNCTION fencewatch.add_to_subject(more jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    action jsonb := current_setting('fencewatch.action');
+BEGIN
+    IF more <> '{}' THEN
+        action := action || jsonb_build_object('subject', coalesce(nullif(action -> 'subject', 'null'), '{}') || more);
+        PERFORM set_config('fencewatch.action', action::text, true);
+    END IF;
+END $$;
+
 -- Finish the request: audit the result and store it with the token. A null outcome means that the action changed no
 -- row. It becomes `changed` if its subject is no longer as the user saw it, and otherwise `refused`. A refusal without
 -- a reason is a bug, which the warning FW007 reports to the calling process (conf/internal_errors.py).
@@ -371,7 +383,7 @@ CREATE POLICY web_own ON action_token FOR SELECT TO fencewatch_web
 GRANT SELECT, INSERT, UPDATE, DELETE ON action_token TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION
     fencewatch.context_sees, fencewatch.with_subject, fencewatch.open_press, fencewatch.take_token,
-    fencewatch.text_fault, fencewatch.carry_out, fencewatch.close_press,
+    fencewatch.text_fault, fencewatch.carry_out, fencewatch.add_to_subject, fencewatch.close_press,
     fencewatch.enter_press, fencewatch.item_now, fencewatch.seen_alarms
     TO fencewatch_actions;
 -- The guard trigger runs with the writer's privileges, and must look up which columns an action may change.

@@ -193,7 +193,7 @@ def _asked(
         return []
     if verb == "start_batch" and result.state_now == "asked":
         firsts = fetch_all(_FIRSTS_OF_BATCH, [inputs["batch"]], using=using)
-        return [Asked(bytes(digest), of_batch, inputs) for digest, of_batch in firsts]
+        return [Asked(bytes(digest), inputs.get("then") or of_batch, inputs) for digest, of_batch in firsts]
     return [Asked(item, subject, inputs)] if verb == REQUEST.code and item and subject else []
 
 

@@ -55,11 +55,7 @@ BEGIN
     IF press.outcome IS NOT NULL THEN
         RETURN;
     END IF;
-    PERFORM set_config('fencewatch.action', (action || jsonb_build_object(
-                'subject', coalesce(nullif(action -> 'subject', 'null'), '{}') || '{"safe_to_repeat": true}'))::text,
-                true)
-       FROM CAST(current_setting('fencewatch.action') AS jsonb) action
-      WHERE fencewatch.is_safe_to_repeat(press.item);
+    PERFORM fencewatch.add_to_subject(fencewatch.about_rule(press.item));
     PERFORM fencewatch.lock_duplicates(press.item) WHERE press.seen_state = 'failed_terminal';
     UPDATE fencewatch.work_item w
        SET state = 'queued',

@@ -25,7 +25,7 @@ BEGIN
         RETURN 'unregistered';
     ELSIF of_verb = 'replace' THEN
         RETURN NULL;
-    ELSIF fencewatch.has_unread_payloads(t) THEN   -- an approval rests on two persons instead of a check
+    ELSIF fencewatch.has_unread_payloads(t) THEN   -- an approval rests on people instead of a check
         RETURN CASE WHEN of_verb = 'check' THEN 'payload_unread'
                     WHEN fencewatch.is_at_ceiling(t, w.attempts) THEN 'ceiling_reached' END;
     ELSIF of_verb = 'check' THEN
@@ -90,6 +90,7 @@ BEGIN
     IF press.outcome IS NOT NULL THEN
         RETURN;
     END IF;
+    PERFORM fencewatch.add_to_subject(fencewatch.about_rule(press.item) - 'safe_to_repeat');
     UPDATE fencewatch.work_item w
        SET state = 'queued',
            fence = w.fence + 1,

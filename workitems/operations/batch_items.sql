@@ -21,13 +21,14 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.process_item(b fencewatch.batch, i fencewatch.batch_item) RETURNS boolean
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
+    of_verb text := fencewatch.verb_for(b, i);
     missing text;
     next_verb text;
     lookup bigint;
     answer record;
     has_asked_last boolean := (i.result, i.because) IS NOT DISTINCT FROM ('asking', 'lookup_runs');
 BEGIN
-    IF i.tries < 20 AND NOT fencewatch.interrupts(b.verb, i.state) AND NOT fencewatch.lock_for_batch(i) THEN
+    IF i.tries < 20 AND NOT fencewatch.interrupts(of_verb, i.state) AND NOT fencewatch.lock_for_batch(i) THEN
         UPDATE fencewatch.batch_item n SET result = 'waiting', tries = n.tries + 1
          WHERE n.batch_id = i.batch_id AND n.place = i.place;
         RETURN false;
@@ -38,12 +39,12 @@ BEGIN
          WHERE n.batch_id = i.batch_id AND n.place = i.place;
     END IF;
     -- The action checks its own conditions. They matter here only if a reconcile or a check could meet them.
-    IF b.verb IN ('approve', 'check') OR EXISTS (
+    IF of_verb IN ('approve', 'check') OR EXISTS (
            SELECT FROM fencewatch.item_now(i.op_digest) w JOIN fencewatch.job_type t ON t.name = w.job_type
             WHERE t.reconciles) THEN
-        missing := coalesce(fencewatch.refusal(b.verb, i.op_digest), fencewatch.missing_last_check(b.verb, i));
+        missing := coalesce(fencewatch.refusal(of_verb, i.op_digest), fencewatch.missing_last_check(of_verb, i));
     END IF;
-    next_verb := coalesce(CASE WHEN NOT has_asked_last THEN fencewatch.question_before(missing) END, b.verb);
+    next_verb := coalesce(CASE WHEN NOT has_asked_last THEN fencewatch.question_before(missing) END, of_verb);
     IF missing IN ('reconcile_runs', 'check_runs') AND fencewatch.stands_as(i.op_digest, i.state, i.fence) THEN
         -- The answer is for the batch from now on, so the schedule does not put the item back in the queue.
         UPDATE fencewatch.reconcile_run r
@@ -69,24 +70,19 @@ BEGIN
     IF answer.because = 'lookup_runs' THEN
         PERFORM fencewatch.keep_result(i, 'asking', answer.because, answer.fence_now);
         RETURN true;
+    ELSIF answer.outcome = 'applied' THEN
+        PERFORM fencewatch.keep_applied(i, next_verb, answer.state_now, answer.fence_now);
+        RETURN true;
     END IF;
     PERFORM fencewatch.keep_result(
         i,
-        CASE answer.outcome
-            WHEN 'applied' THEN CASE WHEN next_verb IN ('reconcile', 'check') THEN 'asking'
-                                     WHEN answer.state_now = 'queued' THEN 'running'
-                                     ELSE 'done' END
-            WHEN 'busy' THEN CASE WHEN answer.because IN ('lookup_unclear', 'lookup_unanswered', 'not_settled',
-                                                          'lookup_found_record')
-                                  THEN 'failed'
-                                  WHEN i.tries >= 20 THEN 'refused'
-                                  WHEN has_asked_last THEN 'waiting'   -- its next try asks anew
-                                  ELSE i.result END
-            ELSE answer.outcome END,
-        CASE WHEN answer.outcome = 'applied' AND next_verb IN ('reconcile', 'check') THEN NULL
-             WHEN answer.outcome IN ('applied', 'changed') THEN answer.state_now
-             ELSE answer.because END,
-        CASE WHEN answer.outcome = 'applied' AND next_verb IN ('reconcile', 'check') THEN answer.fence_now END);
+        CASE WHEN answer.outcome <> 'busy' THEN answer.outcome
+             WHEN answer.because IN ('lookup_unclear', 'lookup_unanswered', 'not_settled', 'lookup_found_record')
+             THEN 'failed'
+             WHEN i.tries >= 20 THEN 'refused'
+             WHEN has_asked_last THEN 'waiting'   -- its next try asks anew
+             ELSE i.result END,
+        CASE answer.outcome WHEN 'changed' THEN answer.state_now ELSE answer.because END);
     RETURN answer.outcome <> 'busy';
 END $$;
 
@@ -114,16 +110,18 @@ $$;
 CREATE OR REPLACE FUNCTION fencewatch.result_of_answer(b fencewatch.batch, i fencewatch.batch_item, answer text)
 RETURNS text
 LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    of_verb text := fencewatch.verb_for(b, i);
 BEGIN
     RETURN CASE WHEN answer IS NULL THEN NULL
-                WHEN answer = 'happened' OR b.verb IN ('reconcile', 'check') AND answer IN ('did_not_happen', 'checked')
-                THEN 'done'
+                WHEN answer = 'happened'
+                     OR of_verb IN ('reconcile', 'check') AND answer IN ('did_not_happen', 'checked') THEN 'done'
                 WHEN answer = 'overtaken' THEN 'changed'
-                WHEN b.verb IN ('reconcile', 'check')
-                     OR b.verb <> 'verdict' AND answer IN ('cannot_tell', 'no_answer')
+                WHEN of_verb IN ('reconcile', 'check')
+                     OR of_verb <> 'verdict' AND answer IN ('cannot_tell', 'no_answer')
                         AND i.because IS DISTINCT FROM 'lookup_runs'   -- the action judges its last lookup itself
                 THEN 'failed'
-                WHEN b.verb = 'verdict' AND answer = 'did_not_happen' AND (b.given || i.given) ->> 'verdict' <> answer
+                WHEN of_verb = 'verdict' AND answer = 'did_not_happen' AND (b.given || i.given) ->> 'verdict' <> answer
                 THEN 'refused'
                 ELSE 'waiting' END;
 END $$;
@@ -156,7 +154,8 @@ BEGIN
 END $$;
 
 -- The result of an item's reconcile or check: a verdict, `checked`, `overtaken` (the item has changed since) or
--- `no_answer` (no process delivered one). Null while it is running.
+-- `no_answer` (no process delivered one). Null while it is running. It is `follow_up` if the item has asked nothing,
+-- and only waits for that action.
 CREATE OR REPLACE FUNCTION fencewatch.answer_about(i fencewatch.batch_item) RETURNS text
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT CASE WHEN a.ended_as IS NULL AND a.expires_at > clock_timestamp() THEN NULL
@@ -168,8 +167,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
             SELECT c.ended_as, c.expires_at, CASE c.ended_as WHEN 'checked' THEN 'checked' END, c.started_at
               FROM fencewatch.payload_check c
              WHERE c.item_id = i.item_id AND c.fence = i.asked_fence
-            UNION ALL   -- retention has removed it
-            SELECT 'expired', NULL, NULL, '-infinity') a
+            UNION ALL   -- there is none, or retention has removed it
+            SELECT 'expired', NULL, CASE WHEN i.is_at_follow_up THEN 'follow_up' END, '-infinity') a
      ORDER BY a.started_at DESC
      LIMIT 1
 $$;

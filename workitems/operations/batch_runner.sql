@@ -195,7 +195,7 @@ $$;
 -- minutes. The answer of a last lookup must not wait for its write, so there are only few of those.
 CREATE OR REPLACE FUNCTION fencewatch.questions_at_once(b fencewatch.batch) RETURNS int
 LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT CASE WHEN fencewatch.needs_last_lookup(b.verb, fencewatch.next_waiting(b))
+    SELECT CASE WHEN fencewatch.needs_last_lookup(coalesce(b.given ->> 'then', b.verb), fencewatch.next_waiting(b))
                 THEN least(8, b.per_second) ELSE 50 END
 $$;
 
@@ -225,12 +225,17 @@ $$;
 
 -- Record the outcomes of the items that the batch requeued, and return how many ended. A canary item that has not ended
 -- within five minutes (counted again after a resume) is a failure. If its job type has limits, the time for which it
--- waits for them does not count. Later items do not fail by waiting.
+-- waits for them does not count. Later items do not fail by waiting. An item that was run now has failed as soon as
+-- it waits for another retry.
 CREATE OR REPLACE FUNCTION fencewatch.follow_outcomes(b fencewatch.batch) RETURNS int
 LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH looked AS MATERIALIZED (
-        SELECT i.ctid AS tid, i.place, coalesce(w.state, (SELECT t.state FROM fencewatch.tombstone t
-                                                        WHERE t.op_digest = i.op_digest), 'gone') AS state,
+        SELECT i.ctid AS tid, i.place,
+               coalesce(CASE WHEN b.verb = 'run_now' AND w.state = 'queued'
+                             THEN (SELECT 'retrying' FROM fencewatch.work_item n
+                                    WHERE n.ctid = w.place AND n.available_at > (SELECT clock_timestamp())) END,
+                        w.state, (SELECT t.state FROM fencewatch.tombstone t WHERE t.op_digest = i.op_digest),
+                        'gone') AS state,
                greatest(i.acted_at, b.resumed_at,
                         CASE WHEN w.state IN ('queued', 'claimed') AND b.ended_well + b.ended_badly < b.first_items
                              THEN fencewatch.admitted_after(w.place, i.acted_at) END)

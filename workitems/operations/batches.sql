@@ -109,7 +109,8 @@ LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Forecast up to `most` items of a batch, as its user, and return their number. It stops after a second, so that a busy
--- server only leaves more to the next call.
+-- server only leaves more to the next call. It also collects the batch's notes (queries/common/cautions.sql). With the
+-- last item, a batch of harmless jobs gets the highest pace.
 CREATE OR REPLACE FUNCTION fencewatch.examine_batch(of_batch uuid, most int) RETURNS int
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off
 SET enable_bitmapscan = off SET jit = off AS $$
@@ -120,10 +121,13 @@ DECLARE
     of_verb text;
     question text;
     expected text;
+    found_notes text[];
+    is_examined boolean;
     i fencewatch.batch_item;
+    w fencewatch.work_item;
 BEGIN
-    SELECT b.verb, CASE b.verb WHEN 'approve' THEN 'check' ELSE 'reconcile' END, b.takes_two
-      INTO of_verb, question, needs_two
+    SELECT b.verb, CASE b.verb WHEN 'approve' THEN 'check' ELSE 'reconcile' END, b.takes_two, coalesce(b.notes, '{}')
+      INTO of_verb, question, needs_two, found_notes
       FROM fencewatch.batch b
      WHERE b.batch_id = of_batch AND b.stage = 'preview' AND b.made_by = fencewatch.context_user()
        FOR UPDATE;
@@ -140,22 +144,35 @@ BEGIN
                result = CASE WHEN expected IN ('acts', 'asks') THEN 'waiting' ELSE 'refused' END,
                because = CASE WHEN expected NOT IN ('acts', 'asks') THEN expected END
          WHERE n.batch_id = of_batch AND n.place = i.place;
-        IF expected IN ('acts', 'asks') AND NOT needs_two THEN
-            needs_two := EXISTS (
-                SELECT FROM fencewatch.work_item w
-                 WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(i.op_digest))
-                   AND (fencewatch.takes_two(of_verb, w) OR expected = 'asks' AND fencewatch.takes_two(question, w)));
+        IF expected IN ('acts', 'asks') THEN
+            SELECT * INTO w FROM fencewatch.work_item n
+             WHERE (n.tenant_id, n.operation_id) = (SELECT * FROM fencewatch.key_of(i.op_digest));
+            needs_two := needs_two OR (fencewatch.takes_two(of_verb, w)
+                                       OR expected = 'asks' AND fencewatch.takes_two(question, w)) IS TRUE;
+            found_notes := fencewatch.with_notes_about(w, of_verb, found_notes);
         END IF;
         looked := looked + 1;
         EXIT WHEN clock_timestamp() > ends_at;
     END LOOP;
+    is_examined := NOT EXISTS (SELECT FROM fencewatch.batch_item n WHERE n.batch_id = of_batch AND n.forecast IS NULL);
     UPDATE fencewatch.batch b
        SET takes_two = needs_two,
-           due_at = CASE WHEN EXISTS (SELECT FROM fencewatch.batch_item n
-                                       WHERE n.batch_id = of_batch AND n.forecast IS NULL) THEN clock_timestamp() END
+           notes = found_notes,
+           per_second = CASE WHEN is_examined AND fencewatch.is_harmless_batch(of_batch) THEN 10000
+                             ELSE b.per_second END,
+           due_at = CASE WHEN NOT is_examined THEN clock_timestamp() END
      WHERE b.batch_id = of_batch;
     RETURN looked;
 END $$;
+
+-- True if a second run is harmless for every job type of the items on which a batch will act.
+CREATE OR REPLACE FUNCTION fencewatch.is_harmless_batch(of_batch uuid) RETURNS boolean
+LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT bool_and((t.target = 'E' OR fencewatch.rule_of(t) = 'harmless') IS TRUE) IS TRUE
+      FROM (SELECT DISTINCT i.job_type FROM fencewatch.batch_item i
+             WHERE i.batch_id = of_batch AND i.forecast IN ('acts', 'asks')) i
+      LEFT JOIN fencewatch.job_type t ON t.name = i.job_type
+$$;
 
 -- Fill in the subject of an action on a batch. Row-level security shows a batch only to users who see all its tenants.
 CREATE OR REPLACE FUNCTION fencewatch.with_batch(INOUT press fencewatch.press)
@@ -174,14 +191,17 @@ BEGIN
     press.proof := coalesce(nullif(b.proof, ''), press.proof);
     press.tenant := CASE WHEN cardinality(b.tenants) = 1 THEN b.tenants[1] END;
     press.other := CASE WHEN press.verb = 'agree_to_batch' THEN b.made_by END;
-    press.details := jsonb_build_object('for', b.verb, 'items', b.items, 'hash', encode(b.items_hash, 'hex'));
+    press.details := jsonb_strip_nulls(jsonb_build_object(
+        'for', b.verb, 'items', b.items, 'hash', encode(b.items_hash, 'hex'), 'then', b.given -> 'then'));
 END $$;
 
 -- The code that bars a user from deciding about a whole batch, or null. Its creator may always stop it. Items of erased
 -- tenants are ignored.
 CREATE OR REPLACE FUNCTION fencewatch.batch_not_theirs(of_verb text, of_batch uuid, person bigint) RETURNS text
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-    SELECT min(fencewatch.not_theirs(b.verb, i.tenant_digest, i.job_type, person))
+    SELECT min(coalesce(fencewatch.not_theirs(b.verb, i.tenant_digest, i.job_type, person),
+                        CASE WHEN b.given ? 'then'
+                             THEN fencewatch.not_theirs(b.given ->> 'then', i.tenant_digest, i.job_type, person) END))
       FROM fencewatch.batch b
      CROSS JOIN LATERAL (SELECT DISTINCT n.tenant_digest, n.job_type
                            FROM fencewatch.batch_item n
@@ -197,19 +217,31 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     first_ones int := (press.given ->> 'first')::int;
     speed int := (press.given ->> 'speed')::int;
+    follow_up text := press.given ->> 'then';
+    needs_two boolean := false;   -- for the follow-up
 BEGIN
     press.because := fencewatch.start_fault(press);
+    IF press.because IS NULL AND follow_up IS NOT NULL THEN
+        SELECT f.because, f.takes_two INTO press.because, needs_two
+          FROM fencewatch.follow_ups_of(press.batch) f
+         WHERE f.verb = follow_up AND (press.subject <> 'verdict' OR press.given ->> 'verdict' = 'did_not_happen');
+        press.because := CASE WHEN FOUND THEN press.because ELSE 'no_such_follow_up' END;
+        press.details := press.details || jsonb_build_object('then', left(follow_up, 40));
+    END IF;
     UPDATE fencewatch.batch b
-       SET stage = CASE WHEN b.takes_two THEN 'asked' ELSE 'running' END,
+       SET stage = CASE WHEN b.takes_two OR needs_two THEN 'asked' ELSE 'running' END,
+           takes_two = b.takes_two OR needs_two,
            why = press.why,
            proof = coalesce(press.proof, ''),
            given = jsonb_strip_nulls(jsonb_build_object('verdict', press.given -> 'verdict',
-                                                        'outcome_code', press.given -> 'outcome_code')),
+                                                        'outcome_code', press.given -> 'outcome_code',
+                                                        'then', follow_up)),
            first_items = least(greatest(coalesce(first_ones, b.first_items), 1), 1000),
            per_second = least(greatest(coalesce(speed, b.per_second), 1), 10000),
            started_at = clock_timestamp(),
-           due_at = clock_timestamp() + CASE WHEN b.takes_two THEN interval '24 hours' ELSE interval '0' END,
-           holds_until = clock_timestamp() + CASE WHEN b.takes_two THEN interval '24 hours' ELSE interval '1 hour' END
+           due_at = clock_timestamp() + make_interval(hours => CASE WHEN b.takes_two OR needs_two THEN 24 ELSE 0 END),
+           holds_until = clock_timestamp()
+                         + make_interval(hours => CASE WHEN b.takes_two OR needs_two THEN 24 ELSE 1 END)
      WHERE b.batch_id = press.batch
        AND b.made_by = press.person
        AND b.stage = 'preview'
@@ -316,8 +348,8 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
     SELECT EXISTS (SELECT FROM fencewatch.batch_item i
                      JOIN fencewatch.batch b USING (batch_id)
                     WHERE i.item_id = of_item
-                      AND i.fence = of_fence
-                      AND i.result = 'waiting'
+                      AND (i.fence = of_fence AND i.result = 'waiting'
+                           OR i.is_at_follow_up AND i.asked_fence = of_fence AND i.result IN ('waiting', 'asking'))
                       AND b.holds_until > clock_timestamp())
 $$;
 
@@ -328,12 +360,13 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
     SELECT b.agreed_by
       FROM fencewatch.batch_item i
      -- LIMIT keeps the planner from starting at the batch, and reading all its items
-     CROSS JOIN LATERAL (SELECT q.verb, q.agreed_by FROM fencewatch.batch q WHERE q.batch_id = i.batch_id LIMIT 1) b
+     CROSS JOIN LATERAL (SELECT q.verb, q.given, q.agreed_by FROM fencewatch.batch q
+                          WHERE q.batch_id = i.batch_id LIMIT 1) b
      WHERE i.item_id = (SELECT w.item_id FROM fencewatch.work_item w
                          WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item)))
        AND i.acting_xid = pg_current_xact_id_if_assigned()
        AND b.agreed_by IS NOT NULL
-       AND of_verb IN (b.verb, 'reconcile', 'check')
+       AND of_verb IN (b.verb, b.given ->> 'then', 'reconcile', 'check')
        AND fencewatch.not_theirs(of_verb, i.tenant_digest, i.job_type, b.agreed_by) IS NULL
 $$;
 

@@ -122,6 +122,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
                CASE WHEN of_state = 'stalled' THEN 'revoke'
                     WHEN of_state = 'quarantined' THEN 'approve'
                     WHEN (SELECT j.reconciles OR j.target = 'E' AND j.declared_at IS NOT NULL
+                                 OR fencewatch.rule_of(j) = 'harmless'
                             FROM fencewatch.job_type j WHERE j.name = of_type) THEN 'redrive'
                     ELSE 'verdict' END AS verb
           FROM fencewatch.membership m

@@ -23,13 +23,14 @@ BEGIN
     e := jsonb_populate_record(e, i.change -> 'entry');
     INSERT INTO fencewatch.audit_entry (
         actor, actor_rights, os_user, db_role, verb, outcome, outcome_reason, tenant_digest, op_digest, state_before,
-        state_after, fence_before, fence_after, subject, second_person, batch, request_id, software_version, text_hash)
+        state_after, fence_before, fence_after, subject, second_person, batch, request_id, software_version, text_hash,
+        job_type)
     VALUES (e.actor, e.actor_rights, e.os_user, e.db_role, e.verb, of_outcome,
             CASE of_outcome WHEN 'busy' THEN 'not_committed' WHEN 'undecidable' THEN 'commit_unknown' END,
             e.tenant_digest, e.op_digest, e.state_before, CASE WHEN of_outcome = 'applied' THEN e.state_after END,
             e.fence_before, CASE WHEN of_outcome = 'applied' THEN e.fence_after END,
             coalesce(e.subject, '{}') || jsonb_build_object('sent_at', i.at), e.second_person, e.batch, e.request_id,
-            e.software_version, e.text_hash)
+            e.software_version, e.text_hash, item.job_type)
     RETURNING entry_id INTO e.entry_id;
     INSERT INTO fencewatch.audit_text (entry_id, salt, reason, evidence)
     SELECT e.entry_id, t.salt, t.reason, t.evidence
@@ -53,7 +54,6 @@ RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
     n fencewatch.work_item := jsonb_populate_record(item, i.change -> 'item');
-    asks boolean := e.verb = 'reconcile' AND n.state = 'unknown';
 BEGIN
     PERFORM set_config('fencewatch.syncs', 'on', true);
     UPDATE fencewatch.work_item w
@@ -75,17 +75,17 @@ BEGIN
        SET ended_at = clock_timestamp(), ended_xid = pg_current_xact_id(), ended_as = 'agreed', ended_by = e.actor
      WHERE q.item_id = item.item_id AND q.verb = e.verb AND q.ended_at IS NULL AND q.requested_by = e.second_person
        AND e.batch IS NULL;
-    IF asks THEN
+    IF e.verb = 'reconcile' AND n.state = 'unknown' THEN
         PERFORM fencewatch.open_run(item.op_digest, e.actor);
     ELSIF e.subject ? 'last_lookup' THEN
         PERFORM fencewatch.plan_recount(item.item_id, (e.subject ->> 'run')::bigint, clock_timestamp());
+    ELSIF e.verb = 'confirm_exit' THEN
+        PERFORM fencewatch.end_lease(item.op_digest);
     ELSIF e.verb = 'verdict' THEN
         PERFORM fencewatch.keep_verdict(item.op_digest, e.actor, e.subject ->> 'verdict');
         UPDATE fencewatch.reconcile_run r SET asked_at = e.at WHERE r.item_id = item.item_id AND r.fence = n.fence;
     END IF;
-    PERFORM fencewatch.keep_result(
-                b, CASE WHEN asks THEN 'asking' WHEN n.state = 'queued' THEN 'running' ELSE 'done' END,
-                CASE WHEN NOT asks THEN n.state END, CASE WHEN asks THEN n.fence END)
+    PERFORM fencewatch.keep_applied(b, e.verb, n.state, n.fence)
        FROM fencewatch.batch_item b WHERE b.batch_id = e.batch AND b.op_digest = item.op_digest;
 END $$;
 

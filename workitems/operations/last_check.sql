@@ -28,7 +28,11 @@ BEGIN
           FROM fencewatch.payload_check c
          WHERE c.check_id = named::bigint AND c.fence = press.seen_fence
            AND (c.tenant_id, c.operation_id) = (SELECT * FROM fencewatch.key_of(press.item));
-        press.because := CASE WHEN look.ended_as IS DISTINCT FROM 'checked' THEN 'check_unanswered'
+        press.because := CASE WHEN look.ended_as = 'expired'   -- by the check of a colleague's approval
+                                   AND EXISTS (SELECT FROM fencewatch.payload_check c
+                                                WHERE c.item_id = look.item_id AND c.check_id > look.check_id
+                                                  AND c.started_by IS NOT NULL) THEN 'locked'
+                              WHEN look.ended_as IS DISTINCT FROM 'checked' THEN 'check_unanswered'
                               WHEN look.reason IS NOT NULL THEN 'payload_changed' END;
     ELSIF fencewatch.refusal(press.verb, press.item) IS NULL THEN
         PERFORM set_config('fencewatch.last_check', fencewatch.open_last_check(press)::text, true);

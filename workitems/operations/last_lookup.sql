@@ -1,4 +1,4 @@
--- The last lookup. Where only a lookup stands between a redrive or an approval and a duplicate, no stored answer
+-- The last lookup. Where only a lookup stands between a duplicate and an action that lets an item run, no stored answer
 -- counts. The action takes two transactions, and nothing is locked between them:
 --
 -- 1. It passes all its checks, the second approver's included, queues a run, and answers `busy`, `lookup_runs`.
@@ -18,16 +18,19 @@ LANGUAGE sql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
                     OR t.target = 'C' AND w.enqueued_at <= (SELECT flipped_at FROM fencewatch.adoption))) IS TRUE
 $$;
 
--- True if this action needs a last lookup. Fencewatch's own workers ask by themselves after an approval.
+-- True if this action needs a last lookup. Fencewatch's own workers ask by themselves after an approval, and before
+-- a retry.
 CREATE OR REPLACE FUNCTION fencewatch.needs_last_lookup(of_verb text, of_item bytea) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-    RETURN of_verb IN ('redrive', 'approve') AND EXISTS (
+    RETURN of_verb IN ('redrive', 'approve', 'run_now') AND EXISTS (
         SELECT FROM fencewatch.work_item w
           JOIN fencewatch.job_type t ON t.name = w.job_type
          WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
            AND fencewatch.can_be_asked(w, t)
-           AND (w.state = 'unknown' OR w.state = 'quarantined' AND t.declared_at IS NOT NULL AND fencewatch.is_begun(w))
+           AND (w.state = 'unknown'
+                OR t.declared_at IS NOT NULL AND (w.state = 'quarantined' AND fencewatch.is_begun(w)
+                                                  OR w.state = 'queued' AND of_verb = 'run_now'))
            AND (fencewatch.is_unprotected(w, t)
                 OR t.declared_at IS NULL AND fencewatch.acted_in(w, t, fencewatch.timeline()) = '?'));
 END $$;
@@ -131,11 +134,14 @@ BEGIN
         run := fencewatch.named_lookup(press.item, press.seen_fence);
         PERFORM set_config('fencewatch.action', (action || jsonb_build_object('subject', a, 'detail', a))::text, true)
            FROM (SELECT coalesce(action -> 'subject', '{}') || fencewatch.about_lookup(run)) about (a);
+        PERFORM fencewatch.add_to_subject('{"verdict_stands_in": true}')
+          WHERE run.verdict IS DISTINCT FROM 'did_not_happen';
         PERFORM fencewatch.plan_recount(run.item_id, run.run_id, clock_timestamp());
     END IF;
 END $$;
 
--- Queue a locked item's last lookup, and return its id. A double click waits for the run of the first click.
+-- Queue a locked item's last lookup, and return its id. A double click waits for the run of the first click, and so
+-- does a colleague who agrees at the same time: a new run would end that one without an answer.
 CREATE OR REPLACE FUNCTION fencewatch.open_last_lookup(press fencewatch.press) RETURNS bigint
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -145,11 +151,13 @@ BEGIN
       FROM fencewatch.reconcile_run r
      WHERE (r.tenant_id, r.operation_id) = (SELECT * FROM fencewatch.key_of(press.item))
        AND r.ended_at IS NULL
-       AND r.fence = press.seen_fence AND r.purpose = 'last' AND r.started_by = press.person
+       AND r.fence = press.seen_fence AND r.purpose = 'last'
        AND fencewatch.is_awaited(r);
     IF NOT FOUND THEN
         opened := fencewatch.open_run(press.item, press.person);
         UPDATE fencewatch.reconcile_run r SET purpose = 'last' WHERE r.run_id = opened;
+        UPDATE fencewatch.mirrored_row m SET is_kept = true   -- a retrying item has had no history so far
+         WHERE m.item_id = (SELECT r.item_id FROM fencewatch.reconcile_run r WHERE r.run_id = opened) AND NOT m.is_kept;
     END IF;
     RETURN opened;
 END $$;
@@ -191,9 +199,9 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
                  JOIN fencewatch.reconcile_run r
                    ON r.item_id = w.item_id AND (r.started_at >= w.updated_at OR r.fence = w.fence)
                 WHERE w.tenant_id = run.tenant_id AND w.operation_id = run.operation_id AND r.run_id < run.run_id
-                -- A quarantined item has no verdict that news could void, so its first run stays the measure.
-                -- Otherwise a repeated approval would pass.
-                ORDER BY CASE WHEN w.state = 'quarantined' THEN r.run_id END,
+                -- Only an unknown item has a verdict that news could void. For the others, the first run stays the
+                -- measure, or a repeated action would pass.
+                ORDER BY CASE WHEN w.state <> 'unknown' THEN r.run_id END,
                          (NOT r.by_person AND NOT r.evidence ?| '{error,stray}'
                           OR fencewatch.open_records(r.evidence) > 0) IS TRUE DESC,
                          r.run_id DESC

@@ -32,6 +32,7 @@ _BECAUSE = {
     "ended": "It has ended.",
     "unregistered": "Its job type is not registered, so no worker can run it.",
     "reconcile_runs": "A reconcile is running. Wait until it answers or expires.",
+    "not_settled": "A call may still be running, so wait until the settle time is over.",
     "no_fresh_answer": "Reconcile first. This needs a valid answer that the effect did not happen.",
     "no_fresh_verdict": "Record a verdict first. This needs a valid verdict that the effect did not happen.",
     "already_happened": "The other system was asked once more, and says that it happened. The item has succeeded, and"
@@ -78,23 +79,35 @@ _BECAUSE = {
     "table_refused": "The table refused the change by a constraint, trigger or policy, so nothing was done. The"
     " dashboard's log names it.",
     "unsafe_for_row": "The table's profile rules this out for this row. The item's page says why.",
-    "not_in_profile": "The table's profile lacks the key that this needs: write.requeue to run again or approve, and"
-    " write.park to take, cancel or reject.",
+    "not_in_profile": "The table's profile lacks the key that this needs: write.requeue to run again or approve,"
+    " write.run_now to run now, and write.park to take, cancel or reject.",
     "lease_not_expired": "Its lease has not run out. The table's profile cannot tell a heartbeat from a new claim, so"
     " only a row with an expired lease can be taken. With read.claim or read.fence, any row can.",
     "exit_not_confirmed": "Confirm that the worker has exited. If the job still runs there, it can happen twice.",
     "state_not_reached": "After the profile's write, read.state would not be the state that this action leads to, so"
     " nothing was done. Correct the profile.",
-    "not_claimable": "After the profile's write.requeue, read.claimable would be false, so no worker would take the row."
+    "not_claimable": "After the profile's write, read.claimable would be false, so no worker would take the row."
     " Nothing was done. Check what else your claim requires, such as attempts that are left.",
     "still_claimable": "After the profile's write, read.claimable would be true, so a worker could still take the row."
     " Nothing was done. Correct the profile.",
+    "attempts_changed": "The profile's write.run_now would change the row's attempts, so nothing was done. Correct the"
+    " profile.",
     "identity_changed": "The write would change the row's tenant, operation id or payload, so nothing was done.",
     "unconfirmed": "A change was sent to the table, and its answer was lost. It may have been applied. Fencewatch finds"
     " that out, and writes it to the audit log. Look again in a few seconds.",
     "not_committed": "It was interrupted before the table committed it, so nothing was done.",
     "commit_unknown": "It was sent to the table, and the table's server can no longer tell whether it was committed.",
     "not_connected": "This process has no FENCEWATCH_ATTACHED_DATABASE_URL, so it cannot reach the table.",
+    "has_no_rule": "Only a job type of an attached or adopted table has an approval rule.",
+    "no_such_rule": "Choose a rule.",
+    "not_in_all_tenants": "An approval rule holds in every tenant, so this needs the role of an operator or an approver"
+    " in all of them.",
+    "not_administrator": "Only an administrator who sees all tenants can loosen an approval rule.",
+    "ruled_by_file": "The job types file has a target or second_person for this job type, which overrides the choice.",
+    "not_one_job_type": "Jobs of different kinds may share this job type, so it cannot be harmless.",
+    "has_lookup": "This job type has a lookup, which a harmless one would skip.",
+    "rule_changed": "The approval rule has changed meanwhile.",
+    "request_ended": "This request has been decided, replaced or has expired.",
     "no_such_verb": "There is no such action.",
 }
 _BECAUSE |= {
@@ -117,7 +130,7 @@ def refusal_message(because: str | None, *, verb: str = "") -> str:
 
 def set_list_of(verb: str) -> str:
     """Return the name of the profile's SET list without which, or for whose `why_not_…`, this action is refused."""
-    return "requeue" if verb in ("redrive", "approve") else "park"
+    return {"redrive": "requeue", "approve": "requeue", "run_now": "run_now"}.get(verb, "park")
 
 
 def locked_by_worker(*, is_stalled: bool) -> str:

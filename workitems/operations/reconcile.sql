@@ -261,7 +261,7 @@ BEGIN
      WHERE w.tenant_id = run.tenant_id
        AND w.operation_id = run.operation_id
        AND w.fence = run.fence
-       AND (w.state = 'unknown' OR w.state = 'quarantined' AND run.purpose = 'last')
+       AND (w.state = 'unknown' OR w.state IN ('quarantined', 'queued') AND run.purpose = 'last')
        AND w.job_type = run.job_type
        AND fencewatch.mirror_refusal(w.item_id) IS NULL
        AND current_setting('fencewatch.obstacles', true) IS DISTINCT FROM 'null'   -- the row could not be read
@@ -299,7 +299,7 @@ BEGIN
          WHERE w.tenant_id = run.tenant_id
            AND w.operation_id = run.operation_id
            AND w.fence = run.fence
-           AND w.state IN ('unknown', 'quarantined')
+           AND w.state IN ('unknown', 'quarantined', 'queued')
         RETURNING w.state INTO STRICT state_now;
         PERFORM set_config('fencewatch.action', '', true);
         RETURN state_now;
@@ -392,7 +392,7 @@ CREATE POLICY web_by_context ON reconcile_run FOR SELECT TO fencewatch_web
            OR tenant_digest = ANY ((SELECT fencewatch.context_tenants())::bytea[]));
 CREATE POLICY reconciling_read ON work_item FOR SELECT TO fencewatch_reconciling USING (true);
 CREATE POLICY reconciling_decide ON work_item FOR UPDATE TO fencewatch_reconciling
-    USING (state IN ('unknown', 'quarantined'))
+    USING (state IN ('unknown', 'quarantined', 'queued'))
     WITH CHECK (state IN ('unknown', 'succeeded', 'failed_terminal', 'queued'));
 CREATE POLICY reconciler_read ON payload FOR SELECT TO fencewatch_reconciler USING (true);
 GRANT SELECT, INSERT, UPDATE ON reconcile_run TO fencewatch_reconciling;

@@ -20,16 +20,20 @@ $$;
 -- - for a manual verdict that contradicts the target system, or a replacement that could repeat an earlier effect;
 -- - with foreign workers, which do not reconcile before they act: for approving an unchecked payload or an item that
 -- the dashboard shows as "May have acted" (db/begun.py), and for a redrive if the target would not deduplicate.
--- The approval of a rejected item is a redrive too.
+-- The approval of a rejected item is a redrive too. The team's approval rule (approval_rules.sql) can leave the
+-- redrives and approvals of foreign workers' items to one person.
 CREATE OR REPLACE FUNCTION fencewatch.takes_two(of_verb text, w fencewatch.work_item) RETURNS boolean
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT coalesce((SELECT t.second_person ? of_verb
-                            OR is_redrive AND (t.second_person ? 'redrive' OR fencewatch.is_unprotected(w, t))
-                            OR of_verb = 'approve' AND fencewatch.has_unread_payloads(t)
+                            OR is_redrive AND t.second_person ? 'redrive'
+                            OR (is_redrive AND fencewatch.is_unprotected(w, t)
+                                OR of_verb = 'approve'
+                                   AND (fencewatch.has_unread_payloads(t)
+                                        OR fencewatch.is_foreign(t.name) AND fencewatch.is_begun(w)))
+                               AND fencewatch.loose_rule_of(w, t) IS NULL
                        FROM fencewatch.job_type t
                       WHERE t.name = w.job_type), false)
         OR is_redrive AND (w.effect_system ~ '^[DF]( |$)' OR w.effect_system = '?' AND NOT w.foreign_claimed)
-        OR of_verb = 'approve' AND fencewatch.is_foreign(w.job_type) AND fencewatch.is_begun(w)
         OR of_verb = 'verdict' AND fencewatch.system_denies(w)
         OR of_verb = 'replace' AND w.state = 'failed_terminal'
            AND (fencewatch.late_outcome_of(w.item_id) IN ('complete', CASE WHEN w.closed THEN 'park' END)) IS TRUE

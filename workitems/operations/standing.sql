@@ -3,6 +3,7 @@
 -- The time after which no earlier call can still be in flight: the settle time after the latest of the effect stamp,
 -- the end of the last claim, and the lease of a claim that a user ended. A claim lost in a failover is assumed to
 -- predate the current timeline's first run. A mirrored row adds its last lease, and the last restore of its table.
+-- Leases count only until a user confirms that their workers have exited (worker_exits.sql).
 CREATE OR REPLACE FUNCTION fencewatch.settles_at(item fencewatch.work_item, settle_seconds int) RETURNS timestamptz
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
@@ -10,7 +11,10 @@ BEGIN   -- PL/pgSQL keeps the plan over all parts of the history
                     (SELECT greatest(m.lease_until, a.restored_at) FROM fencewatch.attachment a
                        JOIN fencewatch.mirrored_row m ON m.item_id = item.item_id),
                     (SELECT max((e.detail ->> 'lease_until')::timestamptz) FROM fencewatch.work_event e
-                      WHERE e.item_id = item.item_id AND e.verb IN ('revoke', 'abandon')),
+                      WHERE e.item_id = item.item_id AND e.verb IN ('revoke', 'abandon')
+                        AND NOT EXISTS (SELECT FROM fencewatch.work_event x
+                                         WHERE x.item_id = item.item_id AND x.event_id > e.event_id
+                                           AND x.verb = 'confirm_exit')),
                     (SELECT min(r.started_at) FROM fencewatch.reconcile_run r
                       WHERE r.item_id = item.item_id
                         AND r.started_at >= item.updated_at
@@ -75,7 +79,7 @@ BEGIN
     END IF;
     IF of_mirror IS NOT NULL THEN
         RETURN of_mirror;
-    ELSIF of_verb IN ('redrive', 'approve')
+    ELSIF of_verb IN ('redrive', 'approve', 'run_now')
           AND EXISTS (SELECT FROM fencewatch.tenant t
                        WHERE t.tenant_digest = w.tenant_digest AND t.erased_since IS NOT NULL) THEN
         RETURN 'tenant_closed';
@@ -89,6 +93,12 @@ BEGIN
                         fencewatch.input_refusal(of_verb, w));
     ELSIF of_verb IN ('check', 'approve', 'replace', 'reject') THEN
         RETURN fencewatch.input_refusal(of_verb, w);
+    ELSIF of_verb = 'run_now' THEN
+        RETURN fencewatch.run_now_refusal(w, (SELECT t FROM fencewatch.job_type t WHERE t.name = w.job_type));
+    ELSIF of_verb = 'confirm_exit' AND w.state = 'unknown' THEN
+        RETURN CASE WHEN NOT is_attached THEN 'not_attached'
+                    WHEN fencewatch.settles_at(w, 0) <= clock_timestamp() AND NOT fencewatch.may_have_live_worker(w)
+                    THEN 'no_worker_left' END;
     ELSIF of_verb = 'abandon' AND w.state = 'queued' THEN
         RETURN CASE WHEN w.start_when_approved IS NOT NULL THEN 'first_run_waits' END;
     ELSIF of_verb = 'abandon' AND w.state IN ('claimed', 'failed_terminal') AND NOT is_attached THEN
@@ -160,21 +170,6 @@ BEGIN
             OR fencewatch.may_be_lost((w.fence >> 32) - w.timeline_shift, fencewatch.timeline())
             OR answer.asked_at < (SELECT a.resumed_at FROM fencewatch.attachment a)
             OR fencewatch.moved_since(w, answer.asked_at)) IS NOT TRUE;
-END $$;
-
--- True if a file declares that a repeat of this item does no harm. After a change of the file's prefixes, an item keeps
--- its former job type until the keeper gets to it.
-CREATE OR REPLACE FUNCTION fencewatch.is_safe_to_repeat(of_item bytea) RETURNS boolean
-LANGUAGE plpgsql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
-BEGIN
-    RETURN EXISTS (
-        SELECT FROM fencewatch.work_item w
-          JOIN fencewatch.job_type t ON t.name = w.job_type
-         WHERE (w.tenant_id, w.operation_id) = (SELECT * FROM fencewatch.key_of(of_item))
-           AND t.target = 'E'
-           AND t.declared_at IS NOT NULL
-           AND (EXISTS (SELECT FROM fencewatch.attachment a WHERE a.names -> 'columns' ->> 'job_type' <> '')
-                OR t.name = fencewatch.type_of_row(w.operation_id, w.payload_ref)));
 END $$;
 
 -- The refusal code for a redrive or abandon. They need a valid did_not_happen verdict, except for harmless work.
@@ -346,8 +341,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
        AND (m.from_group IS NOT NULL OR fencewatch.in_force(m.ends_at))
 $$;
 
-GRANT EXECUTE ON FUNCTION fencewatch.refusal, fencewatch.verb_may, fencewatch.ended_to, fencewatch.not_theirs,
-    fencewatch.is_safe_to_repeat
+GRANT EXECUTE ON FUNCTION fencewatch.refusal, fencewatch.verb_may, fencewatch.ended_to, fencewatch.not_theirs
     TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.offers, fencewatch.refused_everywhere, fencewatch.decides_payloads
     TO fencewatch_web;

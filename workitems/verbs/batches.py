@@ -16,6 +16,7 @@ ON_BATCHES = (
         refusals={
             "no_such_batch": "There is no such batch, or you may not see it.",
             "nothing_to_do": "This cannot be done for any of these items. The reasons are below.",
+            "no_such_follow_up": "This second action cannot follow the batch's own.",
             "not_examined": "The preview is not complete yet. Wait a moment, then start.",
         },
     ),

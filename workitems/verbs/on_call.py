@@ -28,6 +28,33 @@ ON_CALL = (
         refusals={"not_claimed": "No worker has claimed it."},
     ),
     Verb(
+        code="confirm_exit",
+        button="Confirm exit",
+        submit="The worker has exited",
+        does="records that its worker has exited, which starts the settle time now",
+        done="Exit confirmed",
+        effect="Records that the workers which had an item have exited. Its settle time starts now, and not when their"
+        " lease ends. Earlier verdicts and answers no longer count.",
+        condition="The table is attached. The item is unknown, and a worker that had it may still run.",
+        states=(State.UNKNOWN,),
+        leads_to=(State.UNKNOWN,),
+        consequences=(
+            "Fencewatch cannot check this. A worker that is only frozen can still make its call.",
+            "The settle time starts now. Earlier verdicts and answers no longer count.",
+        ),
+        reasons=("Its process was killed", "Its host is gone"),
+        roles=("operator",),
+        comes_with="revoke",
+        allows_batch=True,
+        works_on_mirror=True,
+        needs_mirror=True,
+        command="record that the worker of an unknown item has exited, on an attached table",
+        refusals={
+            "not_attached": "Only for an attached table.",
+            "no_worker_left": "No worker that had it is thought to run still.",
+        },
+    ),
+    Verb(
         code="reconcile",
         button="Reconcile",
         does="asks the other system whether it happened",
@@ -59,9 +86,10 @@ ON_CALL = (
         does="puts the same operation back in the queue (redrive)",
         done="Will run again",
         effect="Puts the item back to `queued`, with the same identity, and grants one more attempt.",
-        condition="A valid `did_not_happen`, unless a job types file declares it safe to repeat. Attempts are below the"
+        condition="A valid `did_not_happen`, unless it is safe to repeat. Attempts are below the"
         " ceiling. Type C: the provider still remembers the key."
-        " Where nothing prevents a duplicate, as with type D: a second approver agrees, and then a"
+        " Where nothing prevents a duplicate, as with type D: a second approver agrees, unless the"
+        " [approval rule](#approval-rules) is looser, and then a"
         " [last lookup](#the-last-lookup) finds nothing. Its payload was not rejected. A failed item needs no verdict,"
         " but must have [run out of attempts](#failed-items).",
         states=(State.UNKNOWN,),
@@ -91,6 +119,27 @@ ON_CALL = (
         },
     ),
     Verb(
+        code="run_now",
+        button="Run now",
+        does="ends its wait for the next attempt",
+        done="Due now",
+        effect="Makes an item that waits for a retry due now. It gets no further attempt.",
+        condition="The item is queued, its last attempt has failed, and it is not due. Unless a repeat is harmless, the"
+        " settle time is over, and a [last lookup](#the-last-lookup) finds nothing.",
+        states=(State.QUEUED,),
+        leads_to=(State.QUEUED,),
+        changes=("available_at", "cleared_for_attempt"),
+        template="run_now.html",
+        reasons=("The cause is fixed", "The other system works again"),
+        roles=("operator",),
+        comes_with="redrive",
+        allows_batch=True,
+        works_on_mirror=True,
+        command="make an item that waits for a retry due now",
+        wakes=Process.WORKERS,
+        refusals={"not_retrying": "It does not wait for a retry.", "already_due": "It is due already."},
+    ),
+    Verb(
         code="verdict",
         button="Record verdict",
         does="records what you found out yourself",
@@ -112,7 +161,7 @@ ON_CALL = (
                     Option(
                         value="did_not_happen",
                         text="It did not happen.",
-                        consequence="You can then run it again or cancel it.",
+                        consequence="You can run it again or cancel it later.",
                     ),
                     Option(
                         value="cannot_tell",
@@ -125,7 +174,7 @@ ON_CALL = (
             LongText(
                 name="evidence",
                 label="Evidence",
-                hint="optional if you close it as unresolved",
+                hint="optional",
                 placeholder="Which source you checked, when, and the result. No names, no ids",
                 max_length=8000,
                 refusals={
@@ -155,10 +204,7 @@ ON_CALL = (
         allows_batch=True,
         works_on_mirror=True,
         command="record what you found out yourself",
-        refusals={
-            "ask_first": "Reconcile first. If the system does not answer, you can record a verdict.",
-            "not_settled": "A call may still be running, so wait until the settle time is over.",
-        },
+        refusals={"ask_first": "Reconcile first. If the system does not answer, you can record a verdict."},
     ),
     Verb(
         code="abandon",
@@ -169,7 +215,7 @@ ON_CALL = (
         effect="Ends the item as `failed_terminal`. A queued or [running](#cancel-a-running-job) item that may have"
         " acted becomes `unknown`. A failed item is closed, and keeps its outcome.",
         condition="The item is queued, or there is a valid `did_not_happen`. Type C: the answer came after the settle"
-        " time. Work that a job types file declares safe to repeat always ends, without a verdict. Except on an"
+        " time. Work that is safe to repeat always ends, without a verdict. Except on an"
         " attached table, the item may also be claimed or failed.",
         states=(State.UNKNOWN, State.QUEUED),
         own_states=(State.CLAIMED, State.FAILED_TERMINAL),

@@ -10,7 +10,7 @@ ON_PAYLOADS = (
         does="reads the payload now and shows what is wrong",
         done="Check started",
         next="The result will appear below.",
-        effect="Checks a payload: the approved bytes, a supported version, the schema.",
+        effect="Checks a payload: the enqueued bytes, a supported version, the schema.",
         condition="The item is quarantined, or unknown after a rejection, or its first run waits. Fencewatch can read its"
         " payload.",
         states=(State.QUARANTINED,),
@@ -34,9 +34,10 @@ ON_PAYLOADS = (
         done="Approved",
         effect="Puts the item back to `queued` with the same payload. The claim that ended in quarantine does not"
         " count as an attempt, if the worker did not begin.",
-        condition="A valid check found no fault. If Fencewatch cannot check the payload: a second approver agrees. Where"
-        " nothing prevents a duplicate: a [last lookup](#the-last-lookup) finds nothing. After a rejection that left the"
-        " item unknown: the conditions of a redrive too.",
+        condition="A valid check found no fault. If Fencewatch cannot check the payload: a second approver agrees,"
+        " unless the [approval rule](#approval-rules) is looser. Where nothing prevents a duplicate: a"
+        " [last lookup](#the-last-lookup) finds nothing. After a rejection that left the item"
+        " unknown: the conditions of a redrive too.",
         states=(State.QUARANTINED,),
         leads_to=(State.QUEUED,),
         changes=(
@@ -165,9 +166,9 @@ ON_PAYLOADS = (
                     Option(
                         value="error",
                         text="Error",
-                        consequence="producer team only; they may quote the payload",
+                        consequence="needs the payload's permission, since it may quote the payload",
                     ),
-                    Option(value="payload", text="Payload", consequence="producer team only"),
+                    Option(value="payload", text="Payload", consequence="needs a permission of its own"),
                 ),
                 refusals={"no_such_field": "Choose what to reveal."},
             ),

@@ -145,11 +145,13 @@ class Verb:
     template_has_inputs: bool = False  # the template also contains the inputs
     reasons: tuple[str, ...] = ()  # reasons that the form suggests
     roles: tuple[str, ...] = ()  # roles permitted by default; `fencewatch right` changes this
+    comes_with: str = ""  # an upgrade that adds this action permits it to the roles that have that one, and to no other
     by_team: bool = False  # restricted to the producer team, in the tenants that are reserved to it
     is_destructive: bool = False  # its button is red
     allows_second_approver: bool = False  # a job type can require two-person approval
     allows_batch: bool = False  # can be applied in a batch
     works_on_mirror: bool = False  # an action on items is offered on attached tables only if this is set
+    needs_mirror: bool = False  # it is offered nowhere else
     takes_reason: bool = True
     command: str = ""  # command-line help; empty if there is no command
     wakes: Process | None = None

@@ -3,6 +3,7 @@
 import datetime
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cache
 
 from django.urls import reverse
 
@@ -11,6 +12,7 @@ from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.queries.approvals.approval_requests import Request, RequestDecision, answers_to
+from fencewatch.workitems.queries.common.cautions import Cautions, cautions_about, has_second_approver
 from fencewatch.workitems.queries.common.rows import Row, rows_of
 from fencewatch.workitems.verbs import VERBS
 from fencewatch.workitems.verbs.row import Verb
@@ -27,18 +29,23 @@ class Card:
     why_not: str  # the reason, if the user may not decide
     forms: tuple[ActionForm, ...]
     reveal: ActionForm | None
+    cautions: Cautions
+    lacks_approver: bool  # it is the user's own request, and nobody could agree to it
 
     @property
     def caution(self) -> str:
         """The warning to read before agreeing, or ""."""
-        item = self.item
-        return item.facts.caution(self.request.verb, claims=item.attempts, begun=item.begun) if item else ""
+        item, is_alive = self.item, self.cautions.may_have_live_worker
+        if item is None:
+            return ""
+        return item.facts.caution(self.request.verb, claims=item.attempts, begun=item.begun, may_be_alive=is_alive)
 
 
 def cards_of(waiting: Sequence[Request], *, user_id: int, at: datetime.datetime) -> list[Card]:
     """Return a card for each request, as of the database time `at`."""
     items = {row.full: row for row in rows_of([bytes.fromhex(one.full) for one in waiting], at=at)}
-    answers = answers_to(waiting)
+    answers, cautions = answers_to(waiting), cautions_about([row.digest for row in items.values()])
+    has_approver = cache(has_second_approver)
     return [
         Card(
             request=one,
@@ -48,6 +55,9 @@ def cards_of(waiting: Sequence[Request], *, user_id: int, at: datetime.datetime)
             why_not=refusal_message(one.refusal),
             forms=tuple(_decision_form(one, decision, user_id) for decision in _decisions(one)),
             reveal=_reveal_form(one, user_id) if one.is_yours_to_decide else None,
+            cautions=cautions.get(bytes.fromhex(one.full), Cautions()),
+            lacks_approver=one.refusal == "own_request"
+            and not has_approver(one.verb, tenant=one.tenant_digest, job_type=one.job_type),
         )
         for one in waiting
     ]

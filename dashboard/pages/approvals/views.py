@@ -30,6 +30,7 @@ from fencewatch.workitems.operations import approvals
 from fencewatch.workitems.operations.actions import ActionResult
 from fencewatch.workitems.queries.approvals.approval_requests import Request
 from fencewatch.workitems.queries.approvals.approval_requests import requests as read_requests
+from fencewatch.workitems.queries.approvals.approval_rules import rule_requests
 from fencewatch.workitems.queries.batches.batches import asked
 from fencewatch.workitems.queries.common.reading import stamp_of
 from fencewatch.workitems.queries.common.rows import rows_of
@@ -83,13 +84,15 @@ def _context(
     people = [did_item.facts.held_by if did_item else None]
     people += [person for each in (*found.waiting, *found.decided) for person in (each.requested_by, each.ended_by)]
     batches = asked()
-    erasures = erasures_asked()
+    erasures, rules = erasures_asked(), rule_requests()
+    people += [one.requested_by for one in rules]
     people += [batch.made_by for batch in batches] + [erasure.made_by for erasure in erasures]
     labels = request.person.labels(erasure.tenant_digest for erasure in erasures)
     context = {
         "requests": found,
         "batches": batches,
         "erasures": [(erasure, labels.get(bytes(erasure.tenant_digest), "a tenant")) for erasure in erasures],
+        "rules": rules,
         "at": found.at,
         "yours": [card(of) for of in found.yours],
         "asked": [card(of) for of in found.asked],
@@ -99,9 +102,8 @@ def _context(
         "did": did,
         "did_item": did_item,
     }
-    return context, stamp_of(
-        found.at, found.stamp, [batch.batch_id for batch in batches], [one.erasure_id for one in erasures]
-    )
+    others = [batch.batch_id for batch in batches], [one.erasure_id for one in erasures], [one.entry for one in rules]
+    return context, stamp_of(found.at, found.stamp, *others, [one.cautions for one in cards.values()])
 
 
 @require_safe

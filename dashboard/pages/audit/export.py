@@ -145,7 +145,7 @@ class ExportFile:
                 )
                 numbers = [number for _, number in found]
                 rows = rows_of(numbers) if self._form == "csv" else ()
-                names = names_of(row.actor for row in rows)
+                names = names_of(user for row in rows for user in (row.actor, row.second_person))
                 lines = sealed(numbers, using=DASHBOARD) if self._form == "jsonl" else []
             seals = [*(row.seal_id for row in rows if row.seal_id), *(line["seal"] for line in lines)]
             self._first_seal = min((*seals, *([self._first_seal] if self._first_seal else [])), default=None)

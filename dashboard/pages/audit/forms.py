@@ -13,13 +13,15 @@ from fencewatch.dashboard.templating.typed_times import named_time
 from fencewatch.workitems.features.audit import short_ids
 from fencewatch.workitems.features.audit.entries import COMMAND
 from fencewatch.workitems.features.audit.presets import PRESETS
+from fencewatch.workitems.queries.common.job_facts import registered_targets
 from fencewatch.workitems.queries.common.offered import not_offered
+from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.text.invisible import plain
 from fencewatch.workitems.verbs import labels
 
 FIELDS = (*(one.parameter for one in FILTERS), "id")
 TIMES = tuple(one.parameter for one in FILTERS if one.kind == "time")
-IN_BAR = ("since", "until", "actor_name", "verb", "outcome", "tenant", "id")
+IN_BAR = ("since", "until", "actor_name", "verb", "job_type", "outcome", "tenant", "id")
 WITHOUT_FIELD = ("actor", "item", "batch", "request", "entry")  # set by a link, or by an id once it has been looked up
 _COMPLETE = {
     "item": DIGEST,
@@ -72,6 +74,8 @@ class EntryFilterForm(FilterForm):
     @property
     def shown(self) -> list[forms.BoundField]:
         """The fields of the audit log's filter bar. The tenant field appears only if the user sees several tenants."""
+        names = dict.fromkeys(filter(None, (*registered_targets(), self["job_type"].data)))
+        self.fields["job_type"].widget = forms.Select(choices=[("", "Any"), *((one, type_label(one)) for one in names)])
         return [self[name] for name in IN_BAR if name != "tenant" or len(self.tenants) > 1 or self[name].data]
 
     @property

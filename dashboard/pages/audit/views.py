@@ -173,7 +173,9 @@ def entry_page(request: PersonRequest, entry_id: int) -> HttpResponse:
     if found is None:
         return missing(request)
     status = seal_status()
-    context = {"entry": found, "names": _names(found), "status": status, "at": status.at, "redo": REDO}
+    basis = entry(scope, found.rests_on) if found.rests_on else None
+    names = _names(found, *filter(None, [basis]))
+    context = {"entry": found, "basis": basis, "names": names, "status": status, "at": status.at, "redo": REDO}
     return page(request, "audit/entry", context | {"changes": ChangesTable.of(found), "sees_all": scope.sees_all})
 
 

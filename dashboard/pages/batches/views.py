@@ -1,6 +1,6 @@
 """Views for the list of batches and for one batch's preview, progress and result."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Any
 from uuid import UUID
 
@@ -9,7 +9,7 @@ from django.urls import reverse
 from django.views.decorators.http import require_safe
 from django_htmx.http import HttpResponseClientRefresh
 
-from fencewatch.dashboard.pages.common import worker_exit
+from fencewatch.dashboard.pages.common import follow_ups, worker_exit
 from fencewatch.dashboard.pages.common.action_forms import (
     ActionForm,
     batch_actions,
@@ -28,7 +28,7 @@ from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.services import batches as service
 from fencewatch.dashboard.services.fan_out import Parts
 from fencewatch.dashboard.services.statuses import status_of
-from fencewatch.dashboard.templatetags.batches import became, item_outcome_word, kind_word, will_be
+from fencewatch.dashboard.templatetags.batches import NO_LIMIT, became, item_outcome_word, kind_word, will_be
 from fencewatch.workitems.identifiers import fence_cell
 from fencewatch.workitems.models import Batch
 from fencewatch.workitems.operations.actions import ActionResult
@@ -43,12 +43,13 @@ from fencewatch.workitems.queries.batches.batch_outcomes import (
 )
 from fencewatch.workitems.queries.batches.batches import Progress, kind_of
 from fencewatch.workitems.queries.batches.stuck_batches import StuckBatch, stuck_batches
+from fencewatch.workitems.queries.common.job_facts import TWO, JobFacts
 from fencewatch.workitems.queries.common.reading import database_clock, in_parts, stamp_of
 from fencewatch.workitems.states import State
 from fencewatch.workitems.text.spreadsheets import csv_lines
 from fencewatch.workitems.verbs import ON_BATCHES, VERBS
 
-SPEEDS = ((1, "1 a second"), (20, "20 a second"), (100, "100 a second"), (10_000, "as fast as possible"))
+SPEEDS = ((1, "1 a second"), (20, "20 a second"), (100, "100 a second"), (NO_LIMIT, "as fast as possible"))
 FIRST = (1, 3, 10, 50)
 EXPORTED_AT_A_TIME = 2_000
 COUNTING_MILLISECONDS = 4_000  # for the outcomes of up to 100,000 items
@@ -113,14 +114,16 @@ def decide(request: Any, batch_id: UUID, verb: str) -> HttpResponse:
     texts, shown = posted_fields(request.POST), request.POST.get("hash", "")[:64]
     token = posted_token(request, verb, f"{batch_id}/{shown}")
     offered = [str(number) for number in (*dict(SPEEDS), *FIRST)]
-    answer = _unconfirmed_exit(request, batch_id, verb) or service.decide(
+    first, then = follow_ups.split("verdict" if texts["verdict"] else "revoke", texts)
+    answer = _unconfirmed_exit(request, batch_id, verb, then) or service.decide(
         caller_of(request),
         verb,
         batch_id,
         reason=texts["reason"],
         token=token,
         items_hash=shown if token else "",
-        texts=texts,
+        texts=first,
+        then=then,
         pace={name: int(request.POST[name]) for name in ("first", "speed") if request.POST.get(name) in offered},
     )
     if answer.outcome == "applied":
@@ -133,12 +136,14 @@ def decide(request: Any, batch_id: UUID, verb: str) -> HttpResponse:
         return page(request, "batches/batch", context, status=status_of(answer))
 
 
-def _unconfirmed_exit(request: Any, batch_id: UUID, verb: str) -> ActionResult | None:
+def _unconfirmed_exit(request: Any, batch_id: UUID, verb: str, then: str) -> ActionResult | None:
     if verb != "start_batch" or not worker_exit.may_be_missing(request):
         return None
     with request_context(request):
         found = Batch.objects.filter(batch_id=batch_id).first()
-        return worker_exit.NOT_CONFIRMED if found and worker_exit.is_asked_for_batch(request, found) else None
+        return (
+            worker_exit.NOT_CONFIRMED if found and worker_exit.is_asked_for_batch(request, found, then=then) else None
+        )
 
 
 @require_safe
@@ -191,6 +196,16 @@ def _outcomes(of: Batch, *, only: str, after: int) -> Outcomes | None:
         return parts.read("outcomes", lambda: outcomes(of, only=only, after=after))
 
 
+def _lacking_approver(of: Batch, then: Mapping[str, bool]) -> list[JobFacts | None]:
+    """Return the job types whose rule keeps the user's batch waiting for nobody, or None if no rule would help."""
+    verb = "redrive" if then.get("redrive") else of.given.get("then", of.verb)
+    if of.stage not in ("preview", "asked") or not (of.takes_two or then.get("redrive")):
+        return []
+    found = batches.lacking_approver(of, verb)
+    by_rule = [facts for facts in found if facts.approval_rule == TWO and verb in ("redrive", "approve")]
+    return [*by_rule[:3]] or ([None] if found else [])
+
+
 def _context(
     request: PersonRequest,
     found: Progress,
@@ -212,6 +227,8 @@ def _context(
     ends = outcomes_at(of, [member.place for member in members])
     can_be_stuck = of.stage != "ended" and (of.stage != "preview" or found.unexamined)
     items_hash = bytes(of.items_hash).hex()
+    is_ready = of.stage == "preview" and not found.unexamined and of.chosen_by.get("by") != "file"
+    then = batches.follow_ups_of(of) if is_ready else {}
 
     def form_for(verb: str) -> ActionForm:
         form = ActionForm(
@@ -234,7 +251,10 @@ def _context(
         "verb": VERBS[of.verb],
         "forms": {verb: form_for(verb) for verb in BUTTONS.get(of.stage, ())},
         "hash": items_hash,
-        "asks_exit": lambda: worker_exit.is_asked_for_batch(request, of),
+        "asks_exit": lambda: worker_exit.is_asked_for_batch(request, of, then="redrive"),
+        "follow_ups": then,
+        "may_be_alive": batches.may_have_live_worker(of),
+        "lacking_approver": _lacking_approver(of, then) if of.made_by == request.person.user_id else (),
         "names": names_of((of.made_by, of.agreed_by)),
         "is_mine": of.made_by == request.person.user_id,
         "many_tenants": request.person.sees_all or len(request.person.tenants) > 1,

@@ -12,6 +12,7 @@ from django.urls import reverse
 from django.utils.crypto import constant_time_compare
 from django.utils.dateparse import parse_datetime
 
+from fencewatch.dashboard.pages.common.follow_ups import follow_ups_on
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.models import ActionToken
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, Offer
@@ -25,7 +26,7 @@ from fencewatch.workitems.verbs import CLOSE_DOUBLE, ON_ITEMS, VERBS
 from fencewatch.workitems.verbs.row import Input, Verb
 
 INPUTS = {field.name: field for verb in VERBS.values() for field in verb.inputs}
-TEXTS = ("reason", *INPUTS)
+TEXTS = ("reason", "then", *INPUTS)
 _FIELD_OF = {"reason_missing": "reason", "reason_names_the_item": "reason", "exit_not_confirmed": "worker_exited"} | {
     because: field.name for verb in VERBS.values() for field in verb.inputs for because in field.refusals
 }
@@ -42,7 +43,9 @@ REVEAL_ALL = replace(VERBS["reveal"], does="shows its ids, error and payload, an
 
 
 def _states_of(verb: Verb) -> set[State]:
-    return {*verb.states, *(() if is_mirror() else verb.own_states)}
+    if is_mirror():
+        return {*verb.states}
+    return set() if verb.needs_mirror else {*verb.states, *verb.own_states}
 
 
 def applicable_actions(item: Item) -> tuple[str, ...]:
@@ -81,6 +84,7 @@ class ActionForm:
     is_request: bool = False  # the form requests a second approver instead of acting
     url: str = ""
     caution: str = ""
+    follow_ups: Mapping[str, bool] = field(default_factory=dict)  # see follow_ups.py
 
     @property
     def offered(self) -> bool:
@@ -118,7 +122,9 @@ def forms_for_item(
     def form(offer: Offer) -> ActionForm:
         is_request = offer.because == SECOND_APPROVER_NEEDED
         subject = request_subject(item.full, offer.verb) if is_request else item.full
-        caution = item.facts.caution(offer.verb, claims=item.attempts, begun=item.begun)
+        caution = item.facts.caution(
+            offer.verb, claims=item.attempts, begun=item.begun, may_be_alive=item.cautions.may_have_live_worker
+        )
         return ActionForm(
             verb=reworded.get(offer.verb) or VERBS[offer.verb],
             caution=caution if item.facts.is_foreign else "",
@@ -133,6 +139,7 @@ def forms_for_item(
             wrong=wrong,
             submitted=(submitted or {}) if offer.verb == tried else {},
             is_request=is_request,
+            follow_ups={} if is_request else follow_ups_on(item, offer.verb, offers),
             url=reverse("request" if is_request else "act", args=[item.full, offer.verb]),
         )
 

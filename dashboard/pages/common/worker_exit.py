@@ -24,12 +24,14 @@ def may_be_missing(request: HttpRequest) -> bool:
 
 def is_asked_for_item(request: Any, item: Item) -> bool:
     """Return whether the item's redrive needs the confirmation. Call this inside `operator_context`."""
-    return item.was_taken and not item.facts.is_safe_to_repeat and _has_profile(request)
+    is_unconfirmed = item.was_taken and item.cautions.may_have_live_worker
+    return is_unconfirmed and not item.facts.is_safe_to_repeat and _has_profile(request)
 
 
-def is_asked_for_batch(request: Any, batch: Batch) -> bool:
-    """Return whether the batch's start needs the confirmation. Call this inside `operator_context`."""
-    return (batch.verb, batch.stage) == ("redrive", "preview") and _has_profile(request) and has_taken_items(batch)
+def is_asked_for_batch(request: Any, batch: Batch, *, then: str = "") -> bool:
+    """Return whether the batch's start, with the follow-up `then`, needs the confirmation. Call it in a context."""
+    redrives = batch.verb == "redrive" or (batch.verb, then) == ("verdict", "redrive")
+    return redrives and batch.stage == "preview" and _has_profile(request) and has_taken_items(batch)
 
 
 def _has_profile(request: Any) -> bool:

@@ -12,6 +12,7 @@ from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.queries.job_types import holds
 from fencewatch.workitems.queries.job_types.job_load import Load, loads, summed
 from fencewatch.workitems.queries.status.mirror import Status
+from fencewatch.workitems.states import LEGACY
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -37,6 +38,12 @@ def listing(scope: Scope, mirror: Status | None) -> Listing:
             tenant_holds=[one for one in paused.of_tenants if one.job_type == name],
         )
         for name, load in found.items()
+        if not (
+            name == LEGACY
+            and mirror
+            and mirror.lacks_untyped_jobs
+            and not any(one.items for one in load.counts.values())
+        )
     ]
     return Listing(at=at, rows=rows, left_out=parts.left_out)
 

@@ -1,6 +1,6 @@
 from django.urls import path
 
-from fencewatch.dashboard.pages.job_types import cutover, readiness, views
+from fencewatch.dashboard.pages.job_types import cutover, readiness, rules, views
 from fencewatch.dashboard.routing.access import Access, allow
 
 urlpatterns = allow(
@@ -9,6 +9,7 @@ urlpatterns = allow(
     path("job-types/job-types.csv", views.export, name="inventory-export"),
     path("job-types/hold/", views.hold, name="hold"),
     path("job-types/release-hold/", views.release_hold, name="release_hold"),
+    path("job-types/rule/", rules.change_rule, name="approval-rule"),
     path("readiness/", readiness.board_page, name="readiness"),
     path("readiness/confirm/", readiness.confirm, name="confirm"),
     path("readiness/prove/", readiness.prove, name="prove"),

@@ -24,7 +24,9 @@ from fencewatch.dashboard.pages.common.rendering import SeeOther, live, mirror_s
 from fencewatch.dashboard.pages.common.tables import SORT
 from fencewatch.dashboard.pages.job_types.listing import Listing, listing, merged
 from fencewatch.dashboard.pages.job_types.pauses import ALL, pauses_of
+from fencewatch.dashboard.pages.job_types.rules import rule_context
 from fencewatch.dashboard.pages.job_types.tables import JobTypesTable
+from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.routing.actions import post_only
 from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.services.fan_out import Parts
@@ -36,6 +38,7 @@ from fencewatch.workitems.features.cluster.sharding.metadata_sync import not_yet
 from fencewatch.workitems.features.periodic.schedule_facts import schedules
 from fencewatch.workitems.features.readiness.inventory import as_csv, inventory
 from fencewatch.workitems.models import Tenant
+from fencewatch.workitems.queries.approvals.approval_rules import DEFAULT
 from fencewatch.workitems.queries.common.filter_row import DIGEST
 from fencewatch.workitems.queries.common.reading import database_clock, stamp_of
 from fencewatch.workitems.queries.job_types import holds
@@ -54,7 +57,7 @@ def _read(request: PersonRequest) -> Listing | list[Standing]:
 
 @require_safe
 @fans_out(_read)
-@accepts_filters("type", SORT)
+@accepts_filters("type", "item", SORT)
 def job_types(request: PersonRequest, parts: Parts[Any]) -> HttpResponse:
     """Show the table of all job types, or with `type` the details of one."""
     if name := request.GET.get("type"):
@@ -63,6 +66,7 @@ def job_types(request: PersonRequest, parts: Parts[Any]) -> HttpResponse:
     found = merged(list(parts.values()))
     table = JobTypesTable(found.rows, at=found.at).sorted_for(request)
     context = {"at": found.at, "table": table, "left_out": found.left_out}
+    context |= {} if is_poll(request) else rule_context(request, DEFAULT)
     return live(
         request, "job_types/job_types", context, stamp=stamp_of(found.at, found.rows, found.left_out, bucket_seconds=60)
     )
@@ -153,4 +157,5 @@ def _details(request: PersonRequest, name: str, standings: Sequence[Standing]) -
         "schedule": schedules([facts], at).get(name),
         "pauses": pauses_of(facts, standings, request.person.user_id, at=at),
         "here": "job_types",
+        **(rule_context(request, name) if facts.is_foreign else {}),
     }

@@ -54,6 +54,8 @@ from fencewatch.workitems.queries.job_types.holds import standings
 from fencewatch.workitems.queries.overview.cause_details import SAMPLE
 from fencewatch.workitems.queries.overview.cause_history import assignees
 from fencewatch.workitems.queries.overview.causes import Cause, Waiting, for_person, named_by, verbs_open_to
+from fencewatch.workitems.queries.work.next_step import Step
+from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import VERBS
 
 NAMING = ("state", "stalled", "retrying", "type", "because", "fault")  # the work list's filters that name a cause
@@ -174,13 +176,12 @@ def _step(request: PersonRequest, cause: Waiting, details: Details) -> dict[str,
     """Return the context of the next step with its button, and of the other buttons for all items."""
     leading, csrf = details.leading, csrf_input(request)
     step = leading.step if leading else None
-    verb, cancels = step.verb if step else "", ["abandon"] * (cause.has_failed and abilities().run_jobs)
-    asked = {verb, cause.verb, *cancels, *["redrive"] * (verb == "reconcile")}
-    allowed = verbs_open_to(cause, sorted(asked & VERBS.keys()))
+    verb, more = step.verb if step else "", _other_verbs(cause, step)
+    allowed = verbs_open_to(cause, sorted({verb, cause.verb, *more} & VERBS.keys()))
     with_step = sum(bool(step and one.step and one.step.code == step.code) for one in details.first)
-    is_exception = verb == "abandon" and with_step < len(details.first)  # the other items may still run
-    button = None if is_exception else button_for(cause, verb, allowed)
-    buttons = (button_for(cause, one, allowed) for one in (cause.verb, *cancels))
+    is_exception = verb == "abandon" != cause.verb and with_step < len(details.first)  # the others may still run
+    button = None if is_exception else button_for(cause, verb or ("run_now" if cause.retries else ""), allowed)
+    buttons = (button_for(cause, one, allowed) for one in dict.fromkeys((cause.verb, *more)))
     others = [one for one in buttons if one and not (button and one.leads_like(button))]
     running = next((batch for batch in details.batches if batch.stage == "running"), None)
     return {
@@ -192,6 +193,15 @@ def _step(request: PersonRequest, cause: Waiting, details: Details) -> dict[str,
         "button": button and (button.html(csrf), button),
         "others": [] if running else [(one.html(csrf, is_primary=False), one) for one in others],
     }
+
+
+def _other_verbs(cause: Waiting, step: Step | None) -> list[str]:
+    """Return the actions for all items that a cause's page offers, besides its usual one and that of its next step."""
+    if cause.retries:
+        return ["run_now"]
+    if cause.state == State.UNKNOWN and (cause.verb != "verdict" or (step and step.verb in ("redrive", "abandon"))):
+        return ["redrive", "abandon"]
+    return ["abandon"] if cause.has_failed and abilities().run_jobs else []
 
 
 def _figures(request: PersonRequest, found: CauseSnapshot, details: Details) -> SafeString:

@@ -34,6 +34,8 @@ class Button:
         """The caption beside the button: the batch's consequences, and that a preview comes first."""
         if not self.is_batch:
             return ""
+        if self.verb == "abandon" and self.cause.state == State.UNKNOWN:
+            return f"{'Cancels only what did not happen. ' if _asks_first(self.cause) else ''}You get a preview first."
         if self.verb == "abandon":
             return "After a preview, they leave the overview and can never run again."
         return f"{'Runs again only what did not happen. ' * (self.label == RECONCILE_AND_RUN)}You get a preview first."
@@ -62,10 +64,11 @@ class Button:
 def button_for(cause: Waiting, verb: str, allowed: Container[str]) -> Button | None:
     """Return the button for a step's action, or None if it is not among those `allowed`, or is for one item only.
 
-    A batch of redrives reconciles first, so it serves for a reconcile wherever items can be queued again.
+    A batch of redrives or cancellations reconciles first, so the cause's usual one serves for a reconcile.
     """
-    asks_first = cause.state == State.UNKNOWN and cause.facts.reconciles and not cause.facts.is_safe_to_repeat
-    if verb in ("reconcile", "redrive") and "redrive" in allowed and asks_first:
+    if verb == "reconcile" and cause.verb in allowed and _asks_first(cause):
+        verb = cause.verb
+    if verb == "redrive" and verb in allowed and _asks_first(cause):
         return Button(cause=cause, verb="redrive", label=RECONCILE_AND_RUN)
     if verb not in allowed:
         return None
@@ -74,6 +77,10 @@ def button_for(cause: Waiting, verb: str, allowed: Container[str]) -> Button | N
     if not VERBS[verb].allows_batch:
         return None
     return Button(cause=cause, verb=verb, label="Cancel these items" if verb == "abandon" else VERBS[verb].button)
+
+
+def _asks_first(cause: Waiting) -> bool:
+    return cause.state == State.UNKNOWN and cause.facts.reconciles and not cause.facts.is_safe_to_repeat
 
 
 def link(cause: Waiting, css_class: str, url: str, label: str) -> SafeString:

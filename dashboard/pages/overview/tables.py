@@ -142,7 +142,9 @@ class CausesTable(Table):
             return link(record, "button", reverse("batch", args=[record.open_batch.batch_id]), "Batch runs")
         if button and (is_next or (step and not step.verb)):  # while the oldest item waits, others may not
             return button.html(self.context["csrf"], is_primary=is_next)
-        return link(record, "button bare", f"{self.urls[record.database]['cause']}?{record.query}", "Open")
+        label = "Run again or cancel" if step and step.verb == "redrive" else step.label if step else ""
+        url = f"{self.urls[record.database]['cause']}?{record.query}"
+        return link(record, "button bare", url, label if record.is_mine and step and step.verb else "Open")
 
 
 class WatchedCausesTable(CausesTable):

@@ -18,8 +18,10 @@ from fencewatch.dashboard.pages.overview.signals import signals, stale_figures
 from fencewatch.dashboard.pages.overview.snapshot import Snapshot, merged, snapshot
 from fencewatch.dashboard.pages.overview.status import status_line
 from fencewatch.dashboard.pages.overview.tables import CausesTable
+from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.services.fan_out import Parts, shard_state_of
 from fencewatch.dashboard.templating import render_to_string
+from fencewatch.workitems.queries.approvals.approval_rules import asks_for_default
 from fencewatch.workitems.queries.overview.causes import Waiting, for_person, on_overview
 
 # Stands for each user's own token in the cached HTML. User input cannot imitate it, because templates escape `<`.
@@ -34,9 +36,9 @@ def overview_page(request: PersonRequest, parts: Parts[Snapshot]) -> HttpRespons
     found = merged(list(parts.values()))
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.overview.at)
-    return live(
-        request, "overview/overview", {"at": found.overview.at, "figures": _figures(request, found)}, stamp=found.stamp
-    )
+    context = {"at": found.overview.at, "figures": _figures(request, found)}
+    context["asks_for_rule"] = not is_poll(request) and request.person.menu.administers and asks_for_default()
+    return live(request, "overview/overview", context, stamp=found.stamp)
 
 
 def _figures(request: PersonRequest, found: Snapshot) -> SafeString:

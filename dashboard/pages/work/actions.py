@@ -5,7 +5,7 @@ from typing import Any
 from django.http import HttpRequest, HttpResponse, HttpResponseBase
 from django.urls import reverse
 
-from fencewatch.dashboard.pages.common import worker_exit
+from fencewatch.dashboard.pages.common import follow_ups, worker_exit
 from fencewatch.dashboard.pages.common.action_forms import (
     expected_state,
     parse_inputs,
@@ -42,9 +42,13 @@ def act(request: HttpRequest, digest: bytes, verb: str) -> HttpResponse:
         return _reveal(request, digest, expected, field=None if fields["field"] == "all" else fields["field"])
     if verb == "replace":
         return editor.edit(request, digest, expected, is_request=False)
-    report = _unconfirmed_exit(request, digest, verb, expected) or actions.perform(
+    fields, then = follow_ups.split(verb, fields)
+    report = _unconfirmed_exit(request, digest, then or verb, expected) or actions.perform(
         caller, verb, digest, expected, parse_inputs(VERBS[verb], fields)
     )
+    if then and (following := actions.expected_after(report.answer, expected, then)):
+        report = actions.perform_or_request(caller, then, digest, following)
+        return _redirect_or_explain(request, digest, then, report, following, after=verb)
     return _redirect_or_explain(request, digest, verb, report, expected)
 
 
@@ -56,7 +60,11 @@ def send_request(request: HttpRequest, digest: bytes, verb: str) -> HttpResponse
     if verb == "replace":
         return editor.edit(request, digest, expected, is_request=True)
     report = _unconfirmed_exit(request, digest, verb, expected) or actions.request_approval(
-        caller, verb, digest, expected, parse_inputs(VERBS[verb], posted_fields(request.POST))
+        caller,
+        verb,
+        digest,
+        expected,
+        parse_inputs(VERBS[verb], follow_ups.split(verb, posted_fields(request.POST))[0]),
     )
     return _redirect_or_explain(request, digest, verb, report, expected)
 
@@ -92,9 +100,12 @@ def _reveal(request: Any, digest: bytes, expected: ExpectedState, *, field: str 
 
 
 def _redirect_or_explain(
-    request: Any, digest: bytes, verb: str, report: ActionReport, expected: ExpectedState
+    request: Any, digest: bytes, verb: str, report: ActionReport, expected: ExpectedState, *, after: str = ""
 ) -> HttpResponse:
-    """Redirect to the item after an applied action. Otherwise render its page with the cause and the submitted text."""
+    """Redirect to the item after an applied action. Otherwise render its page with the cause and the submitted text.
+
+    `after` is the action of the same form that was applied before this one.
+    """
     answer, fields = report.answer, posted_fields(request.POST)
     if answer.outcome == "applied":
         return SeeOther(f"{reverse('item', args=[digest.hex()])}?did={expected.token}")
@@ -111,6 +122,7 @@ def _redirect_or_explain(
             **refusal_context(verb, answer),
             "because": report.message,
             "expected": expected,
+            "done_before": after,
             "newer": newer,
             "typed": text_to_copy(fields, [*context["forms"], *filter(None, [context["close_double"]])]),
         }

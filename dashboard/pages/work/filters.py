@@ -19,9 +19,10 @@ from fencewatch.workitems.features.foreign.job_types import TARGETS
 from fencewatch.workitems.queries.common.job_facts import registered_targets
 from fencewatch.workitems.queries.common.scope import FILTERS, WINDOWS
 from fencewatch.workitems.queries.common.type_labels import type_label
+from fencewatch.workitems.queries.status.mirror import Status
 from fencewatch.workitems.queries.work.lists import window_in_words
 from fencewatch.workitems.queries.work.state_counts import Count
-from fencewatch.workitems.states import State
+from fencewatch.workitems.states import LEGACY, State
 
 CAUSE = ("because", "fault")
 TIMES = tuple(one.name for one in FILTERS.values() if one.kind == "time")
@@ -41,18 +42,27 @@ class FilterBar:
     This class builds their HTML itself, because Django's widgets would render two templates for each option.
     """
 
-    def __init__(self, query: QueryDict, *, person: Person, cause: str = "", absent: Collection[str] = ()) -> None:
+    def __init__(
+        self,
+        query: QueryDict,
+        *,
+        person: Person,
+        cause: str = "",
+        absent: Collection[str] = (),
+        mirror: Status | None = None,
+    ) -> None:
         """`cause` has the words for the cause that the filters select, if they select one.
 
         `absent` names the columns that a mirrored table lacks.
         """
         can = abilities()
         self.query, self.targets, self._cause = query, registered_targets(), cause
+        names = [name for name in self.targets if name != LEGACY or not (mirror and mirror.lacks_untyped_jobs)]
         self.many_tenants = len(person.tenants) > 1
         hours = [(str(hours), window_in_words(hours)) for hours in WINDOWS]
         default = hours[-1 if any(query.get(one.name) for one in FILTERS.values() if one.looks_back) else 0]
         self._choices = {
-            "type": [("", "Any"), *((name, type_label(name)) for name in self.targets)],
+            "type": [("", "Any"), *((name, type_label(name)) for name in names)],
             "tenant": [("", "All"), *((tenant.full, tenant.label) for tenant in person.tenants)],
             "hours": [("" if one == default and one[0] != query.get("hours") else one[0], one[1]) for one in hours],
         }
@@ -64,6 +74,7 @@ class FilterBar:
             **{name: len(query.getlist(name)) < 2 for name, one in _LABELLED.items() if one.several},
             "tenant": self.many_tenants,
             "event": can.see_claims,
+            "target": can.run_jobs or len(set(self.targets.values())) > 1 or bool(query.get("target")),
             "worker": "lease_owner" not in absent or bool(query.get("worker")),
             "attempts": "attempts" not in absent or bool(query.get("attempts")),
             "hours": State.SUCCEEDED.value in query.getlist("state") or bool(query.get("hours")),
@@ -105,7 +116,7 @@ class FilterBar:
         chosen, named = self.query.get(name, ""), f'name="{name}" id="id_{name}"'
         if one.options or name in self._choices:
             choices = dict(self._choices.get(name) or {"": "Any", **one.options})
-            choices.setdefault(chosen, chosen)
+            choices.setdefault(chosen, type_label(chosen) if name == "type" else chosen)
             options = "".join(
                 f'<option value="{escape(value)}"{" selected" if value == chosen else ""}>{escape(text)}</option>'
                 for value, text in choices.items()
@@ -120,11 +131,11 @@ class FilterBar:
         return f'<label class="f-{name}{" set" if chosen else ""}"><span>{label}</span>{control}</label>'
 
 
-def chips(data: QueryDict, counts: Mapping[str, Count] = {}, *, has_dead: bool = False) -> SafeString:
+def chips(data: QueryDict, counts: Mapping[str, Count] = {}, *, mirror: Status | None = None) -> SafeString:
     """Render the links that toggle the work list's filters: one per state, and per condition such as `stalled`.
 
     Several states can be selected together, whereas a condition replaces them. Every link clears the filter by failure
-    cause, because a cause applies to one state only. `has_dead` says that the table can have dead rows.
+    cause, because a cause applies to one state only. States that the `mirror` cannot have get no link.
     """
     states = data.getlist("state")
     others = {name: values for name, values in _first_page(data).items() if name not in (*CAUSE, *CONDITIONS)}
@@ -132,7 +143,8 @@ def chips(data: QueryDict, counts: Mapping[str, Count] = {}, *, has_dead: bool =
     found, url = [], reverse("work")
     can = abilities()
     offered = {"pending": can.run_jobs, "succeeded": can.list_finished, "closed": can.list_finished}
-    offered["dead"] = has_dead or bool(data.get("dead"))
+    offered["dead"] = bool((mirror and mirror.has_dead_rows) or data.get("dead"))
+    offered["quarantined"] = not (mirror and mirror.lacks_quarantine) or "quarantined" in states
     for key in [key for key in CHIPS if offered.get(key, True)]:
         chosen = data.get(key) == "yes" if key in CONDITIONS else key in states
         if key in CONDITIONS:

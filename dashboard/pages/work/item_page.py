@@ -20,8 +20,10 @@ from fencewatch.dashboard.pages.inbox.tables import DifferencesTable
 from fencewatch.dashboard.pages.work.refusals import refusals
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.operations import actions, approvals
 from fencewatch.workitems.operations.actions import Offer
+from fencewatch.workitems.queries.common.cautions import has_second_approver
 from fencewatch.workitems.queries.common.reading import in_parts
 from fencewatch.workitems.queries.inbox import inbox
 from fencewatch.workitems.queries.inbox.diagnosis import diagnose
@@ -48,7 +50,7 @@ def item_context(
     """Build the context for item.html, including its action forms. Call this inside `operator_context`."""
     with in_parts() as parts:  # if the details timed out, the page offers no actions
         offers = (parts.read(_OFFERS, lambda: actions.offers(item.digest)) if item.has_details else None) or ()
-    offers = tuple(offer for offer in offers if offer.because != "not_offered")
+    offers = tuple(offer for offer in offers if offer.because != "not_offered" and _is_known_here(offer.verb))
     before = request.GET.get("before", "")
     own = reverse("item", args=[item.full])
     user_id = request.person.user_id
@@ -73,6 +75,7 @@ def item_context(
         "wait_ends": step and (step.until or (step.code == "settle_time" and _settles_at(offers))),
         "is_paused": bool(step and item.held and step.code not in ("pause", "provider") and _may_run_again(item)),
         "may_be_alive": may_be_alive,
+        "lacks_approver": _lacks_approver(item, forms),
         "is_shared": bool(step and item.shares_identity and "identity_shared" not in _barring(item)),
         "may_be_done": may_be_alive or _may_be_done(item),
         "revision": item.revision,
@@ -99,6 +102,21 @@ def item_context(
     }
 
 
+def _is_known_here(verb: str) -> bool:
+    return is_mirror() or not VERBS[verb].needs_mirror
+
+
+def _lacks_approver(item: Item, forms: Sequence[ActionForm]) -> str:
+    """Return an action that is ahead of this user, and needs a second approver who does not exist. Else return ""."""
+    ahead = [request.verb for request in item.requests if request.waits and request.refusal == "own_request"]
+    ahead += [form.verb.code for form in forms if form.is_request]
+    may_decide = any(form.offered and form.verb.code in ("reconcile", "verdict") for form in forms)
+    if may_decide and item.facts.approval_rule and "redrive" in item.cautions.takes_two and not item.closed:
+        ahead.append("redrive")
+    of_item: dict[str, Any] = {"tenant": item.tenant_digest, "job_type": item.job_type}
+    return next((verb for verb in dict.fromkeys(ahead) if not has_second_approver(verb, **of_item)), "")
+
+
 def _settles_at(offers: Sequence[Offer]) -> datetime.datetime | None:
     return next((offer.settles_at for offer in offers), None)
 
@@ -120,7 +138,8 @@ def _barring(item: Item) -> set[str]:
 
 def _has_frozen_worker(item: Item, forms: Sequence[ActionForm]) -> bool:
     """Return whether a worker of another program may only be frozen. No history tells whether such a worker has ended."""
-    return item.state is State.UNKNOWN and any(form.caution for form in forms if form.verb.code != "approve")
+    is_warned = any(form.caution for form in forms if form.verb.code != "approve")
+    return item.state is State.UNKNOWN and is_warned and item.cautions.may_have_live_worker
 
 
 def _user_ids(item: Item) -> list[int | None]:

@@ -114,11 +114,11 @@ def _how_to_narrow(request: PersonRequest) -> dict[str, str]:
 
 
 def _filter_bar(request: PersonRequest, *, cause: str = "", counts: Mapping[str, Count] = {}) -> dict[str, Any]:
-    bar = FilterBar(request.GET, person=request.person, cause=cause, absent=hidden_columns(mirror_status(request)))
-    has_dead = bool((mirror := mirror_status(request)) and mirror.has_dead_rows)
+    mirror = mirror_status(request)
+    bar = FilterBar(request.GET, person=request.person, cause=cause, absent=hidden_columns(mirror), mirror=mirror)
     return {
         "form": bar,
-        "chips": chips(request.GET, counts, has_dead=has_dead),
+        "chips": chips(request.GET, counts, mirror=mirror),
         "filtered": bool(pairs_in(request.GET)),
     }
 

@@ -42,7 +42,7 @@ _LOGIN = re.compile(r"^Sign in as (\S+) with the password (\S+)\. .*\n", re.MULT
 type Programs = Mapping[str, tuple[subprocess.Popen[bytes], Path]]
 
 
-def run(folder: Path, *, port: int, has_lookup: bool) -> None:
+def run(folder: Path, *, port: int, has_lookup: bool, is_alone: bool = False) -> None:
     """Run the demo in `folder` until Ctrl-C. Raises ServerFailed."""
     require_port(port)
     folder.mkdir(parents=True, exist_ok=True)
@@ -80,7 +80,7 @@ def run(folder: Path, *, port: int, has_lookup: bool) -> None:
             OBAN_DSN=shop_url,
         )
         options = ["--url", f"postgresql://ops@127.0.0.1:{server.port}/shop", "--port", str(port)]
-        options += [word for name in USERS for word in ("--user", name)]
+        options += [word for name in (USERS[:1] if is_alone else USERS) for word in ("--user", name)]
         if has_lookup:
             options += ["--job-types", os.path.relpath(HERE / "job-types.toml", folder / "ops")]
         print(f"\n$ fencewatch attach {' '.join(options)}", flush=True)
@@ -152,8 +152,9 @@ if __name__ == "__main__":
     parser.add_argument("folder", type=Path, help="where the demo keeps its data and logs")
     parser.add_argument("--port", type=int, default=8100, help="the dashboard's port")
     parser.add_argument("--lookup", action="store_true", help="pass job-types.toml to `fencewatch attach`")
+    parser.add_argument("--alone", action="store_true", help="create one user, and no second approver")
     given = parser.parse_args()
     try:
-        run(given.folder.resolve(), port=given.port, has_lookup=given.lookup)
+        run(given.folder.resolve(), port=given.port, has_lookup=given.lookup, is_alone=given.alone)
     except ServerFailed as failure:
         sys.exit(str(failure))

@@ -24,3 +24,11 @@ def test_an_upgrade_adds_only_the_rights_of_new_actions(superuser: Any) -> None:
     assert new.fetchall() == [
         ("right_give", {"role": "operator", "verb": "redrive"}, "comes with the new verb"),
     ]
+
+
+def test_an_action_that_comes_with_another_goes_only_to_the_roles_that_have_that_one(superuser: Any) -> None:
+    superuser.execute("DROP FUNCTION fencewatch.run_now CASCADE")
+    superuser.execute("DELETE FROM verb_right WHERE verb IN ('redrive', 'run_now')")
+    superuser.execute("INSERT INTO verb_right (role, verb) VALUES ('approver', 'redrive')")
+    install.install(again=True)
+    assert superuser.execute("SELECT role FROM verb_right WHERE verb = 'run_now'").fetchall() == [("approver",)]

@@ -46,6 +46,7 @@ NOT_OF_TENANTS = {
     *("deleted_key", "early_webhook", "key_namespace", "rate_limit", "epoch", "server_run", "job_name"),
     *("twin_search", "shadow_application", "shadow_finding", "shadow_period", "shadow_task"),
     *("check_round", "control_check", "drill", "probe", "statement"),
+    "approval_rule",  # one row for a job type
     *("attachment", "intent", "mirror_count", "mirrored_row", "old_rows"),  # see tests/mirror/store/test_retention.py
 }
 # The product itself writes the rows of these.

@@ -19,6 +19,11 @@ ACTIONS = {
     "approve": ("approve", {}),
     "reject": ("reject", {}),
     "cancel": ("abandon", {}),
+    "run now": ("run_now", {}),
+    "take, it has exited": ("revoke", {"then": "confirm_exit"}),
+    "take, run again": ("revoke", {"then": "redrive"}),
+    "did not happen, run again": ("verdict", {"verdict": "did_not_happen+redrive", "worker_exited": "yes"}),
+    "did not happen, cancel": ("verdict", {"verdict": "did_not_happen+abandon"}),
 }
 
 
@@ -57,10 +62,14 @@ class OnCall:
         answer = attached.ada.get(attached.page(job))
         if form := _form(answer.text, f"/{verb}/"):
             answer = attached.send(form, **inputs)
-            if answer.status_code == 303 and "/request/" in form[0]:
+            if answer.status_code == 303 and ("/request/" in form[0] or self._waits(job)):
                 answer = attached.agree()
         assert answer.status_code in (200, 303, 409, 422), words(answer)
         return "" if answer.status_code == 303 else words(answer)
+
+    def _waits(self, job: str) -> bool:
+        statement = "SELECT FROM second_person_request WHERE op_digest = %s AND ended_at IS NULL"
+        return bool(self.attached.ours.execute(statement, [self.attached.digest(job)]).rowcount)
 
     def _in_a_batch(self, action: str, jobs: Mapping[str, str]) -> dict[str, str]:
         """Return the text of the batch's page for each job that the batch did not act on."""

@@ -176,9 +176,36 @@ def test_a_job_that_did_not_happen_runs_once_more(incident, on_call) -> None:
     waiting = WAITING & on_call.jobs.keys()
     assert on_call.do("cancel") == waiting
     unknown = waiting | take_stalled_and_let_settle(on_call)
-    assert on_call.do("did not happen") == unknown
-    assert on_call.do("redrive") == unknown
+    assert on_call.do("did not happen, run again", but="dead") == unknown - {"dead"}
+    on_call.jobs, jobs = {"dead": on_call.jobs["dead"]}, on_call.jobs
+    assert (on_call.do("did not happen"), on_call.do("redrive")) == ({"dead"}, {"dead"})
+    on_call.jobs = jobs
     assert_runs_once_more(incident, on_call, unknown)
+
+
+@one_by_one_and_in_batches
+def test_a_harmless_job_is_taken_and_run_again_or_run_now_by_one_user(incident, queue, on_call) -> None:
+    attached = on_call.attached
+    attached.loosen(queue.row(attached, on_call.jobs["dead"]).job_type, "harmless")
+    retrying = {"retrying"} & on_call.jobs.keys()
+    assert on_call.do("run now") == retrying
+    assert on_call.do("take, run again", but="healthy") == STALLED
+    assert on_call.do("redrive") == {"dead"}
+    assert attached.ours.execute("SELECT FROM audit_entry WHERE second_person IS NOT NULL").rowcount == 0
+    assert_runs_once_more(incident, on_call, {"dead", *STALLED, *retrying})
+
+
+@one_by_one_and_in_batches
+def test_a_confirmed_exit_starts_the_settle_time_and_a_retry_waits_for_its_own(incident, queue, on_call) -> None:
+    attached, retrying = on_call.attached, {"retrying"} & on_call.jobs.keys()
+    assert on_call.do("run now") == set(), "its last call may still be running"
+    assert on_call.do("take, it has exited") == HELD
+    assert on_call.do("cannot tell") == set()
+    settles_at = "SELECT max(settles_at(w, 0)) <= clock_timestamp() FROM work_item w WHERE operation_id = %s"
+    assert attached.ours.execute(settles_at, [on_call.jobs["healthy"]]).fetchone() == (True,)
+    attached.let_settle()
+    assert on_call.do("run now") == retrying
+    assert_runs_once_more(incident, on_call, retrying)
 
 
 @one_by_one_and_in_batches
@@ -186,8 +213,8 @@ def test_a_cancelled_job_never_runs(incident, on_call) -> None:
     waiting = WAITING & on_call.jobs.keys()
     assert on_call.do("cancel") == waiting
     unknown = waiting | take_stalled_and_let_settle(on_call)
-    assert on_call.do("did not happen") == unknown
-    assert on_call.do("cancel") == unknown
+    assert on_call.do("did not happen, cancel", but="dead") == unknown - {"dead"}
+    assert (on_call.do("did not happen"), on_call.do("cancel")) == ({"dead"}, {"dead"})
     assert changed(on_call) == dict.fromkeys(unknown, "failed_terminal")
     assert_runs_once_more(incident, on_call, set())
 

@@ -31,6 +31,19 @@ def test_a_redrive_equals_obans_own_retry_in_any_time_zone(queue: Oban, attach) 
     assert queue.of(job, same) == queue.of(twin, same)
 
 
+def test_pages_hide_what_a_library_cannot_have_until_a_profile_adds_it(queue: Oban, attach, tmp_path: Path) -> None:
+    queue.work_off(queue.enqueue(FAILS))
+
+    def shown(attached) -> list[bool]:
+        pages = "".join(attached.ada.get(path).text for path in ("/", "/work/", "/job-types/", "/trends/"))
+        return [words in pages for words in ("Quarantined", "Inbox", "untyped jobs", 'name="target"')]
+
+    attached = attach(profile=queue.profile)
+    assert shown(attached) == [False] * 4
+    attached.map(profile='extends = "oban"\nread.invalid_payload = "false"')
+    assert shown(attached) == [True, True, False, False]
+
+
 def test_the_rescue_and_the_pruner_spare_a_taken_job(queue: Oban, attach) -> None:
     taken, rerun = queue.enqueue(retries=True), queue.enqueue(retries=True)
     queue.freeze_worker(taken, rerun).kill()

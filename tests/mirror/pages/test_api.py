@@ -135,3 +135,21 @@ def test_an_action_a_batch_and_the_command_name_the_key_that_the_profile_lacks(t
     monkeypatch.setenv("FENCEWATCH_TOKEN", api.token)
     call_command("work", "show", digest, stdout=(out := io.StringIO()))
     assert f"revoke: {lacks_park}" in out.getvalue()
+
+
+def test_the_api_confirms_an_exit_and_follows_the_rule_but_no_token_changes_a_rule(team: Team, attach) -> None:
+    team.add("claimed")
+    attached = attach(columns=["job_type=payload_ref"])
+    assert attached.boss
+    api, digest = api_of(attached.people["ada"]), attached.digest("claimed-1").hex()
+    for verb in ("revoke", "confirm-exit"):
+        assert api.post(f"items/{digest}/{verb}", api.seen(digest)).status_code == 200
+    attached.let_settle()
+    verdict = {"verdict": "did_not_happen", "evidence": "not on the statement"}
+    assert api.post(f"items/{digest}/verdict", api.seen(digest) | verdict).status_code == 200
+    assert problem(api.post(f"items/{digest}/redrive", api.seen(digest)))[1] == "second_person_needed"
+    choice = {"job_type": "", "rule": "one", "seen": "two", "reason": WHY}
+    api.client.post("/job-types/rule/", choice)
+    assert attached.ours.execute("SELECT FROM approval_rule").rowcount == 0
+    attached.loosen("", "one")
+    assert api.post(f"items/{digest}/redrive", api.seen(digest)).json()["state"] == "queued"

@@ -41,6 +41,14 @@ def test_only_built_in_profiles_describe_a_library(tmp_path: Path) -> None:
     assert [mistake.key for mistake in read_profile(str(file))[1]] == ["library"]
 
 
+@pytest.mark.parametrize(("own", "has_run_now"), [("succeed", True), ("requeue", False)])
+def test_a_file_with_its_own_requeue_needs_no_privilege_for_run_now(
+    tmp_path: Path, own: str, has_run_now: bool
+) -> None:
+    (file := tmp_path / "own.toml").write_text(f'{EXTENDS}write.{own} = "abort_requested = false"')
+    assert ("run_now" in read_profile(str(file))[0].write) == has_run_now
+
+
 def test_the_procrastinate_profile_that_an_earlier_release_stored_keeps_its_consent(queue: Queue) -> None:
     released = replace(read_profile("procrastinate")[0], table="public.procrastinate_jobs", library=None)
     assert stored_by(queue.team, "--profile", "procrastinate", stored=released) == released

@@ -11,9 +11,11 @@ from fencewatch.workitems.mirror.writing.transaction import Transaction
 from tests.factories import batches
 from tests.factories.late_outcomes import doubles
 from tests.fixtures.attach_folder import words
+from tests.mirror.queues import MAILS
 from tests.mirror.refunds import RECIPE, Keeper, add, work
 
 pytestmark = pytest.mark.system
+STANDS_IN = "a person’s verdict stands in for it"
 
 
 @pytest.fixture
@@ -95,6 +97,40 @@ def test_after_an_outage_the_same_form_repeats_the_lookup_and_runs_the_job_once(
     keeper.recount()
     assert provider.effects("ch_1") == 1
     assert "It happened once, as counted at" in attached.text(attached.page("ch_1"))
+
+
+def test_a_verdict_that_stands_in_for_the_lookup_is_shown_to_the_approver_and_in_the_review(start, team, provider):
+    provider.is_down = True
+    attached, keeper = start()
+    attached.act("ch_1", "reconcile")
+    keeper.ask()
+    attached.send(attached.form("ch_1", "verdict"), verdict="did_not_happen+redrive", worker_exited="yes")
+    assert STANDS_IN in attached.text("/requests/", attached.ben)
+    assert (attached.agree().status_code, state(team)) == (303, "queued")
+    assert "Run again" in attached.text("/audit/?kind=overrides").partition("Reason")[2]
+
+
+def test_a_lookup_that_answered_needs_no_stand_in(start, team):
+    attached, _ = start()
+    request(attached, "redrive")
+    assert STANDS_IN not in attached.text("/requests/", attached.ben)
+    assert attached.agree().status_code == 303
+    assert attached.ours.execute("SELECT FROM audit_entry WHERE subject ? 'verdict_stands_in'").rowcount == 0
+
+
+@pytest.mark.parametrize(("has_happened", "status"), [(False, "queued"), (True, "done")])
+def test_run_now_asks_first(team, attach, provider, monkeypatch, has_happened, status):
+    retrying = "INSERT INTO mails (id, type, status, attempts, run_at) VALUES (8, 'refund', 'queued', 1, 'tomorrow')"
+    profile = MAILS.reading("""due_at = "run_at"\noperation_id = "'ch_' || id\"""") + 'run_now = "run_at = now()"'
+    attached = MAILS.attached(team, attach, retrying, profile=profile)
+    monkeypatch.setattr(actions, "_pause", Keeper(attached, RECIPE.replace('operation_prefix = "ch_"', "")).ask)
+    attached.let_settle()
+    if has_happened:
+        provider.refund("ch_8")
+    answer = attached.send(attached.form("ch_8", "run_now"))
+    row = team.run("SELECT status, run_at <= now() FROM mails WHERE id = 8").fetchone()
+    assert (answer.status_code, row) == (409 if has_happened else 303, (status, not has_happened))
+    assert last_entry(attached, "run_now")[2] == ("happened" if has_happened else "did_not_happen")
 
 
 def test_a_lookup_that_answers_too_late_runs_nothing_and_is_not_reused(start, team, provider, monkeypatch):

@@ -139,11 +139,13 @@ CREATE OR REPLACE FUNCTION fencewatch.is_no_tenant(of_tenant text) RETURNS boole
 LANGUAGE sql STABLE
 RETURN of_tenant = '(no tenant)' AND EXISTS (SELECT FROM fencewatch.attachment a WHERE a.names ? 'key');
 
--- True if this action needs a work table of Fencewatch's own, and this one is a mirror. `watch` offers none.
+-- True if this action needs a work table of Fencewatch's own, and this one is a mirror, or if it needs a due time
+-- that the table lacks. `watch` offers none.
 CREATE OR REPLACE FUNCTION fencewatch.is_not_offered(of_verb text) RETURNS boolean
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT EXISTS (SELECT FROM fencewatch.attachment a
                     WHERE of_verb = ANY (fencewatch.not_on_mirror())
+                       OR of_verb = 'run_now' AND NOT a.names -> 'columns' ? 'due_at'
                        OR a.is_temporary AND of_verb NOT IN ('search', 'reveal'))
 $$;
 
@@ -169,6 +171,7 @@ LANGUAGE sql STABLE
 RETURN EXISTS (SELECT FROM fencewatch.attachment a
                 WHERE a.read_only <> ''
                    OR NOT a.names -> 'write' ? CASE WHEN of_verb IN ('redrive', 'approve') THEN 'requeue'
+                                                    WHEN of_verb = 'run_now' THEN 'run_now'
                                                     WHEN of_verb = 'revoke' THEN 'park' END);
 
 -- The code by which an attached table's profile bars an action on an item, or null. An action has just read the lease

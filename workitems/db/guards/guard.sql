@@ -385,7 +385,7 @@ BEGIN
        OR OLD.state = 'claimed' AND NEW.state NOT IN ('queued', 'unknown') AND by_verb IS DISTINCT FROM 'abandon'
        OR current_user <> 'fencewatch_actions'
           AND (current_user <> 'fencewatch_reconciling'
-               OR OLD.state <> 'unknown' AND (OLD.state, NEW.state) <> ('quarantined', 'succeeded'))
+               OR OLD.state <> 'unknown' AND (OLD.state NOT IN ('quarantined', 'queued') OR NEW.state <> 'succeeded'))
           -- fencewatch.abandon_items
           AND (current_user = 'fencewatch_owner' AND by_verb IN ('revoke', 'abandon', 'reject')
                AND NOT EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = OLD.job_type AND t.retired_at IS NULL))
@@ -423,6 +423,8 @@ BEGIN
         NEW.cleared_for_attempt := NULL;
     ELSIF OLD.state = 'quarantined' AND fencewatch.may_have_run(OLD, fencewatch.restored_timeline()) THEN
         NEW.cleared_for_attempt := NULL;
+    ELSIF OLD.state = 'queued' AND fencewatch.may_be_lost((OLD.fence >> 32) - OLD.timeline_shift, timeline) THEN
+        NEW.cleared_for_attempt := NULL;   -- the new fence would hide the failover from guard_claim
     END IF;
     -- An item of type A is queued again although its claim had begun. If its job type had another target at that time,
     -- the effect may have happened.

@@ -27,7 +27,12 @@ def give_first(cursor: Any) -> None:
 def give_new(cursor: Any, *, known: set[str]) -> None:
     """Give user roles their default permissions for each operator action not in `known`, with audit entries."""
     cursor.execute("SELECT set_config('fencewatch.reason', 'comes with the new verb', true)")
-    for role, verb in RIGHTS:
+    cursor.execute("SELECT role, verb FROM fencewatch.verb_right ORDER BY 1, 2")
+    held = cursor.fetchall()
+    following = {verb.code: verb.comes_with for verb in VERBS.values() if verb.comes_with in known}
+    rights = [(role, verb) for role, verb in RIGHTS if verb not in following]
+    rights += [(role, verb) for verb, other in following.items() for role, has in held if has == other]
+    for role, verb in rights:
         if verb not in known:
             # The other shards receive the permissions from `main` by metadata sync.
             cursor.execute(

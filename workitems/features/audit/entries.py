@@ -37,8 +37,15 @@ _COLUMNS = (
     "   OR EXISTS (SELECT FROM fencewatch.former_digest f WHERE f.former = e.op_digest))) AS item_in_sight,"
     " CASE WHEN e.text_hash IS NOT NULL AND t.reason IS NULL AND e.verb IN ('mark_entry', 'sign_off')"
     "   THEN NOT (fencewatch.person_may('read_audit', NULL) OR fencewatch.may_read_note(e.entry_id)) ELSE false END,"
-    " ARRAY(SELECT jsonb_array_elements_text(e.subject -> 'items') WHERE e.verb = 'export_ids' LIMIT 100)"
+    " ARRAY(SELECT jsonb_array_elements_text(e.subject -> 'items') WHERE e.verb = 'export_ids' LIMIT 100),"
+    " e.job_type,"
+    " (SELECT max(v.entry_id) FROM fencewatch.audit_entry v"
+    "   WHERE e.verb IN ('redrive', 'abandon', 'approve') AND e.outcome = 'applied' AND v.op_digest = e.op_digest"
+    "     AND v.verb IN ('verdict', 'reconcile') AND v.outcome = 'applied' AND v.fence_after = e.fence_before"
+    "     AND v.entry_id < e.entry_id AND e.subject -> 'safe_to_repeat' IS NULL)"
 )
+# In these entries, a user has turned another's request down or taken it back.
+_NO_APPROVALS = ("decline", "withdraw", "rule_decline", "withdraw_lossless")
 # Entries keep the digest that their item had before a key rotation, or before its attached table got tenants.
 _OF_ITEM = """
 (e.op_digest = ANY (ARRAY(SELECT f.former FROM fencewatch.former_digest f WHERE f.op_digest = %(item)s) || %(item)s::bytea)
@@ -74,6 +81,7 @@ class EntryFilters:
     entry: int | None = None
     kind: str = ""
     people: bool = False
+    job_type: str = ""
 
     def __post_init__(self) -> None:
         if self.since and self.until and self.since >= self.until:
@@ -95,6 +103,7 @@ class EntryFilters:
             "entry": "" if self.entry is None else str(self.entry),
             "kind": self.kind,
             "people": "yes" if self.people else "",
+            "job_type": self.job_type,
         }
         return {name: text for name, text in texts.items() if text}
 
@@ -118,6 +127,7 @@ class EntryFilters:
             'e.request_id COLLATE "C" = %(request)s': self.request or None,
             "e.entry_id = %(entry)s": self.entry,
             "e.actor IS NOT NULL": self.people or None,
+            "e.job_type = %(job_type)s": self.job_type or None,
         }
         preset = [PRESETS[self.kind].condition] if self.kind else []
         return [*(condition for condition, value in wanted.items() if value is not None), *preset]
@@ -125,7 +135,7 @@ class EntryFilters:
     @property
     def params(self) -> dict[str, Any]:
         """The query parameters for `conditions`."""
-        names = ("since", "until", "actor", "verb", "outcome", "item", "batch", "request", "entry")
+        names = ("since", "until", "actor", "verb", "outcome", "item", "batch", "request", "entry", "job_type")
         return {name: getattr(self, name) for name in names}
 
 
@@ -164,6 +174,8 @@ class Entry:
     item_in_sight: bool
     is_withheld: bool = False  # its note is also about a tenant whose log the user may not read
     exported: Sequence[str] = ()  # for an export of ids, the full digests of its first 100 items
+    job_type: str | None = None  # no seal covers it
+    rests_on: int | None = None  # the entry of the verdict or reconcile that was valid when this action was applied
     kind: str | None = None  # the code of its kind of exception; None for a routine entry
     database: str = field(default_factory=shards.shown_name)
 
@@ -183,6 +195,29 @@ class Entry:
     def item_short(self) -> str:
         """The short digest of the work item that this audit entry is about, for display. '' if there is none."""
         return show(bytes(self.op_digest)) if self.op_digest else ""
+
+    @property
+    def requested_by(self) -> int | None:
+        """The user who wanted this, or None if the entry does not tell.
+
+        `actor` is whoever sent the last form: the approver of a request, but for a batch's item the batch's own user.
+        """
+        if self.second_person is not None:
+            return self.actor if self._is_of_batch_item else self.second_person
+        return self.actor if self.outcome == "applied" else None
+
+    @property
+    def approved_by(self) -> int | None:
+        """The second approver who agreed, or None."""
+        if self.second_person is None or self.verb in _NO_APPROVALS:
+            return None
+        if self._is_of_batch_item:
+            return self.second_person
+        return self.actor if self.outcome == "applied" else None
+
+    @property
+    def _is_of_batch_item(self) -> bool:
+        return self.batch is not None and self.op_digest is not None
 
     @property
     def is_erased(self) -> bool:

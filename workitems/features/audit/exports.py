@@ -49,6 +49,12 @@ _COLUMNS: dict[str, Callable[[Entry, Names], Any]] = {
     "tenant_shown": lambda e, _: as_text(e.tenant) if e.tenant_digest else None,
     "fence_before_shown": lambda e, _: fence_cell(e.fence_before),
     "fence_after_shown": lambda e, _: fence_cell(e.fence_after),
+    "job_type": lambda e, _: e.job_type,
+    "requested_by": lambda e, _: e.requested_by,
+    "requested_by_name": lambda e, names: names.get(e.requested_by or 0),
+    "approved_by": lambda e, _: e.approved_by,
+    "approved_by_name": lambda e, names: names.get(e.approved_by or 0),
+    "rests_on": lambda e, _: e.rests_on,
 }
 HEADINGS = tuple(_COLUMNS)
 

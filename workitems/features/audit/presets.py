@@ -19,7 +19,9 @@ _PRESETS = (
         code="approvals",
         label="Second approvals",
         meaning="Decisions that needed two people, and the requests for them",
-        condition=f"(e.second_person IS NOT NULL OR {_any_of('request', 'agree', 'decline', 'agree_to_batch')})",
+        condition="(e.second_person IS NOT NULL OR {})".format(
+            _any_of("request", "agree", "decline", "agree_to_batch", "rule_request")
+        ),
     ),
     Kind(
         code="data",
@@ -36,7 +38,7 @@ _PRESETS = (
         meaning="Changes to job types and keys",
         condition=_any_of(
             *("job_type_put", "job_type_retire", "job_type_remove", "hold", "release_hold", "cut_over", "switch_back"),
-            *("rotate_key", "retire_key", "attach"),
+            *("rotate_key", "retire_key", "attach", "rule_request", "rule_decline", "rule_loosen", "rule_tighten"),
         ),
     ),
 )

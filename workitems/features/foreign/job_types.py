@@ -63,6 +63,11 @@ class Declared:
     table: Table = field(repr=False, compare=False)
 
     @property
+    def sets_rule(self) -> bool:
+        """True if the file says how many people decide, so that no approval rule applies."""
+        return "target" in self.table or "second_person" in self.table
+
+    @property
     def summary(self) -> str:
         """A one-line description of this job type, printed when the TOML file that declares it is validated."""
         starts = [f"{key.removesuffix('_prefix')} {self.row[key]}…" for key in _PREFIXES if self.row[key]]
@@ -173,8 +178,16 @@ def declare(job_types: Sequence[Declared], *, using: str = "owner") -> list[str]
         for job in job_types:
             if (job.name,) in of_code:
                 job.table.refuse("", "has the name of a job type in Python code. Choose another name.")
-        rows = json.dumps([{"recent_sign_in_seconds": None, **job.row} for job in job_types])
-        return list(fetch_value("SELECT fencewatch.declare_job_types(%s::jsonb)", [rows], using=using))
+        rows = [
+            {"recent_sign_in_seconds": None, "file_sets_rule": job.sets_rule or None, **job.row} for job in job_types
+        ]
+        return list(fetch_value("SELECT fencewatch.declare_job_types(%s::jsonb)", [json.dumps(rows)], using=using))
+
+
+def has_stored_rules(job_types: Sequence[Declared], *, using: str = "reconciler") -> bool:
+    """Return whether the database knows for which job types the file overrides the approval rule."""
+    query = "SELECT t.name FROM fencewatch.job_type t WHERE t.operation_prefix IS NOT NULL AND t.file_sets_rule"
+    return {name for (name,) in fetch_all(query, using=using)} == {job.name for job in job_types if job.sets_rule}
 
 
 def fingerprints(*, using: str = "reconciler") -> dict[str, str]:

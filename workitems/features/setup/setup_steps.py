@@ -25,7 +25,7 @@ from fencewatch.workitems.features.retention.rules import name_owner
 
 ATTACHED = "FENCEWATCH_ATTACHED_DATABASE_URL"
 NOT_FOR_GIT = {environment_file.NAME: "it holds passwords", "fencewatch.mark": "it is this machine's"}
-TWO_PEOPLE = "Run again and Approve mostly need two users: run this command with one more --user NAME, now or later."
+TWO_PEOPLE = "Running a job again needs two people until you choose otherwise, on the overview or under Job types."
 ALL_ROLES = ("operator", "approver", "auditor")
 _HAS_MEMBER = """
 SELECT EXISTS (SELECT FROM fencewatch.membership m JOIN fencewatch.auth_user u ON u.id = m.user_id

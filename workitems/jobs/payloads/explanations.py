@@ -10,7 +10,7 @@ from fencewatch.workitems.text.error_kinds import NO_CODE
 JSON_TYPES = ("object", "array", "string", "number", "integer", "boolean", "null")
 
 _REASONS: dict[str, str] = {
-    QuarantineReason.HASH_MISMATCH: "Payload differs from the approved one",
+    QuarantineReason.HASH_MISMATCH: "Payload differs from the enqueued one",
     QuarantineReason.UNPARSEABLE: "Payload cannot be read",
     QuarantineReason.UNKNOWN_VERSION: "Unsupported version",
     QuarantineReason.UNKNOWN_JOB_TYPE: "Unknown job type",

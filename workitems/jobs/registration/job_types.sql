@@ -65,7 +65,7 @@ BEGIN
             hold_twins_seconds, publish_outcomes, runbook, key_window_seconds, key_scope, key_mismatch, key_source,
             key_verified_on, key_verified_by, key_expires_on, schemas, fingerprint, moved_at, drops_repeats,
             declared_at, operation_prefix, payload_ref_prefix, reads_payloads, module, renamed_to, retired_at,
-            recent_sign_in_seconds, limits, priority, schedule, redrive_failed)
+            recent_sign_in_seconds, limits, priority, schedule, redrive_failed, file_sets_rule)
          = (excluded.target, excluded.side_effect, excluded.owner, excluded.producer_team, excluded.system_owner,
             excluded.system, excluded.lease_seconds, excluded.progress_seconds, excluded.max_attempts,
             excluded.attempts_ceiling, excluded.auto_redrives, excluded.backoff_seconds, excluded.answer_valid_seconds,
@@ -77,7 +77,7 @@ BEGIN
             excluded.schemas, excluded.fingerprint, excluded.moved_at, excluded.drops_repeats, excluded.declared_at,
             excluded.operation_prefix, excluded.payload_ref_prefix, excluded.reads_payloads, excluded.module,
             excluded.renamed_to, excluded.retired_at, excluded.recent_sign_in_seconds, excluded.limits,
-            excluded.priority, excluded.schedule, excluded.redrive_failed)
+            excluded.priority, excluded.schedule, excluded.redrive_failed, excluded.file_sets_rule)
      WHERE to_jsonb(t) - left_alone <> to_jsonb(excluded) - left_alone;
     RETURN FOUND;
 END $$;
@@ -172,14 +172,15 @@ DECLARE
     former fencewatch.job_type;
 BEGIN
     PERFORM pg_advisory_xact_lock(hashtextextended('fencewatch.declare_job_types', 0));
-    -- recent_sign_in_seconds has no default, so that a keeper of an earlier release, which never sends it, keeps it.
+    -- recent_sign_in_seconds and file_sets_rule have no default, so that a keeper of an earlier release, which never
+    -- sends them, keeps them.
     FOR one IN SELECT defaults || (SELECT jsonb_object_agg(k, v) FROM jsonb_each(d) e (k, v)
-                                    WHERE v <> 'null' OR k = 'recent_sign_in_seconds')
+                                    WHERE v <> 'null' OR k IN ('recent_sign_in_seconds', 'file_sets_rule'))
                  FROM jsonb_array_elements(definitions) d
                 UNION ALL
                SELECT fencewatch.undeclared_type(t.name)
                       || jsonb_build_object('owner', t.owner, 'producer_team', t.producer_team,
-                                            'system_owner', t.system_owner)
+                                            'system_owner', t.system_owner, 'file_sets_rule', NULL)
                  FROM fencewatch.job_type t
                 WHERE t.declared_at IS NOT NULL
                   AND NOT definitions @> jsonb_build_array(jsonb_build_object('name', t.name)) LOOP
@@ -188,10 +189,17 @@ BEGIN
             RAISE EXCEPTION 'the job type % exists already, and is not from a file: choose another name', former.name
                 USING ERRCODE = 'FW002';
         END IF;
-        CONTINUE WHEN former.fingerprint = one ->> 'fingerprint'
+        IF (former.fingerprint = one ->> 'fingerprint'
             AND (longest IS NULL OR former.progress_seconds = (one ->> 'progress_seconds')::numeric)
-            AND coalesce(one -> 'recent_sign_in_seconds' = to_jsonb(former) -> 'recent_sign_in_seconds', true);
-        PERFORM fencewatch.put_foreign_type(one);
+            AND coalesce(one -> 'recent_sign_in_seconds' = to_jsonb(former) -> 'recent_sign_in_seconds', true))
+           IS NOT TRUE THEN
+            PERFORM fencewatch.put_foreign_type(one);
+        ELSIF one -> 'file_sets_rule' <> to_jsonb(former) -> 'file_sets_rule' THEN   -- its lookups stay valid
+            PERFORM fencewatch.put_job_type(jsonb_build_object('name', former.name,
+                                                               'file_sets_rule', one -> 'file_sets_rule'));
+        ELSE
+            CONTINUE;
+        END IF;
         changed := changed || (one ->> 'name');
     END LOOP;
     RETURN changed;

@@ -144,6 +144,15 @@ class Command(PlainCommand):
                     " --declare` where FENCEWATCH_OWNER_DATABASE_URL is set."
                 )
             self._declare(declared)
+        elif not job_types.has_stored_rules(declared):  # no fingerprint tells a written default from an absent one
+            if "owner" in connections.settings:
+                self._declare(declared)
+            else:
+                self.stderr.write(
+                    f"Warning: the database does not know which job types have a target or second_person in {file}, so"
+                    " their pages may offer an approval rule. Run `fencewatch keeper --job-types FILE --declare` where"
+                    " FENCEWATCH_OWNER_DATABASE_URL is set."
+                )
         give_up_owner()
         if assigned := runner.assign():
             self.stdout.write(f"Rows that got another job type: {assigned:,}.")

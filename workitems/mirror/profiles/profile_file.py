@@ -6,7 +6,7 @@ from typing import Any
 
 from fencewatch.workitems.mirror.table import sql_text
 from fencewatch.workitems.mirror.table.connection import CannotWatch
-from fencewatch.workitems.mirror.table.profile import LATE_WRITES, READ, WRITE, Library, Mistake, Profile
+from fencewatch.workitems.mirror.table.profile import LATE_WRITES, READ, RUN_NOW, WRITE, Library, Mistake, Profile
 from fencewatch.workitems.text import toml
 from fencewatch.workitems.text.files import BadText, read_path
 from fencewatch.workitems.text.spelling import suggest
@@ -14,7 +14,7 @@ from fencewatch.workitems.text.spelling import suggest
 LIMIT_BYTES = 64 * 1024
 _BUILT_IN = Path(__file__).with_name("libraries")
 _TOP = ("extends", "table", "key", "late_writes", "read", "write")
-_SECTIONS: Mapping[str, Collection[str]] = {"read": READ, "write": WRITE}
+_SECTIONS: Mapping[str, Collection[str]] = {"read": READ, "write": (*WRITE, RUN_NOW)}
 _REQUIRED = {
     "state": "It gives each row's state, such as CASE status WHEN 'todo' THEN 'queued' … END",
     "claimable": "It is the WHERE of your workers' claim",
@@ -99,7 +99,12 @@ def _parse(source: str) -> dict[str, Any]:
 
 
 def _over(values: Mapping[str, Any], base: Mapping[str, Any]) -> dict[str, Any]:
-    """Return `base` with the keys of `values`. An empty string removes a key of a section."""
+    """Return `base` with the keys of `values`. An empty string removes a key of a section.
+
+    A file with its own `requeue` inherits no `run_now`, for whose columns its role may lack the privilege.
+    """
+    if isinstance(values.get("write"), dict) and "requeue" in values["write"]:
+        values = {**values, "write": {RUN_NOW: "", **values["write"]}}
     merged = {**base, **values}
     for name in _SECTIONS:
         if isinstance(values.get(name), dict):

@@ -278,8 +278,9 @@ LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
                n.row_state = 'dead' AND a.quiet_before_xid IS NOT NULL
                AND ((n.xid - a.quiet_before_xid) & 4294967295 < 2147483648) IS NOT TRUE AS is_quiet,
                -- A profile's updated_at may be the row's creation time. A row that the last scan did not list has only
-               -- just run, so its settle time starts now.
-               greatest(n.lease_expires_at, CASE WHEN n.facts IS NOT NULL AND a.is_complete THEN read_at END)
+               -- just run, so its settle time starts now. So may a retrying one that the first scan finds.
+               greatest(n.lease_expires_at,
+                        CASE WHEN n.facts IS NOT NULL AND (a.is_complete OR n.is_retrying) THEN read_at END)
                AS lease_until
           -- The planner expects one row, and would nest loops for any join that it can make an inner one.
           FROM item i FULL JOIN new_row n ON (n.tenant_id, n.item_operation) = (i.tenant_id, i.operation_id)
@@ -454,9 +455,12 @@ BEGIN
     END IF;
     IF m.is_kept THEN
         INSERT INTO fencewatch.work_event (item_id, tenant_digest, verb, state_before, state_after, fence, attempts,
-                                           worker, outcome_code, job_type, part)
+                                           worker, outcome_code, job_type, part, detail)
         VALUES (item.item_id, item.tenant_digest, 'seen', was.state, item.state, item.fence, item.attempts,
-                item.lease_owner, item.outcome_code, item.job_type, fencewatch.open_part());
+                item.lease_owner, item.outcome_code, item.job_type, fencewatch.open_part(),
+                CASE WHEN item.payload_hash <> was.payload_hash AND was.outcome_code IS DISTINCT FROM 'unreadable'
+                          OR r.facts -> 'payload' <> m.facts -> 'payload'
+                     THEN '{"payload_changed": true}'::jsonb END);
     END IF;
     PERFORM fencewatch.void_for_row(item);
     -- It may have run again, or be about to. A reconcile counts for an unknown item, and a claimed one will change.

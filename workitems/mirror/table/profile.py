@@ -11,6 +11,7 @@ from fencewatch.workitems.states import WORKER_LOST, State
 
 CONDITION = "a condition"
 WRITE = ("park", "requeue", "succeed")
+RUN_NOW = "run_now"  # a further SET list. It only hastens what the queue would do, so it has no `why_not`
 WHY_NOT = {name: f"why_not_{name}" for name in WRITE}
 """For each SET list, the key of `[read]` that gives the reason why it is unsafe for a row."""
 READ = {

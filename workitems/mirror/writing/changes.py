@@ -5,7 +5,7 @@ from typing import Any
 
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.mirror.table.mapping import LIST_FOR, RAISE_FENCE
-from fencewatch.workitems.mirror.table.profile import PARKED
+from fencewatch.workitems.mirror.table.profile import PARKED, RUN_NOW
 from fencewatch.workitems.mirror.table.rows import Row
 from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.states import State
@@ -35,7 +35,9 @@ def lists_for(table: Table, row: Row, item: Mapping[str, Any]) -> dict[str, str]
         return {name: ", ".join((write[name], *_copied(table, row, item).values()))}
     if (row.state, state) == (State.CLAIMED, State.QUEUED) and table.profile.late_writes != "rejected":
         raise TableRefused('its job type has the target "same transaction", but the profile accepts late writes')
-    if state == State.QUEUED:  # only `park` stops an old worker
+    if state == State.QUEUED == item["state_before"]:
+        names = [RUN_NOW]
+    elif state == State.QUEUED:  # only `park` stops an old worker
         names = ["park", "requeue"] if row.state == State.CLAIMED else ["requeue"]
     elif state == State.SUCCEEDED and "succeed" in write and "succeed" not in row.why_not:
         names = ["succeed"]
@@ -57,8 +59,11 @@ def check(table: Table, name: str, before: Row, after: Row, item: Mapping[str, A
             raise TableRefused(UNDONE)
     if changed := [one for one in _KEPT if getattr(after, one) != getattr(before, one)]:
         raise TableRefused(f"write.{name} or a trigger changes the row's {changed[0]}", because="identity_changed")
+    if name == RUN_NOW and (after.attempts, after.max_attempts) != (before.attempts, before.max_attempts):
+        raise TableRefused(f"write.{name} or a trigger changes the row's attempts", because="attempts_changed")
     states = {
         "requeue": [State.QUEUED],
+        RUN_NOW: [State.QUEUED],
         "park": PARKED,
         "succeed": [State.SUCCEEDED, State.QUEUED, *PARKED],  # a recurring row waits for its next time
     }
@@ -67,7 +72,7 @@ def check(table: Table, name: str, before: Row, after: Row, item: Mapping[str, A
     if after.state not in states[name]:
         cause = f"after write.{name}, read.state is {after.state or 'not understood'}"
         raise TableRefused(cause, because="state_not_reached")
-    if after.is_claimable != (name == "requeue"):
+    if after.is_claimable != (name in ("requeue", RUN_NOW)):
         cause = f"after write.{name}, read.claimable is {str(after.is_claimable).lower()}"
         raise TableRefused(cause, because="still_claimable" if after.is_claimable else "not_claimable")
 

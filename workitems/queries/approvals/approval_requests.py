@@ -16,7 +16,10 @@ from fencewatch.workitems.queries.common.reading import database_clock, last_val
 from fencewatch.workitems.queries.common.scope import Scope
 
 SHOWN = 200
-_TO_DECIDE = "SELECT fencewatch.requests_to_decide() + fencewatch.batches_to_decide() + fencewatch.erasures_to_decide()"
+_TO_DECIDE = (
+    "SELECT fencewatch.requests_to_decide() + fencewatch.batches_to_decide() + fencewatch.erasures_to_decide()"
+    " + (SELECT count(*) FROM fencewatch.rule_requests() r WHERE r.refusal IS NULL)"
+)
 OF_ITEM = 10
 LATELY = datetime.timedelta(days=7)
 _UNCHANGED = Func(F("request_id"), function="fencewatch.is_as_asked", output_field=BooleanField())

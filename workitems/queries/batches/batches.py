@@ -9,10 +9,11 @@ from django.contrib.postgres.aggregates import ArrayAgg
 from django.db.models import Count, Min, Q
 
 from fencewatch.workitems.conf.databases import DASHBOARD
-from fencewatch.workitems.db.statements import fetch_value
+from fencewatch.workitems.db.statements import fetch_all, fetch_value
 from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, BatchItem, JobType, Tenant
-from fencewatch.workitems.queries.common.job_facts import facts_of, registered_types
+from fencewatch.workitems.queries.common.cautions import CHANGED, STANDS_IN
+from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.common.reading import database_clock, select, stamp_of
 from fencewatch.workitems.states import TAKEN_BY_QUEUE
 
@@ -29,6 +30,10 @@ _CAUTIONS = {
     ("redrive", "failed_terminal"): "It includes failed items. Make sure that no producer has enqueued a substitute.",
     ("abandon", "failed_terminal"): "It includes failed items. Once cancelled, they can never run again.",
     ("abandon", "claimed"): "It includes claimed items. Those that may have acted become unknown.",
+}
+_OF_NOTES = {
+    "payload_changed": f"The payload of at least one item {CHANGED}",
+    "may_stand_in": f"For at least one item, the lookup has given no answer that it did not happen. {STANDS_IN}",
 }
 _AHEAD = ("waiting", "asking")
 _NOT_DONE = ("waiting", "changed", "refused", "failed")
@@ -163,7 +168,9 @@ def progress(batch_id: UUID) -> Progress | None:
     )
     names = {name for _, _, found, _ in expected for name in found}
     types = registered_types(names) if names else {}
-    cautions = {facts_of(name, row).caution(batch.verb) for name, row in types.items()}
+    is_alive = may_have_live_worker(batch)
+    cautions = {facts_of(name, row).caution(batch.verb, may_be_alive=is_alive) for name, row in types.items()}
+    cautions |= {_OF_NOTES.get(note, "") for note in batch.notes or ()}
     for forecast, _, _, states in expected:
         cautions |= {_CAUTIONS.get((batch.verb, state), "") for state in states if forecast in ELIGIBLE}
     at = database_clock()
@@ -189,6 +196,24 @@ def progress(batch_id: UUID) -> Progress | None:
         cautions=tuple(sorted(cautions - {""})),
         became=tuple(sorted(parts, key=lambda part: KINDS.index(part.key))),
     )
+
+
+def may_have_live_worker(batch: Batch) -> bool:
+    """Return whether a worker that had one of the batch's items may still run."""
+    return batch.notes is None or "live_worker" in batch.notes
+
+
+def follow_ups_of(batch: Batch) -> dict[str, bool]:
+    """Return the second actions that the user may add to their batch, each with whether it needs a second approver."""
+    sql = "SELECT verb, takes_two FROM fencewatch.follow_ups_of(%s) WHERE because IS NULL"
+    return dict(fetch_all(sql, [batch.batch_id], using=DASHBOARD))
+
+
+def lacking_approver(batch: Batch, verb: str) -> list[JobFacts]:
+    """Return the job types of the user's own batch for which nobody could agree to the action `verb`."""
+    rows = fetch_all("SELECT * FROM fencewatch.lacking_approver(%s, %s)", [batch.batch_id, verb], using=DASHBOARD)
+    types = registered_types(name for (name,) in rows) if rows else {}
+    return [facts_of(name, row) for name, row in types.items()]
 
 
 def kind_of(result: str) -> str:
@@ -242,10 +267,13 @@ def digests_left(batch_id: UUID, *, step: int) -> Iterator[list[bytes]]:
 
 
 def has_taken_items(batch: Batch) -> bool:
-    """Return whether one of the batch's items was ever taken from its worker, and a repeat may do harm."""
+    """Return whether one of the batch's items was taken from a worker that may still run, and a repeat may do harm."""
     statement = (
         "SELECT EXISTS (SELECT FROM fencewatch.batch_item i JOIN fencewatch.work_event e USING (item_id)"
         " WHERE i.batch_id = %s AND (e.verb = 'revoke' OR e.outcome_code = ANY (%s::text[]))"
-        " AND i.job_type NOT IN (SELECT j.name FROM fencewatch.job_type j WHERE j.target = 'E'))"
+        " AND i.job_type NOT IN (SELECT j.name FROM fencewatch.job_type j WHERE j.target = 'E' UNION ALL"
+        " SELECT r.key FROM jsonb_each_text(fencewatch.rules_in_force(NULL)) r WHERE r.value = 'harmless'))"
     )
-    return bool(fetch_value(statement, [batch.batch_id, list(TAKEN_BY_QUEUE)], using=DASHBOARD))
+    return may_have_live_worker(batch) and bool(
+        fetch_value(statement, [batch.batch_id, list(TAKEN_BY_QUEUE)], using=DASHBOARD)
+    )

@@ -17,7 +17,10 @@ _FOR_PERSON = {
     "not_permitted": ("Its user or token may no longer do this", "Cancel it, and try the other items again."),
 }
 CAUSES = _FOR_PERSON | {
-    "suspended": ("The database is suspended", "It goes on when the suspension ends."),
+    "suspended": (
+        "The database is suspended",
+        "The banner says how to end that. A restore pauses the batch, so then resume or cancel it.",
+    ),
     "read_only": ("The table takes no change", "Fix the cause that the banner names. The batch then goes on."),
     "no_keeper": ("No keeper runs it", "Start `fencewatch keeper` or a worker. If one runs, read its log."),
     "no_reconciler": ("No process takes the reconciles of {job_type}", _START_WORKER),

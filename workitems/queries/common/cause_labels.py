@@ -23,6 +23,7 @@ _CODES = {
     "returned_without_begin": "the job did not say whether it made the call",
     **dict.fromkeys(ENDED_BY_PERSON, "a person ended it, but it may have acted"),
 }
+_DECLINE = re.compile(r"declin|insufficient.?funds|expired.?card|card.?error|\b402\b", re.IGNORECASE)
 _NO_ERROR = "no error on record"
 _OF_WORKERS = {code: sentence[0].lower() + sentence[1:] for code, sentence in AWAY.items()}
 _FAILED = {
@@ -64,6 +65,11 @@ _KINDS = (
 def is_given_up(code: str | None) -> bool:
     """Return whether an outcome code is that of a mirrored dead letter."""
     return (code or "").partition(":")[0] == GAVE_UP
+
+
+def is_decline(code: str | None) -> bool:
+    """Return whether a dead letter's outcome code, or the kind of its error, says that the other system declined it."""
+    return is_given_up(code) and bool(_DECLINE.search(code or ""))
 
 
 def error_kind(state: str, shown_code: str | None) -> str | None:

@@ -1,6 +1,7 @@
 """Job type metadata for display: each type's configuration, current hold, duplicate risk and warnings."""
 
 import datetime
+import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -8,7 +9,7 @@ from django.utils.timezone import get_current_timezone
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
-from fencewatch.workitems.db.statements import fetch_all
+from fencewatch.workitems.db.statements import fetch_all, fetch_row
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries.common.limit_waits import Rule, rules_of
 from fencewatch.workitems.queries.common.reading import select
@@ -25,7 +26,10 @@ from fencewatch.workitems.states import (
 from fencewatch.workitems.text.zones import abbreviation, in_zone
 
 _NO_CEILING = 2**31 - 1  # stored for a file-declared job type that has no attempts ceiling
-_LACKS_LEASE = "SELECT 1 FROM fencewatch.attachment WHERE names #> '{library,has_lease}' = 'false'"
+_OF_FOREIGN = """
+SELECT EXISTS (SELECT FROM fencewatch.attachment WHERE names #> '{library,has_lease}' = 'false'),
+       fencewatch.rules_in_force(%s::text[])::text"""
+TWO, ONE, HARMLESS = "two", "one", "harmless"  # the approval rules
 FROZEN = "A worker that held it may only be frozen. If it wakes, nothing stops its call."
 _UNREAD = (
     "Fencewatch has not checked the payload. Reveal it, or look at it where your producer keeps it and compare its hash"
@@ -35,9 +39,9 @@ _MAY_BE_ALIVE = (
     "A worker that lost its claim may still be alive, and nothing stops its call. Stop it first, then check the other"
     " system."
 )
-_KEY_OF_ANY_AGE = (
-    "The table does not say when it was first sent, so the provider may have forgotten its key. A worker that held it may"
-    " only be frozen: make sure that its process had ended before the other system was asked."
+_KEY_OF_ANY_AGE = "The table does not say when it was first sent, so the provider may have forgotten its key."
+_END_IT_FIRST = (
+    "A worker that held it may only be frozen: make sure that its process had ended before the other system was asked."
 )
 _EARLIER = (
     "It may have acted before it was quarantined. Look it up in the other system first. If it happened, reject it: it"
@@ -96,6 +100,7 @@ class JobFacts:
     renamed_to: str | None = None  # the job type that lists this one among its former names
     retired_at: datetime.datetime | None = None
     limits: Sequence[Rule] = ()
+    approval_rule: str = ""  # `two`, `one` or `harmless`; empty if its code or its file decides instead
     priority: int | None = None  # of items whose producer names none
 
     @property
@@ -127,6 +132,8 @@ class JobFacts:
     @property
     def effect_words(self) -> str:
         """The side effect for display. A file that names none gets `irreversible`, so there it may be an assumption."""
+        if self.approval_rule == HARMLESS:
+            return "a second run is harmless"
         if self.is_undeclared:
             return "Fencewatch assumes the worst"
         is_default = self.is_foreign and self.side_effect == SideEffect.IRREVERSIBLE
@@ -139,7 +146,7 @@ class JobFacts:
 
     @property
     def has_unread_payloads(self) -> bool:
-        """True if Fencewatch cannot read this job type's payloads, so approving one needs two users."""
+        """True if Fencewatch cannot read this job type's payloads, so an approval rests on people alone."""
         return self.is_foreign and not self.reads_payloads
 
     @property
@@ -149,33 +156,41 @@ class JobFacts:
 
     @property
     def is_safe_to_repeat(self) -> bool:
-        """True if a file declares that a repeat does no harm, so that a redrive needs no verdict."""
-        return self.declared_at is not None and self.target == Target.E
+        """True if a file or the approval rule says that a repeat does no harm, so that a redrive needs no verdict."""
+        return self.declared_at is not None and (self.target == Target.E or self.approval_rule == HARMLESS)
+
+    @property
+    def is_left_to_one(self) -> bool:
+        """True if the approval rule lets one person decide."""
+        return self.approval_rule in (ONE, HARMLESS)
 
     @property
     def may_act_late(self) -> bool:
         """True if a worker that lost its claim can still cause an effect that matters."""
-        return self.target not in (Target.A, Target.E) and not (self.target == Target.B and self.reconciles)
+        is_fenced = self.target == Target.A or (self.target == Target.B and self.reconciles)
+        return not (is_fenced or self.target == Target.E or self.is_safe_to_repeat)
 
     @property
     def can_repeat(self) -> bool:
         """True if nothing is known to deduplicate a repeated call to the target."""
         return self.target in (Target.D, Target.F) or self.drops_repeats is False
 
-    def caution(self, verb: str, *, claims: int = 2, begun: bool = True) -> str:
+    def caution(self, verb: str, *, claims: int = 2, begun: bool = True, may_be_alive: bool = True) -> str:
         """Return the warning to show before an action on an item of this job type, or an empty string.
 
-        `claims` is how often the item was claimed, and `begun` whether it may have acted. For a batch, leave the
-        defaults, which assume both.
+        `claims` is how often the item was claimed, `begun` whether it may have acted, and `may_be_alive` whether a
+        worker that had it may still run. The defaults assume all three.
         """
         if verb == "approve":
-            is_unsafe = self.is_foreign and self.target in (Target.C, Target.D) and begun
+            is_unsafe = self.is_foreign and self.target in (Target.C, Target.D) and begun and not self.is_safe_to_repeat
             return " ".join(
                 [_UNREAD] * self.has_unread_payloads
                 + [_EARLIER] * (is_unsafe and not (self.reconciles and (self.can_repeat or self.forgets_keys)))
             )
         if verb == "redrive" and begun and self.forgets_keys:
-            return _KEY_OF_ANY_AGE
+            return f"{_KEY_OF_ANY_AGE} {_END_IT_FIRST}" if may_be_alive else _KEY_OF_ANY_AGE
+        if self.is_safe_to_repeat or not may_be_alive:
+            return ""
         if not self.can_repeat or not (claims or (begun and is_mirror())):  # a row may count only retries
             return ""
         if not self.is_foreign:
@@ -204,10 +219,12 @@ class JobFacts:
         """A sentence that says what, if anything, prevents a duplicate effect for this job type."""
         if not self.registered:
             return "Not known: no job type of this name is registered"
+        if self.approval_rule == HARMLESS:
+            return "It may run more than once, which does no harm, as its approval rule says"
         if self.is_undeclared:
-            return "Not declared. Assume that a worker may send it again after a lost lease"
+            return "Not declared. Assume that a second run sends it again"
         if self.target == Target.D and self.foreign_claims:
-            return "A worker may send it again after a lost lease"
+            return "A second run may send it again"
         if self.drops_repeats is False:
             return "The provider is not known to deduplicate. A retry may send it again"
         if self.is_safe_to_repeat:
@@ -260,9 +277,10 @@ def facts_of(name: str, registered: JobType | None) -> JobFacts:
     taken = {
         field: getattr(registered, field)
         for field in JobFacts.__dataclass_fields__
-        if field not in {"registered", "target_name", "is_held_for_tenant", "has_lease"}
+        if field not in {"registered", "target_name", "is_held_for_tenant", "has_lease", "approval_rule"}
     }
     taken["has_lease"] = vars(registered).get("has_lease", True)
+    taken["approval_rule"] = vars(registered).get("approval_rule", "")
     taken["limits"] = rules_of(registered.limits)
     taken["answer_valid_seconds"] = registered.answers_last_seconds
     if name == LEGACY or registered.attempts_ceiling == _NO_CEILING:
@@ -278,12 +296,14 @@ def registered_types(names: Iterable[str] | None = None) -> dict[str, JobType]:
 
 
 def stored_types(names: Iterable[str] | None) -> dict[str, JobType]:
-    """Return these job types (or all) by name, with what `facts_of` needs to know of an attached table."""
+    """Return these job types (or all) by name, with what `facts_of` needs to know of the team's own workers."""
     which = "true" if names is None else "i.name = ANY (%(names)s::text[])"
     found = select(JobType, f"WHERE {which} ORDER BY i.name", {"names": list(names or ())})
-    if found and is_mirror() and fetch_all(_LACKS_LEASE, using=DASHBOARD):
-        for row in found:
-            vars(row)["has_lease"] = False
+    if foreign := [row for row in found if row.declared_at or row.name == LEGACY]:
+        lacks_lease, as_json = fetch_row(_OF_FOREIGN, [[row.name for row in foreign]], using=DASHBOARD)
+        rules = json.loads(as_json)
+        for row in foreign:
+            vars(row).update(has_lease=not lacks_lease, approval_rule=rules.get(row.name, ""))
     return {row.name: row for row in found}
 
 

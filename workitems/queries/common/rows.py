@@ -10,7 +10,7 @@ from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.jobs.classification.advice import classify_for
 from fencewatch.workitems.protocol.lease import FOREIGN
 from fencewatch.workitems.queries.common import situations
-from fencewatch.workitems.queries.common.cause_labels import is_given_up, went_wrong
+from fencewatch.workitems.queries.common.cause_labels import is_decline, is_given_up, went_wrong
 from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of
 from fencewatch.workitems.queries.common.situations import duration_in_words as duration_in_words
 from fencewatch.workitems.queries.common.stored import stored_items
@@ -131,6 +131,11 @@ class Row:
         """True if requeueing this item could repeat its effect, as the target is not known to deduplicate calls."""
         is_forgotten = self.has_own_key or (self.facts.forgets_keys and self.foreign_claimed)
         return self.facts.target == Target.D or self.facts.drops_repeats is False or is_forgotten
+
+    @property
+    def was_declined(self) -> bool:
+        """True if its queue has given up on it after an error that says no, which another run would meet again."""
+        return self.state is State.UNKNOWN and is_decline(self.stored.fault or self.outcome_code)
 
     @property
     def duplicate_risk(self) -> str:

@@ -20,7 +20,13 @@ from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.current_database import shown_name
 from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.jobs.classification.advice import classify_for
-from fencewatch.workitems.queries.common.cause_labels import ENDED_BY_PERSON, error_kind, is_given_up, went_wrong
+from fencewatch.workitems.queries.common.cause_labels import (
+    ENDED_BY_PERSON,
+    error_kind,
+    is_decline,
+    is_given_up,
+    went_wrong,
+)
 from fencewatch.workitems.queries.common.job_facts import JobFacts, facts_of, registered_types
 from fencewatch.workitems.queries.common.reading import Parts
 from fencewatch.workitems.queries.common.rows import AFTER_PAUSE
@@ -87,7 +93,9 @@ class Cause:
         match self.state:
             case State.UNKNOWN:
                 is_wanted = self.facts.is_safe_to_repeat and self.because not in ENDED_BY_PERSON
-                return "redrive" if self.facts.reconciles or is_wanted else "verdict"
+                if not (self.facts.reconciles or is_wanted):
+                    return "verdict"
+                return "abandon" if is_decline(self.fault or self.because) else "redrive"
             case State.QUARANTINED:
                 return "approve"
             case "stalled":

@@ -75,6 +75,8 @@ SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_com
        coalesce(names -> 'columns' ->> 'job_type', '') <> '', names ? 'key', coalesce(names ->> 'late_writes', ''),
        ARRAY(SELECT jsonb_object_keys(names -> 'write')), doubts, database_name, interval_seconds,
        names -> 'columns' ? 'due_at', has_more_job_types IS TRUE,
+       names ? 'library' AND NOT names -> 'columns' ? 'invalid_payload' AND names #>> '{columns,state}' !~ 'quarantined',
+       names ? 'library' AND names -> 'columns' ? 'job_type' AND has_more_job_types IS NOT TRUE,
        (SELECT ARRAY[code, detail, process] FROM fencewatch.access_fault()),
        (SELECT json_object_agg(kind, items ORDER BY kind)::text FROM fencewatch.alarm_counts())
   FROM fencewatch.attachment
@@ -149,6 +151,8 @@ class Status:
     interval_seconds: int  # between two scans
     has_due_times: bool  # the profile says when a queued row is due
     has_more_job_types: bool  # the table has named more job types than the mirror takes
+    lacks_quarantine: bool  # a library's profile reads no row as quarantined
+    lacks_untyped_jobs: bool  # a library's profile gives each row a job type
     access_fault: Fault | None  # why actions fail, although they should work
     alarms: Mapping[str, int]  # the open ones, by kind
     counts: Sequence[Count]

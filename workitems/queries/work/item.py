@@ -4,7 +4,7 @@ import datetime
 import functools
 import itertools
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
@@ -14,6 +14,7 @@ from fencewatch.workitems.identifiers import full, show
 from fencewatch.workitems.models import Batch, WorkItem
 from fencewatch.workitems.queries.approvals.approval_requests import Request, requests_of
 from fencewatch.workitems.queries.batches.batches import waiting_batch
+from fencewatch.workitems.queries.common.cautions import Cautions, cautions_about
 from fencewatch.workitems.queries.common.payload_checks import CheckRun, newest_check, waits_for_producer
 from fencewatch.workitems.queries.common.reading import in_parts, items_clock, stamp_of
 from fencewatch.workitems.queries.common.rows import Row, rows_of
@@ -77,6 +78,7 @@ class Item(Row):
     contradiction: Event | None  # the newest report on which a webhook and the provider's other answers disagree
     late_outcome: Event | None  # a worker's late report, if it is relevant to the current state
     earlier_workers: tuple[EarlierWorker, ...] = ()  # workers that may still act on an unknown item
+    cautions: Cautions = field(default_factory=Cautions)
     step: Step | None = None  # None if it needs nothing
     double: DoubleEffect | None = None
     runs: tuple[Run, ...] = ()  # newest first
@@ -185,6 +187,8 @@ class Item(Row):
             self.earlier_workers,
             self.step,
             self.shares_identity,
+            self.cautions,
+            self.facts.approval_rule,
         )
         what = (self.digest, self.state, newest, self.effect_at, self.outcome_code, self.replaced_by, self.revision)
         step = 5 if self._changes_with_time else 60
@@ -358,6 +362,7 @@ def _details(row: Row, silent: Sequence[str], *, is_rejected: bool, at: datetime
         "reference_short": show(reference, prefix="ref") if reference else "",
         "provider_references": at_provider,
         "step": next_steps([row]).get(row.digest),
+        "cautions": cautions_about([row.digest]).get(row.digest, Cautions()),
         "runs": runs_of(found, at=at),
         "next_ask": None if due_at is None else NextReconcile(due_at=due_at, number=number, at_most=at_most),
         "payload_check": newest_check(found, at=at) if is_rejected or waits_for_producer(found) else None,

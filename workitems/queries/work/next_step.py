@@ -52,6 +52,8 @@ _WAIT_FOR = {
     "read_only": "write_access",
 }
 _MATTERS = "SELECT * FROM fencewatch.open_matters(%b::bytea[])"
+_BEFORE_SETTLING = ("settle_time", "reconcile")
+_AWAITING_EXIT = "SELECT * FROM fencewatch.awaiting_exit(%b::bytea[])"
 _ALARM = "SELECT kind FROM fencewatch.alarms(NULL, NULL, 'infinity', 1, %s)"
 _REFUSALS = "SELECT * FROM fencewatch.first_refusals(%b::bytea[], %s::text[])"
 
@@ -115,7 +117,14 @@ def next_steps(rows: Sequence[Row]) -> Mapping[bytes, Step]:
             step = _first_allowed(row, step, because, matters.get(row.digest, _NO_MATTERS))
         if step:
             steps[row.digest] = step
-    return steps
+    return steps | _exits(rows, steps) if can.act and not can.run_jobs else steps
+
+
+def _exits(rows: Sequence[Row], steps: Mapping[bytes, Step]) -> dict[bytes, Step]:
+    """Return a better step for the items whose settle time would begin only at the end of a worker's lease."""
+    idle = {row.digest: row for row in rows if row.digest in steps and steps[row.digest].code in _BEFORE_SETTLING}
+    found = fetch_all(_AWAITING_EXIT, [list(idle)], using=DASHBOARD) if idle else []
+    return {bytes(digest): Step(code="confirm_exit", owner=idle[bytes(digest)].next_owner) for (digest,) in found}
 
 
 def _refusals(wanted: Mapping[bytes, Sequence[str]]) -> Mapping[bytes, list[str]]:
@@ -181,7 +190,8 @@ def _for_payload(row: Row, check: CheckRun | None) -> str | Sequence[str]:
 def _for_unknown(row: Row, matters: _Matters) -> str | Sequence[str]:
     asks = ["reconcile"] * row.facts.reconciles
     if row.stored.is_denied or row.facts.is_safe_to_repeat:
-        return ["redrive", "abandon", *asks, "verdict"]
+        ends = ["abandon", "redrive"] if row.was_declined else ["redrive", "abandon"]
+        return [*ends, *asks, "verdict"]
     if matters.is_too_early:
         return "settle_time" if _is_settling(row, matters) else [*asks, "verdict"]
     # Fencewatch's own tries fail during an outage, and asking again is the safe way out of one.

@@ -18,6 +18,7 @@ from fencewatch.workitems.features.alerting.notifications.lines import (
     ContradictionLine,
     Line,
     ProblemLine,
+    RuleLine,
 )
 from fencewatch.workitems.features.alerting.notifications.origin import Origin
 from fencewatch.workitems.features.alerting.notifications.pagers import own_key, pager_of
@@ -152,7 +153,11 @@ def _severity(lines: Sequence[AnyLine]) -> NotifyType:
     unsolved = [line for line in lines if not _is_solved(line)]
     if not unsolved:
         return NotifyType.SUCCESS
-    return NotifyType.WARNING if all(isinstance(line, Line | BatchLine) for line in unsolved) else NotifyType.FAILURE
+    return (
+        NotifyType.WARNING
+        if all(isinstance(line, Line | BatchLine | RuleLine) for line in unsolved)
+        else NotifyType.FAILURE
+    )
 
 
 def _is_solved(line: AnyLine) -> bool:
@@ -161,7 +166,7 @@ def _is_solved(line: AnyLine) -> bool:
 
 def _is_event(line: AnyLine) -> bool:
     """Return True if the line ends only because time passes, which solves nothing."""
-    return isinstance(line, BatchLine | ContradictionLine) or line.key[1] == State.FAILED_TERMINAL.value
+    return isinstance(line, BatchLine | ContradictionLine | RuleLine) or line.key[1] == State.FAILED_TERMINAL.value
 
 
 def _together(lines: Sequence[AnyLine]) -> list[AnyLine | AttestationsLine]:

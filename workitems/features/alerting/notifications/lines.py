@@ -1,4 +1,4 @@
-"""The kinds of line in a notification: waiting work, health problems, duplicates, contradictions, alarms and batches.
+"""The kinds of line in a notification: waiting work, health problems, duplicates, alarms, batches, rules and more.
 
 A line has a `text` for the body, a `title` for the subject (except waiting work), and `link` and `runbook` URLs. The
 database identifies a line by its `key`, and compares its `facts` with those last sent to see whether it has changed.
@@ -16,6 +16,7 @@ from fencewatch.workitems.features.alerting.notifications.health import HealthPr
 from fencewatch.workitems.features.alerting.notifications.plain_text import plain_words, printable
 from fencewatch.workitems.features.alerting.runbooks import runbook_url, shard_site, site
 from fencewatch.workitems.identifiers import full, show
+from fencewatch.workitems.queries.approvals.approval_rules import RULES
 from fencewatch.workitems.queries.common.rows import duration_in_words
 from fencewatch.workitems.queries.common.scope import CAP
 from fencewatch.workitems.queries.work.double_effects import RUNBOOK, OpenDoubles
@@ -355,4 +356,49 @@ class AlarmLine:
         return f"{shard_site()}alarms/?kind={self.kind}" if shard_site() else ""
 
 
-type AnyLine = Line | ProblemLine | BatchLine | DoubleLine | ContradictionLine | AlarmLine
+@dataclass(frozen=True)
+class RuleLine:
+    """A notification line for an approval rule that was loosened in the last day, or for a request to loosen one."""
+
+    entry: int
+    job_type: str  # empty for the default
+    rule: str
+    is_request: bool
+    is_alone: bool
+    at: datetime
+    is_reminder: bool = False
+    runbook: str = ""
+
+    @property
+    def key(self) -> tuple[str, str]:
+        return f"approval rule {self.entry}", PROBLEM
+
+    @property
+    def facts(self) -> dict[str, Any]:
+        return {"job_type": self.key[0], "state": PROBLEM, "waiting": 1, "newest": self.at.isoformat()}
+
+    @property
+    def title(self) -> str:
+        of = f"the approval rule of {printable(self.job_type)}" if self.job_type else "the default approval rule"
+        return f"a request to loosen {of}" if self.is_request else f"{of} was loosened"
+
+    @property
+    def text(self) -> str:
+        if self.is_request:
+            after = "Next: a second approver must agree or decline."
+        else:
+            who = "One administrator decided alone" if self.is_alone else "A second approver agreed"
+            after = f"{who}. If that is wrong, any operator of all tenants can tighten it."
+        return (
+            f"{'Reminder: ' if self.is_reminder else ''}{self.title} at {self.at:%d %b %H:%M} UTC:"
+            f" {RULES[self.rule].lower()}. {after}"
+        )
+
+    @property
+    def link(self) -> str:
+        """The URL of the rule's page, or "" if FENCEWATCH_URL is not set."""
+        query = f"?{urlencode({'type': self.job_type})}" if self.job_type else ""
+        return f"{site()}job-types/{query}" if site() else ""
+
+
+type AnyLine = Line | ProblemLine | BatchLine | DoubleLine | ContradictionLine | AlarmLine | RuleLine

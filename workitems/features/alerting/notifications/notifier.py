@@ -31,6 +31,7 @@ from fencewatch.workitems.features.alerting.notifications.lines import (
     DoubleLine,
     Line,
     ProblemLine,
+    RuleLine,
 )
 from fencewatch.workitems.features.alerting.notifications.origin import read_origin
 from fencewatch.workitems.features.alerting.notifications.plain_text import plain_cause
@@ -71,6 +72,7 @@ def notify(channels: Sequence[Channel], *, using: str = "keeper", sending: Calla
             *lines,
             *(DoubleLine(doubles=one) for one in doubles),
             *disputed,
+            *(rule_changes(using=using) if has_trouble else ()),
             *(alarms(tenants, using=using) if has_trouble and is_mirror() else ()),
             *ended,
             *waiting_work(states, tenants),
@@ -141,6 +143,11 @@ def contradictions(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> l
         ContradictionLine(job_type=name, items=items, newest_at=at, newest=tuple(map(bytes, newest)), owner=owner)
         for name, items, at, newest, owner in fetch_all(sql, [list(tenants) or None], using=using)
     ]
+
+
+def rule_changes(*, using: str = "keeper") -> list[RuleLine]:
+    """Return a notification line for each approval rule that was loosened lately, and for each request to do so."""
+    return [RuleLine(*row) for row in fetch_all("SELECT * FROM fencewatch.recent_rule_changes()", using=using)]
 
 
 def alarms(tenants: Sequence[bytes] = (), *, using: str = "keeper") -> list[AlarmLine]:

@@ -80,7 +80,7 @@ STAYING = (
     *("intent", "mirror_count", "mirrored_row", "old_rows"),  # only a mirror fills them, and it has no shards
 )
 OF_NO_TENANT = (
-    "attachment",
+    *("attachment", "approval_rule"),
     *("account_tie", "oidc_identity", "second_factor"),
     *("adoption", "archive_round", "audit_leaf", "audit_publication", "audit_seal", "audit_unsealed", "auth_group"),
     *("auth_group_permissions", "auth_permission", "auth_user", "auth_user_groups", "auth_user_user_permissions"),
