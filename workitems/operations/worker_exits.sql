@@ -21,6 +21,12 @@ LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp A
 BEGIN
     IF w.state = 'claimed' OR NOT fencewatch.is_attached() THEN
         RETURN true;
+    ELSIF w.state <> 'unknown' THEN   -- a decision has replaced the code of its last attempt
+        w.outcome_code := coalesce((SELECT e.outcome_code FROM fencewatch.work_event e
+                                     WHERE e.item_id = w.item_id AND e.state_after = 'unknown'
+                                       AND e.attempts = w.attempts
+                                     ORDER BY e.event_id DESC
+                                     LIMIT 1), w.outcome_code);
     END IF;
     RETURN (SELECT coalesce(h.lost > h.exited, h.lost IS NOT NULL)
                    OR (h.exited > h.ran) IS NOT TRUE AND NOT fencewatch.has_reported_error(w)

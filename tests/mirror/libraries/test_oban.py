@@ -44,6 +44,13 @@ def test_pages_hide_what_a_library_cannot_have_until_a_profile_adds_it(queue: Ob
     assert shown(attached) == [True, True, False, False]
 
 
+def test_a_job_that_reported_its_error_has_no_warning_of_a_lost_claim_after_it_is_cancelled(queue: Oban, attach) -> None:
+    queue.work_off(job := queue.enqueue(FAILS))
+    (attached := attach(profile=queue.profile)).let_settle()
+    attached.act(job, "verdict", verdict="did_not_happen+abandon")
+    assert (attached.items()[job], "lost its claim" in attached.text(attached.page(job))) == ("failed_terminal", False)
+
+
 def test_the_rescue_and_the_pruner_spare_a_taken_job(queue: Oban, attach) -> None:
     taken, rerun = queue.enqueue(retries=True), queue.enqueue(retries=True)
     queue.freeze_worker(taken, rerun).kill()

@@ -46,6 +46,8 @@ def test_one_form_records_the_verdict_and_cancels_even_if_it_is_sent_twice(start
     )
     texts = "SELECT reason = evidence FROM audit_text JOIN audit_entry USING (entry_id) WHERE verb = 'verdict'"
     assert attached.ours.execute(texts).fetchall() == [(True,)]
+    page = attached.text(attached.page("7"))
+    assert ("It did not happen, by" in page, "May have acted" in page) == (True, False)
 
 
 def test_a_refused_second_step_says_that_the_verdict_stands(team: Team, start) -> None:

@@ -208,6 +208,13 @@ class Item(Row):
         return self.runs[0] if self.runs else None
 
     @property
+    def was_cancelled_unacted(self) -> bool:
+        """True if a user cancelled the item on the strength of a "did not happen", and no worker has disputed that."""
+        run = self.newest_run
+        is_denied = run is not None and (run.verdict, run.fence + 1) == ("did_not_happen", self.fence)
+        return is_denied and self.outcome_code == "abandoned" and not (self.late_outcome or self.contradiction)
+
+    @property
     def answer(self) -> Run | None:
         """The reconcile whose `did_not_happen` verdict still permits requeueing or abandoning the item, or None."""
         return next((run for run in self.runs if run.counts), None)
