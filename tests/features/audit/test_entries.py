@@ -20,12 +20,12 @@ from tests.fixtures.cluster import Cluster, Database
 pytestmark = pytest.mark.xdist_group("a long log")  # one runner, so that the log is made once
 
 LOG = """
-INSERT INTO audit_entry (at, verb, outcome, actor, tenant_digest, op_digest, batch)
+INSERT INTO audit_entry (at, verb, outcome, actor, tenant_digest, op_digest, batch, job_type)
 SELECT clock_timestamp() - (40000 - n) * interval '1 minute', 'verb_' || n % 7, 'applied', n % 50,
        (SELECT tenant_digest
           FROM (SELECT *, row_number() OVER (ORDER BY tenant_id) - 1 AS number FROM tenant) t
          WHERE t.number = n % 3),
-       sha256(int4send(n / 5)), gen_random_uuid()
+       sha256(int4send(n / 5)), gen_random_uuid(), CASE n % 200 WHEN 0 THEN 'rare' ELSE 'common' END
   FROM generate_series(1, 40000) n
 """
 
@@ -49,7 +49,7 @@ def two_tenants(superuser: Any) -> Scope:
 
 
 @pytest.mark.parametrize("reader", ["every tenant", "two tenants"])
-@pytest.mark.parametrize("selection", ["all", "older", "a day long ago", "an item", "a batch"])
+@pytest.mark.parametrize("selection", ["all", "older", "a day long ago", "an item", "a batch", "a job type"])
 def test_each_list_of_entries_uses_an_index(
     two_tenants: Scope, reader: str, selection: str, superuser: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -59,6 +59,7 @@ def test_each_list_of_entries_uses_an_index(
     day = EntryFilters(since=now - datetime.timedelta(days=20), until=now - datetime.timedelta(days=19))
     (batch,) = superuser.execute("SELECT batch FROM audit_entry WHERE entry_id > 100 LIMIT 1").fetchone()
     filters = {"a day long ago": day, "an item": EntryFilters(item=bytes(32)), "a batch": EntryFilters(batch=batch)}
+    filters["a job type"] = EntryFilters(job_type="rare")
     old = Position(since=now - datetime.timedelta(days=14), digest=(5).to_bytes(8, "big"))
     entries.keys(
         Scope(sees_all=True) if reader == "every tenant" else two_tenants,
