@@ -121,10 +121,15 @@ _BECAUSE |= {
 def refusal_message(because: str | None, *, verb: str = "") -> str:
     """Return the message for a refusal code. An unknown code is returned with spaces for underscores.
 
-    Given the refused action, `verb`, the message names only the key that a profile lacks for it.
+    Given the refused action, `verb`, some messages say more, such as the key that a profile lacks for it.
     """
     if because == "not_in_profile" and verb:
         return f"The table's profile lacks write.{set_list_of(verb)}, which this needs."
+    if (because, verb) == ("not_settled", "run_now"):
+        return (
+            "Its last call may still be running, so it waits for the settle time, by default a minute after that"
+            " attempt. Only a harmless job need not wait."
+        )
     return "" if because is None else _BECAUSE.get(because, because.replace("_", " "))
 
 

@@ -11,7 +11,7 @@ LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS 
            AND e.xid <> txid_current()
            AND (e.detail ->> 'run' = current_setting('fencewatch.lookup', true)) IS NOT TRUE   -- its own last lookup
            -- the first action of a form that takes two
-           AND (e.verb IN ('verdict', 'revoke') AND e.actor = fencewatch.context_user()) IS NOT TRUE
+           AND (e.verb IN ('verdict', 'revoke') AND e.detail ->> 'by' = fencewatch.context_user()::text) IS NOT TRUE
            AND (e.at > (seen ->> 'at')::timestamptz
                 -- written earlier, but committed later
                 OR NOT txid_visible_in_snapshot(e.xid, (seen ->> 'snapshot')::txid_snapshot)

@@ -3,15 +3,17 @@
 
 -- True if a row's last error is its handler's own, so that the handler has ended. A built-in profile marks the failures
 -- that its queue records without the handler (states.WORKER_LOST). Under another profile, the team's reaper may have
--- written the error, so it counts only if its kind (text/error_kinds.py) says something else.
+-- written the error, so it counts only if its kind (text/error_kinds.py) says something else. So does a retrying row's.
 CREATE OR REPLACE FUNCTION fencewatch.has_reported_error(w fencewatch.work_item) RETURNS boolean
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-    SELECT (split_part(w.outcome_code, ':', 1) = 'gave_up'
-            AND split_part(w.outcome_code, ':', 2) <> ALL ('{job_expired,heartbeat_lost,job_aborted,attempt_lost}')
-            AND (EXISTS (SELECT FROM fencewatch.attachment a WHERE a.names ? 'library')
-                 OR w.fault ~ '^gave_up:.'
-                    AND w.fault !~* 'other error|time.?out|timed|expire|lost|stall|stuck|stale|abort|kill|lease|orphan')
-           ) IS TRUE
+    SELECT CASE WHEN w.state = 'queued' AND w.failing_since IS NOT NULL
+                THEN w.failed_with ~ '\w' AND w.failed_with !~* unclear
+                ELSE split_part(w.outcome_code, ':', 1) = 'gave_up'
+                     AND split_part(w.outcome_code, ':', 2)
+                         NOT IN ('job_expired', 'heartbeat_lost', 'job_aborted', 'attempt_lost')
+                     AND (EXISTS (SELECT FROM fencewatch.attachment a WHERE a.names ? 'library')
+                          OR w.fault ~ '^gave_up:.' AND w.fault !~* unclear) END IS TRUE
+      FROM CAST('other error|time.?out|timed|expire|lost|stall|stuck|stale|abort|kill|lease|orphan' AS text) unclear
 $$;
 
 -- True if a worker that had this item may still run. That is so if a claim was lost, unless a user has confirmed the
@@ -43,6 +45,18 @@ BEGIN
                            AS lost
                       FROM (SELECT v.*, lag(v.attempts) OVER (ORDER BY v.event_id) AS attempts_before
                               FROM fencewatch.work_event v WHERE v.item_id = w.item_id) e) h);
+END $$;
+
+-- The last event by which a user confirmed an exit, unless the item has left `unknown` since.
+CREATE OR REPLACE FUNCTION fencewatch.confirmed_exit_of(w fencewatch.work_item) RETURNS fencewatch.work_event
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+BEGIN
+    RETURN (SELECT e FROM fencewatch.work_event e
+             WHERE e.item_id = w.item_id AND e.verb = 'confirm_exit' AND w.state = 'unknown'
+               AND NOT EXISTS (SELECT FROM fencewatch.work_event x
+                                WHERE x.item_id = w.item_id AND x.event_id > e.event_id AND x.state_after <> 'unknown')
+             ORDER BY e.event_id DESC
+             LIMIT 1);
 END $$;
 
 -- Record that the workers which had an unknown item have exited. Its settle time starts now, however long their leases

@@ -85,7 +85,7 @@ def _context(
     people += [person for each in (*found.waiting, *found.decided) for person in (each.requested_by, each.ended_by)]
     batches = asked()
     erasures, rules = erasures_asked(), rule_requests()
-    people += [one.requested_by for one in rules]
+    people += [one.requested_by for one in rules] + [one.cautions.exit_confirmed_by for one in cards.values()]
     people += [batch.made_by for batch in batches] + [erasure.made_by for erasure in erasures]
     labels = request.person.labels(erasure.tenant_digest for erasure in erasures)
     context = {

@@ -37,7 +37,7 @@ class EntryFilterForm(FilterForm):
 
     id = forms.CharField(label="Id", max_length=0, required=False)  # the view looks it up, so none may remain
 
-    def __init__(self, data: QueryDict, *, tenants: tuple[Tenant, ...]) -> None:
+    def __init__(self, data: QueryDict, *, tenants: tuple[Tenant, ...], absent_type: str = "") -> None:
         pasted = data.copy()
         for name in data.keys() & {"verb", "item", "batch", "request"}:
             pasted[name] = plain(str(data[name]))
@@ -49,7 +49,7 @@ class EntryFilterForm(FilterForm):
         offered = labels.ENTRIES.keys() - not_offered("permissions", "entries")
         verbs = labels.choices(labels.ENTRIES, {*offered, str(pasted.get("verb", ""))} - {""})
         self.fields["verb"].widget = forms.Select(choices=[("", "Any"), *verbs])
-        self.tenants = tenants
+        self.tenants, self._absent_type = tenants, absent_type
         choices = [("", "All"), *((tenant.full, tenant.label) for tenant in tenants)]
         chosen = str(data.get("tenant", ""))
         if re.fullmatch(DIGEST, chosen) and all(tenant.full != chosen for tenant in tenants):
@@ -74,7 +74,8 @@ class EntryFilterForm(FilterForm):
     @property
     def shown(self) -> list[forms.BoundField]:
         """The fields of the audit log's filter bar. The tenant field appears only if the user sees several tenants."""
-        names = dict.fromkeys(filter(None, (*registered_targets(), self["job_type"].data)))
+        known = (name for name in registered_targets() if name != self._absent_type)
+        names = dict.fromkeys(filter(None, (*known, self["job_type"].data)))
         self.fields["job_type"].widget = forms.Select(choices=[("", "Any"), *((one, type_label(one)) for one in names)])
         return [self[name] for name in IN_BAR if name != "tenant" or len(self.tenants) > 1 or self[name].data]
 

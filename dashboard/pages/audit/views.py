@@ -20,7 +20,7 @@ from fencewatch.dashboard.pages.audit.tables import ChangesTable, EntriesTable
 from fencewatch.dashboard.pages.common.action_forms import posted_text
 from fencewatch.dashboard.pages.common.context import PersonRequest, fans_out, operator_view, request_context
 from fencewatch.dashboard.pages.common.known_filters import UnknownFilter, accepts_filters
-from fencewatch.dashboard.pages.common.rendering import missing, page
+from fencewatch.dashboard.pages.common.rendering import absent_type, missing, page
 from fencewatch.dashboard.people.access import Person, Tenant
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.people.sign_in_limits import latest_failures
@@ -83,7 +83,7 @@ def _read(request: PersonRequest) -> _Read | None:
     scope = audit_scope()
     if scope.is_empty:
         return None
-    form = EntryFilterForm(request.GET, tenants=tenants_in(request.person, scope))
+    form = EntryFilterForm(request.GET, tenants=tenants_in(request.person, scope), absent_type=absent_type(request))
     status = seal_status()
     overdue = Calendar(scope, status.at).overdue()
     read = _Read(scope=scope, form=form, status=status, overdue=overdue, looked_up=form.looked_up())

@@ -25,6 +25,7 @@ from fencewatch.workitems.features.alerting.notifications.descriptions import SU
 from fencewatch.workitems.features.alerting.notifications.health import HealthProblem
 from fencewatch.workitems.queries.approvals.approval_requests import requests_to_decide_at_end
 from fencewatch.workitems.queries.status import mirror
+from fencewatch.workitems.states import LEGACY
 
 
 def page(request: HttpRequest, name: str, context: dict[str, Any], status: int = 200) -> HttpResponse:
@@ -102,6 +103,11 @@ def mirror_status(request: Any) -> mirror.Status | None:
         request.mirror = mirror.status()
     found: mirror.Status = request.mirror
     return found
+
+
+def absent_type(request: Any) -> str:
+    """Return the name of the job type for untyped rows if the attached table can have none, and otherwise ""."""
+    return LEGACY if (status := mirror_status(request)) and status.lacks_untyped_jobs else ""
 
 
 def _as_live(request: PersonRequest, response: HttpResponse, stamp: str, *, is_last: bool = False) -> HttpResponse:

@@ -28,6 +28,10 @@ _NEEDS = {
     ONE: "Running a job again needs a verdict.",
     HARMLESS: "Running a job again needs neither. Choose this only if it may happen twice.",
 }
+_NOBODY = (
+    "Nobody could agree to a looser rule now. This installation has had a second account that could approve, so it"
+    " takes a colleague who is an operator or approver in all tenants."
+)
 _FIELDS = ("job_type", "reason", "rule", "seen", "decision", "request_entry")
 
 
@@ -53,6 +57,7 @@ def rule_context(request: PersonRequest, job_type: str) -> dict[str, Any]:
             for rule, label in RULES.items()
             if job_type or rule != HARMLESS
         ],
+        "nobody_could_agree": _NOBODY if status.needs_second and not status.has_second else "",
         "rule_request": asked,
         "requester": asked and names_of([asked.requested_by]),
         "for_item": _item_in(request.GET) or _item_in(request.POST),
@@ -90,7 +95,8 @@ def change_rule(request: PersonRequest) -> HttpResponse:
     if given.get("decision", "agree") != "agree":
         messages.success(request, f"The request for {of} has ended.")
     elif context["rule_request"] and context["rule_request"].wanted == given.get("rule"):
-        messages.success(request, f"Requested for {of}. A second approver must agree.")
+        alone = "" if context["rule"].has_second else f" {_NOBODY}"
+        messages.success(request, f"Requested for {of}. A second approver must agree.{alone}")
     else:
         messages.success(request, f"The rule for {of} is: {RULES[context['rule'].rule]}.")
     if context["for_item"]:

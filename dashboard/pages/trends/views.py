@@ -17,7 +17,7 @@ from django.views.decorators.http import require_safe
 from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.context import PersonRequest, fans_out
 from fencewatch.dashboard.pages.common.known_filters import UnknownFilter, accepts_filters
-from fencewatch.dashboard.pages.common.rendering import mirror_status, page
+from fencewatch.dashboard.pages.common.rendering import absent_type, page
 from fencewatch.dashboard.pages.trends.charts import Chart, WorkLinks, shown_charts
 from fencewatch.dashboard.pages.trends.tables import TrendsTable
 from fencewatch.dashboard.routing.shards import shard_url
@@ -27,7 +27,6 @@ from fencewatch.workitems.queries.common.reading import database_clock
 from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.queries.trends.trends import DAY, PERIODS, Marker, Trends, merged, trends
-from fencewatch.workitems.states import LEGACY
 from fencewatch.workitems.text.zones import abbreviation, clock_changes
 
 FILTERS = {
@@ -106,7 +105,7 @@ def _summed(scope: Scope, *, shards: int) -> str:
 
 def _controls(request: PersonRequest, chosen: dict[str, str], job_types: tuple[str, ...]) -> dict[str, Any]:
     tenants = {tenant.full: tenant.label for tenant in request.person.tenants}
-    absent = LEGACY if (mirror := mirror_status(request)) and mirror.lacks_untyped_jobs else ""
+    absent = absent_type(request)
     names = dict.fromkeys(filter(None, (*(name for name in job_types if name != absent), chosen.get("type"))))
     return {
         "chosen": chosen,

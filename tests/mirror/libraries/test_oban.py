@@ -35,7 +35,7 @@ def test_pages_hide_what_a_library_cannot_have_until_a_profile_adds_it(queue: Ob
     queue.work_off(queue.enqueue(FAILS))
 
     def shown(attached) -> list[bool]:
-        pages = "".join(attached.ada.get(path).text for path in ("/", "/work/", "/job-types/", "/trends/"))
+        pages = "".join(attached.ada.get(path).text for path in ("/", "/work/", "/job-types/", "/trends/", "/audit/"))
         return [words in pages for words in ("Quarantined", "Inbox", "untyped jobs", 'name="target"')]
 
     attached = attach(profile=queue.profile)
@@ -44,7 +44,9 @@ def test_pages_hide_what_a_library_cannot_have_until_a_profile_adds_it(queue: Ob
     assert shown(attached) == [True, True, False, False]
 
 
-def test_a_job_that_reported_its_error_has_no_warning_of_a_lost_claim_after_it_is_cancelled(queue: Oban, attach) -> None:
+def test_a_job_that_reported_its_error_has_no_warning_of_a_lost_claim_after_it_is_cancelled(
+    queue: Oban, attach
+) -> None:
     queue.work_off(job := queue.enqueue(FAILS))
     (attached := attach(profile=queue.profile)).let_settle()
     attached.act(job, "verdict", verdict="did_not_happen+abandon")

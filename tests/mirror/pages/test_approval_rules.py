@@ -225,4 +225,19 @@ def test_a_job_type_with_a_lookup_and_the_default_are_never_harmless(attached) -
     assert (attached.rule("receipt"), attached.form("4", "redrive")) == ("two", None)
     for name in ("receipt", "", "legacy", "absent"):
         assert attached.choose_rule(name, "harmless").status_code == 422
-    assert {because for _, because in rule_entries(attached)[1:]} == {"has_lookup", "not_one_job_type", "has_no_rule"}
+    assert {because for _, because in rule_entries(attached)[2:]} == {"has_lookup", "not_one_job_type", "has_no_rule"}
+
+
+@pytest.mark.parametrize("file", [LOOKUP, '[job_types.receipt]\ntarget = "unprotected"'], ids=["lookup", "target"])
+def test_a_rule_that_a_file_has_overridden_does_not_come_back_without_the_file(attached, file: str) -> None:
+    attached.loosen("receipt", "harmless")
+    attached.declare(file)
+    attached.declare("[job_types.payout]\nsettle_time = '1m'")
+    assert (attached.rule("receipt"), rule_entries(attached)[1:]) == ("two", [("rule_tighten", "applied")])
+
+
+def test_a_user_whose_colleague_has_left_is_told_that_nobody_could_agree(attached) -> None:
+    assert attached.ben
+    attached.ours.execute("DELETE FROM membership WHERE user_id = %s", [attached.people["ben"].pk])
+    attached.send(_form(attached.boss.get("/").text, "/rule/"), rule="one")
+    assert "A second approver must agree. Nobody could agree" in attached.text()

@@ -2,6 +2,7 @@
 
 import csv
 import io
+import re
 import zipfile
 
 import pytest
@@ -174,6 +175,25 @@ def test_a_confirmed_exit_replaces_the_wait_for_the_lease_and_ends_the_warning(t
         False,
         False,
     )
+
+
+def test_the_second_approver_is_told_who_confirmed_an_exit(start) -> None:
+    attached = start()
+    attached.act("2", "revoke", then="confirm_exit")
+    attached.let_settle()
+    attached.send(attached.form("2", "verdict"), verdict="did_not_happen+redrive")
+    assert re.search("ada confirmed .* that it had exited", attached.text("/requests/", attached.ben))
+    assert "a user has confirmed that its worker" in attached.text(
+        f"/batches/{attached.start_batch('redrive', ['2'])}/", attached.ben
+    )
+
+
+def test_a_retrying_job_warns_of_a_lost_claim_only_after_an_unclear_error(team: Team, start) -> None:
+    attached = start()
+    assert "lost its claim" not in attached.text(attached.page("8"))
+    team.run("UPDATE mails SET attempts = 3, last_error = 'TimeoutError' WHERE id = 8")
+    attached.scan()
+    assert "lost its claim" in attached.text(attached.page("8"))
 
 
 def test_a_confirmed_exit_voids_an_earlier_verdict(start) -> None:

@@ -104,6 +104,11 @@ def test_a_verdict_that_stands_in_for_the_lookup_is_shown_to_the_approver_and_in
     attached, keeper = start()
     attached.act("ch_1", "reconcile")
     keeper.ask()
+    assert STANDS_IN in attached.text(attached.page("ch_1")), "one person may decide alone"
+    batch = batches.preview(attached.people["ada"], "verdict", [attached.digest("ch_1")])
+    batches.start(attached.people["ada"], batch, verdict="did_not_happen", evidence="not sent", then="redrive")
+    assert STANDS_IN in attached.text(f"/batches/{batch}/", attached.ben)
+    batches.decide(attached.people["ada"], "cancel_batch", batch)
     attached.send(attached.form("ch_1", "verdict"), verdict="did_not_happen+redrive", worker_exited="yes")
     assert STANDS_IN in attached.text("/requests/", attached.ben)
     assert (attached.agree().status_code, state(team)) == (303, "queued")

@@ -237,6 +237,31 @@ BEGIN
        AND fencewatch.second_person_refusal(q.verb, q.op_digest) IS NULL;
 END $$;
 
+-- End a job type's own loose rule, and a request for one, when its file overrides it or gives a harmless one a lookup.
+-- Otherwise a start without that file would bring the rule back, although nobody has chosen it again.
+CREATE OR REPLACE FUNCTION fencewatch.end_overridden_rule() RETURNS trigger
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    ended CONSTANT text[] := CASE WHEN fencewatch.is_ruled_by_file(NEW) THEN '{one,harmless}'
+                                  WHEN NEW.reconciles THEN '{harmless}' END;
+    was text := (SELECT r.rule FROM fencewatch.approval_rule r WHERE r.job_type = NEW.name);
+BEGIN
+    UPDATE fencewatch.approval_rule r SET wanted = NULL, request_entry = NULL
+     WHERE r.job_type = NEW.name AND r.wanted = ANY (ended);
+    UPDATE fencewatch.approval_rule r SET rule = NULL WHERE r.job_type = NEW.name AND r.rule = ANY (ended);
+    IF FOUND THEN
+        PERFORM fencewatch.enter(
+            'rule_tighten', 'applied', why => 'the job types file overrides it',
+            of_subject => jsonb_build_object('of', NEW.name, 'was', jsonb_build_object('approval_rule', was),
+                                             'is', jsonb_build_object('approval_rule', fencewatch.chosen_rule(NEW))));
+    END IF;
+    RETURN NULL;
+END $$;
+
+CREATE TRIGGER end_overridden_rule AFTER UPDATE OF reconciles, target, second_person, file_sets_rule ON job_type
+    FOR EACH ROW WHEN (NEW.declared_at IS NOT NULL) EXECUTE FUNCTION fencewatch.end_overridden_rule();
+ALTER TABLE job_type ENABLE ALWAYS TRIGGER end_overridden_rule;
+
 -- The rules that were loosened in the last day, and the requests that wait, for notifications.
 CREATE OR REPLACE FUNCTION fencewatch.recent_rule_changes()
 RETURNS TABLE (entry_id bigint, job_type text, rule text, is_request boolean, is_alone boolean, at timestamptz)
@@ -252,7 +277,7 @@ $$;
 
 GRANT EXECUTE ON FUNCTION
     fencewatch.rule_status, fencewatch.rule_requests, fencewatch.rule_change_refusal, fencewatch.is_looser,
-    fencewatch.end_what_rested_on
+    fencewatch.end_what_rested_on, fencewatch.is_ruled_by_file
     TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION
     fencewatch.rule_status, fencewatch.rule_requests, fencewatch.asks_for_default_rule, fencewatch.change_rule
@@ -260,4 +285,5 @@ GRANT EXECUTE ON FUNCTION
 GRANT EXECUTE ON FUNCTION fencewatch.recent_rule_changes TO fencewatch_keeper;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_actions;
 ALTER FUNCTION fencewatch.change_rule OWNER TO fencewatch_actions;
+ALTER FUNCTION fencewatch.end_overridden_rule OWNER TO fencewatch_actions;
 REVOKE CREATE ON SCHEMA fencewatch FROM fencewatch_actions;

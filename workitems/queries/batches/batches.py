@@ -34,6 +34,8 @@ _CAUTIONS = {
 _OF_NOTES = {
     "payload_changed": f"The payload of at least one item {CHANGED}",
     "may_stand_in": f"For at least one item, the lookup has given no answer that it did not happen. {STANDS_IN}",
+    "exit_confirmed": "For at least one item, a user has confirmed that its worker had exited. Fencewatch cannot check"
+    " that.",
 }
 _AHEAD = ("waiting", "asking")
 _NOT_DONE = ("waiting", "changed", "refused", "failed")

@@ -8,7 +8,10 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_value
 
 CHANGED = "has changed since it was quarantined or revealed. Reveal it again before you decide."
-STANDS_IN = "If the last lookup fails too, a person’s verdict stands in for it. The review lists that as an exception."
+STANDS_IN = (
+    "If the last lookup before a rerun fails too, a person’s verdict stands in for it. The review lists that as an"
+    " exception."
+)
 
 
 @dataclass(frozen=True)
@@ -19,13 +22,15 @@ class Cautions:
     payload_changed_at: datetime.datetime | None = None
     may_stand_in: bool = False
     takes_two: Sequence[str] = ()  # those of `redrive` and `abandon` that need a second approver, after a verdict
+    exit_confirmed_by: int | None = None
+    exit_confirmed_at: datetime.datetime | None = None
 
     def before(self, verb: str) -> str:
         """Return the warnings about the item's payload and its lookup that apply to this action, or ""."""
         found = []
         if verb == "approve" and self.payload_changed_at:
             found.append(f"The payload {CHANGED}")
-        if verb in ("redrive", "approve") and self.may_stand_in:
+        if verb in ("redrive", "approve", "verdict") and self.may_stand_in:
             found.append(f"The lookup has given no answer that it did not happen. {STANDS_IN}")
         return " ".join(found)
 

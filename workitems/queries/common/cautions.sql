@@ -25,28 +25,32 @@ BEGIN
 END $$;
 
 -- True if a person's "did not happen" would stand in for this item's last lookup, should that fail as the one before.
-CREATE OR REPLACE FUNCTION fencewatch.may_stand_in(w fencewatch.work_item) RETURNS boolean
+-- Unless `is_recorded`, that verdict may be yet to come.
+CREATE OR REPLACE FUNCTION fencewatch.may_stand_in(w fencewatch.work_item, is_recorded boolean) RETURNS boolean
 LANGUAGE plpgsql VOLATILE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    denial bigint := (SELECT max(v.run_id) FROM fencewatch.reconcile_run v
+                       WHERE v.item_id = w.item_id AND v.fence = w.fence AND v.by_person
+                         AND v.verdict = 'did_not_happen');
 BEGIN
-    RETURN EXISTS (
-        SELECT FROM fencewatch.reconcile_run v
-         WHERE v.item_id = w.item_id AND v.fence = w.fence AND v.by_person AND v.verdict = 'did_not_happen'
-           AND (SELECT r.verdict FROM fencewatch.reconcile_run r
-                 WHERE r.item_id = v.item_id AND r.run_id < v.run_id AND NOT r.by_person
-                 ORDER BY r.run_id DESC
-                 LIMIT 1) IS DISTINCT FROM 'did_not_happen')
+    RETURN w.state = 'unknown' AND (denial IS NOT NULL OR NOT is_recorded)
+       AND (SELECT r.verdict FROM fencewatch.reconcile_run r
+             WHERE r.item_id = w.item_id AND (r.run_id > denial) IS NOT TRUE AND NOT r.by_person
+             ORDER BY r.run_id DESC
+             LIMIT 1) IS DISTINCT FROM 'did_not_happen'
        AND fencewatch.needs_last_lookup('redrive', w.op_digest);
 END $$;
 
 -- The cautions about those of these items that the user may see.
 CREATE OR REPLACE FUNCTION fencewatch.cautions_about(of_items bytea[])
 RETURNS TABLE (op_digest bytea, may_have_live_worker boolean, payload_changed_at timestamptz, may_stand_in boolean,
-               takes_two text[])
+               takes_two text[], exit_confirmed_by bigint, exit_confirmed_at timestamptz)
 LANGUAGE sql VOLATILE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     SELECT w.op_digest, fencewatch.may_have_live_worker(w), fencewatch.payload_changed_at(w),
-           fencewatch.may_stand_in(w),
-           ARRAY(SELECT v FROM unnest('{redrive,abandon}'::text[]) v WHERE fencewatch.takes_two(v, w))
-      FROM fencewatch.work_item w
+           fencewatch.may_stand_in(w, false),
+           ARRAY(SELECT v FROM unnest('{redrive,abandon}'::text[]) v WHERE fencewatch.takes_two(v, w)),
+           (e.detail ->> 'by')::bigint, e.at
+      FROM fencewatch.work_item w, fencewatch.confirmed_exit_of(w) e
      WHERE w.ctid = ANY ((SELECT fencewatch.places_of(of_items))::tid[])
 $$;
 
@@ -61,8 +65,11 @@ BEGIN
     IF 'payload_changed' <> ALL (notes) AND of_verb = 'approve' THEN
         notes := notes || ARRAY(SELECT 'payload_changed' WHERE fencewatch.payload_changed_at(w) IS NOT NULL);
     END IF;
-    IF 'may_stand_in' <> ALL (notes) AND of_verb IN ('redrive', 'approve') THEN
-        notes := notes || ARRAY(SELECT 'may_stand_in' WHERE fencewatch.may_stand_in(w));
+    IF 'may_stand_in' <> ALL (notes) AND of_verb IN ('redrive', 'approve', 'verdict') THEN
+        notes := notes || ARRAY(SELECT 'may_stand_in' WHERE fencewatch.may_stand_in(w, of_verb <> 'verdict'));
+    END IF;
+    IF 'exit_confirmed' <> ALL (notes) AND of_verb IN ('redrive', 'verdict') THEN
+        notes := notes || ARRAY(SELECT 'exit_confirmed' FROM fencewatch.confirmed_exit_of(w) e WHERE e.at IS NOT NULL);
     END IF;
     RETURN notes;
 END $$;
