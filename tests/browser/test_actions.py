@@ -113,7 +113,6 @@ def test_without_script_a_verdict_is_recorded(
     page.goto(f"{pages.url}/work/{digest_of(tenants[0], 'plain')}/")
     page.click("#act-verdict > summary")
     page.check("#act-verdict input[value=happened]")
-    page.fill("#evidence-verdict", "the desk found it")
     page.fill("#why-verdict", "looked up by hand")
     page.click("#act-verdict button[type=submit]")
     expect(page.locator(".answer")).to_contain_text("Verdict recorded. The item is now succeeded")

@@ -34,6 +34,7 @@ def test_a_refused_verdict_leaves_an_address_that_leads_to_the_item(
     page.goto(item)
     page.click("#act-verdict > summary")
     page.check("#act-verdict input[value=happened]")
+    page.click("#act-verdict .pace summary")
     page.fill("#evidence-verdict", "the desk found it")
     page.fill("#why-verdict", "plain")  # names the item, which the database refuses
     page.click("#act-verdict button[type=submit]")

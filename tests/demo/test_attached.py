@@ -175,6 +175,17 @@ class Steps:
         return self.clicks, self.fields
 
 
+def repeat_for_skipped(page: Page) -> None:
+    """A batch skips an item that an automatic lookup has changed while the preview was made."""
+    page.reload()
+    while (button := page.get_by_role("button", name="Try the other")).count():
+        button.click()
+        expect(page.locator("form.start")).to_be_visible(timeout=WAIT_MS)
+        Steps(page).send(page.locator("form.start"), "The rest")
+        shows(page.locator(".batch h2"), "Finished")
+        page.reload()
+
+
 def at_overview(person: Person) -> Steps:
     person.page.goto(person.url)
     return Steps(person.page)
@@ -245,14 +256,14 @@ def test_one_user_reruns_emails_and_images_and_discards_declines_in_a_few_steps(
 def test_one_user_settles_the_timeouts_and_declines_with_a_lookup_and_none_is_paid_twice(start, new_page) -> None:
     shop = start("--alone", "--lookup")
     ada = alone_in(shop, new_page())
-    # An automatic lookup that changes an item after the preview would make the batch skip it.
-    asked = "SELECT count(DISTINCT item_id) FROM reconcile_run WHERE verdict IS NOT NULL"
-    folder = Folder(shop.folder / "ops")
-    wait_until(lambda: folder.ask(asked)[0][0] >= 300, what="each charge was looked up")
     assert at_overview(ada).for_cause("ReadTimeout", "Reconcile and run again") == (2, 1)
+    repeat_for_skipped(ada.page)
     wait_until(lambda: calls(shop, "errors -> 0 ->> 'error' LIKE '%ReadTimeout%'") == [(1, 90)], what="each is paid")
     assert at_overview(ada).for_cause("CardDeclined", "Cancel these items") == (2, 1)
-    shows(ada.page.locator("#outcomes"), "150 Ended")
+    repeat_for_skipped(ada.page)
+    assert Folder(shop.folder / "ops").ask("SELECT count(*) FROM work_item WHERE outcome_code = 'abandoned'") == [
+        (150,)
+    ]
     assert shop.provider("/")["charges"]["repeats"] == 0
     ada.page.close()
 

@@ -6,11 +6,13 @@ from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import VERBS
 from tests.factories.actions import act_on, answer_waiting_run, check_payload_now, form_values
 from tests.factories.api_client import Api
-from tests.factories.items import JOB_TYPE, enqueue, make_item, row
+from tests.factories.items import JOB_TYPE, enqueue, make_item, make_retrying, row
 
 
 def ready_for(verb: str, user: Any, tenant: str, operation: str, *, job_type: str = JOB_TYPE) -> str:
     """Make an item to which this action applies, and return its digest."""
+    if verb == "run_now":
+        return make_retrying(tenant, operation).op_digest.hex()
     state = VERBS[verb].states[-1 if verb == "reveal" else 0]
     if state is State.QUEUED:  # make_item would claim the other queued items too, and raise their fences
         enqueue(tenant, operation, job_type=job_type)

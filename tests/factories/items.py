@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import uuid
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
@@ -148,6 +149,14 @@ WORKER_VERBS: dict[str, Callable[[protocol.Claim], object]] = {
     "quarantine": lambda claim: protocol.quarantine(claim, reason=QuarantineReason.UNPARSEABLE),
     "note_reconcile": lambda claim: protocol.note_reconcile(claim, verdict="happened", evidence={"asked": "by key"}),
 }
+
+
+def make_retrying(tenant_id: str, operation_id: str) -> protocol.Claim:
+    """Make an item, of a job type of its own, that waits for a retry and could be run now. Returns its claim."""
+    job_type = add_job_type(f"test.retrying_{uuid.uuid4().hex}", settle_seconds=0, backoff_seconds=86_400)
+    claim = make_item(State.CLAIMED, tenant_id, operation_id, job_type=job_type)
+    protocol.release(claim)
+    return claim
 
 
 def quarantine(

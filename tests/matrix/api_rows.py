@@ -60,7 +60,7 @@ _ROWS = {
     "openapi.json": Row(get=ANYBODY | READ_TOKEN | WEBHOOK_TOKEN),
     "items/find": Row(post=READERS, about=subjects.item, form=lambda it, caller: {"q": it["digest"]}),
     "items/<digest>": Row(get=READERS, about=subjects.item),
-    **{f"items/<digest>/{verb}": on_item(verb) for verb in ON_ITEMS},
+    **{f"items/<digest>/{verb.replace('_', '-')}": on_item(verb) for verb in ON_ITEMS},
     "items/<digest>/close-double": on_item("close_double"),
     **{f"items/<digest>/{verb}/request": on_item(verb, job_type=subjects.TWO_PERSON_TYPE) for verb in REQUESTED},
     "causes/<cause>": Row(get=READERS, about=subjects.cause),

@@ -33,6 +33,13 @@ class Action:
 
 def ready_item(place, verb, *, job_type=None):
     """Make an item, of a job type of its own, that an entitled user can apply `verb` to."""
+    if verb == "run_now":
+        claim = items.make_retrying(place.tenant, operation := subjects.unique("retrying"))
+        return {
+            "digest": claim.op_digest.hex(),
+            "state": "queued",
+            "fence": items.row(place.tenant, operation)["fence"],
+        }
     job_type = job_type or items.add_job_type(subjects.unique("test.ready"), settle_seconds=0, lease=3600)
     it = subjects.item(place, state=page_rows.ON_ITEMS[verb][1], job_type=job_type)
     answer = {"redrive": "did_not_happen", "abandon": "did_not_happen", "verdict": "cannot_tell"}.get(verb)
@@ -77,9 +84,13 @@ def last_attempt(place, state, *, redrive_failed=True):
 ACTIONS = {
     **{
         verb: Action(
-            f"/work/<digest>/{verb}/", f"items/<digest>/{verb}", item_command(verb), partial(ready_item, verb=verb)
+            f"/work/<digest>/{verb}/",
+            f"items/<digest>/{verb.replace('_', '-')}",
+            item_command(verb),
+            partial(ready_item, verb=verb),
         )
         for verb in page_rows.ON_ITEMS
+        if not VERBS[verb].needs_mirror
     },
     **{
         f"request {verb}": Action(

@@ -185,7 +185,9 @@ def inapplicable_actions(item: Item, offers: Sequence[Offer]) -> tuple[tuple[str
     """Return the label of each action that does not apply to the item's state, with the reason."""
     applies = applicable_actions(item)
     return tuple(
-        (VERBS[offer.verb].button, refusal_message(offer.because)) for offer in offers if offer.verb not in applies
+        (VERBS[offer.verb].button, refusal_message(offer.because, verb=offer.verb))
+        for offer in offers
+        if offer.verb not in applies
     )
 
 

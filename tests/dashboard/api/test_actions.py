@@ -12,7 +12,7 @@ from django.db import connections
 from fencewatch.dashboard.pages.common.action_forms import token_for
 from fencewatch.workitems.db.tenancy import add_membership
 from fencewatch.workitems.states import State
-from fencewatch.workitems.verbs import ITEM_VERBS
+from fencewatch.workitems.verbs import ITEM_VERBS, VERBS
 from tests.factories.actions import WHY
 from tests.factories.api_client import Api, api_of, problem
 from tests.factories.api_items import body_for, ready_for
@@ -20,6 +20,7 @@ from tests.factories.items import add_job_type, make_item, row
 from tests.factories.page_forms import press
 from tests.factories.people import add_person, signed_in
 
+OF_OWN_QUEUE = [verb for verb in ITEM_VERBS if not VERBS[verb].needs_mirror]
 _ENTRIES = """
 SELECT e.actor, e.verb, e.outcome, e.outcome_reason, e.state_before, e.state_after, e.fence_before, e.fence_after,
        ARRAY(SELECT jsonb_object_keys(e.subject - 'by_token')), t.reason, t.evidence
@@ -36,7 +37,7 @@ def olga(tenants: tuple[str, str]) -> Any:
     return user
 
 
-@pytest.mark.parametrize("verb", ITEM_VERBS)
+@pytest.mark.parametrize("verb", OF_OWN_QUEUE)
 def test_the_api_and_the_page_answer_and_audit_alike(
     verb: str, olga: Any, tenants: tuple[str, str], superuser: Any
 ) -> None:
@@ -57,7 +58,7 @@ def test_the_api_and_the_page_answer_and_audit_alike(
         form = api.seen(on_page) | changes
         form["token"] = token_for(user.pk, verb, on_page, form["state"], int(form["fence"]))
         page = press(signed_in(user), on_page, verb, form, **changes)
-        answer = api.post(f"items/{by_api}/{verb}", body_for(verb, api, by_api, **changes))
+        answer = api.post(f"items/{by_api}/{verb.replace('_', '-')}", body_for(verb, api, by_api, **changes))
         if refusal is None:
             assert (answer.status_code, page.status_code) == (200, 200 if verb == "reveal" else 303), answer.content
             continue
@@ -74,10 +75,10 @@ def test_the_api_and_the_page_answer_and_audit_alike(
     assert len({(one["state"], one["fence"], one["outcome_code"], one["max_attempts"]) for one in rows}) == 1
 
 
-@pytest.mark.parametrize("verb", [verb for verb in ITEM_VERBS if verb != "reveal"])
+@pytest.mark.parametrize("verb", [verb for verb in OF_OWN_QUEUE if verb != "reveal"])
 def test_a_repeat_does_not_act_again(verb: str, olga: Any, tenants: tuple[str, str], superuser: Any) -> None:
     api, digest = api_of(olga), ready_for(verb, olga, tenants[0], "op-1")
-    path, body = f"items/{digest}/{verb}", body_for(verb, api, digest)
+    path, body = f"items/{digest}/{verb.replace('_', '-')}", body_for(verb, api, digest)
     first = api.post(path, body, key="first").json()
     after = row(tenants[0])
     assert first == {"outcome": "applied", "state": after["state"], "fence": str(after["fence"]), "repeated": False}
@@ -120,7 +121,9 @@ def test_concurrent_repeats_act_once(olga: Any, tenants: tuple[str, str]) -> Non
 def test_foreign_and_absent_items_answer_alike(olga: Any, tenants: tuple[str, str]) -> None:
     api, own = api_of(olga), ready_for("revoke", olga, tenants[0], "op-1")
     foreign = make_item(State.CLAIMED, tenants[1]).op_digest.hex()
-    bodies = {verb: body_for(verb, api, own) for verb in ITEM_VERBS} | {"close-double": api.seen(own) | {"effects": 2}}
+    bodies = {verb.replace("_", "-"): body_for(verb, api, own) for verb in ITEM_VERBS} | {
+        "close-double": api.seen(own) | {"effects": 2}
+    }
     for verb, body in bodies.items():
         one, other = (api.post(f"items/{digest}/{verb}", body) for digest in (foreign, "0" * 64))
         assert problem(one) == (404, "no_such_item")

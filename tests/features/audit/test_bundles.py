@@ -412,4 +412,4 @@ def test_the_checker_and_the_pages_agree_on_the_kinds(database: Any) -> None:
     assert [check_audit.kind_of(dict(zip(names, row[2:], strict=True))) for row in rows] == [row[0] for row in rows]
     assert {code: kind.label for code, kind in KINDS.items()} == check_audit.KINDS
     in_sql = {verb for verbs in re.findall(r"ARRAY\[(.*?)]", rules) for verb in verbs.split("'")[1::2]}
-    assert in_sql - {"cut_over", "approve"} == {*check_audit.KIND_OF_VERB, *check_audit.DESTRUCTIVE}
+    assert in_sql - check_audit.OVERRIDES_WITH.keys() == {*check_audit.KIND_OF_VERB, *check_audit.DESTRUCTIVE}

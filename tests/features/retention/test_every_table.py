@@ -102,6 +102,7 @@ class Subject:
             "job_type": "test.job",
             "job_types": ["test.job"],
             "notified": [],
+            "notes": [],
             "op_digest": self.claim.op_digest,
             "replaced_digest": self.claim.op_digest,
         }

@@ -13,7 +13,7 @@ from fencewatch.workitems.states import QuarantineReason
 @pytest.mark.parametrize(
     ("reason", "fault", "says"),
     [
-        ("hash_mismatch", "sha256", "Payload differs from the approved one"),
+        ("hash_mismatch", "sha256", "Payload differs from the enqueued one"),
         ("payload_missing", "exists", "Payload missing"),
         ("unknown_version", "/version known", "Unsupported version"),
         ("unknown_version", "/version known 7", "Unsupported version 7"),

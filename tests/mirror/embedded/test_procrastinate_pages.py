@@ -68,7 +68,7 @@ def test_the_url_alone_leads_to_one_payment_for_a_killed_a_failed_and_a_frozen_j
 
     for job in (killed, frozen):
         shows(ada.find(job), "Stalled")
-        shows(ada.page.locator("#risk"), "cannot write to the row while it is parked")
+        shows(ada.page.locator("#risk"), "cannot write to the row until it is queued again")
         shows(ada.offer("Take from worker"), "it can still make its call")
         ada.choose("Take from worker")
     version = queue.of(frozen, "xmin")

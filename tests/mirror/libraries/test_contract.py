@@ -188,9 +188,12 @@ def test_a_harmless_job_is_taken_and_run_again_or_run_now_by_one_user(incident, 
     attached = on_call.attached
     attached.loosen(queue.row(attached, on_call.jobs["dead"]).job_type, "harmless")
     retrying = {"retrying"} & on_call.jobs.keys()
-    assert on_call.do("run now") == retrying
-    assert on_call.do("take, run again", but="healthy") == STALLED
     assert on_call.do("redrive") == {"dead"}
+    on_call.jobs, jobs = {name: job for name, job in on_call.jobs.items() if name != "dead"}, on_call.jobs
+    assert on_call.do("take, run again", but="healthy") == STALLED
+    on_call.jobs = {name: jobs[name] for name in retrying}  # a live worker may write to the rows that are due now
+    assert not retrying or on_call.do("run now") == retrying
+    on_call.jobs = jobs
     assert attached.ours.execute("SELECT FROM audit_entry WHERE second_person IS NOT NULL").rowcount == 0
     assert_runs_once_more(incident, on_call, {"dead", *STALLED, *retrying})
 

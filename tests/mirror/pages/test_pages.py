@@ -164,7 +164,7 @@ def test_an_action_shows_everywhere_before_the_next_scan(team: Team, attach) -> 
         "Queued for your workers.*Approve by.*Quarantined → Queued", attached.text(attached.page("quarantined-1"))
     )
     assert "queued for your workers" in attached.text("/work/?state=queued")
-    assert re.search("(ben and ada|ada and ben) ?Approve", attached.text("/audit/"))
+    assert re.search("requested by ada ?approved by ben ?Approve", attached.text("/audit/"))
     assert "ben" in attached.text("/audit/rights/")
 
 

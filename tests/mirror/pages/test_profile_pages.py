@@ -19,7 +19,7 @@ UNTRUE = re.compile(
 )
 LATE_WRITES = {
     "accepted": "can still overwrite or requeue the row",
-    "rejected while parked": "Once the row is queued again, it can",
+    "rejected while parked": "cannot write to the row until it is queued again",
     "rejected": "can never write to the row again",
 }
 NO_ERROR = "no error on record"
@@ -134,4 +134,4 @@ def test_a_stale_form_does_not_suggest_that_a_dead_row_has_changed_its_state(tea
     team.run("UPDATE mails SET attempts = attempts + 1 WHERE id = 4")
     attached.scan()
     said = words(attached.send(form, verdict="cannot_tell"))
-    assert re.findall(r"You saw ?(\w+), version 1 Now ?(\w+), version 2", said) == [("Failed", "Failed")]
+    assert ("nothing was done" in said, "You saw" in said) == (True, False)

@@ -74,7 +74,7 @@ def test_the_page_of_an_item_with_a_shared_id_says_so_once_and_fits_250_words(te
             page.set_viewport_size({"width": width, "height": height})
             expect(page.locator(f"[data-step={step}] .next-action summary strong")).to_be_in_viewport(ratio=1)
         shown = page.locator("body").inner_text()
-        assert (shown.count(SHARED), "Place a legal hold" in shown, "Seen again" in shown) == (1, True, True)
-        assert len(shown.split()) <= 250
+        assert (shown.count(SHARED), "Legal hold" in shown, "Seen again" in shown) == (1, True, True)
+        assert len(shown.split()) <= 250, " ".join(shown.split())
         if step == "verdict":
             attached.deny("1")

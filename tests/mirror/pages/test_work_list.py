@@ -16,7 +16,7 @@ def test_the_work_list_offers_only_the_tables_filters_but_old_links_work(team: T
     team.run("ALTER TABLE work_item DROP attempts, DROP max_attempts")
     client = attach().ada
     page = client.get("/work/").text
-    assert targets(page) == list("ABCDE")
+    assert targets(page) == [], "all its job types have the same target"
     assert {"type", "worker", "event", "attempts"} & set(re.findall(r'id="id_(\w+)"', page)) == {"type", "worker"}
     assert not re.search("(?i)celery|pending|paus|priorit", page[page.index('id="work"') : page.index("</main>")])
     old = client.get("/work/?target=F&attempts=1").text

@@ -87,7 +87,7 @@ def test_a_migration_just_before_the_lock_stops_the_action_and_the_promise_about
     queue.let_pass("1 hour")
     attached, lock = attach(profile=EXTENDS), Transaction.lock
     attached.act(taken, "revoke")
-    promise = "cannot write to the row while it is parked"
+    promise = "cannot write to the row until it is queued again"
     assert promise in attached.text(attached.page(taken))
 
     monkeypatch.setattr(

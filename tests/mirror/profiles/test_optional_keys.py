@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from fencewatch.workitems.mirror.table.profile import READ, WRITE
+from fencewatch.workitems.mirror.table.profile import READ, RUN_NOW, WRITE
 from tests.mirror.libraries.bank import running_bank
 from tests.mirror.libraries.lookups import declare_lookup
 from tests.mirror.libraries.on_call import OnCall
@@ -55,6 +55,7 @@ OPTIONAL = {
     "read.invalid_payload": "code = 'invalid'",
     "write.park": "status = 'failed', fence = fence + 1, worker = NULL, locked_until = NULL, changed_at = now()",
     "write.requeue": "status = 'queued', max_attempts = attempts + 1, changed_at = now()",
+    "write.run_now": "changed_at = now()",
     "write.succeed": "status = 'done', changed_at = now()",
 }
 # Each action, the job that it is tried on, and the state of that job's item afterwards.
@@ -83,7 +84,7 @@ ALL_READS = " ".join(key for key in OPTIONAL if key.startswith("read.") and key 
 
 
 def test_the_cases_have_each_optional_key() -> None:
-    keys = {"late_writes", *(f"read.{name}" for name in READ), *(f"write.{name}" for name in WRITE)}
+    keys = {"late_writes", *(f"read.{name}" for name in READ), *(f"write.{name}" for name in (*WRITE, RUN_NOW))}
     assert keys - OPTIONAL.keys() == {"read.state", "read.claimable"}
 
 

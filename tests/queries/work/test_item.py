@@ -162,7 +162,7 @@ def test_an_item_held_by_a_worker_that_does_not_stamp_may_have_acted(people: tup
 def test_there_is_no_guarantee_if_old_workers_may_repeat_a_plain_external_effect(people: tuple[str, str]) -> None:
     legacy = open_item(enqueue(people[0], job_type="legacy").op_digest)
     assert legacy.max_attempts > 1
-    assert legacy.duplicate_risk == "Not declared. Assume that a worker may send it again after a lost lease"
+    assert legacy.duplicate_risk == "Not declared. Assume that a second run sends it again"
     add_job_type("plain.job", target="D", max_attempts=1, ceiling=1)
     plain = open_item(enqueue(people[0], "op-2", job_type="plain.job").op_digest)
     assert plain.duplicate_risk == "A retry may send it again"

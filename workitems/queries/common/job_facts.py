@@ -1,7 +1,6 @@
 """Job type metadata for display: each type's configuration, current hold, duplicate risk and warnings."""
 
 import datetime
-import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
@@ -9,7 +8,7 @@ from django.utils.timezone import get_current_timezone
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
-from fencewatch.workitems.db.statements import fetch_all, fetch_row
+from fencewatch.workitems.db.statements import fetch_all
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries.common.limit_waits import Rule, rules_of
 from fencewatch.workitems.queries.common.reading import select
@@ -26,9 +25,8 @@ from fencewatch.workitems.states import (
 from fencewatch.workitems.text.zones import abbreviation, in_zone
 
 _NO_CEILING = 2**31 - 1  # stored for a file-declared job type that has no attempts ceiling
-_OF_FOREIGN = """
-SELECT EXISTS (SELECT FROM fencewatch.attachment WHERE names #> '{library,has_lease}' = 'false'),
-       fencewatch.rules_in_force(%s::text[])::text"""
+_LACKS_LEASE = "SELECT 1 FROM fencewatch.attachment WHERE names #> '{library,has_lease}' = 'false'"
+_RULE = "coalesce((SELECT fencewatch.rules_in_force(%(names)s::text[])) ->> i.name, '')"
 TWO, ONE, HARMLESS = "two", "one", "harmless"  # the approval rules
 FROZEN = "A worker that held it may only be frozen. If it wakes, nothing stops its call."
 _UNREAD = (
@@ -298,12 +296,11 @@ def registered_types(names: Iterable[str] | None = None) -> dict[str, JobType]:
 def stored_types(names: Iterable[str] | None) -> dict[str, JobType]:
     """Return these job types (or all) by name, with what `facts_of` needs to know of the team's own workers."""
     which = "true" if names is None else "i.name = ANY (%(names)s::text[])"
-    found = select(JobType, f"WHERE {which} ORDER BY i.name", {"names": list(names or ())})
-    if foreign := [row for row in found if row.declared_at or row.name == LEGACY]:
-        lacks_lease, as_json = fetch_row(_OF_FOREIGN, [[row.name for row in foreign]], using=DASHBOARD)
-        rules = json.loads(as_json)
-        for row in foreign:
-            vars(row).update(has_lease=not lacks_lease, approval_rule=rules.get(row.name, ""))
+    params = {"names": None if names is None else list(names)}
+    found = select(JobType, f"WHERE {which} ORDER BY i.name", params, approval_rule=_RULE)
+    if found and is_mirror() and fetch_all(_LACKS_LEASE, using=DASHBOARD):
+        for row in found:
+            vars(row)["has_lease"] = False
     return {row.name: row for row in found}
 
 

@@ -18,21 +18,24 @@ from fencewatch.workitems.db.statements import execute, fetch_all, fetch_value
 PART_MILLISECONDS = 1_000  # statement timeout within a page section; a section that exceeds it is omitted
 
 
-def select[Row: models.Model](model: type[Row], rest: str, params: dict[str, Any]) -> list[Row]:
+def select[Row: models.Model](model: type[Row], rest: str, params: dict[str, Any], **more: str) -> list[Row]:
     """Load model instances with raw SQL, for queries that the ORM takes longer to build than PostgreSQL to run.
 
-    `rest` is the text after the FROM clause, in which the table has the alias `i`.
+    `rest` is the text after the FROM clause, in which the table has the alias `i`. Each SQL expression in `more`
+    becomes an attribute of the instances.
     """
     using = router.db_for_read(model) if model._meta.managed else DASHBOARD  # only users and sessions are managed
     fields = model._meta.concrete_fields
     names, are_json = [field.attname for field in fields], [isinstance(field, models.JSONField) for field in fields]
     found = []
-    sql = f"SELECT {columns_of(model)} FROM {model._meta.db_table} i {rest}"  # noqa: S608
+    columns = ", ".join((columns_of(model), *more.values()))
+    sql = f"SELECT {columns} FROM {model._meta.db_table} i {rest}"  # noqa: S608
     for row in fetch_all(sql, params, using=using):
         values = [
-            json.loads(value) if is_json and value else value for value, is_json in zip(row, are_json, strict=True)
+            json.loads(value) if is_json and value else value for value, is_json in zip(row, are_json, strict=False)
         ]
         found.append(model.from_db(using, names, values))
+        vars(found[-1]).update(zip(more, row[len(names) :], strict=True))
     return found
 
 

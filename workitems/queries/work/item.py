@@ -4,7 +4,7 @@ import datetime
 import functools
 import itertools
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
@@ -78,7 +78,7 @@ class Item(Row):
     contradiction: Event | None  # the newest report on which a webhook and the provider's other answers disagree
     late_outcome: Event | None  # a worker's late report, if it is relevant to the current state
     earlier_workers: tuple[EarlierWorker, ...] = ()  # workers that may still act on an unknown item
-    cautions: Cautions = field(default_factory=Cautions)
+    cautions: Cautions
     step: Step | None = None  # None if it needs nothing
     double: DoubleEffect | None = None
     runs: tuple[Run, ...] = ()  # newest first
@@ -254,8 +254,10 @@ def read_item(scope: Scope, digest: bytes, *, before_event: int | None = None) -
         return None
     found = row.stored
     with in_parts() as parts:
-        history = parts.read("the history", lambda: history_of(found, before=before_event))
-        newest, shown = history or ((), ())
+        history = parts.read(
+            "the history", lambda: (history_of(found, before=before_event), cautions_about([row.digest]))
+        )
+        (newest, shown), cautions = history or (((), ()), {})
         claims = marked(claims_of(reversed(newest[:EVENTS_READ])), newest[:EVENTS_READ], found)
         silent = silent_workers(claims, newest) if row.state is State.UNKNOWN and row.facts.may_act_late else ()
         is_rejected = _is_rejected(row, newest)
@@ -274,6 +276,7 @@ def read_item(scope: Scope, digest: bytes, *, before_event: int | None = None) -
         left_out=parts.left_out,
         has_history=history is not None,
         has_details=details is not None,
+        cautions=cautions.get(row.digest, Cautions()),
         payload_hash=bytes(found.payload_hash).hex(),
         available_at=found.available_at,
         claimed_at=found.claimed_at,
@@ -369,7 +372,6 @@ def _details(row: Row, silent: Sequence[str], *, is_rejected: bool, at: datetime
         "reference_short": show(reference, prefix="ref") if reference else "",
         "provider_references": at_provider,
         "step": next_steps([row]).get(row.digest),
-        "cautions": cautions_about([row.digest]).get(row.digest, Cautions()),
         "runs": runs_of(found, at=at),
         "next_ask": None if due_at is None else NextReconcile(due_at=due_at, number=number, at_most=at_most),
         "payload_check": newest_check(found, at=at) if is_rejected or waits_for_producer(found) else None,

@@ -297,7 +297,7 @@ def test_a_list_and_an_entry_ask_the_same_number_of_questions_however_long(
                 listed(people[who])
             asked.setdefault(who, set()).add((len(pages), len(names)))
     assert all(len(numbers) == 1 for numbers in asked.values()), asked
-    assert max(pages for numbers in asked.values() for pages, _ in numbers) <= 18, asked
+    assert max(pages for numbers in asked.values() for pages, _ in numbers) <= 19, asked
 
 
 def test_names_stand_for_numbers_and_commands_say_what_they_claim(

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.states import State
 from tests.factories.actions import WHY, answer_waiting_run
 from tests.factories.batches import preview, run, start
@@ -127,9 +128,9 @@ def test_a_refused_start_keeps_what_was_typed(ada: Any, tenants: tuple[str, str]
     form = re.search(rf'action="{address}start/"(.*?)</form>', client.get(address).content.decode(), re.DOTALL)
     assert form is not None
     fields = dict(re.findall(r'<input type="hidden" name="(\w+)" value="([^"]*)">', form[1]))
-    answer = client.post(f"{address}start/", {**fields, "reason": "typed before", "verdict": "happened"})
+    answer = client.post(f"{address}start/", {**fields, "reason": "typed before", "verdict": "perhaps"})
     assert answer.status_code == 422
-    assert "Enter the evidence" in text(answer)
+    assert refusal_message("no_such_verdict") in text(answer)
     assert 'value="typed before"' in answer.content.decode()
 
 

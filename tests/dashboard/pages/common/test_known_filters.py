@@ -18,7 +18,7 @@ from tests.factories.people import add_person, signed_in
         ),
         (
             "/audit/?verb=hold",
-            "kind, people, from, to, actor_name, actor, verb, outcome, tenant, item, batch, request, entry, id, sort",
+            "kind, people, from, to, actor_name, actor, verb, job_type, outcome, tenant, item, batch, request, entry, id, sort",
         ),
         ("/requests/?", "did"),
         ("/inbox/?", "This page has no filter"),

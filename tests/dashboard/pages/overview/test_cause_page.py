@@ -82,7 +82,7 @@ def test_the_step_is_that_of_the_oldest_item_that_needs_a_person(omar, tenants):
     assert "for 1 of the 2 items" in words(page)
     assert re.findall(r'data-step="(\w+)"', part(page, "first-items")) == ["verdict", "reconcile"]
     assert RECONCILE in page.partition('id="other-actions"')[2]
-    assert overview_button(browser) == ("button bare", "Open")
+    assert overview_button(browser) == ("button bare", "Record verdict")
 
     act_on(omar, "reconcile", first)
     assert step_of(browser.get(UNKNOWN).text) == ("reconcile", [RECONCILE])

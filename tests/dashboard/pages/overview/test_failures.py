@@ -102,4 +102,4 @@ def test_the_page_of_a_cancelled_job_names_the_worker_that_may_still_act(ada, te
     protocol.begin(make_item(State.CLAIMED, tenants[0]))
     page = ada.get(press(ada, digest_of(tenants[0]), "abandon")["Location"])
     assert "The item is now unknown" in text(page)
-    assert "nothing stops its call, so no answer is safe. The worker host/1/aaaa" in text(page)
+    assert "nothing stops its call. The worker host/1/aaaa" in text(page)

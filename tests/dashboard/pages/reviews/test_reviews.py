@@ -230,7 +230,7 @@ def test_harm_is_not_shown_as_applied_and_each_exception_says_why_it_is_one() ->
 
 
 def test_each_kind_of_exception_has_a_reason() -> None:
-    assert all(why_exception(SimpleNamespace(kind=kind, verb="other")) for kind in KINDS)  # type: ignore[arg-type]
+    assert all(why_exception(SimpleNamespace(kind=kind, verb="other", subject=None)) for kind in KINDS)  # type: ignore[arg-type]
 
 
 def notes_read_by(client: Client) -> set[str]:

@@ -39,7 +39,7 @@ def test_the_item_and_the_audit_log_name_the_application(client: Client, digest:
     assert "The application cancelled it" in page
     assert "Cancelled by the application Closed State Queued → Closed" in page
     assert re.search(
-        r"the application Cancelled by the application Applied \S+ Queued → Closed",
+        r"the application Cancelled by the application Applied \S+ shop.charge Queued → Closed",
         words(client, "/audit/?verb=cancel"),
     )
     (entry,) = superuser.execute("SELECT entry_id FROM audit_entry WHERE verb = 'cancel'").fetchone()

@@ -112,4 +112,4 @@ def test_one_item_that_cannot_run_again_makes_no_button_that_cancels_its_whole_c
     assert "Cancel these items" in text(client.get(cause))
     make_item(State.UNKNOWN, tenants[0], "op-2")
     assert "Open the item" in text(client.get(cause))
-    assert "Cancel these items" not in text(client.get(cause)) + text(client.get("/"))
+    assert "Cancel these items" not in client.get(cause).text.partition('id="other-actions"')[0] + text(client.get("/"))

@@ -234,8 +234,10 @@ def test_a_webhook_and_its_contradiction_show_in_history_and_audit_log(shop: Sho
     assert "A webhook says that it succeeded" in item_as_text(read(shop, noor), ())
     log = words(client, "/audit/?verb=webhook")
     assert "the provider Webhook received Refused no item has this key shop.pay" in log
-    assert re.search(r"the provider Webhook received Refused contradicts how the item has ended \S+ Failed", log)
-    assert re.search(r"the provider Webhook received Applied \S+ Queued → Failed", log)
+    assert re.search(
+        r"the provider Webhook received Refused contradicts how the item has ended \S+ shop.pay Failed", log
+    )
+    assert re.search(r"the provider Webhook received Applied \S+ shop.pay Queued → Failed", log)
     (entry,) = shop.superuser.execute("SELECT min(entry_id) FROM audit_entry WHERE verb = 'webhook'").fetchone()
     assert "The provider, by a webhook" in words(client, f"/audit/{entry}/")
 
