@@ -54,6 +54,7 @@ TIMED_OUT = """
 SELECT id::text, (SELECT count(*) FROM provider.calls WHERE reference = j.id::text) FROM oban_jobs j
  WHERE errors -> 0 ->> 'error' LIKE '%ReadTimeout%' ORDER BY j.id
 """
+EMAILS = "errors -> 0 ->> 'error' LIKE '%ConnectError%'"
 KILLED_IMAGES = "SELECT id FROM oban_jobs WHERE worker = 'shop.ResizeImage' AND attempted_by[1] = 'worker-2'"
 RUNNING = (
     "SELECT FROM oban_jobs WHERE state IN ('available', 'executing') AND errors -> 0 ->> 'error' LIKE '%ReadTimeout%'"
@@ -218,11 +219,10 @@ def calls(shop: Shop, jobs: str) -> list[tuple[int, int]]:
     return shop.ask(f"SELECT ({effects}), count(*) FROM oban_jobs j WHERE {jobs} GROUP BY 1 ORDER BY 1")
 
 
-def test_one_user_reruns_emails_and_images_and_discards_declines_in_a_few_steps(start, new_page) -> None:
+def test_one_user_reruns_an_email_and_images_and_discards_declines_in_a_few_steps(start, new_page) -> None:
     shop = start("--alone")
     ada = alone_in(shop, new_page())
-    emails = "errors -> 0 ->> 'error' LIKE '%ConnectError%'"
-    ((email,),) = shop.ask(f"SELECT min(id)::text FROM oban_jobs WHERE {emails}")
+    ((email,),) = shop.ask(f"SELECT min(id)::text FROM oban_jobs WHERE {EMAILS}")
 
     assert make_harmless(ada, "shop.SendEmail") == (4, 1)
     ada.find(email)
@@ -230,7 +230,7 @@ def test_one_user_reruns_emails_and_images_and_discards_declines_in_a_few_steps(
     steps.click(form.locator("> summary"))
     steps.send(form, "The mail server is back")
     assert (steps.clicks, steps.fields) == (2, 1)
-    wait_until(lambda: calls(shop, emails) == [(0, 4999), (1, 1)], what="one email is sent")
+    wait_until(lambda: calls(shop, EMAILS) == [(0, 4999), (1, 1)], what="one email is sent")
 
     declined = "args ->> 'card' = 'overdrawn'"
     assert at_overview(ada).for_cause("CardDeclined", "Record verdict", choice="It did not happen: cancel it") == (3, 1)
@@ -241,18 +241,26 @@ def test_one_user_reruns_emails_and_images_and_discards_declines_in_a_few_steps(
     make_harmless(ada, "shop.ResizeImage")
     assert at_overview(ada).for_cause("ResizeImage", "Take from worker", choice="Then run them again") == (3, 1)
     wait_until(lambda: calls(shop, images) == [(1, 4)], what="the images are resized")
+    ada.page.close()
 
+
+@pytest.mark.long
+def test_one_user_reruns_all_emails_in_two_clicks_and_each_is_sent_once(start, new_page) -> None:
+    shop = start("--alone")
+    ada = alone_in(shop, new_page())
+    make_harmless(ada, "shop.SendEmail")
     steps = at_overview(ada)
     steps.click(ada.page.locator(".causes tr", has_text="ConnectError").get_by_role("button", name="Run again"))
     shows(ada.page.locator("form.start"), "as fast as possible")
     steps.send(ada.page.locator("form.start"), "The mail server is back")
     assert (steps.clicks, steps.fields) == (2, 1)
     for sent in (1000, 2000, 3000, 4000, 5000):  # each wait has its own time limit
-        wait_until(lambda sent=sent: dict(calls(shop, emails))[1] >= sent, what=f"{sent} emails are sent")
-    assert calls(shop, emails) == [(1, 5000)]
+        wait_until(lambda sent=sent: dict(calls(shop, EMAILS)).get(1, 0) >= sent, what=f"{sent} emails are sent")
+    assert calls(shop, EMAILS) == [(1, 5000)]
     ada.page.close()
 
 
+@pytest.mark.long
 def test_one_user_settles_the_timeouts_and_declines_with_a_lookup_and_none_is_paid_twice(start, new_page) -> None:
     shop = start("--alone", "--lookup")
     ada = alone_in(shop, new_page())
