@@ -119,11 +119,13 @@ def test_an_upgrade_that_is_killed_with_the_tables_locked_leaves_the_old_release
     hosts.see_working("old worker")
     hosts.start("old drift", "fencewatch", "drift").wait(300)
     differences = [line for line in hosts.log("old drift").splitlines() if "The database says" in line]
-    # The migrations have committed, and they only add or allow more.
+    # The migrations have committed, and they only add or allow more, as a trigger does that lets a backfill pass.
     assert [
         line
         for line in differences
-        if not any(extra in line for extra in ("nothing of the repository's", "not in the repository"))
+        if not any(
+            extra in line for extra in ("nothing of the repository's", "not in the repository", "fencewatch.backfill")
+        )
         and line.partition(":")[0] not in HARMLESS
     ] == []
     assert not install.is_current()

@@ -134,7 +134,8 @@ def release_hold(
 
 def offers(op_digest: bytes, *, using: str = DASHBOARD) -> tuple[Offer, ...]:
     """Return the availability of each action on an item for this user. Empty if the user may not see the item."""
-    rows = fetch_all("SELECT verb, because, settles_at FROM fencewatch.offers(%s)", [op_digest], using=using)
+    sql = "SELECT verb, because, settles_at FROM fencewatch.offers_of(%s, %s::text[])"
+    rows = fetch_all(sql, [op_digest, list(ITEM_VERBS)], using=using)
     return tuple(Offer(verb=verb, because=because, settles_at=at) for verb, because, at in rows)
 
 

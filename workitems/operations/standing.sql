@@ -302,7 +302,7 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Each action with the code that currently bars this user from it on an item, or null if it is available.
-CREATE OR REPLACE FUNCTION fencewatch.offers(of_item bytea)
+CREATE OR REPLACE FUNCTION fencewatch.offers_of(of_item bytea, of_verbs text[])
 RETURNS TABLE (verb text, because text, settles_at timestamptz)
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     WITH item AS MATERIALIZED (   -- once, and not for each verb
@@ -321,8 +321,16 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
            w.settles_at
       FROM fencewatch.verbs() WITH ORDINALITY v
      CROSS JOIN item w
-     WHERE v.on_item
+     WHERE v.on_item AND v.verb = ANY (of_verbs)
      ORDER BY v.ordinality
+$$;
+
+-- The same for a dashboard from before schema 32, which fails on an action that it does not know.
+CREATE OR REPLACE FUNCTION fencewatch.offers(of_item bytea)
+RETURNS TABLE (verb text, because text, settles_at timestamptz)
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
+    SELECT * FROM fencewatch.offers_of(
+        of_item, '{revoke,reconcile,redrive,verdict,abandon,check,approve,replace,reject,reveal}')
 $$;
 
 -- Return the tenants that are reserved to a team. A right from a group counts beyond its end, which only says that its
@@ -343,6 +351,7 @@ $$;
 
 GRANT EXECUTE ON FUNCTION fencewatch.refusal, fencewatch.verb_may, fencewatch.ended_to, fencewatch.not_theirs
     TO fencewatch_actions;
-GRANT EXECUTE ON FUNCTION fencewatch.offers, fencewatch.refused_everywhere, fencewatch.decides_payloads
+GRANT EXECUTE ON FUNCTION
+    fencewatch.offers, fencewatch.offers_of, fencewatch.refused_everywhere, fencewatch.decides_payloads
     TO fencewatch_web;
 GRANT EXECUTE ON FUNCTION fencewatch.is_rejected TO fencewatch_reconciling;

@@ -255,7 +255,7 @@ def read_item(scope: Scope, digest: bytes, *, before_event: int | None = None) -
     found = row.stored
     with in_parts() as parts:
         history = parts.read(
-            "the history", lambda: (history_of(found, before=before_event), cautions_about([row.digest]))
+            "the history", lambda: (history_of(found, before=before_event), cautions_about([bytes(found.op_digest)]))
         )
         (newest, shown), cautions = history or (((), ()), {})
         claims = marked(claims_of(reversed(newest[:EVENTS_READ])), newest[:EVENTS_READ], found)
