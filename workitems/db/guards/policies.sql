@@ -198,7 +198,10 @@ SET LOCAL ROLE fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.act TO fencewatch_owner;
 SET LOCAL ROLE fencewatch_owner;
 
--- The owner needs this privilege to create the function's trigger (features/retention/deletes.sql).
+-- The owner needs these privileges to create the functions' triggers, which a backfill does again
+-- (features/accounts/rule_changes.sql, features/retention/deletes.sql).
+SET LOCAL ROLE fencewatch_actions;
+GRANT EXECUTE ON FUNCTION fencewatch.end_overridden_rule TO fencewatch_owner;
 SET LOCAL ROLE fencewatch_keeping;
 GRANT EXECUTE ON FUNCTION fencewatch.bury_deleted TO fencewatch_owner;
 SET LOCAL ROLE fencewatch_owner;
