@@ -61,7 +61,7 @@ CELERY_TIMEZONE = "UTC"
 CELERY_DB_REUSE_MAX = 1000
 
 
-def queue_of(database: str) -> "Queue":
+def queue_of(database: str) -> Queue:
     """Return the queue that carries wake-ups to the workers of a shard."""
     from kombu import Exchange, Queue  # only a process that uses Celery needs it
 

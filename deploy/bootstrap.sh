@@ -1,10 +1,11 @@
 #!/bin/sh
 # Makes .venv from the hash-locked requirements: sh deploy/bootstrap.sh base|demo|dev
 #
-# Any python3 with venv can install the pinned uv into .uv/. The environment itself needs Python 3.12 or newer. Each
-# candidate is run to find its version, since a program on PATH may be a shim. If none is new enough, uv installs one.
+# Any python3 with venv can install the pinned uv into .uv/. The environment itself gets the Python of
+# .python-version, the newest one for which each locked package has a wheel. Each candidate is run to find its version,
+# since a program on PATH may be a shim. If none has that version, uv installs it.
 # If the wanted set of packages or a larger one is installed, nothing happens, so every command can call this first.
-# FENCEWATCH_PYTHON chooses the interpreter instead.
+# FENCEWATCH_PYTHON chooses the interpreter instead, which may be newer.
 set -eu
 cd "$(dirname "$0")/.."
 umask 022
@@ -15,6 +16,7 @@ case $wanted in
     *) echo "deploy/bootstrap.sh: '$wanted' is not one of base, demo, dev." >&2; exit 2 ;;
 esac
 stamp=.venv/.fencewatch
+needed=$(cat .python-version)
 
 say() { printf '%s\n' "$*" >&2; }
 fail() { say "Fencewatch cannot set up: $*"; exit 1; }
@@ -46,17 +48,15 @@ candidates() {
         echo "$FENCEWATCH_PYTHON"
         return
     fi
-    for version in 3.13 3.14 3.12; do
-        command -v "python$version" || true
-        for folder in "${PYENV_ROOT:-$HOME/.pyenv}/versions" \
-            "${UV_PYTHON_INSTALL_DIR:-$HOME/.local/share/uv/python}" .uv/python; do
-            for found in "$folder"/$version*/bin/"python$version" "$folder"/cpython-$version*/bin/"python$version"; do
-                [ -x "$found" ] && echo "$found"
-            done
-        done
-        for found in "/usr/bin/python$version" "/usr/local/bin/python$version"; do
+    command -v "python$needed" || true
+    for folder in "${PYENV_ROOT:-$HOME/.pyenv}/versions" \
+        "${UV_PYTHON_INSTALL_DIR:-$HOME/.local/share/uv/python}" .uv/python; do
+        for found in "$folder"/$needed*/bin/"python$needed" "$folder"/cpython-$needed*/bin/"python$needed"; do
             [ -x "$found" ] && echo "$found"
         done
+    done
+    for found in "/usr/bin/python$needed" "/usr/local/bin/python$needed"; do
+        [ -x "$found" ] && echo "$found"
     done
     command -v python3 || true
     [ -x /usr/bin/python3 ] && echo /usr/bin/python3
@@ -66,16 +66,16 @@ candidates() {
     return 0
 }
 
-python=    # runs the product: 3.12 or newer
+python=    # runs the product
 seed=      # installs uv: any Python 3 that can make a virtual environment
-seen=      # the first one that is too old, for the message
+seen=      # the first one of another version, for the message
 list=$(candidates)
 IFS='
 '
 for candidate in $list; do
     version=$("$candidate" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null </dev/null) || continue
     case $version in 3.*) minor=${version#3.} ;; *) continue ;; esac
-    if [ "$minor" -ge 12 ]; then
+    if [ "$version" = "$needed" ] || { [ -n "${FENCEWATCH_PYTHON:-}" ] && [ "$minor" -gt "${needed#3.}" ]; }; then
         [ -n "$python" ] || python=$candidate
     elif [ -z "$seen" ]; then
         seen="$candidate is Python $version"
@@ -110,17 +110,17 @@ if [ -r /etc/ssl/certs/ca-certificates.crt ]; then
 fi
 
 if [ -z "$python" ]; then
-    say "No Python 3.12 or newer here ($seen); asking uv to bring one ..."
-    UV_PYTHON_INSTALL_DIR="$(pwd)/.uv/python" .uv/bin/uv python install --quiet --no-bin "$(cat .python-version)" ||
-        fail "$seen, 3.12 or newer is needed, and none could be fetched;" \
-            "install the Debian packages python3.13 and python3.13-venv, or name one in FENCEWATCH_PYTHON."
-    for found in .uv/python/cpython-*/bin/python3; do python=$(pwd)/$found; done
+    say "No Python $needed here ($seen); asking uv to bring one ..."
+    UV_PYTHON_INSTALL_DIR="$(pwd)/.uv/python" .uv/bin/uv python install --quiet --no-bin "$needed" ||
+        fail "$seen, $needed is needed, and it could not be fetched;" \
+            "install Python $needed, and name it in FENCEWATCH_PYTHON if it is not on the PATH."
+    for found in .uv/python/cpython-$needed*/bin/python3; do python=$(pwd)/$found; done
 fi
 
 say "Installing requirements/$wanted.txt into .venv with $("$python" --version) ..."
 rm -f "$stamp"
 # The environment is replaced only if its interpreter is missing or too old, because programs may be running in it.
-if ! .venv/bin/python -c 'import sys; sys.exit(sys.version_info < (3, 12))' 2>/dev/null; then
+if ! .venv/bin/python -c "import sys; sys.exit(sys.version_info < (3, ${needed#3.}))" 2>/dev/null; then
     rm -rf .venv
     .uv/bin/uv venv --quiet --no-project --python "$python" .venv || fail "$python cannot be used for .venv."
 fi

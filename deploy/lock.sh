@@ -6,7 +6,7 @@
 set -eu
 cd "$(dirname "$0")/../requirements"
 resolve() {
-    ../.uv/bin/uv pip compile --quiet --no-python-downloads --universal --python-version 3.12 \
+    ../.uv/bin/uv pip compile --quiet --no-python-downloads --universal --python-version "$(cat ../.python-version)" \
         --no-header --no-annotate \
         --no-emit-index-url --no-emit-find-links "$@"
 }

@@ -22,7 +22,7 @@ while read -r package signs starts; do
     (has_any "$signs") || missing="$missing $package" services="$services $starts"
 done < "$(dirname "$0")/system_packages.txt"
 # Debian's python3 has no ensurepip without python3-venv. Another interpreter may have it.
-(for python in python3.13 python3.12 python3 /usr/bin/python3; do
+(for python in python3.14 python3 /usr/bin/python3; do
     "$python" -c 'import ensurepip, venv' 2> /dev/null && exit
 done) || missing="$missing python3-venv"
 [ -n "$missing" ] || exit 0

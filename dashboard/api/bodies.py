@@ -38,7 +38,7 @@ def read(request: HttpRequest) -> dict[str, Any]:
     is_chunked = not request.META.get("CONTENT_LENGTH") and request.META.get("wsgi.input_terminated")
     try:
         body = (request.META["wsgi.input"] if is_chunked else request).read(MAX_API_BYTES + 1)
-    except (UnreadablePostError, OSError):
+    except UnreadablePostError, OSError:
         raise _malformed("is incomplete") from None
     if len(body) > MAX_API_BYTES:
         raise _too_large()

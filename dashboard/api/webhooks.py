@@ -149,7 +149,7 @@ def _on_tenants_shard(request: ApiRequest, call: Callable[[], Settled]) -> Settl
             name = error.database
             if name not in shards.names() or availability.is_unreachable(name):
                 raise shard_down([name]) from None
-        except (OperationalError, InterfaceError):
+        except OperationalError, InterfaceError:
             if sharding:
                 availability.start_probe(name, lost_connection=True)
             raise

@@ -296,7 +296,7 @@ def _free_stale_lock(data: Path) -> None:
         lines = lock.read_text().splitlines()
         pid = int(lines[0])
         os.kill(pid, 0)
-    except (FileNotFoundError, ProcessLookupError, IndexError, ValueError):
+    except FileNotFoundError, ProcessLookupError, IndexError, ValueError:
         return
     except PermissionError:
         return  # The process belongs to another user. PostgreSQL itself ignores such a file.
@@ -313,7 +313,7 @@ def _runs_on(pid: int, data: Path, *, lock: list[str]) -> bool:
     try:
         _, directory, _, port, *_ = lock
         listing = subprocess.run(["ps", "-ww", "-o", "command=", "-p", str(pid)], capture_output=True, check=False)
-    except (ValueError, FileNotFoundError):  # the file is cut short, or this is a container without ps
+    except ValueError, FileNotFoundError:  # the file is cut short, or this is a container without ps
         return False
     is_copy = os.path.exists(directory) and not data.samefile(directory)
     return f" -c port={port} ".encode() in listing.stdout and not is_copy

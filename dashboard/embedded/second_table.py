@@ -35,10 +35,10 @@ class _Database(NamedTuple):
     is_standby: bool
 
     @classmethod
-    def of(cls, source: Reads) -> "_Database":
+    def of(cls, source: Reads) -> _Database:
         return cls(*source.read(_DATABASE)[0])
 
-    def is_same_as(self, other: "_Database") -> bool:
+    def is_same_as(self, other: _Database) -> bool:
         return self.oid == other.oid and (self.started_at == other.started_at or self.is_standby or other.is_standby)
 
 

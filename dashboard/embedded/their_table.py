@@ -87,7 +87,7 @@ class Given:
     others: Sequence[tuple[str, str]]
 
     @classmethod
-    def parse(cls, command: str, options: Mapping[str, Any], *, others: Sequence[str]) -> "Given":
+    def parse(cls, command: str, options: Mapping[str, Any], *, others: Sequence[str]) -> Given:
         """Read the parsed `options` of `command`, whose further flags are `others`. Raises CannotWatch."""
         if options["longest_claim"] is not None and not 1 <= options["longest_claim"] <= YEAR_SECONDS:
             raise CannotWatch(f"--longest-claim takes seconds, from 1 to {YEAR_SECONDS}.")

@@ -23,7 +23,7 @@ class TheirUrl:
     @classmethod
     def choose(
         cls, *, flag: str | None, exported: str | None, stored: str | None, libpq: Mapping[str, str]
-    ) -> "TheirUrl":
+    ) -> TheirUrl:
         """Take the first URL that is given, and complete it by the parameters from `libpq`'s variables.
 
         PGPASSWORD replaces a stored password, but as in libpq, not one in a URL that is given now. PGHOST and its like

@@ -80,7 +80,7 @@ def _with_error_pages(view: View) -> View:
             return missing(request)
         except PermissionDenied as error:
             return forbidden(request, error)
-        except (BadRequest, MultiPartParserError, SuspiciousOperation):
+        except BadRequest, MultiPartParserError, SuspiciousOperation:
             request._mark_post_parse_error()  # type: ignore[attr-defined]  # or the next reader of POST fails again
             text = "Nothing was done. The request is malformed, or too large for this server.\n"
             return HttpResponse(text, "text/plain; charset=utf-8", status=400)

@@ -56,5 +56,5 @@ def _matches(password: str, encoded: str) -> bool:
     try:
         with HASHING:
             return check_password(password, encoded)
-    except (ValueError, ArithmeticError, AssertionError):  # a malformed hash
+    except ValueError, ArithmeticError, AssertionError:  # a malformed hash
         return False

@@ -82,7 +82,7 @@ def on_main() -> Iterator[None]:
     try:
         with shards.watched(shards.MAIN):
             yield
-    except (OperationalError, InterfaceError):
+    except OperationalError, InterfaceError:
         raise Refused(AWAY, status=503, seconds=SECONDS) from None
 
 

@@ -96,7 +96,8 @@ def pending_of(request: HttpRequest) -> Pending | None:
     user = get_backends()[0].get_user(stored["user"])
     if user is None or not constant_time_compare(stored.pop("password"), user.get_session_auth_hash()):
         return None
-    return Pending(**stored | {"user": user})
+    stored["user"] = user
+    return Pending(**stored)
 
 
 def start_again(request: HttpRequest) -> HttpResponse:

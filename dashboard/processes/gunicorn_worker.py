@@ -69,7 +69,7 @@ class BufferingWorker(ThreadWorker):
         """Accept a connection. If there are too many, close the one that waited longest."""
         try:
             client, address = listener.accept()
-        except (BlockingIOError, ConnectionAbortedError):
+        except BlockingIOError, ConnectionAbortedError:
             return  # another process accepted it, or the client left
         self.nr_conns += 1
         if self.nr_conns >= self.worker_connections and self._waiting:

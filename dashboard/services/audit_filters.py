@@ -102,7 +102,8 @@ class FilterForm(_Fields):  # type: ignore[misc]
         asked = {one.name: self.cleaned_data[one.name] for one in FILTERS}
         asked["actor"] = user_id_of(asked["actor"], name=asked.pop("actor_name"))
         asked["people"] = bool(asked["people"])
-        return EntryFilters(**asked | {name: bytes.fromhex(asked[name]) or None for name in ("tenant", "item")})
+        asked |= {name: bytes.fromhex(asked[name]) or None for name in ("tenant", "item")}
+        return EntryFilters(**asked)
 
     def _advice(self, one: Filter) -> str:
         return str(self.errors[one.name][0]) if one.kind == "time" else one.advice

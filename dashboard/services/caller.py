@@ -149,7 +149,7 @@ class Caller:
         try:
             with shards.watched(name):
                 yield
-        except (OperationalError, InterfaceError):
+        except OperationalError, InterfaceError:
             availability.start_probe(name, lost_connection=True)
             raise
         finally:

@@ -134,4 +134,5 @@ def _rates(found: Sequence[Rates]) -> Rates:
 
 def _rate(same: Sequence[Rate]) -> Rate:
     sums: dict[str, Any] = {name: sum(getattr(one, name) for one in same) for name in vars(same[0])}
-    return Rate(**sums | {"threshold": same[0].threshold})
+    sums["threshold"] = same[0].threshold
+    return Rate(**sums)

@@ -80,5 +80,5 @@ class MomentField(forms.CharField):
             return pasted_time(text) if text else None
         except UnclearTime as error:
             raise forms.ValidationError(str(error)) from None
-        except (ValueError, forms.ValidationError):
+        except ValueError, forms.ValidationError:
             raise forms.ValidationError(self.error_messages["invalid"]) from None

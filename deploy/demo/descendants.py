@@ -46,7 +46,7 @@ def _from_proc() -> list[ProcessInfo]:
         try:
             # The program's name is in parentheses and may itself contain spaces and parentheses.
             state, parent = path.read_text().rpartition(")")[2].split()[:2]
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue  # the process has ended meanwhile
         found.append(ProcessInfo(pid=int(path.parent.name), parent=int(parent), is_zombie=state == "Z"))
     return found

@@ -100,7 +100,7 @@ class Producer:
         while True:
             try:
                 self.send_next()
-            except (DatabaseError, UnknownTenant):  # somebody may just have erased the tenant
+            except DatabaseError, UnknownTenant:  # somebody may just have erased the tenant
                 connections[USING].close()
                 time.sleep(1)
             is_filling = self._has_few_items and time.monotonic() - self._started < FILLING_SECONDS

@@ -180,7 +180,7 @@ def _add_user(person: Person, *, password: str) -> int:
     return int(user.pk)
 
 
-def make_ledger(client: "DynamoDBClient") -> None:
+def make_ledger(client: DynamoDBClient) -> None:
     """Create the ledger's table if it does not exist."""
     try:
         client.create_table(

@@ -70,7 +70,7 @@ class BrokerMonitor:
     def text(self) -> str:
         return bytes(self._received).decode(errors="replace").replace('\\"', '"')
 
-    def __enter__(self) -> "BrokerMonitor":
+    def __enter__(self) -> BrokerMonitor:
         return self
 
     def __exit__(self, *_: object) -> None:

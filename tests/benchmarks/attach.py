@@ -236,7 +236,7 @@ def _measure(
     return Measured([name for name, is_over in over.items() if is_over], whole, megabytes)
 
 
-def _delays(dashboard: "Dashboard", superuser: psycopg.Connection[Any]) -> list[float]:
+def _delays(dashboard: Dashboard, superuser: psycopg.Connection[Any]) -> list[float]:
     """The seconds from each probe's getting stuck until a list shows that."""
     began, delays = time.monotonic(), {}
     due = {n: n * PROBE_EVERY_SECONDS for n in range(1, PROBES + 1)}
@@ -268,7 +268,7 @@ def _workers(server: servers.Postgres, *options: str) -> Iterator[subprocess.Pop
             process.terminate()
 
 
-def _speed(server: servers.Postgres, dashboard: "Dashboard | None", *, seconds: int) -> float:
+def _speed(server: servers.Postgres, dashboard: Dashboard | None, *, seconds: int) -> float:
     """Items a second, as fast as the workers can. With Fencewatch, a person has its overview open."""
     with _workers(server, "--time", str(seconds)) as workers:
         for _ in range(seconds // POLL_SECONDS if dashboard else 0):

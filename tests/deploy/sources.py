@@ -1,6 +1,7 @@
 """The sources from which people install Fencewatch, made from this checkout, and the environments that they install into."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -14,6 +15,18 @@ PACKAGE = Path("deploy/package/fencewatch")
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 MOST_PACKAGES = 35  # that the extra `mount` adds to Django and psycopg, with Fencewatch itself
 OF_THE_HOST = {"celery", "gunicorn", "kombu", "whitenoise"}  # and these are not among them
+# What the tests need in another environment.
+TOOLS = (
+    "hypothesis",
+    "openpyxl",
+    "playwright",
+    "psutil",
+    "pytest",
+    "pytest-timeout",
+    "pytest-xdist",
+    "pyyaml",
+    "standardwebhooks",
+)
 PLACEHOLDER = "$Format:%ct %H$\n"  # of commit.txt; in a source zip git has filled it in
 # Nothing of the tests' own database and settings, and nothing of a git that has started the tests.
 VARIABLES = {
@@ -37,6 +50,13 @@ def run(*command: str | Path, cwd: Path | None = None, status: int = 0, **more: 
     )
     assert done.returncode == status, done.stdout
     return done.stdout
+
+
+def run_tests(python: str | Path, selection: tuple[str, ...], **variables: str) -> None:
+    """Run these tests in one process, because they may share one server and its roles."""
+    output = run(python, "-m", "pytest", "-n", "0", "-q", "--tb=short", *selection, cwd=ROOT, **variables)
+    print(output)
+    assert re.search(r"\d+ passed", output)
 
 
 def copy_checkout(folder: Path) -> Path:

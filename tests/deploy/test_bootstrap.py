@@ -12,7 +12,8 @@ from tests.fixtures.processes import ROOT
 
 pytestmark = pytest.mark.programs
 
-READ = ("deploy/bootstrap.sh", ".python-version", "requirements/uv.txt")
+READ = ("deploy/bootstrap.sh", "requirements/uv.txt")
+THIS_VERSION = f"3.{sys.version_info.minor}"
 
 
 @pytest.fixture
@@ -22,6 +23,7 @@ def copy(tmp_path: Path) -> Path:
         shutil.copy(ROOT / name, tmp_path / "copy" / name)
     for name in ("base", "demo", "dev"):
         (tmp_path / "copy" / "requirements" / f"{name}.txt").write_text(f"# {name}\n")
+    (tmp_path / "copy/.python-version").write_text(f"{THIS_VERSION}\n")
     return tmp_path / "copy"
 
 
@@ -68,13 +70,29 @@ def bootstrap(copy: Path, *arguments: str, path: Path, **variables: str) -> subp
 
 def test_an_interpreter_that_does_not_run_is_skipped(copy: Path, tmp_path: Path) -> None:
     calls = with_uv(copy)
-    program(tmp_path / "path/python3.13", "echo 'no such version' >&2; exit 127")
-    program(tmp_path / "path/python3.12", f'exec {sys.executable} "$@"')
+    program(tmp_path / f"path/python{THIS_VERSION}", "echo 'no such version' >&2; exit 127")
+    program(tmp_path / "path/python3", f'exec {sys.executable} "$@"')
     done = bootstrap(copy, "demo", path=tmp_path / "path")
     assert done.returncode == 0, done.stderr
-    assert "path/python3.13" not in calls.read_text()
+    assert f"path/python{THIS_VERSION}" not in calls.read_text()
     assert "--require-hashes" in calls.read_text()
     assert calls.read_text().rstrip().endswith("requirements/demo.txt")
+
+
+def test_a_newer_python_is_used_only_if_it_is_chosen(copy: Path, tmp_path: Path) -> None:
+    """A locked package may have no wheel for it."""
+    calls, newer = with_uv(copy), tmp_path / "path/python3"
+    (copy / ".python-version").write_text("3.1\n")
+    program(newer, f'exec {sys.executable} "$@"')
+    bootstrap(copy, "dev", path=newer.parent, FENCEWATCH_PYTHON=str(newer))
+    assert f"--python {newer} .venv" in calls.read_text()
+    assert "python install" not in calls.read_text()
+
+    shutil.rmtree(copy / ".venv")
+    calls.write_text("")
+    bootstrap(copy, "dev", path=newer.parent)
+    assert "python install --quiet --no-bin 3.1\n" in calls.read_text()
+    assert str(newer) not in calls.read_text()
 
 
 def test_a_second_call_does_nothing_until_a_locked_file_changes(copy: Path, tmp_path: Path) -> None:
@@ -134,7 +152,7 @@ def test_if_python_is_too_old_and_uv_cannot_install_one_the_message_says_so(copy
     program(tmp_path / "python", 'case "$2" in *version_info*) echo 3.11 ;; esac')
     done = bootstrap(copy, "dev", path=tmp_path, FENCEWATCH_PYTHON=str(tmp_path / "python"))
     assert done.returncode == 1
-    assert "is Python 3.11, 3.12 or newer is needed" in done.stderr
+    assert f"is Python 3.11, {THIS_VERSION} is needed" in done.stderr
 
 
 def test_locked_files_contain_only_versions_and_hashes() -> None:

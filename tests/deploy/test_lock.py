@@ -28,6 +28,7 @@ def test_locking_lists_packages_with_a_newer_release_even_outside_our_version_ra
         wheel(tmp_path / "packages", name, version)
     (tmp_path / "deploy").mkdir()
     shutil.copy(ROOT / "deploy/lock.sh", tmp_path / "deploy")
+    shutil.copy(ROOT / ".python-version", tmp_path)
     (tmp_path / ".uv/bin").mkdir(parents=True)
     (tmp_path / ".uv/bin/uv").symlink_to(uv)
     (tmp_path / "requirements").mkdir()

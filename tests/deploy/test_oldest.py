@@ -19,23 +19,23 @@ from hatchling.builders.wheel import WheelBuilder
 
 from fencewatch.dashboard.embedded.processes import as_user, await_answer
 from fencewatch.demo import servers
-from tests.deploy.sources import MOST_PACKAGES, OF_THE_HOST, PROJECT, UV, commit, copy_checkout, new_environment, run
+from tests.deploy.sources import (
+    MOST_PACKAGES,
+    OF_THE_HOST,
+    PROJECT,
+    TOOLS,
+    UV,
+    commit,
+    copy_checkout,
+    new_environment,
+    run,
+    run_tests,
+)
 from tests.fixtures.conda import from_conda_forge
 from tests.fixtures.processes import ROOT
 
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 
-TOOLS = (
-    "hypothesis",
-    "openpyxl",
-    "playwright",
-    "psutil",
-    "pytest",
-    "pytest-timeout",
-    "pytest-xdist",
-    "pyyaml",
-    "standardwebhooks",
-)
 # Together these use each package of the extras.
 WITH_LOWEST_PACKAGES = (
     *(
@@ -88,13 +88,6 @@ ONLY_MOUNTED = ("-k", "mounted and not other_methods and not difficult_host")
 ON_CONDA_FORGE = ("tests/dashboard/processes/test_gunicorn_worker.py",)
 
 
-def run_tests(python: str | Path, selection: tuple[str, ...], **variables: str) -> None:
-    """Run these tests in one process, because they may share one server and its roles."""
-    output = run(python, "-m", "pytest", "-n", "0", "-q", "--tb=short", *selection, cwd=ROOT, **variables)
-    print(output)
-    assert re.search(r"\d+ passed", output)
-
-
 def lowest_of(*of_extras: str) -> list[str]:
     """Pin the core's requirements and these to their lower bounds. An extra's bound wins."""
     bounds = [re.fullmatch(r"([\w-]+)(\[.*\])?>=([\d.]+).*", line) for line in (*PROJECT["dependencies"], *of_extras)]
@@ -138,7 +131,7 @@ def test_the_extra_mount_adds_little_and_works_with_its_lowest_versions(tmp_path
     lowest = lowest_of(*PROJECT["optional-dependencies"]["mount"])
     run(*install, *(pin for pin in lowest if pin.startswith(("django==", "psycopg["))))
     of_project = installed()
-    assert "django==5.2" in of_project
+    assert "django==5.2.8" in of_project
     run(*install, f"{wheel}[mount]")
     assert of_project < installed(), "the project keeps its versions"
     added = {pin.partition("==")[0] for pin in installed() - of_project}

@@ -59,7 +59,7 @@ def test_every_target_of_make_exists() -> None:
         ("pip install fencewatch", True),
         ("uv pip install --upgrade django Fencewatch==0.1", True),
         ('pip install "fencewatch[traces]"', True),
-        ("uvx --python 3.13 --from fencewatch fencewatch demo", True),
+        ("uvx --python 3.15 --from fencewatch fencewatch demo", True),
         ("uvx fencewatch demo", True),
         ("poetry add fencewatch", True),
         ("Install `fencewatch[web]` there.", True),

@@ -44,7 +44,7 @@ class Sender:
         changed = {name.replace("_", "-"): value for name, value in overrides.items()}
         return {name: value for name, value in (headers | changed).items() if value is not None}
 
-    def post(self, url: str, body: bytes, **overrides: Any) -> "Response":
+    def post(self, url: str, body: bytes, **overrides: Any) -> Response:
         """Send one request to a running intake."""
         return send(url, body, self.signed(body, **overrides))
 

@@ -141,7 +141,7 @@ class OldWorker:
             connection.execute(SWEEP)
 
     @contextlib.contextmanager
-    def working(self) -> Iterator["OldWorker"]:
+    def working(self) -> Iterator[OldWorker]:
         threads = [threading.Thread(target=self.run, args=(f"old-{number}",)) for number in range(2)]
         for thread in threads:
             thread.start()

@@ -17,7 +17,7 @@ class Provider:
     requests: list[tuple[str, str]] = field(default_factory=list)  # method and key, as they came in
     effects: dict[str, object] = field(default_factory=dict)  # by key: the body of the first request
     repeats: int = 0
-    answers: list["Answering"] = field(default_factory=list)
+    answers: list[Answering] = field(default_factory=list)
 
     def act(self, key: str, body: object) -> None:
         if key in self.effects:

@@ -24,7 +24,7 @@ class Release:
             self.job = job(owner="billing", name=name, **options)(function)
             self.job_types = job_types()
 
-    def start_workers(self) -> "Release":
+    def start_workers(self) -> Release:
         sync(self.job_types)
         return self
 

@@ -48,7 +48,7 @@ class Skew:
         return f"an hour {side}{', monotonic too' if self.monotonic else ''}"
 
     @property
-    def opposite(self) -> "Skew":
+    def opposite(self) -> Skew:
         return Skew(-self.by, self.monotonic)
 
     def variables(self) -> dict[str, str]:

@@ -36,7 +36,7 @@ class Hand(threading.Thread):
     def __init__(self, context: Callable[[], AbstractContextManager[object]]) -> None:
         super().__init__(daemon=True)
         self.is_waiting = False  # for the answer to a write
-        self._context = context
+        self._surrounding = context
         self._inbox: SimpleQueue[Any] = SimpleQueue()
         self._outbox: SimpleQueue[Write | BaseException | None] = SimpleQueue()
         self.start()
@@ -61,9 +61,9 @@ class Hand(threading.Thread):
     def run(self) -> None:
         while (work := self._inbox.get()) is not None:
             try:
-                with self._context():
+                with self._surrounding():
                     carry_out(work)
-            except (OperationalError, InterfaceError):  # the claim is left as it is
+            except OperationalError, InterfaceError:  # the claim is left as it is
                 self._outbox.put(None)
             except BaseException as error:  # noqa: BLE001 - it is raised again in the thread of the process
                 self._outbox.put(error)

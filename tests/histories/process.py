@@ -146,7 +146,7 @@ class Process:
                 self._reconnect()
                 try:
                     task()
-                except (Killed, OperationalError, JobTypesDiffer):  # a worker whose job type has moved stops
+                except Killed, OperationalError, JobTypesDiffer:  # a worker whose job type has moved stops
                     pass
                 except BaseException as error:  # noqa: BLE001 - it is raised again in the history's thread
                     self.failure = error

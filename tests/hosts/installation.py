@@ -92,7 +92,7 @@ class Site:
                 return bool(self.ask(name, "SELECT 1"))
             with self.broker(name):
                 return True
-        except (OSError, amqp.AMQPError, psycopg.OperationalError):
+        except OSError, amqp.AMQPError, psycopg.OperationalError:
             return False
 
     def _works(self, name: str, within: float) -> bool:

@@ -87,7 +87,7 @@ class Producers:
             connection, sent = self._site.broker(next(nodes)), {}
             try:
                 self._publish_by(connection, way, sent)
-            except (OSError, amqp.AMQPError):
+            except OSError, amqp.AMQPError:
                 self._waiting[way].extendleft(reversed(sent.values()))
             finally:
                 connection.collect()

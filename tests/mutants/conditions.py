@@ -35,7 +35,7 @@ class Condition:
     replacement: str
     group: tuple[int, int]
 
-    def moved(self, *, by: int) -> "Condition":
+    def moved(self, *, by: int) -> Condition:
         start, end = self.group
         return Condition(
             start=self.start + by, end=self.end + by, replacement=self.replacement, group=(start + by, end + by)

@@ -33,7 +33,7 @@ class Definition:
     text: str
     is_statement: bool = False
 
-    def mutants(self) -> list["Mutant"]:
+    def mutants(self) -> list[Mutant]:
         """A mutant for each condition. If a condition occurs several times, the second one gets `#2`, and so on."""
         seen: dict[str, int] = {}
         made = []

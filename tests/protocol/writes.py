@@ -37,7 +37,7 @@ class Write:
     before: Mapping[str, str] = field(default_factory=dict)
     changes: Mapping[str, str]
 
-    def with_changes(self, *, role: str | None = None, before: Mapping[str, str] = {}, **changes: str) -> "Write":
+    def with_changes(self, *, role: str | None = None, before: Mapping[str, str] = {}, **changes: str) -> Write:
         return replace(
             self, role=role or self.role, before={**self.before, **before}, changes={**self.changes, **changes}
         )

@@ -32,7 +32,7 @@ REFUNDS = """
 class Program:
     """A `fencewatch` command that runs for good. A fault holds `lock` while it keeps the program down."""
 
-    def __init__(self, name: str, command: str, *, site: "Site", variables: dict[str, str]) -> None:
+    def __init__(self, name: str, command: str, *, site: Site, variables: dict[str, str]) -> None:
         self.name, self.lock, self.proxies = name, RLock(), list[Proxy]()
         self.log = site.logs / f"{name}.log"
         self._command, self._folder, self._variables = command, site.project, site.variables | variables

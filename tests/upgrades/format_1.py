@@ -121,7 +121,7 @@ class Installation:
         assert "no differences" in self.new("drift")
         assert self.ask("SELECT count(DISTINCT state) FROM fencewatch.work_item") == [(6,)]
 
-    def beside(self, name: str) -> "Installation":
+    def beside(self, name: str) -> Installation:
         """A copy of this database on the same server."""
         with psycopg.connect(self.server.url(), autocommit=True) as connection:
             connection.execute(f"CREATE DATABASE {name} TEMPLATE {self.name}".encode())

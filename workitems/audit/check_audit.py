@@ -111,7 +111,7 @@ OVERRIDES_WITH = {
 }
 KIND_OF_VERB = {verb: kind for kind, verbs in VERBS_OF_KIND.items() for verb in verbs.split()}
 EXCEPTIONS_LISTED = 500
-EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)  # noqa: UP017
+EPOCH = datetime.datetime(1970, 1, 1, tzinfo=datetime.timezone.utc)
 SUMMARY_HEAD = """<!doctype html>
 <html lang="en">
 <meta charset="utf-8">

@@ -30,5 +30,5 @@ def system_user() -> str:
     """Return the name of the OS user that runs this process, or "unknown"."""
     try:
         return getpass.getuser()
-    except (OSError, KeyError):  # a user id without a name, as in many containers
+    except OSError, KeyError:  # a user id without a name, as in many containers
         return "unknown"

@@ -34,5 +34,5 @@ def are_helpers_imported() -> bool:
 def _source(module: ModuleType) -> str:
     try:
         return inspect.getsource(module)
-    except (OSError, TypeError):
+    except OSError, TypeError:
         return ""

@@ -86,7 +86,7 @@ class AsyncWork(BaseWork):
             self._work.extended(write, since=before)
         return True
 
-    def effect(self) -> "Effect":
+    def effect(self) -> Effect:
         """Return an async context manager that calls `begin` before the external effect. See `Work.effect`."""
         return Effect(self)
 

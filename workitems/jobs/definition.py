@@ -102,7 +102,7 @@ class JobType:
     only_through_work: bool = False
     handler: Callable[[Any], Any] = field(repr=False)  # takes a Work, an AsyncWork or a list of Work
     reconcile: Callable[[Any], Any] | None = field(repr=False)  # a reconcile.Reconciler
-    former: "JobType | None" = field(default=None, repr=False)
+    former: JobType | None = field(default=None, repr=False)
 
     def __call__(self, work: Any) -> Any:
         return self.handler(work)
@@ -145,7 +145,7 @@ class JobType:
         return self.name in self.former_names
 
     @cached_property
-    def copies(self) -> "tuple[JobType, ...]":
+    def copies(self) -> tuple[JobType, ...]:
         """Return this definition under each former name. Workers run the items of those names with them."""
         return tuple(
             replace(self, name=name, renamed_to=self.name, former=self.former and replace(self.former, name=name))
@@ -153,7 +153,7 @@ class JobType:
         )
 
     @property
-    def definitions(self) -> "tuple[JobType, ...]":
+    def definitions(self) -> tuple[JobType, ...]:
         """Return this definition, followed by `former` (the definition before a cut-over) if there is one."""
         return (self,) if self.former is None else (self, self.former)
 

@@ -60,7 +60,7 @@ class Limits:
     arguments: Mapping[str, Argument] | None = field(default=None, repr=False)
 
     @classmethod
-    def given(cls, limits: Any, *, of: str, arguments: Mapping[str, Argument] | None = None) -> "Limits | None":
+    def given(cls, limits: Any, *, of: str, arguments: Mapping[str, Argument] | None = None) -> Limits | None:
         """Wrap the option `limits` as its author wrote it. Return None if it is an empty list."""
         if isinstance(limits, Limits):
             return limits

@@ -205,7 +205,7 @@ def _fit_for_record(evidence: Evidence, work: Work) -> Mapping[str, Any]:
         text.encode()
     except UnicodeEncodeError:
         return {"withheld": "the evidence is not text"}
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return {"withheld": "the evidence is no plain JSON"}
     if "\\u0000" in text:  # jsonb cannot hold NUL, and the verdict has to be kept
         return {"withheld": "the evidence is not text"}

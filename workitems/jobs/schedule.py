@@ -41,7 +41,7 @@ class Schedule:
 
         try:
             CronSim(self.cron, datetime.now(ZoneInfo(self.timezone)))
-        except (CronSimError, LookupError):
+        except CronSimError, LookupError:
             return False
         return True
 
@@ -122,5 +122,5 @@ def time_of(key: str, schedule: Schedule | None) -> datetime | None:
         return None
     try:
         return datetime.fromisoformat(key).astimezone(ZoneInfo(schedule.timezone) if schedule else UTC)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None

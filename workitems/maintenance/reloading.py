@@ -57,7 +57,7 @@ def supervise(*files: Path) -> int:
     return status
 
 
-def _await_change(changes: "Changes", stopped: list[int], worker: subprocess.Popen[bytes] | None = None) -> bool:
+def _await_change(changes: Changes, stopped: list[int], worker: subprocess.Popen[bytes] | None = None) -> bool:
     """Return True when a file has changed, or False at a stop signal or the end of `worker`."""
     while not stopped and (worker is None or worker.poll() is None):
         if changed := changes.find():

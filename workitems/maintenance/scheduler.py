@@ -86,7 +86,7 @@ class Scheduler(LeaderElection):
         for runner in runners:
             runner.dismiss()
 
-    def _start(self, task: PeriodicTask, ended: Event, runners: "list[_Runner]") -> bool:
+    def _start(self, task: PeriodicTask, ended: Event, runners: list[_Runner]) -> bool:
         """Give a run to the first free one of the `runners`, so that the others end. Return False if there is no thread.
 
         Job code may change a session's state, so a task that calls it gets a runner for this run only.

@@ -110,7 +110,7 @@ def _help() -> str:
     """Return the list of commands, without those that an attached table has no use for."""
     try:
         lacking = ATTACHED.lacking("commands") if _is_attached() else {}
-    except (ImproperlyConfigured, OSError):  # the other commands say what is wrong with the file
+    except ImproperlyConfigured, OSError:  # the other commands say what is wrong with the file
         lacking = {}
     return _HELP_ENTRY.sub(lambda entry: "" if entry[1] in lacking else entry[0], HELP)
 

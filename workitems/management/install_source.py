@@ -33,7 +33,7 @@ class Source:
             return f"fencewatch[{extras}] @ {self.location}"
         return f"{self.location}[{extras}]"
 
-    def verified(self, folder: Path) -> "Source":
+    def verified(self, folder: Path) -> Source:
         """If this source is an archive with a known hash, download it into `folder`, verify it, and return the copy.
 
         `uv tool` would not check the hash itself. Other sources are returned unchanged. Raises OSError if the download

@@ -50,7 +50,7 @@ class AlterTable(OnlineOperation):
             try:
                 with transaction.atomic(using=using):
                     execute_script(cursor, self.sql)
-            except (DependentObjectsStillExist, FeatureNotSupported):
+            except DependentObjectsStillExist, FeatureNotSupported:
                 with without_dependents(cursor):
                     execute_script(cursor, self.sql)
 

@@ -60,7 +60,7 @@ class Membership(ReadOnlyModel):
         return self.role
 
 
-class HoldReason(models.TextField):  # type: ignore[type-arg]
+class HoldReason(models.TextField):
     """A column that is selected through `fencewatch.hold_reason`, which empties it for users who may not read it."""
 
     def select_format(self, compiler: Any, sql: str, params: Any) -> tuple[str, Any]:
@@ -70,7 +70,7 @@ class HoldReason(models.TextField):  # type: ignore[type-arg]
 class JobTypes(models.Manager["JobType"]):
     """A manager for job types that hides the temporary copies which drills (fault injection tests) create."""
 
-    def get_queryset(self) -> ReadOnlyQuerySet["JobType"]:
+    def get_queryset(self) -> ReadOnlyQuerySet[JobType]:
         return ReadOnlyQuerySet(self.model, using=self._db).exclude(name__endswith=" (drill)")
 
 

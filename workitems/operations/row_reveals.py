@@ -49,7 +49,7 @@ class RowTexts:
 
     @classmethod
     @contextlib.contextmanager
-    def of(cls, item: RevealedItem) -> Iterator["RowTexts"]:
+    def of(cls, item: RevealedItem) -> Iterator[RowTexts]:
         """Connect, and bring the item up to date with its row, so that a decision is about what is shown."""
         if not options.ATTACHED_URL:
             raise NotRead("This server lacks FENCEWATCH_ATTACHED_DATABASE_URL.", is_unreachable=True)

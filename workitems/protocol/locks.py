@@ -38,10 +38,10 @@ SELECT EXISTS (SELECT FROM pg_catalog.pg_locks l
                            THEN pg_backend_pid() = ANY (pg_blocking_pids(l.pid)) END)
 """
 
-_open: dict[object, "ProjectLock"] = {}  # by Django's connection
+_open: dict[object, ProjectLock] = {}  # by Django's connection
 
 
-def project_lock_on(using: str) -> "ProjectLock | None":
+def project_lock_on(using: str) -> ProjectLock | None:
     """Return the lock of the job whose transaction the alias `using` has joined, if it has the project's role."""
     return _open.get(connections[using])
 

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 _TRACEPARENT = re.compile(r"00-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})")
 _NOTHING: AbstractContextManager[None] = nullcontext()
-_found: tuple[Any, "Tracer | None"] = (None, None)  # the last provider seen, and its tracer
+_found: tuple[Any, Tracer | None] = (None, None)  # the last provider seen, and its tracer
 _next_id: ContextVar[int | None] = ContextVar("fencewatch_span_id", default=None)
 
 
@@ -30,7 +30,7 @@ class Attempt(Protocol):
     span: Any
 
 
-def tracer() -> "Tracer | None":
+def tracer() -> Tracer | None:
     """Return Fencewatch's tracer, or None if this process does not trace."""
     global _found
     api: Any = sys.modules.get("opentelemetry.trace")
@@ -42,7 +42,7 @@ def tracer() -> "Tracer | None":
     return _found[1]
 
 
-def _tracer_of(provider: Any) -> "Tracer":
+def _tracer_of(provider: Any) -> Tracer:
     made: Any = provider.get_tracer("fencewatch")
     if hasattr(made, "id_generator"):
         made.id_generator = _Ids(made.id_generator)
@@ -73,7 +73,7 @@ def _id_of(trace_id: int, op_digest: bytes, attempt: int) -> int:
     return int.from_bytes(made[:8]) or 1
 
 
-def enqueue(job_types: Collection[str]) -> AbstractContextManager["Span | None"]:
+def enqueue(job_types: Collection[str]) -> AbstractContextManager[Span | None]:
     """Return a context manager that traces one enqueue call. The new items store its span's `traceparent` header."""
     ours = tracer()
     if ours is None:
@@ -85,7 +85,7 @@ def enqueue(job_types: Collection[str]) -> AbstractContextManager["Span | None"]
     return _span(ours, "enqueue", names.pop() if len(names) == 1 else "", kind="PRODUCER", facts=facts)
 
 
-def traceparent(span: "Span | None") -> str | None:
+def traceparent(span: Span | None) -> str | None:
     """Return a span's `traceparent` header. It includes the sampling flag, so that workers follow that decision."""
     if span is None:
         return None
@@ -95,7 +95,7 @@ def traceparent(span: "Span | None") -> str | None:
     return f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}"
 
 
-def answered(span: "Span | None", rows: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
+def answered(span: Span | None, rows: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
     """Return an enqueue's result `rows` unchanged. If there is just one row, record its result on `span`."""
     if span is not None and len(rows) == 1:
         answer, *more = rows[0]
@@ -148,23 +148,23 @@ def end(work: Attempt, ended: str) -> None:
     span.end()
 
 
-def effect(work: Attempt) -> AbstractContextManager["Span | None"]:
+def effect(work: Attempt) -> AbstractContextManager[Span | None]:
     """Return a context manager for the span of a handler's external effect."""
     return _step("effect", work)
 
 
-def reconcile(work: Attempt) -> AbstractContextManager["Span | None"]:
+def reconcile(work: Attempt) -> AbstractContextManager[Span | None]:
     """Return a context manager for the span of a reconcile."""
     return _step("reconcile", work)
 
 
-def note(span: "Span | None", **facts: str | None) -> None:
+def note(span: Span | None, **facts: str | None) -> None:
     """Set `fencewatch.*` attributes on a span."""
     if span is not None:
         span.set_attributes({f"fencewatch.{name}": str(value) for name, value in facts.items() if value is not None})
 
 
-def _step(name: str, work: Attempt) -> AbstractContextManager["Span | None"]:
+def _step(name: str, work: Attempt) -> AbstractContextManager[Span | None]:
     """Return a context manager for the span of the step `name` of an attempt, such as its effect or a reconcile."""
     ours = tracer()
     if ours is None:
@@ -188,7 +188,7 @@ def _facts(work: Attempt) -> dict[str, Any]:
 
 def verb(
     name: str, *, op_digest: bytes | None = None, job_type: str = "", given: str | None = None
-) -> AbstractContextManager["Span | None"]:
+) -> AbstractContextManager[Span | None]:
     """Return a context manager for the span of an operator action. `given` is the item's `traceparent`.
 
     The span joins the request's trace if there is one, and otherwise the item's.
@@ -218,7 +218,7 @@ def _api() -> Any:
     return sys.modules["opentelemetry.trace"]
 
 
-def _origin(given: str | None) -> "SpanContext | None":
+def _origin(given: str | None) -> SpanContext | None:
     """Parse an item's `traceparent` header into the context of the span that enqueued it. Return None if invalid."""
     parts = _TRACEPARENT.fullmatch(given or "")
     if parts is None:
@@ -228,14 +228,14 @@ def _origin(given: str | None) -> "SpanContext | None":
     return found
 
 
-def _under(origin: "SpanContext | None") -> Any:
+def _under(origin: SpanContext | None) -> Any:
     """Return a tracing context under `origin`, the span that enqueued an item. With None, it starts a new trace."""
     from opentelemetry.context import Context
 
     return Context() if origin is None else _api().set_span_in_context(_api().NonRecordingSpan(origin), Context())
 
 
-def _links(origin: "SpanContext | None", op_digest: bytes = b"", last_attempt: int = 0) -> "list[Link]":
+def _links(origin: SpanContext | None, op_digest: bytes = b"", last_attempt: int = 0) -> list[Link]:
     """Return tracing links to `origin`, the span that enqueued an item, and to the span of its previous attempt."""
     if origin is None:
         return []
@@ -253,22 +253,22 @@ def _message(name: str, kind: str) -> dict[str, Any]:
     return {"messaging.system": "fencewatch", "messaging.operation.name": name, "messaging.operation.type": kind}
 
 
-def _within(span: "Span") -> AbstractContextManager[Any]:
+def _within(span: Span) -> AbstractContextManager[Any]:
     within: AbstractContextManager[Any] = _api().use_span(span, record_exception=False, set_status_on_exception=False)
     return within
 
 
 @contextmanager
 def _span(
-    ours: "Tracer",
+    ours: Tracer,
     name: str,
     job_type: str,
     *,
     kind: str,
     facts: Mapping[str, Any],
     context: Any = None,
-    links: "Sequence[Link]" = (),
-) -> "Iterator[Span | None]":
+    links: Sequence[Link] = (),
+) -> Iterator[Span | None]:
     span = ours.start_span(
         f"{name} {job_type}".rstrip(),
         context=context,
@@ -286,6 +286,6 @@ def _span(
         span.end()
 
 
-def _failed(span: "Span", kind: str) -> None:
+def _failed(span: Span, kind: str) -> None:
     span.set_attribute("error.type", kind)
     span.set_status(_api().StatusCode.ERROR)

@@ -239,7 +239,7 @@ def _last_attempt(error: str) -> str:
     """Unwrap a JSON string, and the last entry of a JSON list or of an SQL array."""
     try:
         value = json.loads(error)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         is_array = error.startswith("{") and error.endswith("}") and CUT not in error and not _MEMBER.search(error)
         entries = _ELEMENT.findall(error) if is_array else []
         return re.sub(r"\\(.)", r"\1", "".join(entries[-1])) if entries else error

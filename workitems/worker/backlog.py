@@ -40,7 +40,7 @@ class Backlog:
         """Return the tenants whose items wait."""
         return list(self._tenants)
 
-    def continue_turns_of(self, earlier: "Backlog") -> None:
+    def continue_turns_of(self, earlier: Backlog) -> None:
         """Take over whose turn it is from the backlog that this one replaces, as at each wake-up under Celery."""
         self._served, self._lead, self._numbers = earlier._served, earlier._lead, earlier._numbers
 

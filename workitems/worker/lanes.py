@@ -36,11 +36,11 @@ class Lane[T]:
     waiting: deque[tuple[float, T, Part]] = field(default_factory=deque)  # each with the time of its claim
     waiting_of: dict[str, int] = field(default_factory=dict, repr=False)  # their number, by tenant
     parts: dict[str, Part] = field(default_factory=dict, repr=False)  # by tenant
-    slots: "set[Slot[T]]" = field(default_factory=set)
+    slots: set[Slot[T]] = field(default_factory=set)
     connections: int = 0
     spare: int = 0  # free slots that the last plan has kept for its claim
     hung: int = 0  # slots whose handlers run on beyond their lease
-    asking: "deque[Slot[T]]" = field(default_factory=deque)  # slots that began without a connection, and need one
+    asking: deque[Slot[T]] = field(default_factory=deque)  # slots that began without a connection, and need one
     turn: int = 0  # the number of its last start
     misses: int = 0
     missed_at: float = 0.0

@@ -11,7 +11,7 @@ from fencewatch.workitems.jobs.routes import shard_of
 from fencewatch.workitems.jobs.targets.same_database import alias_of
 from fencewatch.workitems.states import Target
 
-_needs: dict[int, "Need"] = {}  # by the id of the handler
+_needs: dict[int, Need] = {}  # by the id of the handler
 
 
 class Need:

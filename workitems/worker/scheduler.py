@@ -47,7 +47,7 @@ class _Supply[T]:
     def room(self, lane: Lane[T]) -> int:
         return max(min(self._free, max(self._shared, 0) + (not self.held[lane])), 0)
 
-    def make_up_for(self, of_tenant: "_Supply[T]") -> None:
+    def make_up_for(self, of_tenant: _Supply[T]) -> None:
         """Share as many of those set aside as a tenant holds too many, so that the other tenants still have theirs."""
         self._shared += max(-of_tenant._shared, 0)
 

@@ -52,7 +52,7 @@ class ChangesTable(Table):
         attrs = {"class": "changes"}
 
     @classmethod
-    def of(cls, entry: Entry) -> "ChangesTable":
+    def of(cls, entry: Entry) -> ChangesTable:
         """Return the table of an entry's state, fence and details."""
         item = [("state", entry.state_before, entry.state_after), ("fence", entry.fence_before, entry.fence_after)]
         rows = [Difference(name, name, *sides) for name, *sides in item if sides != [None, None]]

@@ -96,7 +96,7 @@ class ActionForm:
         """The action's inputs other than the reason, each with the text submitted before."""
         return tuple((input_, self.submitted.get(input_.name, "")) for input_ in self.verb.inputs)
 
-    def refused(self, because: str | None, fields: Mapping[str, str] | None) -> "ActionForm":
+    def refused(self, because: str | None, fields: Mapping[str, str] | None) -> ActionForm:
         """Return a copy of this form that shows the error for the refusal code `because`, and keeps `fields`."""
         return replace(
             self, is_open=True, fault=refusal_message(because), wrong=wrong_field(because), submitted=fields or {}

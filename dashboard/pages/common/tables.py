@@ -74,7 +74,7 @@ class Table(tables.Table):
         """Render all rows as HTML."""
         return rows_html(self)
 
-    def sorted_for(self, request: HttpRequest) -> "Table":
+    def sorted_for(self, request: HttpRequest) -> Table:
         """Sort the rows in memory as the request asks, and return the table. A paged list sorts in its query instead.
 
         Raises: UnknownFilter if `sort` names no sortable column.

@@ -19,6 +19,6 @@ class AnonymousFileUploadHandler(FileUploadHandler):
         """Append a chunk to the file."""
         self.written.write(raw_data)
 
-    def file_complete(self, file_size: int) -> "UploadedFile[Any]":
+    def file_complete(self, file_size: int) -> UploadedFile[Any]:
         """Return the finished upload."""
         return UploadedFile(self.written, self.file_name, self.content_type, file_size, self.charset)

@@ -31,7 +31,7 @@ class Original:
         return _signer(subject).sign_object(asdict(self))
 
     @classmethod
-    def read(cls, signed: str, subject: str) -> "Original":
+    def read(cls, signed: str, subject: str) -> Original:
         """Parse a value of `signed`. Anything else counts as a payload that was not revealed."""
         try:
             return cls(**_signer(subject).unsign_object(signed))

@@ -1,5 +1,6 @@
 """Views of the inbox, which groups quarantined items by payload error. A batch can act on a whole group."""
 
+from typing import Any
 from urllib.parse import urlencode
 from uuid import uuid4
 
@@ -51,7 +52,7 @@ def group(request: PersonRequest) -> HttpResponse:
     found = inbox.members(request.person.scope, named)
     if is_unchanged(request, found.stamp):
         return not_modified(request, found.stamp, at=found.at)
-    context = group_context(request, found) | {"named": named, "query": _query(named)}
+    context: dict[str, Any] = group_context(request, found) | {"named": named, "query": _query(named)}
     if context["diagnosis"].under_way or is_poll(request):
         return live(request, "inbox/group", context, stamp=found.stamp)
     return page(request, "inbox/group", context)

@@ -54,7 +54,7 @@ class Pauses:
         """The forms that the page shows."""
         return [one for one in (self.form, *(pause.form for pause in self.in_force)) if one.offered]
 
-    def refused(self, verb: str, tenant: str, because: str | None, texts: Mapping[str, str]) -> "Pauses":
+    def refused(self, verb: str, tenant: str, because: str | None, texts: Mapping[str, str]) -> Pauses:
         """Return a copy whose submitted form shows its refusal and keeps `texts`, if that form is still offered."""
         if verb == "hold":
             submitted = {**texts, "tenant": tenant or ALL}

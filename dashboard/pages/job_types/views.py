@@ -122,7 +122,7 @@ def _act(request: Any, verb: str, *, hours: int | None) -> HttpResponse:
         cause = QueryDict(posted_text(request.POST, "cause")).urlencode()
         return SeeOther(f"{shard_url(shown_name(), 'cause')}?{cause}" if cause else own_address)
     with request_context(request):
-        context = (
+        context: dict[str, Any] = (
             _details(request, sent.name, holds.standings(sent.name))
             | refusal_context(verb, changed.answer)
             | {"about": sent.name}

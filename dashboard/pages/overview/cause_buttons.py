@@ -40,7 +40,7 @@ class Button:
             return "After a preview, they leave the overview and can never run again."
         return f"{'Runs again only what did not happen. ' * (self.label == RECONCILE_AND_RUN)}You get a preview first."
 
-    def leads_like(self, other: "Button") -> bool:
+    def leads_like(self, other: Button) -> bool:
         """Return whether both buttons lead to the same page."""
         return self.verb == other.verb or not (self.is_batch or other.is_batch)
 

@@ -28,7 +28,7 @@ class Hour:
     values: Mapping[str, tuple[float | None, ...]]
 
     @classmethod
-    def of(cls, rollups: trends.Trends) -> "Hour":
+    def of(cls, rollups: trends.Trends) -> Hour:
         """Compute the signals' values."""
         return cls(rollups, {name: tuple(point.value for point in rollups.series(name)) for name in trends.SIGNALS})
 

@@ -25,7 +25,7 @@ class Figure(tables.Column):
         title = f"{chart.title}, peak" if chart.is_sampled else chart.title
         super().__init__(title, orderable=True, order_by=order, attrs={"th": {"title": chart.meaning}})
 
-    def render(self, value: float, record: dict[str, Any], table: "TrendsTable") -> str:
+    def render(self, value: float, record: dict[str, Any], table: TrendsTable) -> str:
         text = measure(value, self.chart.unit)
         if not value:
             return text

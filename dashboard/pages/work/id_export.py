@@ -121,7 +121,7 @@ def _selection(data: QueryDict) -> Selection:
             if pairs_in(data):
                 raise BadFilter("a batch is exported whole. Remove the other filters.")
             return Selection(text=f"batch {UUID(data.get('batch', ''))}", batch=UUID(data.get("batch", "")))
-    except (BadIdentifier, ValueError):
+    except BadIdentifier, ValueError:
         raise BadFilter("the address names no valid item or batch. Go back, and choose the items again.") from None
     # Only the filters' names are logged: a text filter may hold a real id, and the entry lists the items anyway.
     names = ", ".join(dict(pairs_in(data)))

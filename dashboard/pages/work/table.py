@@ -42,7 +42,7 @@ _quoted = functools.lru_cache(maxsize=256)(quote_plus)
 class _Column(tables.Column):
     """A column without nested options, so that each table needs only a shallow copy of it."""
 
-    def __deepcopy__(self, memo: object) -> "_Column":
+    def __deepcopy__(self, memo: object) -> _Column:
         return copy.copy(self)
 
 

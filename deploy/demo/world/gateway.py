@@ -47,7 +47,7 @@ class TextHandler(JsonHandler):
         try:
             wanted: dict[str, Any] = json.loads(body)
             tenant, operation = str(wanted["tenant"]), str(wanted["operation"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             self.answer(400, {"error": "body is not a text"})
             return
         if self.outages.take(kind="refuse") is not None:

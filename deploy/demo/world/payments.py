@@ -149,7 +149,7 @@ class PaymentHandler(JsonHandler):
             return
         try:
             code, payment = self.payments.pay(key=key, body=body, now=time.time())
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             self.answer(400, {"error": "body is not a payment"})
             return
         seconds = self.outages.take(kind="stall") if code == 201 else None

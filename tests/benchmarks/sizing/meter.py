@@ -21,7 +21,7 @@ def processor_seconds(pid: int) -> float:
     while True:
         try:
             stats = [Path(f"/proc/{one}/stat").read_text() for one in (pid, *descendants(pid))]
-        except (FileNotFoundError, ProcessLookupError):  # one has just ended, and its time went to its parent
+        except FileNotFoundError, ProcessLookupError:  # one has just ended, and its time went to its parent
             os.kill(pid, 0)
             continue
         ticks = sum(int(value) for stat in stats for value in stat.rpartition(")")[2].split()[11:15])

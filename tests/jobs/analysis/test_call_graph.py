@@ -58,7 +58,7 @@ def reads_and_posts(work, pk):
     log.info("%s", json.dumps([user.email, os.environ["HOME"], settings.DEBUG, len(billing.currency)]))
     try:
         work.post("/refunds", json={"cents": billing.cents("1.5") if pk else 0})
-    except (stripe.CardError, Terminal):
+    except stripe.CardError, Terminal:
         log.info("declined")
 
 

@@ -199,7 +199,7 @@ def test_the_log_masks_a_typed_argument_as_python_shows_it(tenants, caplog):
 
 
 def test_a_partial_has_the_annotations_of_its_function(tenants):
-    def take(got, work, value: "InvoiceId"):
+    def take(got, work, value: "InvoiceId"):  # noqa: UP037 - users quote too
         got.append(value)
 
     got = []

@@ -1,4 +1,4 @@
-"""`attach` without what macOS with Python 3.12 lacks: os.waitid, /proc, the parent-death signal, and useradd."""
+"""`attach` without what macOS lacks: /proc, the parent-death signal, and useradd."""
 
 import contextlib
 import os
@@ -15,10 +15,8 @@ from tests.mirror.kinds import ROWS
 
 pytestmark = pytest.mark.programs
 SITECUSTOMIZE = """
-import os
 from fencewatch.workitems.maintenance import parent_death
 
-del os.waitid
 parent_death._HAS_PRCTL = False
 """
 

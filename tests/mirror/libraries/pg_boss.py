@@ -21,7 +21,7 @@ class PgBoss(Adapter):
         later_job_limit("key", {"to": "pay-once", "singletonKey": "limited"}),
     )
     unique = {"to": "pay-once", "singletonKey": "invoice"}
-    tested_with = "10.4, 11.1, 12.40"
+    tested_with = "10.4, 11.1, 12.45; the schemas from 12.40 are known"
     itself = (
         "reruns an expired job that has retries left; deletes failed jobs after 7 days, or archives them after 12 hours"
         " in version 10"

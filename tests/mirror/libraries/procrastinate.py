@@ -6,12 +6,12 @@ from tests.mirror.libraries.adapter import APPS, VENV, Adapter, later_job_limit,
 
 
 class Procrastinate(Adapter):
-    name, table, versions = "procrastinate", "public.procrastinate_jobs", ("3.10",)
+    name, table, versions = "procrastinate", "public.procrastinate_jobs", ("3.12",)
     next_schema = "CREATE FUNCTION procrastinate_finish_job_v2() RETURNS int RETURN 1"
     shop = "args->>'shop'"
     limits = (later_job_limit("queueing lock", {"once": "limited"}),)
     unique = {"once": "invoice"}
-    tested_with = "3.10; the schemas from 3.1 are known"
+    tested_with = "3.12; the schemas from 3.1 are known"
     itself = "reruns or deletes only if you set that up"
 
     def install(self):
@@ -23,13 +23,15 @@ class Procrastinate(Adapter):
         self.enqueue(later=True, lock="ledger")
         return [self.enqueue(lock="ledger")]
 
-    def enqueue(self, payload=None, *, later=False, retries=False, task="pay", priority=0, lock=None, once=None):
-        """`once` is the job's queueing lock."""
-        job = "'default', %s, %s, %s, %s, %s, CASE WHEN %s THEN now() + interval '1 day' END"
+    def enqueue(
+        self, payload=None, *, later=False, retries=False, task="pay", priority=0, lock=None, once=None, mode="ordered"
+    ):
+        """`once` is the job's queueing lock, and `mode` that of its lock."""
+        job = "'default', %s, %s, %s, %s, %s, CASE WHEN %s THEN now() + interval '1 day' END, %s"
         arguments = json.dumps((payload or {}) | ({"retries": True} if retries else {}))
         ((ids,),) = self.team.superuser.execute(
-            f"SELECT procrastinate_defer_jobs_v1(ARRAY[ROW({job})::procrastinate_job_to_defer_v1])",
-            [task, priority, lock, once, arguments, later],
+            f"SELECT procrastinate_defer_jobs_v2(ARRAY[ROW({job})::procrastinate_job_to_defer_v2])",
+            [task, priority, lock, once, arguments, later, mode],
         )
         return str(ids[0])
 

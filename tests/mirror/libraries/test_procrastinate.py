@@ -109,13 +109,21 @@ def test_only_jobs_that_a_worker_could_claim_count_as_overdue(queue: Queue, sour
     queue.running(lock="held")
     jobs = [queue.enqueue(lock="later", later=True)]
     jobs += [queue.enqueue(lock=lock) for lock in (None, "held", "later", "free", "free", "urgent")]
+    jobs += [queue.enqueue(lock="mutex", mode="mutex", later=later) for later in (True, False, False)]
     jobs += [queue.enqueue(lock="urgent", priority=1), queue.enqueue(later=True)]
     queue.let_pass("1 hour")
     queue.let_pass("23 hours", jobs[-1])
     claimable = {job for job, row in rows(source, table, *jobs).items() if row.is_claimable}
-    assert (len(claimable), long_due(source, table)) == (4, 3), "the last one has only just become due"
+    assert (len(claimable), long_due(source, table)) == (5, 4), "the last one has only just become due"
     assert set(iter(queue.claim, "")) == claimable
     assert long_due(source, table) == 0
+
+
+def test_a_later_job_holds_its_lock_in_a_schema_without_lock_modes(queue: Queue, source: Source, table: Table) -> None:
+    jobs = [queue.enqueue(lock="ledger", later=True), queue.enqueue(lock="ledger"), queue.enqueue(lock="free")]
+    queue.let_pass("1 hour")
+    queue.team.run("ALTER TABLE procrastinate_jobs DROP lock_mode")
+    assert [job for job, row in rows(source, table, *jobs).items() if row.is_claimable] == [jobs[2]]
 
 
 def test_a_new_claim_of_the_same_worker_differs_from_a_heartbeat(queue: Queue, source: Source, table: Table) -> None:

@@ -299,7 +299,7 @@ def _hand_back(
                 try:
                     with connection.transaction():
                         connection.execute(statement.encode())
-                except (psycopg.errors.InsufficientPrivilege, psycopg.errors.DependentObjectsStillExist):
+                except psycopg.errors.InsufficientPrivilege, psycopg.errors.DependentObjectsStillExist:
                     denied.append(f"{statement};")
         return denied
 

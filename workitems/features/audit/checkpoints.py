@@ -198,7 +198,7 @@ def read_seal(note: Note) -> Seal:
         )
         if found.is_consistent:
             return found
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         pass
     raise ValueError(f"the checkpoint of seal {fields['seal'][:20]} contradicts itself.")
 

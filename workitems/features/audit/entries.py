@@ -375,4 +375,5 @@ def position_of(key: tuple[datetime.datetime, int], *, back: bool = False) -> Po
 
 
 def _entry(values: dict[str, Any]) -> Entry:
-    return Entry(**values | {"subject": json.loads(values["subject"]) if values["subject"] else None})
+    values = values | {"subject": json.loads(values["subject"]) if values["subject"] else None}
+    return Entry(**values)

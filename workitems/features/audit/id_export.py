@@ -105,8 +105,12 @@ def part_of(selection: Selection, scope: Scope) -> Part:
         ]
         found = dict(zip(wanted, wanted, strict=True))
     else:
-        members = BatchItem.objects.filter(batch_id__in=[selection.batch]).values_list("op_digest", flat=True)
-        wanted = [bytes(digest) for digest in (members if selection.batch else selection.digests)[: MAX_ITEMS + 1]]
+        named = (
+            BatchItem.objects.filter(batch_id=selection.batch).values_list("op_digest", flat=True)
+            if selection.batch
+            else selection.digests
+        )
+        wanted = [bytes(digest) for digest in named[: MAX_ITEMS + 1]]
         found = current_digests(wanted)
     sql = "SELECT fencewatch.export_ids_refusal(%s::bytea[], %s)"
     because = fetch_value(sql, [list(found.values()), len(wanted)], using=DASHBOARD)

@@ -16,7 +16,7 @@ class Period:
     length: int = 1
 
     @classmethod
-    def parse(cls, code: str) -> "Period":
+    def parse(cls, code: str) -> Period:
         """Return the period with a code such as `2026-11` or `2026-Q4`, or raise ValueError."""
         if not re.fullmatch(PATTERN, code):
             raise ValueError(f"{code!r} is no period. Write a month as 2026-11, or a quarter as 2026-Q4.")
@@ -24,7 +24,7 @@ class Period:
         return cls(12 * year + 3 * (int(part[1]) - 1), 3) if part[0] == "Q" else cls(12 * year + int(part) - 1)
 
     @classmethod
-    def month_of(cls, at: datetime.datetime) -> "Period":
+    def month_of(cls, at: datetime.datetime) -> Period:
         """Return the month in which a moment lies."""
         at = at.astimezone(datetime.UTC)
         return cls(12 * at.year + at.month - 1)
@@ -62,11 +62,11 @@ class Period:
         return self.until.date() - datetime.timedelta(days=1)
 
     @property
-    def months(self) -> tuple["Period", ...]:
+    def months(self) -> tuple[Period, ...]:
         """The one or three months of the period."""
         return tuple(Period(self.first + step) for step in range(self.length))
 
     @property
-    def quarter(self) -> "Period":
+    def quarter(self) -> Period:
         """The quarter that contains the period."""
         return Period(self.first - self.first % 3, 3)

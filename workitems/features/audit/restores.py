@@ -119,7 +119,7 @@ def _restores(rows: Iterable[Sequence[Any]]) -> list[Restore]:
                 lost_until=until or None,
                 lost_seals=[],
             )
-        except (AttributeError, LookupError, TypeError, ValueError):
+        except AttributeError, LookupError, TypeError, ValueError:
             continue
         found.append(restore)
     return found

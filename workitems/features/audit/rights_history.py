@@ -109,7 +109,7 @@ class Rights:
         actors = (change.actor for span in self.spans for change in (span.began, span.ended) if change)
         return {number for number in (*actors, *(span.user_id for span in self.spans)) if number is not None}
 
-    def only(self, *, user_id: int | None = None, permission: str = "") -> "Rights":
+    def only(self, *, user_id: int | None = None, permission: str = "") -> Rights:
         """Narrow to the roles of one user, or to those that included `permission` while their holder had them."""
         permissions = tuple(span for span in self.permissions if permission in ("", span.name))
         roles = tuple(

@@ -2,6 +2,7 @@
 
 import datetime
 from dataclasses import dataclass
+from typing import Any
 
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_row
@@ -57,5 +58,5 @@ def seal_status() -> SealStatus:
         " LEFT JOIN LATERAL (SELECT s.entries_total, s.waiting) counted ON fencewatch.person_may('read_audit', NULL)",
         using=DASHBOARD,
     )
-    values = (*row[:-1], from_json(row[-1]))
+    values: list[Any] = [*row[:-1], from_json(row[-1])]
     return SealStatus(**dict(zip(SealStatus.__dataclass_fields__, values, strict=True)))

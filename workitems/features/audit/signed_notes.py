@@ -78,6 +78,6 @@ def _signature(line: str) -> Signature | None:
     name, _, encoded = line.removeprefix(DASH).partition(" ")
     try:
         octets = base64.b64decode(encoded, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         return None
     return Signature(name=name, mark=octets[:4], value=octets[4:]) if len(octets) > 4 else None

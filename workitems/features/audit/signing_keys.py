@@ -81,7 +81,7 @@ class SigningKey:
         return self._private.sign(message)
 
     @property
-    def _private(self) -> "Ed25519PrivateKey":
+    def _private(self) -> Ed25519PrivateKey:
         from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
         return Ed25519PrivateKey.from_private_bytes(self.seed)
@@ -152,7 +152,7 @@ def write_key(path: Path, key: SigningKey) -> None:
 def _raw(encoded: str) -> bytes:
     try:
         octets = base64.b64decode(encoded, validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         octets = b""
     if len(octets) != 33 or octets[:1] != ED25519:
         raise BadKey

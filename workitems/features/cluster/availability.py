@@ -92,7 +92,7 @@ def _aliases(name: str) -> list[str]:
 
 
 def _probe(alias: str) -> Literal["ok", "refused", "silent"]:
-    given = connections[alias].get_connection_params() | {"connect_timeout": SILENT_SECONDS}
+    given: dict[str, Any] = connections[alias].get_connection_params() | {"connect_timeout": SILENT_SECONDS}
     try:
         with contextlib.closing(psycopg.connect(**given)) as connection, selectors.DefaultSelector() as selector:
             session = connection.pgconn

@@ -76,7 +76,7 @@ class AttachedRows:
             return columns_of(search.table)
 
     @contextlib.contextmanager
-    def _search(self) -> Iterator[tuple["_Search", Mirror]]:
+    def _search(self) -> Iterator[tuple[_Search, Mirror]]:
         address = parse_url(options.ATTACHED_URL)
         with reading(), Mirror.connected() as mirror, contextlib.closing(Transaction(address)) as theirs:
             yield _Search(theirs, inspect(theirs, mirror.description()), self.selection), mirror

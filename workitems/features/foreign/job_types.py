@@ -96,7 +96,7 @@ class Declared:
         warnings = warnings_on(self.name, self.look_up, section.get("url") or section["query"])
         return [f"The lookup of {self.name}: {note}" for note in (*warnings, *notes_on(self.look_up))]
 
-    def rows(self, job_types: Iterable["Declared"]) -> Rows:
+    def rows(self, job_types: Iterable[Declared]) -> Rows:
         """Return this job type's rows, as its lookup reads them. `job_types` are all of its file."""
         own, *others = [(job.row["operation_prefix"], job.row["payload_ref_prefix"]) for job in (self, *job_types)]
         narrower = [one for one in others if one != own and one[0].startswith(own[0]) and one[1].startswith(own[1])]

@@ -137,7 +137,7 @@ def _schema(table: Table) -> JsonSchema:
         fault = next(faults_of_schema(schema), None) or _unchecked_part(schema)
     except json.JSONDecodeError as error:
         table.refuse("schema", f"is not valid JSON at line {error.lineno}, column {error.colno} of the schema.")
-    except (TypeError, ValueError, RecursionError):
+    except TypeError, ValueError, RecursionError:
         table.refuse("schema", "is too deep, or has a value that JSON does not have, such as a date.")
     if fault:
         table.refuse("schema", fault)

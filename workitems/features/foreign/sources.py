@@ -121,7 +121,7 @@ class Url:
             return asyncio.run(self._send(request, limit))
         except InDoubt:
             raise TooLarge(f"the reply is larger than {limit:,} bytes") from None
-        except (TimeoutError, httpx.TimeoutException):
+        except TimeoutError, httpx.TimeoutException:
             raise SourceError(f"no reply within {self.timeout} s") from None
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
             cause = "its certificate is not trusted" if "CERTIFICATE_VERIFY" in str(error) else type(error).__name__
@@ -326,7 +326,7 @@ def _url(table: Table, key: str, allowed: Allowed) -> Template:
     try:
         parsed = httpx.URL("x".join(url.texts))
         is_valid = parsed.host and 0 <= (parsed.port or 0) < 2**16
-    except (httpx.InvalidURL, ValueError):
+    except httpx.InvalidURL, ValueError:
         is_valid = False
     if not is_valid:
         table.refuse(key, "is not a valid URL. Check its host and port.")

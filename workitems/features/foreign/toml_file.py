@@ -89,7 +89,7 @@ class Table:
             self.refuse(key, f"must be {_KINDS[kind]}.")
         return value
 
-    def table(self, key: str) -> "Table":
+    def table(self, key: str) -> Table:
         """Return the nested table at `key`, or an empty one if it is missing."""
         return Table(self.path, self.source, (*self.keys, key), self.get(key, dict, {}))
 

@@ -124,7 +124,7 @@ def read_ahead(message: Received, *, source: str, using: str = "intake") -> Mess
     counted, source = [message.digest] if message.redelivered else [], f"{source}/read"
     try:
         content = _read(message, too_often=_count_deliveries(counted, source=source, using=using))
-    except (DatabaseError, InterfaceError):
+    except DatabaseError, InterfaceError:
         connections[using].close()
         raise Unavailable from None
     _forget_deliveries(counted, source=source, using=using)

@@ -69,7 +69,7 @@ def _suspension(using: str) -> str | None:
     """Return the reason for the database's suspension, or None if it is not suspended. Raises Unavailable."""
     try:
         return marks.check_in(using=using)
-    except (DatabaseError, InterfaceError):
+    except DatabaseError, InterfaceError:
         connections[using].close()
         raise Unavailable from None
 

@@ -134,7 +134,7 @@ def _parse_leniently(body: bytes) -> Any:
     """Parse non-strict JSON, only to find the message's identity. Return None if that fails too."""
     try:
         return json.loads(body.decode("utf-8", errors="strict"), object_pairs_hook=_with_repeated_keys)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -222,7 +222,7 @@ def _available_at(members: Mapping[str, Any]) -> datetime | None:
         return None
     try:
         moment = datetime.fromisoformat(text)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         moment = None
     if moment is None or moment.tzinfo is None or not 2000 < moment.year < 8999:
         raise _NotUnderstood(QuarantineReason.SCHEMA_INVALID, "/available_at date-time")

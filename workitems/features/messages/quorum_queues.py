@@ -36,7 +36,7 @@ def declare(connection: Any, name: str) -> None:
     if has_default_limit and (queue := (connection.host, connection.virtual_host, name)) not in _examined:
         try:
             _declare(connection, name, arguments=arguments)  # changes nothing, and fails if the arguments differ
-        except (PreconditionFailed, AccessRefused):
+        except PreconditionFailed, AccessRefused:
             log.warning(
                 "If %s is a quorum queue without a limit of its own, RabbitMQ deletes its messages after 20"
                 " deliveries. %s",

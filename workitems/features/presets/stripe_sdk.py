@@ -57,7 +57,7 @@ def _wrap_client() -> None:
     try:
         client = import_module("stripe").HTTPClient
         send, send_async = client.request_with_retries, client.request_with_retries_async
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return
 
     @wraps(send)

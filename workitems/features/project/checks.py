@@ -109,7 +109,7 @@ def check_database(*, databases: Sequence[str] | None = None, **ignored: Any) ->
         return [checks.Warning(message, id="fencewatch.W010")]
     try:
         producer.ask("SELECT fencewatch.tenant_of(%b::text)", ["any"], using=options.DATABASE)
-    except (TenantNeeded, UnknownTenant):  # the function is callable, which is all that matters here
+    except TenantNeeded, UnknownTenant:  # the function is callable, which is all that matters here
         return []
     except NotSetUp:
         name = connections[options.DATABASE].settings_dict["NAME"]
@@ -133,7 +133,7 @@ def check_names(*, databases: Sequence[str] | None = None, **ignored: Any) -> li
     try:
         jobs = list(_jobs().values())
         faults = list(reused_names(jobs, partial(producer.ask, using=options.DATABASE)))
-    except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
+    except BadJobType, ImproperlyConfigured, NotSetUp:  # the checks above report these
         return []
     return [Error(fault, id="fencewatch.E010") for fault in faults]
 
@@ -144,7 +144,7 @@ def check_look_ups(*, databases: Sequence[str] | None = None, **ignored: Any) ->
         return []
     try:
         return [*unproven_look_ups(_jobs().values(), using=options.DATABASE)]
-    except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
+    except BadJobType, ImproperlyConfigured, NotSetUp:  # the checks above report these
         return []
 
 
@@ -155,7 +155,7 @@ def check_cron_seconds(**ignored: Any) -> list[CheckMessage]:
     """
     try:
         jobs = [job for job in _jobs().values() if not job.is_former_name]
-    except (BadJobType, ImproperlyConfigured):  # `check_jobs` reports these
+    except BadJobType, ImproperlyConfigured:  # `check_jobs` reports these
         return []
     return [
         checks.Info(warning, obj=job.name, id="fencewatch.I001")
@@ -176,7 +176,7 @@ def check_schedules(*, databases: Sequence[str] | None = None, **ignored: Any) -
         message = "This periodic job is not enqueued, because it names no tenants and there is not exactly one."
         hint = 'Add cron_tenants="all", or a list such as cron_tenants=["acme"].'
         return [checks.Warning(message, hint=hint, obj=job.name, id="fencewatch.W021") for job in jobs]
-    except (BadJobType, ImproperlyConfigured, NotSetUp, LivesElsewhere):  # reported above, or there is one tenant
+    except BadJobType, ImproperlyConfigured, NotSetUp, LivesElsewhere:  # reported above, or there is one tenant
         pass
     return []
 
@@ -189,5 +189,5 @@ def check_orphans(*, databases: Sequence[str] | None = None, **ignored: Any) -> 
         return []
     try:
         return [orphan.warning for orphan in orphans(_jobs(), using=options.DATABASE)]
-    except (BadJobType, ImproperlyConfigured, NotSetUp):  # the checks above report these
+    except BadJobType, ImproperlyConfigured, NotSetUp:  # the checks above report these
         return []

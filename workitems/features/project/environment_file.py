@@ -56,7 +56,7 @@ def names() -> list[str]:
     """Return all names that fencewatch.env assigns, also those of other programs, or none if the file is faulty."""
     try:
         return [line.name for line in lines_of(_text()) if line.name]
-    except (BadFile, BadText):
+    except BadFile, BadText:
         return []
 
 

@@ -24,7 +24,7 @@ def of_pages(variables: Mapping[str, str]) -> dict[str, str]:
 def _only_of_lookups(file: Path) -> set[str]:
     try:
         sections = toml.parse(read_path(file, most_bytes=MAX_BYTES)).get("job_types")
-    except (BadText, toml.BadToml):  # the keeper reports it
+    except BadText, toml.BadToml:  # the keeper reports it
         return set()
     job_types = [one for one in sections.values() if isinstance(one, dict)] if isinstance(sections, dict) else []
 

@@ -77,7 +77,7 @@ class Place:
     def __str__(self) -> str:
         return f"{self.name} at {self.address}"
 
-    def is_same(self, other: "Place") -> bool:
+    def is_same(self, other: Place) -> bool:
         """Return whether both are one database of one running server."""
         return (self.name, self.started_at) == (other.name, other.started_at)
 

@@ -83,7 +83,8 @@ def _is_unknown(name: str, value: str) -> bool:
 def _referenced(job_types_file: str) -> Iterator[str]:
     """Yield the user's own variables, which fencewatch.env or a file of job types reads as `${NAME}`."""
     given = re.findall(r"\0--job-types[=\0]([^\0]+)", "\0".join(sys.argv))
-    for file in filter(os.path.isfile, (environment_file.path(), job_types_file, *given)):
+    files: list[str | Path] = [environment_file.path(), job_types_file, *given]
+    for file in filter(os.path.isfile, files):
         with suppress(BadText, OSError):
             yield from re.findall(r"\$\{(\w+)", read_path(Path(file), most_bytes=_MAX_BYTES))
 

@@ -98,9 +98,9 @@ def lines_of(rows: Iterable[Row], described: Described, columns: Columns) -> Lin
         numbers.extend(some_numbers)
         other_keys += [(len(keys) + place, key) for place, key in _other_keys(lines, described, columns.key)]
         keys += map(hash_of_key, _cells(lines, columns.key))
-        meanings += map(meaning, _cells(lines, columns.status), _cells(lines, columns.kind))
+        meanings += map(meaning, _cells(lines, columns.status), _cells(lines, columns.kind), strict=True)
         amounts = map(sign_of, _cells(lines, columns.amount, otherwise="1"))
-        signs.extend(amounts if columns.side is None else map(sided, amounts, _cells(lines, columns.side)))
+        signs.extend(amounts if columns.side is None else map(sided, amounts, _cells(lines, columns.side), strict=True))
         moments.fromlist(moments_in(_cells(lines, columns.time), in_utc))
     return Lines(
         numbers=numbers,

@@ -5,7 +5,7 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import chain
-from typing import Any
+from typing import Any, cast
 
 from fencewatch.workitems.features.reports.table import BadFile
 
@@ -70,13 +70,12 @@ class Values:
             span = text[start : max(start, *(text.rfind(gap, start, until) + 1 for gap in gaps))]
             listed = f"[{span}]" if in_list else "[" + span.replace("}\n{", "},{") + "]"
             with suppress(json.JSONDecodeError, RecursionError):  # invalid JSON, or the cut fell inside an object
-                values: list[Value]
                 values, end = _DECODE(listed)  # the list of a page may end earlier
                 lines = span.count("\n", 0, end - 2) + 1
                 are_lines = lines == len(values) == span.count("}\n{") + 1 and end == len(listed)
                 if values and (lines in (1, len(values)) if in_list else are_lines):
                     self._at = self._singly_until = start + end - 2
-                    return values
+                    return cast("list[Value]", values)
         return [self.take()]
 
     def look(self) -> tuple[Value, bool]:

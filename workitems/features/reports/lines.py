@@ -29,7 +29,7 @@ class Lines:
     other_keys: Sequence[tuple[int, bytes]] = ()  # the index of a line, and a further hash that may name its item
     meanings: list[str]  # from the status, or from the type (reversal, fee, not_known)
     signs: Sequence[int]
-    moments: "array[float]"  # four numbers per line: its `Moment`
+    moments: array[float]  # four numbers per line: its `Moment`
     sign: int = PLUS  # the sign of payments; ZERO if unknown
     chosen_order: str = ""
 
@@ -109,7 +109,7 @@ def without_strays(times: Sequence[float]) -> tuple[float, float]:
     # Start with the shortest range that holds half of the times. Then extend it across gaps of at most a day, or of
     # at most the range's own length if that is longer.
     half = len(times) // 2
-    spans = list(map(operator.sub, times[half:], times))
+    spans = list(map(operator.sub, times[half:], times, strict=False))
     first = spans.index(min(spans))
     last = first + half
     while True:

@@ -108,7 +108,7 @@ def describe(file: IO[bytes], *, encoding: str = "", spool: IO[bytes] | None = N
         headings=shown_headings(table),
         lines=count,
         sha256=_sha256(file),
-        sample=[list(map(_shortened, fields, headings, map(repeats, few))) for _, fields in sample],
+        sample=[list(map(_shortened, fields, headings, map(repeats, few), strict=False)) for _, fields in sample],
         values=[None if values is None else sorted(values) for values in few],
         format=table.format,
         first_rows=[(number, [text[:MAX_HEADING_CHARS] for text in fields]) for number, fields in sample],

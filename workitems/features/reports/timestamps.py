@@ -80,7 +80,7 @@ def _all_iso(texts: Sequence[str], in_utc: bool) -> list[float] | None:
         times = list(map(datetime.datetime.fromisoformat, texts))
         has_zone = times[0].tzinfo is not None
         seconds = list(map(datetime.timedelta.total_seconds, map(operator.sub, times, repeat(_EPOCH[has_zone]))))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return None
     found = [*_moment(0, 0, in_utc or has_zone)] * len(seconds)
     found[0::4] = found[1::4] = seconds

@@ -140,7 +140,7 @@ def _archive(file: IO[bytes]) -> zipfile.ZipFile:
         raise BadFile(f"This ZIP file or workbook has more than {MAX_MEMBERS:,} parts. {_SAVE_AS_CSV}")
     try:
         archive = zipfile.ZipFile(file)
-    except (zipfile.BadZipFile, NotImplementedError, ValueError, OSError):
+    except zipfile.BadZipFile, NotImplementedError, ValueError, OSError:
         raise BadFile("This ZIP file or workbook (xlsx) is damaged or not whole. Download it again.") from None
     names = {name.lower().replace("\\", "/") for name in archive.namelist()}
     if "xl/workbook.xml" in names:
@@ -169,7 +169,7 @@ def _check_members(archive: zipfile.ZipFile) -> None:
                         raise too_large
                     _check_formulas(end + part)
                     end = part[-10_000:]
-    except (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError, OSError):
+    except zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError, OSError:
         raise BadFile(_DAMAGED) from None
 
 

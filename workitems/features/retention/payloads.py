@@ -19,7 +19,7 @@ def are_in_bucket() -> bool:
     return options.PAYLOADS != "postgresql" and not options.ATTACHED_URL
 
 
-def _bucket() -> "S3Payloads":
+def _bucket() -> S3Payloads:
     store = payload_store("keeper")
     from fencewatch.workitems.jobs.s3_payloads import S3Payloads
 

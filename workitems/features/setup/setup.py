@@ -426,7 +426,7 @@ class Setup(SetupSteps):
         self.say(question)
         try:
             answer = input("[Y/n] " if default else "[y/N] ").strip().lower()
-        except (EOFError, KeyboardInterrupt):
+        except EOFError, KeyboardInterrupt:
             raise FencewatchError("no answer, and nothing was changed.") from None
         return answer in ("y", "yes") if answer else default
 

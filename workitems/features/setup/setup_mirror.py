@@ -52,7 +52,7 @@ def is_mirror(owner_url: str) -> bool:
     try:
         with database_setup.connect(owner_url) as connection, database_setup.as_owner(connection):
             return connection.execute("SELECT fencewatch.is_attached()").fetchall() == [(True,)]
-    except (psycopg.errors.UndefinedFunction, psycopg.errors.InvalidSchemaName):
+    except psycopg.errors.UndefinedFunction, psycopg.errors.InvalidSchemaName:
         return False
     except psycopg.Error as error:
         raise FencewatchError(f"the exported {OWNER} cannot be used: {cause_of(error)}.") from None
@@ -91,7 +91,7 @@ class MirrorSetup(Setup):
     writes_files: bool = True
 
     @classmethod
-    def of(cls, admin_url: str | None, *, is_embedded: bool, say: Callable[[str], None]) -> "MirrorSetup":
+    def of(cls, admin_url: str | None, *, is_embedded: bool, say: Callable[[str], None]) -> MirrorSetup:
         """Return the set-up of the database of `admin_url`, or if that is None, of fencewatch.env."""
         known = environment_file.read()
         return cls(
@@ -109,7 +109,7 @@ class MirrorSetup(Setup):
             tables="no",
         )
 
-    def under(self, exported: Mapping[str, str], *, replaces_file: bool) -> "MirrorSetup":
+    def under(self, exported: Mapping[str, str], *, replaces_file: bool) -> MirrorSetup:
         """Return this set-up with `exported` URLs and keys, which override fencewatch.env or replace it."""
         say = (lambda _: None) if replaces_file else self.say
         return replace(self, exported=exported, writes_files=not replaces_file, say=say)

@@ -68,7 +68,7 @@ def with_defaults(known: Mapping[str, str], *, is_repeated: bool = False) -> dic
 def _login_name() -> str:
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # a container may run under a user id without a name
+    except KeyError, OSError:  # a container may run under a user id without a name
         return "admin"
 
 

@@ -117,7 +117,7 @@ class Backend(_Base):  # type: ignore[misc]
             raise missing(f"{result_id} belongs to {record['job_type']}, and this code declares no such task.")
         try:
             stored = json.loads(record["body"])
-        except (TypeError, ValueError):  # the payload is lost or damaged, and a worker quarantines the item
+        except TypeError, ValueError:  # the payload is lost or damaged, and a worker quarantines the item
             stored = {}
         queue = catalogue.job_of(task).queue_of(record["job_type"])
         task = payload.task_as_enqueued(task, with_alias(task, stored.get(payload.USING, {})) | {"queue_name": queue})

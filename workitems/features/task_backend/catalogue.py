@@ -119,7 +119,10 @@ def _register(task: Any, given: dict[str, Any]) -> TaskJob:
     # Keys are per job type, so a task with a key has only one.
     for queue in (task.queue_name, *sorted(() if key else options.queues() - {task.queue_name})):
         suffix = f".on_{queue}" if by_queue else ""
-        names = {"name": _name(name + suffix), "former_names": [_name(former + suffix) for former in formers]}
+        names: dict[str, Any] = {
+            "name": _name(name + suffix),
+            "former_names": [_name(former + suffix) for former in formers],
+        }
         definition = job(**defaults | given | names)(running.function_of(task, fails_on)).definition
         vars(definition.handler).update(function=task.func, queue=queue)  # for `JobType.reach` and `in_queues`
         if has_long_lease:
@@ -153,7 +156,7 @@ def _check(task: Any, given: dict[str, Any], **rules: Any) -> None:
             continue
         try:
             named = {re.split(r"[.\[]", field)[0] for _, field, _, _ in Formatter().parse(rule) if field is not None}
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             named = {""}
         if not rule or "" in named or (named - parameters.keys() and not takes_any):
             raise BadJobType(

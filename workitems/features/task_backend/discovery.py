@@ -76,7 +76,7 @@ def _declares(source: bytes) -> bool:
     """Return whether a module's source uses `task` or a decorator such as `@my_task` when it is imported."""
     try:
         nodes: list[ast.AST] = [ast.parse(source)]
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         return True  # the import reports it
     names, called, decorators = {"task"}, set(), set()
     for node in nodes:  # it grows

@@ -120,6 +120,6 @@ def _thread(pid: int) -> ThreadPoolExecutor:
 def _fetch(statement: str, parameters: tuple[Any, ...], using: str) -> Any:
     try:
         return fetch_value(statement, parameters, using=using)
-    except (OperationalError, InterfaceError):
+    except OperationalError, InterfaceError:
         connections[using].close()
         raise

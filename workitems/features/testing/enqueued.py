@@ -168,7 +168,7 @@ def _arguments_of(item: Item) -> dict[str, Any]:
     try:
         given = with_defaults(json.loads(body), job.defaults if job else {})
         arguments = {name: value for name, value in given.items() if name != "version"}
-    except (ValueError, TypeError):  # `fencewatch.enqueue` takes any bytes
+    except ValueError, TypeError:  # `fencewatch.enqueue` takes any bytes
         return {}
     function = getattr(job.handler, "function", None) if job else None
     return from_json(function, arguments) if function else arguments

@@ -161,7 +161,7 @@ class _Transport(httpx.BaseTransport, httpx.AsyncBaseTransport):
         request.read()
         try:
             response = self._answer(request)
-        except (httpx.ConnectError, httpx.ConnectTimeout):
+        except httpx.ConnectError, httpx.ConnectTimeout:
             request.extensions["trace"](_CONNECTING, {})
             raise
         if response is not None:
@@ -173,7 +173,7 @@ class _Transport(httpx.BaseTransport, httpx.AsyncBaseTransport):
         await request.aread()
         try:
             response = self._answer(request)
-        except (httpx.ConnectError, httpx.ConnectTimeout):
+        except httpx.ConnectError, httpx.ConnectTimeout:
             await request.extensions["trace"](_CONNECTING, {})
             raise
         if response is not None:

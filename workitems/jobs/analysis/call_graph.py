@@ -214,7 +214,7 @@ class Walk:
             elif at in of_sdk:
                 continue
             elif isinstance(name, CodeType):
-                if name.co_name != "__annotate__":  # Python 3.14's code for annotations, which a call does not run
+                if name.co_name != "__annotate__":  # the code for annotations, which a call does not run
                     self._code(name, function, variables)
             elif step.opname in ("LOAD_ATTR", "LOAD_SUPER_ATTR"):
                 self.named.add(name)

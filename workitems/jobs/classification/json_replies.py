@@ -20,7 +20,7 @@ def json_of(response: httpx.Response) -> Any:
     """Return the parsed JSON body, or None if the body is not JSON."""
     try:
         return json.loads(content_of(response))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -29,7 +29,7 @@ def at(value: Any, *path: str | int) -> Any:
     try:
         for step in path:
             value = value[step]
-    except (LookupError, TypeError):
+    except LookupError, TypeError:
         return None
     return value
 

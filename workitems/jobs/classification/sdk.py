@@ -94,7 +94,7 @@ def _of_client(reply: Any) -> httpx.Response | None:
     try:  # the body is `content` in httpx and requests, `text` at PayPal, `data` in urllib3
         bodies = (getattr(reply, name, None) for name in ("content", "text", "body", "data"))
         body = next(body for body in bodies if isinstance(body, str | bytes))
-    except (StopIteration, RuntimeError):
+    except StopIteration, RuntimeError:
         body = "unread"  # a stream, as from urllib or aiohttp; its status can still show a failure
     return _reply(status, body, headers, getattr(reply, "request", None))
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from datetime import datetime
 from functools import update_wrapper
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, Literal, ParamSpec, Protocol, Self
+from typing import TYPE_CHECKING, Any, Concatenate, Literal, Protocol, Self
 
 from asgiref.sync import sync_to_async
 from django.apps import apps
@@ -30,17 +30,10 @@ from fencewatch.workitems.protocol import Answer, Enqueued
 from fencewatch.workitems.protocol.enqueue import check_priority
 from fencewatch.workitems.states import CANCELLED, SideEffect, Target
 
-if TYPE_CHECKING:
-    import typing_extensions
-
-    Arguments = typing_extensions.ParamSpec("Arguments", default=...)  # so that a plain `Job` is a valid annotation
-else:
-    Arguments = ParamSpec("Arguments")
-
 log = logging.getLogger(__name__)
 
 
-class Job(Generic[Arguments]):  # noqa: UP046 - Python 3.12 has no syntax for the default
+class Job[**Arguments = ...]:  # the default makes a plain `Job` a valid annotation
     """A function decorated with `@job`. Call it like the function to test it."""
 
     def __init__(self, function: Callable[..., Any], definition: JobType) -> None:

@@ -137,7 +137,7 @@ def parse(body: bytes) -> Any:
         raise
     except json.JSONDecodeError as error:
         raise Unparseable("json", len(text[: error.pos].encode())) from None
-    except (ValueError, RecursionError):  # also raised for a number with thousands of digits
+    except ValueError, RecursionError:  # also raised for a number with thousands of digits
         raise Unparseable("json") from None
     if "\\" in text and _SURROGATE.search(body):
         _refuse_half_pairs(value)

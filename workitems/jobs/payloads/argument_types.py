@@ -25,7 +25,7 @@ TYPES = (UUID, datetime, date, Decimal)  # a datetime is also a date, so it come
 _NAMES = {"uuid": uuid, "decimal": decimal, **{kind.__name__: kind for kind in (*TYPES, Sequence, Mapping)}}
 _DEPTH = 16  # ends recursive type aliases
 _OTHERS = "**"
-_known: dict[int, "_Reading"] = {}
+_known: dict[int, _Reading] = {}
 
 
 @dataclass(slots=True)
@@ -33,8 +33,8 @@ class _Shape:
     """The part of an annotation that matters here. `kinds` lists the TYPES, and `str`, that a value may have."""
 
     kinds: tuple[type, ...] = ()
-    items: "_Shape | None" = None  # of a list
-    values: "_Shape | None" = None  # of a dict
+    items: _Shape | None = None  # of a list
+    values: _Shape | None = None  # of a dict
 
     @property
     def converts(self) -> bool:

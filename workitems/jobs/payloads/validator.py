@@ -70,7 +70,7 @@ def broken_rules(value: Any, schema: Mapping[str, Any]) -> list[ValidationError]
     validator = VALIDATOR(dict(schema), registry=referencing.Registry(), format_checker=FORMATS)
     try:
         return list(islice(validator.iter_errors(value), _MAX_FAULTS))
-    except (ArithmeticError, RecursionError):
+    except ArithmeticError, RecursionError:
         # A number that is too large to divide, or a pattern or a nesting that the validator cannot follow.
         return [ValidationError("", validator="checkable", validator_value=True, instance=None, schema=True)]
 

@@ -48,7 +48,7 @@ def url_for(path: Path, work: Work) -> str | None:
     return url.replace("{reference}", quote(references[0], safe="")) if references else None
 
 
-def _fetch(look_up: "LookUp", work: Work) -> httpx.Response | None:
+def _fetch(look_up: LookUp, work: Work) -> httpx.Response | None:
     url = url_for(look_up.path, work)
     return None if url is None else look_up.api.get(url)
 
@@ -60,7 +60,7 @@ class LookUp:
     api: Provider
     path: Path
     read: Reader | None
-    fetch: "Callable[[LookUp, Work], httpx.Response | None]" = _fetch
+    fetch: Callable[[LookUp, Work], httpx.Response | None] = _fetch
 
     def __call__(self, work: Work) -> Answer:
         reply = self.fetch(self, work)

@@ -17,7 +17,7 @@ def written_calls(handler: Callable[..., Any]) -> Iterator[tuple[str, str]]:
     for function in reach_of(handler).functions:
         try:
             tree = ast.parse(dedent(inspect.getsource(function)))
-        except (OSError, SyntaxError):
+        except OSError, SyntaxError:
             continue
         names = ("work", *function.__code__.co_varnames[: function is handler])
         for node in ast.walk(tree):

@@ -152,7 +152,7 @@ def _takes_one_argument(function: object) -> bool:
         return False
     try:
         signatures.signature(function).bind(object())
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     return not inspect.isasyncgenfunction(function)
 

@@ -86,7 +86,7 @@ def _exists(module: str) -> bool:
     top, *parts = module.split(".")
     try:
         spec = find_spec(top)
-    except (ImportError, ValueError):
+    except ImportError, ValueError:
         return False
     for part in parts:
         spec = spec and PathFinder.find_spec(part, list(spec.submodule_search_locations or ()))

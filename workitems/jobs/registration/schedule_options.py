@@ -111,7 +111,7 @@ def _zone(name: str, given: object) -> str:
     try:
         if isinstance(zone, str) and zone.lower() not in _OF_HOST and not zone.startswith("right/"):
             return ZoneInfo(zone).key
-    except (LookupError, ValueError, OSError):
+    except LookupError, ValueError, OSError:
         pass
     raise _bad(
         name, "timezone", f'{zone!r} is unknown; name a zone of the IANA database, as in timezone="Europe/Berlin".'

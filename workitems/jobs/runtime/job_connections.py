@@ -38,7 +38,7 @@ _IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR)
 # Sessions that were opened before their job began. Whichever of the job's threads first needs one gets it.
 _reserved: dict[tuple[Run, str], Session] = {}
 _reserving = Lock()
-_in_use: "dict[_Managed, Thread]" = {}
+_in_use: dict[_Managed, Thread] = {}
 _warned_at: dict[str, float] = {}
 
 

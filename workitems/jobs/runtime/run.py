@@ -15,13 +15,13 @@ _starting = Lock()  # an item either starts or goes back to the queue, never bot
 class Host(Protocol):
     """The services of a worker to its runs."""
 
-    def has_connection(self, run: "Run") -> bool:
+    def has_connection(self, run: Run) -> bool:
         """Return whether a connection of the worker's budget belongs to `run`."""
 
-    def await_connection(self, run: "Run") -> None:
+    def await_connection(self, run: Run) -> None:
         """Block until the worker's budget has a connection for `run`. Return at once if it has one already."""
 
-    def in_background(self, run: "Run", task: Callable[[], object]) -> None:
+    def in_background(self, run: Run, task: Callable[[], object]) -> None:
         """Run a blocking call of async job code in one of the threads of its job type."""
 
     def elsewhere[T](self, statement: Callable[[], T], using: str) -> T:

@@ -75,7 +75,7 @@ class Room:
         self._listed[pair] += 1
         self._total += 1
 
-    def copy(self) -> "Room":
+    def copy(self) -> Room:
         """Return a copy whose counts of listed rows change independently."""
         return Room(self._limit, self._listed)
 

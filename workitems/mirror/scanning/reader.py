@@ -293,7 +293,7 @@ class Reader:
         )
         passed = known.stamps.find(of_passed) if known else []
         absent = [entry for entry in passed if entry[0] not in scan.mirrored]
-        read = list(map(self._entry, versions or (), groups or ()))
+        read = list(map(self._entry, versions or (), groups or (), strict=True))
         return SliceResult(counts, firsts, last, of_passed or b"", passed, absent, of_read or b"", read, columns)
 
     def _stamps_to_read(self, scan: Scan, found: SliceResult) -> list[int]:

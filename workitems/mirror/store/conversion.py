@@ -25,7 +25,7 @@ def as_read_row(table: Table, row: Row, *, skew: float) -> dict[str, Any]:
     """Return a row as the SQL type fencewatch.read_row, with placeholders for the columns that its table lacks."""
     is_claimed = row.state == State.CLAIMED
     same = ("tenant_id", "operation_id", "item_operation", "state", "job_type", "version", "is_shared", "xid")
-    read = {name: getattr(row, name) for name in same} | {
+    read: dict[str, Any] = {name: getattr(row, name) for name in same} | {
         "fence": row.fence or 0,
         "attempts": max(min(row.attempts or 0, _MOST_ATTEMPTS), int(is_claimed)),
         "max_attempts": max(min(row.max_attempts or 0, _MOST_ATTEMPTS), 0),

@@ -58,7 +58,7 @@ class _Item(NamedTuple):
         rest = self.item_operation.removeprefix(self.operation_id)
         return int(rest.removeprefix(" (row ").removesuffix(")")) if rest.startswith(" (row ") else 1
 
-    def named_with_key(self) -> "_Item":
+    def named_with_key(self) -> _Item:
         """Return the item with its row's key appended to its name, as fencewatch.with_item_names does for a twin."""
         key = ",".join(self.row_key) if self.row_key else f"lost, item {self.item_id}"
         return self._replace(item_operation=f"{self.operation_id} (key {key})")

@@ -37,7 +37,7 @@ class Mirror:
 
     @classmethod
     @contextlib.contextmanager
-    def connected(cls) -> Iterator["Mirror"]:
+    def connected(cls) -> Iterator[Mirror]:
         """Open the mirror on a new connection, which is outside every transaction of the caller."""
         wrapper = connections["keeper"].copy()
         with contextlib.closing(wrapper):

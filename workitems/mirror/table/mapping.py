@@ -34,7 +34,7 @@ class Mapped:
     further_key: Sequence[Column] = ()  # the other columns of the table's unique key, such as a partition's date
 
     @classmethod
-    def of(cls, relation: Relation, names: Names) -> "Mapped":
+    def of(cls, relation: Relation, names: Names) -> Mapped:
         """Validate the mapping's columns, states and key. Raises CannotWatch."""
         columns = _columns(relation.name, relation.columns, names.columns)
         mapped = cls(relation=relation, names=names, columns=columns, states=_states(columns["state"], names.states))

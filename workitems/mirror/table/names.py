@@ -45,7 +45,7 @@ class Names:
         return {"table": self.table, "columns": dict(self.columns), "states": states, "time_zone": self.time_zone}
 
     @classmethod
-    def from_stored(cls, stored: Mapping[str, Any]) -> "Names":
+    def from_stored(cls, stored: Mapping[str, Any]) -> Names:
         """Return the mapping that `stored` made."""
         return cls(
             table=stored["table"],
@@ -54,7 +54,7 @@ class Names:
             time_zone=stored["time_zone"],
         )
 
-    def over(self, earlier: "Names") -> "Names":
+    def over(self, earlier: Names) -> Names:
         """Return `earlier`, overridden by what this mapping names. An empty `table` keeps the earlier one."""
         kept = {yours: usual for yours, usual in earlier.states.items() if usual not in self.states.values()}
         return Names(

@@ -55,7 +55,7 @@ class Profile:
     library: Library | None = field(default=None, compare=False)
     allows_unknown_schema: bool = False  # the user has passed --profile for a schema that is not `library.known`
 
-    def for_schema(self, *, is_known: bool) -> "Profile":
+    def for_schema(self, *, is_known: bool) -> Profile:
         """Return the profile to store. Consent given for a known schema does not cover the library's next one."""
         if is_known:
             return replace(self, allows_unknown_schema=False)

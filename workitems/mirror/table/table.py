@@ -268,7 +268,7 @@ def has_known_schema(source: Reads, table: Table) -> bool:
         return source.read(f"SELECT ({table.profile.library.known})", (), table.settings) == [(True,)]
     except psycopg.errors.InsufficientPrivilege:
         raise
-    except (psycopg.ProgrammingError, psycopg.DataError):  # the library keeps its version in another way
+    except psycopg.ProgrammingError, psycopg.DataError:  # the library keeps its version in another way
         return False
 
 

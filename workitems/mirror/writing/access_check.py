@@ -53,7 +53,7 @@ def find_fault(address: Mapping[str, str], mirror: Mirror, *, is_keeper: bool = 
                 return Fault("read_only", table.read_only)
             if table.written and theirs.read("SHOW default_transaction_read_only") == [("on",)]:
                 return Fault("read_only", "default_transaction_read_only is on. To act, turn it off for the role")
-    except (psycopg.errors.LockNotAvailable, psycopg.errors.QueryCanceled):  # a migration, which the scan reports
+    except psycopg.errors.LockNotAvailable, psycopg.errors.QueryCanceled:  # a migration, which the scan reports
         return None
     except (CannotWatch, psycopg.ProgrammingError) as error:
         return Fault("read_only", cause_of(error))

@@ -19,7 +19,7 @@ class Reply:
 
     def __init__(
         self,
-        pipeline: "Pipeline",
+        pipeline: Pipeline,
         statement: str,
         values: Sequence[Any],
         *,

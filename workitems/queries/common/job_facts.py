@@ -284,7 +284,8 @@ def facts_of(name: str, registered: JobType | None) -> JobFacts:
     if name == LEGACY or registered.attempts_ceiling == _NO_CEILING:
         taken["attempts_ceiling"] = None
     if registered.drops_repeats is False:
-        return JobFacts(registered=True, target_name="API", **taken | {"key_window_seconds": None})
+        taken["key_window_seconds"] = None
+        return JobFacts(registered=True, target_name="API", **taken)
     return JobFacts(registered=True, target_name=TARGET_NAME[Target(registered.target)], **taken)
 
 

@@ -153,7 +153,7 @@ class Row:
         if not self.is_pending or self.state is State.CLAIMED or not self.can_ask:
             return None
         times = (item.available_at, item.paused_until, self.facts.held_until)
-        return max(filter(None, times))  # type: ignore[no-any-return]
+        return max(filter(None, times))
 
     @property
     def can_ask(self) -> bool:

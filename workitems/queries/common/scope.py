@@ -72,7 +72,7 @@ class Scope:
     sees_all: bool = False
     tenants: tuple[bytes, ...] = ()
 
-    def only(self, tenant: bytes | None) -> "Scope":
+    def only(self, tenant: bytes | None) -> Scope:
         """Narrow the scope to one tenant. The result is empty if that tenant is outside the scope."""
         if tenant is None:
             return self
@@ -326,7 +326,7 @@ class Filters:
         facts = {name: value for name, value in facts.items() if name in _ALWAYS_NAMED or value != _UNSET[name]}
         return hashlib.sha256(json.dumps(facts, sort_keys=True, default=str).encode()).hexdigest()[:16]
 
-    def in_order(self, sort: str) -> "Filters":
+    def in_order(self, sort: str) -> Filters:
         """Return these filters with another order, written as `sorted_by` does."""
         name = sort.removeprefix("-")
         is_newest_first = (sort == name) == (name == "age")
@@ -373,7 +373,7 @@ class IndexRange:
     closed: bool = False  # it has the items that a user closed
     conditions: tuple[str, ...] = ()  # those of a list's filters
 
-    def where(self, *conditions: str) -> "IndexRange":
+    def where(self, *conditions: str) -> IndexRange:
         """Return this range with further conditions on its items."""
         return replace(self, conditions=(*self.conditions, *conditions))
 

@@ -73,7 +73,7 @@ def parse_usage(text: str | None) -> Usage | None:
             shares=tuple(sorted(shares, key=lambda share: (-share.slots, -share.connections, share.job_type))),
             starved=tuple(sorted((name, lacks) for name, lacks in given["starved"].items() if lacks in RESOURCES)),
         )
-    except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+    except ValueError, TypeError, KeyError, AttributeError, RecursionError:
         return None
 
 

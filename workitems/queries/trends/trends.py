@@ -130,7 +130,7 @@ class Trends:
     recorded_until: datetime.datetime | None
     markers: tuple[Marker, ...] = ()  # oldest first
     notes: tuple[str, ...] = ()  # remarks on the period's data, to be shown as they are
-    last_hour: "Trends | None" = None  # of a longer period, for `current`
+    last_hour: Trends | None = None  # of a longer period, for `current`
 
     @property
     def since(self) -> datetime.datetime:
@@ -256,7 +256,8 @@ def merged(found: Sequence[Trends]) -> Trends:
 
 def _sum(same: Sequence[Totals]) -> Totals:
     sums: dict[str, Any] = {field.name: sum(getattr(one, field.name) for one in same) for field in fields(Totals)}
-    return Totals(**sums | {"unknown_age": max(one.unknown_age for one in same)})
+    sums["unknown_age"] = max(one.unknown_age for one in same)
+    return Totals(**sums)
 
 
 def _distinct(markers: Sequence[Marker]) -> tuple[Marker, ...]:

@@ -45,7 +45,7 @@ class OpenDoubles:
     owner: str
 
     @classmethod
-    def of(cls, row: Sequence[Any]) -> "OpenDoubles":
+    def of(cls, row: Sequence[Any]) -> OpenDoubles:
         """Build the summary from a row of `fencewatch.open_doubles`."""
         job_type, count, since, newest, oldest, owner = row
         digests = tuple(full(bytes(digest)) for digest in oldest)

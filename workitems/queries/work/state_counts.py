@@ -21,7 +21,7 @@ class Count:
     items: int = 0
     capped: bool = False
 
-    def __add__(self, other: "Count") -> "Count":
+    def __add__(self, other: Count) -> Count:
         return Count(self.items + other.items, self.capped or other.capped)
 
     @property

@@ -78,7 +78,7 @@ class _Flow:
             for one in self.functions:
                 one.spread()
 
-    def called_by(self, call: ast.Call) -> "list[_Scope]":
+    def called_by(self, call: ast.Call) -> list[_Scope]:
         """Return the project's functions that have the name of the called one."""
         name = getattr(call.func, "id", None) or getattr(call.func, "attr", None)
         return [one for one in self.functions if one.tree.name == name]

@@ -220,7 +220,7 @@ def post_to_next_process(intake: Intake, sender: Sender) -> Response:
     def ask() -> bool:
         try:
             answers.append(sender.post(intake.url, message()))
-        except (HTTPException, OSError):
+        except HTTPException, OSError:
             return False
         return True
 

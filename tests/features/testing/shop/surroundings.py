@@ -98,7 +98,7 @@ class PassesForItsBase(type):
 
 
 @job(name="billing.typed_late", harmless=True, owner="billing")
-def typed_late(work, due: "datetime", day: date): ...
+def typed_late(work, due: "datetime", day: date): ...  # noqa: UP037 - users quote too
 
 
 class Frozen(TestCase):

@@ -100,14 +100,14 @@ class Move:
                 self._begin(source, target)
                 self._copy_and_hand_over(source, reader, target, business)
                 self._finish(source, target)
-        except (NotMoved, psycopg.Error, KeyboardInterrupt):
+        except NotMoved, psycopg.Error, KeyboardInterrupt:
             if not has_begun or not self._settle_after_failure(home):
                 raise
 
     def _settle_after_failure(self, home: str) -> bool:
         try:
             return self._settle(home)
-        except (NotMoved, psycopg.Error):
+        except NotMoved, psycopg.Error:
             self.say("the move is unfinished, and the tenant may stand still until you run the same command again")
             return False
 
@@ -173,7 +173,7 @@ class Move:
                     f" hold_told_at = clock_timestamp() WHERE {BY_ID}"
                 )
                 staged_rows.set_aside(source, business)
-            except (LockNotAvailable, DeadlockDetected):
+            except LockNotAvailable, DeadlockDetected:
                 source.run("ROLLBACK")
                 if time.monotonic() > until:
                     raise NotMoved(

@@ -67,7 +67,7 @@ class Session:
         """Execute a query and return its first value, or None if it has no rows."""
         return (self.run(statement, *values).fetchone() or [None])[0]
 
-    def about(self, tenant_id: str) -> "Session":
+    def about(self, tenant_id: str) -> Session:
         """Make `tables.ID` and `tables.DIGEST` refer to this tenant until the transaction ends. Return the session."""
         self.run("SELECT set_config('fencewatch.moves', %s, true)", tenant_id)
         self.run(f"SELECT set_config('fencewatch.moves_digest', {_OWN_DIGEST}, true)")
@@ -83,7 +83,7 @@ class Session:
         )
         return dict(found.fetchall())
 
-    def send(self, query: str, *, to: "Session", into: str) -> int:
+    def send(self, query: str, *, to: Session, into: str) -> int:
         """Stream a query's rows with COPY into a table on another shard, and return their number."""
         reads, writes = self.connection.cursor(), to.connection.cursor()
         with (

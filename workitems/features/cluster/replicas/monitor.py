@@ -33,7 +33,7 @@ IDLE_SECONDS = 900  # the thread exits after this long without a request
 KEPT = 700  # positions, which cover more than the largest allowed lag
 
 _lock = threading.Lock()
-_monitors: dict[str, "Monitor"] = {}
+_monitors: dict[str, Monitor] = {}
 
 
 class Monitor(threading.Thread):

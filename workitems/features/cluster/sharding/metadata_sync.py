@@ -52,7 +52,7 @@ class State:
         """True if the shard is suspended as a restored or copied database. It then sends no metadata to others."""
         return self.news == "suspended"
 
-    def agrees_with(self, other: "State") -> bool:
+    def agrees_with(self, other: State) -> bool:
         """Return True if the two shards are in sync."""
         return (self.version, self.news) == (other.version, other.news)
 

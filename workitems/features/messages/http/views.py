@@ -201,7 +201,7 @@ def _unauthenticated(reason: str, detail: str) -> Refused:
 def _producer_of(token: str) -> tuple[Producer | None, str]:
     try:
         return shard_lookup.find(token) if shards.is_sharded() else (producers.producer_of(token), shards.MAIN)
-    except (DatabaseError, InterfaceError):
+    except DatabaseError, InterfaceError:
         with suppress(Exception):
             connections["intake"].close()
         raise Unavailable from None

@@ -162,5 +162,5 @@ def _unwrapped(raw: bytes) -> tuple[bytes, object]:
         if properties.get("body_encoding") == "base64":
             return base64.b64decode(body, validate=True), trace
         return str(body).encode(), trace
-    except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+    except ValueError, TypeError, KeyError, AttributeError, RecursionError:
         return raw, None

@@ -26,7 +26,7 @@ LONGEST_WAIT_SECONDS = 20
 CONNECT_SECONDS, READ_SECONDS = 5.0, 30.0
 
 
-def client_of(url: str) -> "SQSClient":
+def client_of(url: str) -> SQSClient:
     """Return an SQS client that never retries, so that every call has a bounded duration.
 
     `url` is `sqs://region`, or `sqs://host:port/region` for a compatible server; add `?tls=1` to use HTTPS with that.

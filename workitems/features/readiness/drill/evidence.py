@@ -98,7 +98,7 @@ def read(file: Path) -> Evidence:
     except json.JSONDecodeError as error:
         place = f"line {error.lineno}, column {error.colno}"
         raise BadEvidence(f"{file} is not a drill's evidence file: it is not valid JSON at {place}.") from None
-    except (ValueError, TypeError, KeyError, AttributeError):
+    except ValueError, TypeError, KeyError, AttributeError:
         raise BadEvidence(
             f"{file} is not a drill's evidence file. `fencewatch drill --output` writes such files."
         ) from None

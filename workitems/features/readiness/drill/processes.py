@@ -30,7 +30,7 @@ class CannotDrill(FencewatchError):
 class Process:
     """A forked child process of a drill. It passes itself to `task`, so that the task can call `pause` or `die`."""
 
-    def __init__(self, task: Callable[["Process"], Any], *, quiet: bool = False) -> None:
+    def __init__(self, task: Callable[[Process], Any], *, quiet: bool = False) -> None:
         connections.close_all()  # connections must not be shared across a fork
         sys.stdout.flush()
         self._returned = TemporaryFile()  # noqa: SIM115  # `end` closes it
@@ -46,7 +46,7 @@ class Process:
     def __exit__(self, *error: object) -> None:
         self.end()
 
-    def _run(self, task: Callable[["Process"], Any], *, tie: Callable[[], None], quiet: bool) -> None:
+    def _run(self, task: Callable[[Process], Any], *, tie: Callable[[], None], quiet: bool) -> None:
         """Call `tie` and run `task` in the forked child, save the result for the parent, and exit."""
         try:
             signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C stops the parent, which kills its children
