@@ -44,6 +44,6 @@ def test_todays_keeper_settles_the_intent_of_an_earlier_one_and_finishes_its_bat
     subprocess.run([sys.executable, "-P", "-c", KEEPER], env=environment, cwd=tmp_path, check=True)
     assert (groups(attached), open_intents(), len(changed(team))) == ([1] * 7, 1, 8)
     wait_until(lambda: attached.recover() or not open_intents(), what="the intent is settled")
-    attached.run_batches(3)
+    wait_until(lambda: attached.run_batches() or batches.standing(attached.ours, batch)[0] == "ended", what="it ends")
     assert (batches.standing(attached.ours, batch), results(attached, batch)) == (("ended", "finished"), ["done"] * 12)
     assert [attached.entries(f"quarantined-{n}") for n in changed(team)] == [[("reject", "applied")]] * 12
