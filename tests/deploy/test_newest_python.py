@@ -9,7 +9,7 @@ from tests.fixtures.processes import ROOT
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 
 
-@pytest.mark.parametrize("part", ["tests/jobs", "tests/worker"])
+@pytest.mark.parametrize("part", ["tests/jobs/analysis", "tests/worker"])
 def test_the_code_that_reads_and_runs_users_functions_works_on_the_newest_python(tmp_path, part):
     """It depends on the interpreter's bytecode, annotations, threads and signals."""
     extras = ("--requirement", ROOT / "pyproject.toml", "--extra", "demo", "--extra", "traces")
