@@ -8,11 +8,15 @@ import pytest
 from tests.factories import batches
 from tests.fixtures.processes import wait_until
 from tests.fixtures.releases import code_of
-from tests.mirror.batch_runs import changed, groups, results, started
+from tests.mirror.batch_runs import allow_slow_groups, changed, groups, results, started
 
 pytestmark = pytest.mark.programs
 
 FORMAT_5 = "035e50c7"
+ADVISORY_LOCKS = (
+    "SELECT FROM pg_locks l JOIN pg_database d ON d.oid = l.database WHERE d.datname = current_database()"
+    " AND l.locktype = 'advisory' AND l.classid = hashtext('fencewatch.batch')::oid"
+)
 KEEPER = """
 import importlib, os, django
 django.setup()
@@ -29,7 +33,10 @@ importlib.import_module("fencewatch.workitems.maintenance.batch_task").carry_out
 """
 
 
-def test_todays_keeper_settles_the_intent_of_an_earlier_one_and_finishes_its_batch(team, attach, database, tmp_path):
+def test_todays_keeper_settles_the_intent_of_an_earlier_one_and_finishes_its_batch(
+    team, attach, database, tmp_path, monkeypatch
+):
+    allow_slow_groups(team, monkeypatch)
     team.add("quarantined", 12)
     attached = attach()
     batch = started(attached, "reject", first=3)
@@ -44,6 +51,9 @@ def test_todays_keeper_settles_the_intent_of_an_earlier_one_and_finishes_its_bat
     subprocess.run([sys.executable, "-P", "-c", KEEPER], env=environment, cwd=tmp_path, check=True)
     assert (groups(attached), open_intents(), len(changed(team))) == ([1] * 7, 1, 8)
     wait_until(lambda: attached.recover() or not open_intents(), what="the intent is settled")
-    wait_until(lambda: attached.run_batches() or batches.standing(attached.ours, batch)[0] == "ended", what="it ends")
+    wait_until(
+        lambda: not attached.ours.execute(ADVISORY_LOCKS).rowcount, what="the dead keeper has let go of the batch"
+    )
+    attached.run_batches(3)
     assert (batches.standing(attached.ours, batch), results(attached, batch)) == (("ended", "finished"), ["done"] * 12)
     assert [attached.entries(f"quarantined-{n}") for n in changed(team)] == [[("reject", "applied")]] * 12
