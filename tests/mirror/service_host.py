@@ -42,7 +42,11 @@ class Host:
         if USER and not all(one.stat().st_mode & 1 for one in (python, *python.parents)):  # Python is private to root
             unused = shutil.ignore_patterns("site-packages", "test", "*.a", "*.opt-?.pyc")
             python = shutil.copytree(python, opt / "python", symlinks=True, ignore=unused)
-            self.environment["LD_LIBRARY_PATH"] = str(python / "lib")
+            # Only libpython: a Python that brings its own OpenSSL would replace that of the system's programs.
+            (libraries := opt / "libpython").mkdir()
+            for library in python.glob("lib/libpython*"):
+                (libraries / library.name).symlink_to(library)
+            self.environment["LD_LIBRARY_PATH"] = str(libraries)
         build = [ROOT / ".uv/bin/uv", "build", "--wheel", "--no-build-isolation", "--python", sys.executable, "-o", opt]
         subprocess.run([*map(str, build), "--quiet", ROOT], check=True)
         locked = re.findall(r"^(\S+==.*) \\$", (ROOT / "requirements/dev.txt").read_text(), re.MULTILINE)
