@@ -63,6 +63,8 @@ def test_all_cases_with_the_oldest_django(tmp_path: Path, server: Server, oldest
     with (shop.folder / "billing/jobs.py").open("a") as jobs:
         jobs.write((ROOT / "tests/features/testing/shop/jobs.py").read_text())
     shutil.copy(ROOT / "tests/features/testing/shop/cases.py", shop.folder / "billing/cases.py")
+    with (shop.folder / "shop/settings.py").open("a") as settings:  # Django 5.2's runner hangs with forkserver
+        settings.write('import multiprocessing\nmultiprocessing.set_start_method("fork", force=True)\n')
     shop.run("python", "manage.py", "test", "billing.cases", "--parallel", "2")
     for _ in range(2):
         shop.run(*PYTEST, "--no-migrations", "--reuse-db", "billing/cases.py")
