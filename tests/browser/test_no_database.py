@@ -49,6 +49,7 @@ def test_a_database_that_goes_away_is_named_and_the_page_comes_back_by_itself(
     expect(page.locator("h1")).to_have_text(unknown.short, timeout=PATIENCE_MS)
 
 
+@pytest.mark.long
 def test_a_region_says_that_the_database_is_away_and_stops_saying_so(
     page: Page, enter: Callable[[Page], None], pooler: Pooler, complaints: Complaints
 ) -> None:

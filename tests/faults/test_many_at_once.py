@@ -98,6 +98,7 @@ def kills(database: Any) -> JobType:
     return kills
 
 
+@pytest.mark.long
 def test_an_item_that_kills_its_worker_costs_only_itself(
     tenants: tuple[str, str], kills: JobType, start_process: StartProcess, superuser: Any
 ) -> None:

@@ -33,7 +33,8 @@ def test_a_missing_worker_and_a_stopped_beat_are_reported(start_celery: StartPro
     assert superuser.execute("SELECT slots FROM worker_presence").fetchall() == [(0,)]
 
 
-@pytest.mark.parametrize("broker", ["valkey", pytest.param("rabbitmq", marks=pytest.mark.long)], indirect=True)
+@pytest.mark.long
+@pytest.mark.parametrize("broker", ["valkey", "rabbitmq"], indirect=True)
 def test_a_frozen_broker_is_reported_by_page_and_notice(
     start_celery: StartProcess, broker: Broker, database: Any, tmp_path: Path
 ) -> None:

@@ -155,6 +155,7 @@ def is_killed(folder: Folder, *words: str, at_sync: int) -> bool:
     return bool(status)
 
 
+@pytest.mark.long
 def test_a_move_to_a_server_and_back_keeps_everything_and_suspends_actions_until_resumed(
     original: Original, server: Postgres, new_folder: NewFolder
 ) -> None:

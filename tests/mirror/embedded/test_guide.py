@@ -206,6 +206,7 @@ def outlast_a_call(team: Team, ada: Person) -> None:
 
 
 @pytest.mark.browser
+@pytest.mark.long
 def test_web_serves_another_database_and_resumes_after_a_restore(team: Team, new_page: Callable[..., Page]) -> None:
     team.node()
     charge = long_unknown(team, "calling")

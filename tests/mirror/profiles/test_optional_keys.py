@@ -89,10 +89,14 @@ def test_the_cases_have_each_optional_key() -> None:
 
 
 def cases():
-    """Batches take the same path to the table, so on every commit they are tried only where a key is needed."""
+    """On every commit, the keys of `read` that no step needs are left out only together.
+
+    Batches take the same path to the table, so they are then tried only where a key is needed.
+    """
     for keys in dict.fromkeys((*OPTIONAL, *NEEDS, ALL_READS)):
         name = "all of read" if keys == ALL_READS else keys
-        yield pytest.param(keys, False, id=f"{name}-one by one")
+        is_covered = keys in ALL_READS.split() and keys not in NEEDS
+        yield pytest.param(keys, False, id=f"{name}-one by one", marks=pytest.mark.long if is_covered else ())
         yield pytest.param(keys, True, id=f"{name}-in batches", marks=() if keys in NEEDS else pytest.mark.long)
 
 
