@@ -12,6 +12,7 @@ import signal
 import subprocess
 import sys
 import time
+import zoneinfo
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -103,7 +104,8 @@ class Host:
 
     def boot(self) -> None:
         self._cgroup.mkdir(parents=True)
-        readable = sorted({"/usr", "/etc/alternatives", "/etc/ssl", str(ROOT), sys.prefix, sys.base_prefix})
+        zones = filter(os.path.isdir, zoneinfo.TZPATH)  # a Python may bring its own
+        readable = sorted({"/usr", "/etc/alternatives", "/etc/ssl", str(ROOT), sys.prefix, sys.base_prefix, *zones})
         self._parent = servers.spawn(
             [
                 *("sh", "-c", 'echo $$ > "$0" && exec "$@"', self._cgroup / "cgroup.procs"),
