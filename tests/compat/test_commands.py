@@ -53,7 +53,8 @@ def test_ask_sends_a_request_and_json_has_the_old_keys_beside_the_new(ada: Any) 
             work("approve", digest.hex(), "--fence", row(NORTH)["fence"], "--reason", "it is right", "--ask")
             for _ in "12"
         ]
-    assert (answers[0]["outcome"], len(warned)) == ("applied", 1)
+    spellings = [one for one in warned if one.category is OldSpellingWarning]  # collected garbage may warn too
+    assert (answers[0]["outcome"], len(spellings)) == ("applied", 1)
     item, (request,) = work("show", digest.hex()), work("requests")["requests"]
     assert (item["state"], item["honest_claim"]) == ("quarantined", item["duplicate_risk"])
     assert (item["payload"]["stands"], item["payload"]["status"]) == ("looked", "checked")
