@@ -104,7 +104,7 @@ class Host:
 
     def boot(self) -> None:
         self._cgroup.mkdir(parents=True)
-        zones = filter(os.path.isdir, zoneinfo.TZPATH)  # a Python may bring its own
+        zones = filter(os.path.isdir, zoneinfo.TZPATH)  # time zone data, which may lie outside Python's prefix
         readable = sorted({"/usr", "/etc/alternatives", "/etc/ssl", str(ROOT), sys.prefix, sys.base_prefix, *zones})
         self._parent = servers.spawn(
             [
