@@ -449,8 +449,16 @@ function restoreSearch() {
   }
 }
 
+// A search of an attached table goes on after its pause, unless the user begins another.
+function searchFurther() {
+  const form = document.querySelector("form[data-sends-after]");
+  if (!form) return;
+  const timer = setTimeout(() => form.requestSubmit(), 1000 * form.dataset.sendsAfter);
+  for (const name of ["input", "submit"]) document.addEventListener(name, () => clearTimeout(timer), { once: true });
+}
+
 document.addEventListener("submit", (event) => {
-  if (!event.target.matches(".find")) return;
+  if (!event.target.matches(".find:not([data-searches-table])")) return; // the answer to that one carries the text
   try {
     sessionStorage.setItem(SEARCHED, byId("find").value);
   } catch {
@@ -580,6 +588,7 @@ document.addEventListener("fencewatch:page", () => {
   removeOtherDrafts();
   removeSentDraft();
   restoreSearch();
+  searchFurther();
   readPause();
   for (const form of document.querySelectorAll("form[data-draft]")) restoreDraft(form);
   byId(location.hash.slice(1))?.closest("details.verb")?.setAttribute("open", ""); // not every browser does

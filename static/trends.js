@@ -252,7 +252,7 @@
     on("pointerleave", () => (cursor = selection?.[1] ?? null));
     on("keydown", (event) => {
       if (event.ctrlKey || event.metaKey || event.altKey) return;
-      if (event.key === "Enter") section.querySelector(".chart-items a").click();
+      if (event.key === "Enter") section.querySelector(".chart-items a")?.click();
       if (event.key === "Escape") cursor = selection = null;
       const by = { ArrowLeft: -1, ArrowRight: 1, PageDown: -10, PageUp: 10, Home: -axis.steps, End: axis.steps }[event.key];
       if (!by) return;

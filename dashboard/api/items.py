@@ -49,7 +49,10 @@ class Findings(TypedDict):
     """The items that a search found."""
 
     items: list[ItemSummary]
-    more: Annotated[bool, Field(description="True if more items match than are listed.")]
+    more: Annotated[
+        bool,
+        Field(description="True if more items match than are listed, or if an attached table was not searched whole."),
+    ]
     missing_shards: list[str]
 
 
@@ -78,7 +81,7 @@ def find_items(request: ApiRequest, body: Wanted) -> Findings:
     It is a POST to keep real ids out of access logs. A search by a real id is audited, and limited to 30 a minute.
     """
     try:
-        found = search.by_text(request.caller, body.q, tenant=body.tenant).found
+        findings = search.by_text(request.caller, body.q, tenant=body.tenant)
     except BadIdentifier as error:
         raise invalid(("body.q", f"This is not a digest or an operation id: {error}")) from None
     except search.NoSuchTenant as error:
@@ -87,8 +90,9 @@ def find_items(request: ApiRequest, body: Wanted) -> Findings:
         retry = {"Retry-After": str(SEARCH_WAIT_SECONDS)} if refused.status == 429 else {}
         status = 422 if refused.status == 400 else refused.status
         raise Problem(status, refused.because, str(refused), headers=retry) from None
-    rows = [row_as_json(row) for row in found.rows]
-    return {"items": rows, "more": found.more, "missing_shards": [*request.caller.missing]}
+    rows = [row_as_json(row) for row in findings.found.rows]
+    more = findings.found.more or (not rows and bool(findings.why_incomplete))
+    return {"items": rows, "more": more, "missing_shards": [*request.caller.missing]}
 
 
 BEFORE: Any = functions.Query(

@@ -12,20 +12,19 @@ from fencewatch.dashboard.services.caller import Caller
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.features.audit.id_export import Selection
 from fencewatch.workitems.features.audit.id_files import FORMATS
-from fencewatch.workitems.queries.work import find
 from fencewatch.workitems.text.files import BadText, read_text
 
 MAX_TEXT_BYTES = 16 * 1024
 
 
-def find_items(caller: Caller) -> find.Found:
+def find_items(caller: Caller) -> search.Findings:
     """Search as the dashboard's box does, for the text on standard input, since the process list shows arguments."""
     try:
         text = read_text(sys.stdin.buffer, most_bytes=MAX_TEXT_BYTES).removesuffix("\n").removesuffix("\r")
     except BadText as error:
         raise CommandError(f"the input {error}") from None
     try:
-        return search.by_text(caller, text).found
+        return search.by_text(caller, text)
     except BadIdentifier as error:
         raise CommandError(f"this is not a digest or an operation id: {error}") from None
 

@@ -12,6 +12,7 @@ from django.urls import reverse
 PAGE_OF_FORM = {
     "see-to": "inbox",
     "alarms": "alarms",
+    "reveal-many": "work",
     "decide": "requests",
     "hold": "job-types",
     "release_hold": "job-types",

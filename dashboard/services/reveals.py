@@ -1,12 +1,14 @@
 """Reveals an item's hidden fields. The audit entry commits first, and then each value is read from where it is."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Self
-from uuid import UUID
+from uuid import UUID, uuid4
 
 from django.core.exceptions import ImproperlyConfigured
+from django.db import transaction
 
 from fencewatch.dashboard.people import sources
 from fencewatch.dashboard.services.actions import current_digest
@@ -20,7 +22,8 @@ from fencewatch.workitems.operations import actions, reveals
 from fencewatch.workitems.operations.actions import ActionResult, RevealedPayload
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.operations.reveals import RevealedItem
-from fencewatch.workitems.operations.row_reveals import CHANGED, NotRead, RowTexts, Text
+from fencewatch.workitems.operations.row_reveals import CHANGED, Connections, NotRead, RowTexts, Text
+from fencewatch.workitems.queries.work import find
 
 WHY_NOT = {
     "not_permitted": "Withheld: it needs the permission “Reveal payload”, which approvers have.",
@@ -67,12 +70,56 @@ def reveal(
     caller: Caller, digest: bytes, *, field: str | None, reason: str, token: UUID | None, limit: int = LIMIT_BYTES
 ) -> Revealed:
     """Reveal one field, or with None all that the user may see. A value of the team's is cut after `limit` bytes."""
-    with caller.on_shard_of(of_item(digest)):
+    with caller.on_shard_of(of_item(digest)), Connections() as connections:
         with caller.acting() as person:
             answer, asked = _audit(current_digest(person, digest), field, reason=reason, token=token)
-        if answer.outcome != "applied" or token is None:
-            return Revealed(answer, {})
-        found = _read(caller, token, limit)
+        return _revealed(caller, answer, asked, token, limit=limit, connections=connections)
+
+
+def reveal_many(caller: Caller, digests: Sequence[bytes], *, reason: str, limit: int) -> dict[bytes, Revealed]:
+    """Reveal all that the user may see of several items, for one reason. Each item gets its audit entry.
+
+    The result has the items' current digests, in the order of `digests`. It lacks the items that the user does not see.
+    """
+    of_shards = caller.query_each(lambda _: find.current_digests(digests))
+    found: dict[bytes, Revealed] = {}
+    for shard, current in of_shards.items():
+        tokens = {digest: uuid4() for digest in current.values()}
+        with caller.on_shard(shard), Connections() as connections:
+            with caller.acting():
+                audited = _audit_all(tokens, reason=reason)
+            for digest, (answer, asked) in audited.items():
+                found[digest] = _revealed(caller, answer, asked, tokens[digest], limit=limit, connections=connections)
+    in_order = (current[given] for given in digests for current in of_shards.values() if given in current)
+    return {digest: found[digest] for digest in in_order if digest in found}
+
+
+def _audit_all(tokens: Mapping[bytes, UUID], *, reason: str) -> dict[bytes, tuple[ActionResult, dict[str, str | None]]]:
+    """Audit a reveal of each item. If the reason is unfit for one, as when it has that item's id, no entry keeps it."""
+    audited = {}
+    with transaction.atomic(using=DASHBOARD):
+        for digest, token in tokens.items():
+            audited[digest] = answer, _ = _audit(digest, None, reason=reason, token=token)
+            if (answer.because or "").startswith("reason_"):
+                transaction.set_rollback(True, using=DASHBOARD)
+                break
+        else:
+            return audited
+    return {digest: _audit(digest, None, reason=reason, token=token)}
+
+
+def _revealed(
+    caller: Caller,
+    answer: ActionResult,
+    asked: Mapping[str, str | None],
+    token: UUID | None,
+    *,
+    limit: int,
+    connections: Connections,
+) -> Revealed:
+    if answer.outcome != "applied" or token is None:
+        return Revealed(answer, {})
+    found = _read(caller, token, limit, connections)
     parts = {
         name: Part(note=WHY_NOT.get(bar) or refusal_message(bar)) if bar else found.get(name, _OVER)
         for name, bar in asked.items()
@@ -90,7 +137,7 @@ def _audit(
     return actions.reveal_together(digest, fields=allowed, reason=reason, token=token), asked
 
 
-def _read(caller: Caller, token: UUID, limit: int) -> dict[str, Part]:
+def _read(caller: Caller, token: UUID, limit: int, connections: Connections) -> dict[str, Part]:
     """Read what `token` has unlocked. No transaction of Fencewatch's stays open while another system is asked."""
     with caller.context():
         granted = reveals.granted(token)
@@ -105,13 +152,13 @@ def _read(caller: Caller, token: UUID, limit: int) -> dict[str, Part]:
     if not is_mirror() and "row" not in outside.values():
         return parts | {"payload": _of_file(item, has_tenants=True, limit=limit)}
     try:
-        return parts | _of_row(caller, token, item, limit)
+        return parts | _of_row(caller, token, RowTexts.of(item, connections), limit)
     except NotRead as error:
         return parts | dict.fromkeys(outside, _not_read(error))
 
 
-def _of_row(caller: Caller, token: UUID, before: RevealedItem, limit: int) -> dict[str, Part]:
-    with RowTexts.of(before) as row:
+def _of_row(caller: Caller, token: UUID, texts: AbstractContextManager[RowTexts], limit: int) -> dict[str, Part]:
+    with texts as row:
         sources.forget_reads()
         with caller.context():  # the row may have another payload now, or another team's job type
             item, places = (

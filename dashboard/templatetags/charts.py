@@ -11,12 +11,14 @@ from django.utils.safestring import SafeString
 from fencewatch.dashboard.templatetags.digests import number
 from fencewatch.dashboard.templatetags.durations import duration
 from fencewatch.dashboard.templatetags.figures import percent
+from fencewatch.workitems.queries.trends.flow import Finished
 
 register = template.Library()
 
 type Samples = Sequence[float | None]
 
 HEIGHT = 100
+NOT_KNOWN = "not known"
 UNITS: dict[str, Callable[[float], str]] = {
     "count": lambda value: number(round(value)),
     "rate": lambda value: f"{round(value, 2):g}" if value < 10 else number(round(value)),
@@ -29,6 +31,17 @@ UNITS: dict[str, Callable[[float], str]] = {
 def measure(value: float | None, unit: str) -> str:
     """Format a sample as `1,200`, `17 min` or `0.4 %`, and a missing one as a dash."""
     return "–" if value is None else UNITS[unit](value)
+
+
+@register.filter
+def jobs(finished: Finished, name: str) -> str:
+    """Format the `done` or `failed` jobs of a time, or their `failure_share`. A `+` marks a number that lacks some."""
+    value = getattr(finished, name)
+    if value is None:
+        return "–" if (finished.done, finished.failed) == (0, 0) else NOT_KNOWN
+    if name == "failure_share":
+        return percent(value)
+    return f"{number(value)}{'+' if getattr(finished, f'is_{name}_cut') else ''}"
 
 
 @register.simple_tag

@@ -35,8 +35,10 @@ PARTS = ("memory", "actions", "batches", "scans", "failures")
 FAILURES, ROWS_BESIDE_FAILURES, PAGE_SECONDS = (10_000, 100_000), 1_000_000, 1
 PAGES = ("/", "/work/?dead=yes", "/work/?retrying=yes", "/causes/?retrying=yes&type=legacy&fault=gateway_1")
 ROUND_SECONDS, UNBROKEN_SECONDS, PATIENCE_SECONDS = 20, 40, 300
+COUNT_PATIENCE_SECONDS = 1800
 PROBES, PROBE_EVERY_SECONDS = 12, 3.5
 CACHE_SECONDS = 3  # longer than the dashboard keeps a page's data
+SEARCH_PAUSE_SECONDS = 20
 POLL_SECONDS = 5  # of an open overview
 WORKERS, ITEMS_A_SECOND = 4, 200
 # One row in a hundred is stuck, and these are spread over the whole table. The claims have no attempts left, so
@@ -189,9 +191,13 @@ def _measure(
     pages: Sequence[str] = ("/",),
 ) -> Measured:
     with contextlib.closing(Dashboard(server, has_profile=has_profile)) as dashboard:
-        with _workers(server, "--rate", str(ITEMS_A_SECOND), "--time", str(3 * PATIENCE_SECONDS)), dashboard.sampled():
+        with (
+            _workers(server, "--rate", str(ITEMS_A_SECOND), "--time", str(3 * COUNT_PATIENCE_SECONDS)),
+            dashboard.sampled(),
+        ):
             first, whole = dashboard.start()
             delays = _delays(dashboard, superuser)
+            flow = _flow_and_searches(dashboard, superuser, has_profile=has_profile) if len(pages) == 1 else ""
             page_seconds = {path: dashboard.page_seconds(path) for path in pages}
         before = dashboard.processor_seconds()
         with dashboard.sampled():
@@ -218,6 +224,7 @@ def _measure(
             f"  a page                 {took * 1000:.0f} ms (limit {PAGE_SECONDS} s): {path}\n"
             for path, took in page_seconds.items()
         )
+        + flow
         + f"  most memory            {megabytes:.0f} MB (limit {MEGABYTES})\n"
         f"  items a second         {statistics.mean(speeds[False]):,.0f} without Fencewatch,"
         f" {statistics.mean(speeds[True]):,.0f} with it\n"
@@ -250,6 +257,27 @@ def _delays(dashboard: Dashboard, superuser: psycopg.Connection[Any]) -> list[fl
                 delays[n] = time.monotonic() - began - due[n]
         time.sleep(1)
     return [delays.get(n, PATIENCE_SECONDS) for n in due]
+
+
+def _flow_and_searches(dashboard: Dashboard, superuser: psycopg.Connection[Any], *, has_profile: bool) -> str:
+    """Wait for two counts of the finished jobs, and search meanwhile. Returns the lines to print."""
+    ((first, stuck),) = superuser.execute(
+        "SELECT (SELECT operation_id FROM work_item WHERE state = 'succeeded' LIMIT 1),"
+        " (SELECT payload_ref FROM work_item WHERE state = 'unknown' AND length(payload_ref) > 14 LIMIT 1)"
+    ).fetchall()
+    first_at, first_age = dashboard.next_count()
+    second_at, second_age = dashboard.next_count()
+    lines = [
+        f"  the first charts       after {first_at:.0f} s, and then {first_age:.0f} s old",
+        f"  the charts' age        from {second_age:.0f} to {first_age + second_at - first_at:.0f} s",
+        f"  a search by id         {dashboard.search(first)[0] * 1000:.0f} ms, for a finished row",
+    ]
+    if has_profile:  # a mapping has no payloads
+        for name, text in (("a stuck row's payload", stuck), ("a text that no row has", "nobody@example.com")):
+            seconds, stretches = dashboard.search(text, reason="A benchmark")
+            lines.append(f"  a search of payloads   {seconds:.1f} s in {stretches} stretches, for {name}")
+            time.sleep(SEARCH_PAUSE_SECONDS)  # so that the next search begins with the whole budget
+    return "".join(f"{line}\n" for line in lines)
 
 
 def _probe(n: int) -> str:
@@ -301,7 +329,7 @@ class Dashboard:
     """The command, and a person who is signed in."""
 
     def __init__(self, server: servers.Postgres, *, has_profile: bool) -> None:
-        self.most_bytes = 0
+        self.most_bytes, self._counted_until = 0, ""
         self._log = HOME / "attach.log"
         self._log.unlink(missing_ok=True)
         port = servers.free_port()
@@ -329,11 +357,40 @@ class Dashboard:
         self._await(lambda: "The dashboard is at" in self._log.read_text())
         self._client.get("/sign-in/")
         form = {"username": "operator", "password": re.findall(r"with the password (\S+)\.", self._log.read_text())[0]}
-        (token,) = [value for name, value in self._client.cookies.items() if "csrf" in name]
-        self._client.post("/sign-in/", data=form | {"csrfmiddlewaretoken": token}).raise_for_status()
+        self._post("/sign-in/", form)
         first = self._await(lambda: "stalled=yes&amp;type=legacy" in self.overview())
         self._await(lambda: self._client.get("/health/").is_success)
         return first, self._await(lambda: "not listed yet" not in self._client.get("/unlisted/").text, every=1)
+
+    def next_count(self) -> tuple[float, float]:
+        """Wait for a new count of the finished jobs. Returns the seconds since the start, and the count's age."""
+
+        def counted_until() -> str:
+            return "".join(re.findall(r'data-counted><time datetime="([^"]+)"', self.overview()))
+
+        before = self._counted_until
+        at = self._await(lambda: counted_until() != before, every=POLL_SECONDS, patience=COUNT_PATIENCE_SECONDS)
+        self._counted_until = counted_until()
+        return at, (
+            datetime.datetime.now(datetime.UTC) - datetime.datetime.fromisoformat(self._counted_until)
+        ).total_seconds()
+
+    def search(self, text: str, *, reason: str = "") -> tuple[float, int]:
+        """Search as a browser would, up to the first hit or the end. Returns the seconds and the stretches."""
+        form, began = {"q": text} | ({"in": "payloads", "reason": reason} if reason else {}), time.monotonic()
+        for stretches in itertools.count(1):
+            page = self._post("/work/find/", form)
+            if not (wait := re.search(r'data-sends-after="(\d+)"', page)):
+                if not re.search('id="item"|class="panel hits"|The whole table was searched', page):
+                    sys.exit("A search has neither found its row nor ended.")
+                return time.monotonic() - began, stretches
+            form["so_far"] = re.findall(r'name="so_far" value="([^"]+)"', page)[0]
+            time.sleep(int(wait[1]))  # as the page does
+        raise AssertionError
+
+    def _post(self, path: str, form: dict[str, str]) -> str:
+        (token,) = [value for name, value in self._client.cookies.items() if "csrf" in name]
+        return self._client.post(path, data=form | {"csrfmiddlewaretoken": token}).raise_for_status().text
 
     def page_seconds(self, path: str) -> float:
         """The median of five requests, so far apart that no cache answers them."""
@@ -383,10 +440,21 @@ class Dashboard:
             "SELECT bool_and(state = 'idle' AND state_change < clock_timestamp() - interval '0.1 s')"
             " FROM pg_stat_activity WHERE usename = 'reader'"
         )
-        self._await(lambda: superuser.execute(rests).fetchall() == [(True,)], every=0.02)
         pids = self._pids()
-        try:
+
+        def stops_in_pause() -> bool:
+            """A statement may begin just before the signal, and would keep its lock."""
+            if superuser.execute(rests).fetchall() != [(True,)]:
+                return False
             _signal(pids, signal.SIGSTOP)
+            time.sleep(0.05)  # the server takes in what was sent before the signal
+            if superuser.execute(rests).fetchall() != [(True,)]:
+                _signal(pids, signal.SIGCONT)
+                return False
+            return True
+
+        try:
+            self._await(stops_in_pause, every=0.02)
             yield
         finally:
             _signal(pids, signal.SIGCONT)
@@ -400,8 +468,8 @@ class Dashboard:
     def _pids(self) -> list[int]:
         return [self._process.pid, *descendants(self._process.pid)]
 
-    def _await(self, happened: Callable[[], bool], *, every: float = 0.5) -> float:
-        deadline = time.monotonic() + PATIENCE_SECONDS
+    def _await(self, happened: Callable[[], bool], *, every: float = 0.5, patience: int = PATIENCE_SECONDS) -> float:
+        deadline = time.monotonic() + patience
         while not happened():
             if self._process.poll() is not None or time.monotonic() > deadline:
                 sys.exit(f"Fencewatch has ended, or does not go on. Its output is in {self._log}.")

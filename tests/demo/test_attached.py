@@ -1,6 +1,7 @@
 """`make demo-attach` as a person runs it: the incident is there, a browser settles a charge, and Ctrl-C ends all."""
 
 import datetime
+import json
 import re
 import signal
 import subprocess
@@ -50,6 +51,15 @@ SELECT worker, count(*), min((errors -> 0 ->> 'at')::timestamptz) FROM oban_jobs
 """
 CELLS = """rows => rows.map(row => [
     row.cells[1].textContent.trim(), row.cells[3].textContent.trim(), row.querySelector(":scope > td > time").dateTime])"""
+FLOW = """panel => [
+    panel.querySelector("[data-counted] time").dateTime,
+    [...panel.querySelectorAll("#burst time")].map(time => time.dateTime),
+    ["done", "failed"].map(name => [...panel.querySelectorAll(`#flow-${name} .bar title`)].map(bar => bar.textContent))]"""
+BY_MINUTE = """
+SELECT to_char(min({column}), 'HH24:MI'), count(*) FROM oban_jobs, date_trunc('minute', timestamp '{until}') until
+ WHERE {column} >= until - interval '170 minutes' AND {column} < timestamp '{until}'
+ GROUP BY date_trunc('minute', {column}) ORDER BY min({column})
+"""
 TIMED_OUT = """
 SELECT id::text, (SELECT count(*) FROM provider.calls WHERE reference = j.id::text) FROM oban_jobs j
  WHERE errors -> 0 ->> 'error' LIKE '%ReadTimeout%' ORDER BY j.id
@@ -219,10 +229,72 @@ def calls(shop: Shop, jobs: str) -> list[tuple[int, int]]:
     return shop.ask(f"SELECT ({effects}), count(*) FROM oban_jobs j WHERE {jobs} GROUP BY 1 ORDER BY 1")
 
 
-def test_one_user_reruns_an_email_and_images_and_discards_declines_in_a_few_steps(start, new_page) -> None:
+def assert_outage_is_drawn(shop: Shop, page: Page) -> None:
+    """The overview shows the outage without a click, each bar equals SQL's count, and one click leads to a job type."""
+    expect(page.locator("#burst")).to_be_visible(timeout=WAIT_MS)
+    until, times, bars = page.locator("#job-flow").evaluate(FLOW)
+    ((first, last),) = shop.ask(f"SELECT min(discarded_at), max(discarded_at) FROM oban_jobs WHERE {EMAILS}")
+    for shown, true in zip(times, (first, last), strict=True):
+        assert abs(datetime.datetime.fromisoformat(shown) - true.replace(tzinfo=datetime.UTC)).total_seconds() <= 60
+    for drawn, column in zip(bars, ("completed_at", "discarded_at"), strict=True):
+        counts = {minute: int(jobs.replace(",", "")) for minute, jobs in (bar.split(": ") for bar in drawn)}
+        by_sql = dict(shop.ask(BY_MINUTE.format(column=column, until=until)))
+        # A job that was finishing when the count began is left to the next count.
+        settled = list(by_sql)[:-2]
+        assert len(settled) > 100
+        assert {minute: counts.get(minute) for minute in settled} == {minute: by_sql[minute] for minute in settled}
+    expect(page.locator(".causes tbody tr").first).to_be_in_viewport(ratio=1)
+    page.locator(".by-type").get_by_role("link", name="shop.SendEmail").click()
+    shows(page.locator("#failed [data-current]"), "5,000")
+    assert sum(filter(None, json.loads(page.locator("#failed").get_attribute("data-chart"))["values"])) == 5000
+
+
+def read_the_bug(person: Person) -> tuple[int, int]:
+    steps, page = at_overview(person), person.page
+    steps.click(page.locator(".causes").get_by_role("link", name="KeyError"))
+    steps.send(page.locator("#reveal-many"), "Debugging the sync")
+    sample = page.locator(".revealed-item").first
+    expect(sample.locator("[data-message]")).to_have_text("KeyError: 'company'")
+    trace, payload = (one.inner_text() for one in sample.locator("[data-layout]").all())
+    assert '\n    company = job.args["customer"]["company"]' in trace
+    assert payload.startswith('{\n  "customer": {\n    "email": "customer')
+    return steps.clicks, steps.fields
+
+
+def find_by_address(person: Person, address: str, state: str) -> tuple[int, int]:
+    """Sending the search box counts as a click."""
+    steps, page = at_overview(person), person.page
+    page.fill("#find", address)
+    page.press("#find", "Enter")
+    page.get_by_label("Reason").fill("A customer asks")
+    steps.click(page.get_by_role("button", name="Search payloads"))
+    hit = page.locator(".hits li", has_text=address)
+    expect(hit).to_contain_text(state, timeout=WAIT_MS)
+    if page.locator("#further").count():  # a slow machine has not searched the whole table, so a new tab opens
+        with page.context.expect_page() as opened:
+            steps.click(hit.get_by_role("button"))
+        shows(opened.value.locator(".item-name"), state)
+        opened.value.close()
+    else:
+        steps.click(hit.get_by_role("button"))
+        shows(page.locator(".item-name"), state)
+    return steps.clicks + 1, 2
+
+
+def test_one_user_sees_the_outage_finds_and_reads_jobs_and_settles_them_in_a_few_steps(start, new_page) -> None:
     shop = start("--alone")
     ada = alone_in(shop, new_page())
-    ((email,),) = shop.ask(f"SELECT min(id)::text FROM oban_jobs WHERE {EMAILS}")
+    assert_outage_is_drawn(shop, at_overview(ada).page)
+    assert read_the_bug(ada) == (2, 1)
+    emails = (
+        "SELECT id::text, args ->> 'to' FROM oban_jobs WHERE worker = 'shop.SendEmail' AND {} ORDER BY id + 0 LIMIT 2"
+    )
+    (sent, _), (_, sent_to) = shop.ask(emails.format("state = 'completed'"))
+    (email, failed_to), _ = shop.ask(emails.format(EMAILS))
+    shows(ada.find(sent).locator(".item-name"), "Succeeded")
+    assert [find_by_address(ada, sent_to, "Succeeded"), find_by_address(ada, failed_to, "Failed")] == [(3, 2)] * 2
+    logs = "".join(file.read_text() for file in (*shop.folder.glob("log/*"), *shop.folder.glob("ops/**/*.log")))
+    assert ("/work/find/" in logs, sent_to in logs, failed_to in logs) == (True, False, False)
 
     assert make_harmless(ada, "shop.SendEmail") == (4, 1)
     ada.find(email)

@@ -156,6 +156,13 @@ ROWS = {
     "/work/ids/": Row(
         get=OPERATOR | APPROVER, post=OPERATOR | APPROVER, query="state=unknown", form=export_of_ids, reveals=True
     ),
+    "/work/reveal/": Row(
+        post=OPERATOR | APPROVER,
+        about=subjects.item,
+        form=lambda it, caller: {"shown": it["digest"], "reason": WHY},
+        others=(302, 405),
+        reveals=True,
+    ),
     "/work/<digest>/": Row(get=STAFF, about=subjects.item),
     **{f"/work/<digest>/{verb}/": on_item(verb) for verb in ON_ITEMS},
     **{f"/work/<digest>/request/{verb}/": on_item(verb, signs="request") for verb in ON_ITEMS},

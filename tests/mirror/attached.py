@@ -64,6 +64,14 @@ class Attached:
     def scan(self) -> None:
         self.sync.poll(self.mirror)
 
+    def count(self) -> None:
+        """Scan, and count the finished jobs of the whole table."""
+        self.scan()
+        self.sync.counting.hasten()
+        self.sync.count_finished(self.mirror)
+        while self.sync.counting.is_under_way:
+            self.sync.count_finished(self.mirror)
+
     def let_settle(self) -> None:
         """Move leases and `updated_at` in the mirror two hours back, so that the settle time has passed."""
         with self.ours.transaction():

@@ -21,3 +21,11 @@ def keeper_works(attached, *, days=0):
                 task.load()()
         attached.scan()
     assert attached.said == []
+
+
+def erase(attached, **chosen):
+    """Start an erasure in the only tenant, and return the address of its page."""
+    (tenant,) = attached.ours.execute("SELECT encode(tenant_digest, 'hex') FROM tenant").fetchone()
+    address = attached.ada.post("/data/erase/", {"tenant": tenant, **chosen})["Location"]
+    assert attached.ada.post(f"{address}start/", {"reason": "request 17"}).status_code == 303
+    return address

@@ -39,6 +39,7 @@ SCHEMAS = {
     29: "87dac85f",
     30: "cc597714",
     31: "363fe244",
+    32: "707567b2",
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

@@ -59,7 +59,9 @@ BEGIN
                                                                    FROM fencewatch.item_key k
                                                                   WHERE k.op_digest = of_item)
                           LIMIT 1),
-                        (SELECT t.job_type FROM fencewatch.tombstone t WHERE t.op_digest = of_item));
+                        (SELECT t.job_type FROM fencewatch.tombstone t WHERE t.op_digest = of_item),
+                        -- A search may find a row of an attached table that has no item.
+                        (SELECT t.name FROM fencewatch.job_type t WHERE t.name = of_subject ->> 'of'));
     ELSIF of_batch IS NOT NULL THEN
         RETURN (SELECT min(i.job_type) FROM fencewatch.batch_item i WHERE i.batch_id = of_batch
                 HAVING min(i.job_type) = max(i.job_type));

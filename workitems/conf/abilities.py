@@ -96,6 +96,7 @@ class Abilities:
     see_claims: bool = True  # the history has every claim, and not only what scans found
     own_rows: bool = True  # Fencewatch enqueues, replaces and removes the rows, and reads them without a scan
     remember: bool = True  # accounts, trends and links outlast the process
+    search_table: bool = False  # a search also reads the team's table, for the rows that are not listed
 
     def lacking(self, *sorts: Sort) -> dict[str, str]:
         """Return the names of these sorts that this table has no use for, each with the reason."""
@@ -104,8 +105,8 @@ class Abilities:
 
 
 OWN = Abilities()
-ATTACHED = Abilities(run_jobs=False, pause=False, see_claims=False, own_rows=False)
-WATCHED = replace(ATTACHED, act=False, list_finished=False, remember=False)
+ATTACHED = Abilities(run_jobs=False, pause=False, see_claims=False, own_rows=False, search_table=True)
+WATCHED = replace(ATTACHED, act=False, list_finished=False, remember=False, search_table=False)
 
 
 def abilities() -> Abilities:

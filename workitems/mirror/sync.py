@@ -13,6 +13,8 @@ import django.db
 import psycopg
 
 from fencewatch.workitems.conf import options
+from fencewatch.workitems.conf.abilities import abilities
+from fencewatch.workitems.mirror.counting import Counting
 from fencewatch.workitems.mirror.profiles.mistakes import BadProfile, UnfitSchema, check_profile
 from fencewatch.workitems.mirror.scanning.cadence import REST_SECONDS, Cadence
 from fencewatch.workitems.mirror.scanning.limits import LIMITS
@@ -40,6 +42,7 @@ HURRIED_SCANS = 2
 # Limits on looking up the queued and failed items that a scan has not listed. Items that have needed an operator
 # (MOST_KEPT) take turns. The others (MOST_PASSING) are looked up once, because somebody may be looking at one.
 MOST_KEPT, MOST_PASSING = 2_000, 200
+AWAKE_SECONDS = 60  # how long after a scan a count may keep the team's server from sleeping
 OFF_CLOCK_SECONDS = 25 * 60  # most time zones are at least half an hour apart
 
 
@@ -50,6 +53,8 @@ class Sync:
         self._source, self._say = source, say
         self._reader = Reader(source, limits=limits)
         self._search = Search(source)
+        self.counting = Counting(source)
+        self._scanned: tuple[Table, Server, float] | None = None  # of the last scan, with its end; None if it failed
         self._cadence = Cadence(options.SCAN_EVERY_SECONDS)
         self._may_sleep = False  # the team's server may have gone to sleep since the last scan
         self._check = KeeperCheck(source.address, say=say)
@@ -71,26 +76,39 @@ class Sync:
                 try:
                     with opened() as mirror:
                         while True:
+                            rested = 0.0
                             if is_due():
-                                self.poll_if_due(mirror)
+                                rested = self.poll_if_due(mirror)
                             else:
                                 self._source.close()
-                            self._source.rest(seconds=REST_SECONDS)
+                            self._source.rest(seconds=REST_SECONDS - rested)
                 except (psycopg.Error, django.db.Error) as error:  # the pages say that their data is old
                     log.error("the mirror could not be written", exc_info=error)
                     self._source.rest(seconds=REST_SECONDS)
 
-    def poll_if_due(self, mirror: Mirror) -> None:
-        """Scan if the interval is over, or an action's outcome is awaited. Otherwise leave the team's server alone."""
+    def poll_if_due(self, mirror: Mirror) -> float:
+        """Scan if the interval is over, or an action's outcome is awaited. Then count finished jobs for one step.
+
+        Otherwise leave the team's server alone. Return the seconds of that step, which are part of the pause.
+        """
         if self._cadence.is_due or mirror.call("SELECT fencewatch.is_scan_awaited()") == [(True,)]:
             self.poll(mirror)
-        else:
+        elif not (self.counting.is_under_way and self._scanned and time.monotonic() < self._scanned[2] + AWAKE_SECONDS):
             self._source.close()
             self._may_sleep = True
+            return 0.0
+        began = time.monotonic()
+        self.count_finished(mirror)
+        return time.monotonic() - began
+
+    def count_finished(self, mirror: Mirror) -> None:
+        """Count finished jobs for one step, unless the last scan has failed, or has left dead rows to the next."""
+        if self._scanned and abilities().remember and not self._reader.admission.has_postponed_dead:
+            self.counting.step(mirror, *self._scanned[:2])
 
     def poll(self, mirror: Mirror) -> None:
         """Scan the table once, and store the result or the error. Raises psycopg.Error if storing the error fails."""
-        self._source.before_statement = partial(self._check.run_if_due, mirror)
+        self._source.before_statement, self._scanned = partial(self._check.run_if_due, mirror), None
         try:
             self._scan(mirror)
         except (psycopg.Error, CannotWatch) as raised:
@@ -167,6 +185,7 @@ class Sync:
             doubts.append("off_clock")
         mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True, doubts=doubts)
         mirror.end_listing(has_postponed=self._reader.admission.has_postponed_dead)
+        self._scanned = (table, end, time.monotonic())
         if table.read_only != self._read_only:
             self._read_only = table.read_only
             self._check.run(mirror)

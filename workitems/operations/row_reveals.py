@@ -1,4 +1,4 @@
-"""Reads the error and the payload of one row of the team's table, for a reveal. Neither is stored or logged."""
+"""Reads the error and the payload of a row of the team's table, for a reveal. Neither is stored or logged."""
 
 import contextlib
 from collections.abc import Iterator
@@ -38,6 +38,27 @@ class Text(NamedTuple):
     warning: str = ""
 
 
+class Connections(contextlib.ExitStack):
+    """The connections with which the reveals of one request read their rows. They open when the first needs them."""
+
+    _opened: tuple[Transaction, Mirror] | NotRead | None = None
+
+    def get(self) -> tuple[Transaction, Mirror]:
+        """Return both connections. If they could not be opened, raise that NotRead again without another attempt."""
+        if self._opened is None:
+            try:
+                if not options.ATTACHED_URL:
+                    raise NotRead("This server lacks FENCEWATCH_ATTACHED_DATABASE_URL.", is_unreachable=True)
+                with _without_quotes():
+                    theirs = self.enter_context(contextlib.closing(Transaction(parse_url(options.ATTACHED_URL))))
+                    self._opened = theirs, self.enter_context(Mirror.connected())
+            except NotRead as error:
+                self._opened = error
+        if isinstance(self._opened, NotRead):
+            raise self._opened
+        return self._opened
+
+
 class RowTexts:
     """An item's row, read without a lock. Each method raises NotRead."""
 
@@ -49,18 +70,17 @@ class RowTexts:
 
     @classmethod
     @contextlib.contextmanager
-    def of(cls, item: RevealedItem) -> Iterator[RowTexts]:
-        """Connect, and bring the item up to date with its row, so that a decision is about what is shown."""
-        if not options.ATTACHED_URL:
-            raise NotRead("This server lacks FENCEWATCH_ATTACHED_DATABASE_URL.", is_unreachable=True)
-        with (
-            _without_quotes(),
-            contextlib.closing(Transaction(parse_url(options.ATTACHED_URL))) as theirs,
-            Mirror.connected() as mirror,
-        ):
-            row = cls(theirs, mirror, item.item_id)
-            row._update_item(item.op_digest)
-            yield row
+    def of(cls, item: RevealedItem, connections: Connections) -> Iterator[RowTexts]:
+        """Bring the item up to date with its row, so that a decision is about what is shown."""
+        theirs, mirror = connections.get()
+        try:
+            with _without_quotes():
+                row = cls(theirs, mirror, item.item_id)
+                row._update_item(item.op_digest)
+                yield row
+        finally:  # no transaction stays open in the team's database while a payload is fetched from elsewhere
+            theirs.roll_back()
+            theirs.begin()
 
     @property
     def has_tenants(self) -> bool:

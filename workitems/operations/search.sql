@@ -150,7 +150,9 @@ DECLARE
     texts bytea[];
 BEGIN
     hits := '{}';
-    because := CASE WHEN cardinality(open_tenants) = 0 THEN 'not_permitted'
+    -- A mirror may know no tenant yet, while its table has finished rows.
+    because := CASE WHEN cardinality(open_tenants) = 0 AND NOT fencewatch.person_may('search', NULL)
+                    THEN 'not_permitted'
                     WHEN coalesce(octet_length(nonce) <> 16 OR cardinality(masked) NOT BETWEEN 1 AND 16, true)
                     THEN 'not_understood'
                     -- without this lock, two searches at once would both count before either has its entry

@@ -135,7 +135,10 @@ class Command(UserCommand):
         return self._write(options, 0, item_as_json(*found), item_as_text(*found))
 
     def _find(self, options: dict[str, Any], caller: Caller) -> int:
-        found = real_ids.find_items(caller)
+        findings = real_ids.find_items(caller)
+        found = findings.found
+        if not found.rows and findings.why_incomplete:
+            raise CommandError(f"no listed item has this id. {findings.why_incomplete}")
         output = {"items": [row_as_json(row) for row in found.rows], "more": found.more}
         if not found.rows:
             require_all(caller, "Nothing was found, but not all items can be seen.")

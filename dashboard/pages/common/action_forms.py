@@ -13,6 +13,7 @@ from django.utils.crypto import constant_time_compare
 from django.utils.dateparse import parse_datetime
 
 from fencewatch.dashboard.pages.common.follow_ups import follow_ups_on
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.models import ActionToken
 from fencewatch.workitems.operations.actions import ActionResult, ExpectedState, Offer
@@ -292,14 +293,20 @@ def job_type_submission(request: HttpRequest, verb: str) -> JobTypeSubmission:
 
 def batch_actions(states: Sequence[State]) -> list[Verb]:
     """Return the actions that the user may run as a batch on items in these states."""
+    return list_actions(states)[0]
+
+
+def list_actions(states: Sequence[State]) -> tuple[list[Verb], bool]:
+    """Return `batch_actions`, and whether the user may reveal items."""
     fitting = [
         verb
         for verb in ON_ITEMS
         if verb.allows_batch and (_states_of(verb) & set(states) or (verb.before_first_run and State.QUEUED in states))
     ]
-    permitted = inbox.permitted([verb.code for verb in fitting])
+    permitted = inbox.permitted(["reveal", *(verb.code for verb in fitting)])
     allowed = [verb for verb in fitting if verb.code in permitted]
-    return sorted(allowed, key=lambda verb: verb.code != "redrive")  # redrive first: it also reconciles
+    allowed.sort(key=lambda verb: verb.code != "redrive")  # redrive first: it also reconciles
+    return allowed, "reveal" in permitted and abilities().act
 
 
 def refusal_context(verb: str, result: ActionResult) -> dict[str, Any]:

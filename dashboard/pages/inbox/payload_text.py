@@ -9,12 +9,12 @@ from django.core.signing import BadSignature, Signer
 
 from fencewatch.dashboard.services.reveals import Part
 from fencewatch.workitems.jobs.payloads import Unparseable, parse
+from fencewatch.workitems.text.readable import indented
 
 PAYLOAD_SHOWN = 100_000  # bytes
 
 _CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f]")
 _ESCAPED = re.compile(r"\\x[0-9a-f]{2}")
-_TOKEN = re.compile(r'"(?:[^"\\]++|\\.)*+"|\[\s*+\]|\{\s*+\}|[\[\]{},:]|[^\s"\[\]{},:]++')
 _BY_HAND = "Enter the whole new payload."
 
 
@@ -86,22 +86,12 @@ def _why_missing(found: Part) -> str:
 
 
 def _laid_out(text: str) -> str:
-    """Give each member of one-line JSON its own line. Only white space changes, so numbers keep their digits."""
+    """Indent a payload, unless a worker could not parse it."""
     try:
         parse(text.encode())
     except Unparseable:
         return text
-    if "\n" in text.strip():
-        return text
-    parts, depth = [], 0
-    for piece in _TOKEN.findall(text):
-        depth += (piece in ("[", "{")) - (piece in ("]", "}"))
-        line = "\n" + "  " * depth
-        before = line if piece in ("]", "}") else ""
-        after = line if piece in ("[", "{", ",") else " " * (piece == ":")
-        parts.append(f"{before}{piece}{after}")
-    indented = "".join(parts)
-    return indented if len(indented) <= 4 * PAYLOAD_SHOWN else text  # deep nesting must not outgrow a payload's limit
+    return indented(text)
 
 
 def _signer(subject: str) -> Signer:

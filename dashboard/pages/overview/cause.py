@@ -37,6 +37,7 @@ from fencewatch.dashboard.pages.overview.cause_buttons import button_for
 from fencewatch.dashboard.pages.overview.cause_chart import chart_of
 from fencewatch.dashboard.pages.overview.cause_snapshot import CauseSnapshot, Details, cause_snapshot
 from fencewatch.dashboard.pages.overview.tables import FirstItemsTable
+from fencewatch.dashboard.pages.work.reveal_many import SAMPLES
 from fencewatch.dashboard.people.names import names_of
 from fencewatch.dashboard.people.signed_out import is_poll
 from fencewatch.dashboard.routing.actions import post_only
@@ -53,7 +54,7 @@ from fencewatch.workitems.queries.common.scope import BadFilter
 from fencewatch.workitems.queries.job_types.holds import standings
 from fencewatch.workitems.queries.overview.cause_details import SAMPLE
 from fencewatch.workitems.queries.overview.cause_history import assignees
-from fencewatch.workitems.queries.overview.causes import Cause, Waiting, for_person, named_by, verbs_open_to
+from fencewatch.workitems.queries.overview.causes import STALLED, Cause, Waiting, for_person, named_by, verbs_open_to
 from fencewatch.workitems.queries.work.next_step import Step
 from fencewatch.workitems.states import State
 from fencewatch.workitems.verbs import VERBS
@@ -177,7 +178,7 @@ def _step(request: PersonRequest, cause: Waiting, details: Details) -> dict[str,
     leading, csrf = details.leading, csrf_input(request)
     step = leading.step if leading else None
     verb, more = step.verb if step else "", _other_verbs(cause, step)
-    allowed = verbs_open_to(cause, sorted({verb, cause.verb, *more} & VERBS.keys()))
+    allowed = verbs_open_to(cause, sorted({verb, cause.verb, "reveal", *more} & VERBS.keys()))
     with_step = sum(bool(step and one.step and one.step.code == step.code) for one in details.first)
     is_exception = verb == "abandon" != cause.verb and with_step < len(details.first)  # the others may still run
     button = None if is_exception else button_for(cause, verb or ("run_now" if cause.retries else ""), allowed)
@@ -189,6 +190,7 @@ def _step(request: PersonRequest, cause: Waiting, details: Details) -> dict[str,
         "step": step,
         "with_step": with_step,
         "may_act": verb in allowed,
+        "samples": details.first[:SAMPLES] if "reveal" in allowed and cause.state != STALLED else (),
         "running": running,
         "button": button and (button.html(csrf), button),
         "others": [] if running else [(one.html(csrf, is_primary=False), one) for one in others],

@@ -1,4 +1,4 @@
-"""The chart on a cause's page: bars, with an axis of time and one of items.
+"""The charts on a cause's page and an attached table's overview: bars, with an axis of time and one of items.
 
 Positions are percentages of the plot, so the SVG stretches to any width while its labels keep their size.
 """
@@ -42,7 +42,7 @@ class Bar:
 
 @dataclass(frozen=True, kw_only=True)
 class Chart:
-    """A cause's items over time. `period` names the time that it covers, and `words` is its text alternative."""
+    """Items over time. `period` names the time that it covers, and `words` is its text alternative."""
 
     period: str
     words: str
@@ -58,12 +58,15 @@ class Chart:
 
 
 def chart_of(series: Series) -> Chart | None:
-    """Lay out a series in the viewer's zone. Return None if no sample has counted an item yet."""
+    """Lay out a cause's series. Return None if no sample has counted an item yet."""
+    return bar_chart(series) if any(point.value for point in series) else None
+
+
+def bar_chart(series: Series, *, noun: str = "Items", gap: str = "no sample", most_levels: int = MAX_STEPS) -> Chart:
+    """Lay out a series in the viewer's zone. `gap` describes a point without a value."""
     values = [point.value for point in series]
-    highest = max((value for value in values if value), default=0)
-    if not highest:
-        return None
-    level = _level(highest)
+    highest = max((value for value in values if value), default=1)
+    level = _level(highest, most_levels)
     top, width, step = level * math.ceil(highest / level), 1 / len(series), series[0].until - series[0].since
     starts = [localtime(point.since) for point in series]
 
@@ -75,7 +78,7 @@ def chart_of(series: Series) -> Chart | None:
             width=_percent(filled * width),
             height=_percent(height),
             is_gap=value is None,
-            words=f"{starts[place]:%H:%M}: {'no sample' if value is None else f'{value:,}'}",
+            words=f"{starts[place]:%H:%M}: {gap if value is None else f'{value:,}'}",
         )
 
     def is_round(when: datetime.datetime) -> bool:
@@ -84,7 +87,7 @@ def chart_of(series: Series) -> Chart | None:
     period = f"last {round(len(series) * step / _HOUR)} hours"
     return Chart(
         period=period,
-        words=describe(values, f"Items, {period}", "count"),
+        words=describe(values, f"{noun}, {period}", "count"),
         step_seconds=step.total_seconds(),
         bars=[bar(place, value) for place, value in enumerate(values) if value != 0],
         times=[Tick(_percent(place * width), f"{when:%H:%M}") for place, when in enumerate(starts) if is_round(when)],
@@ -92,10 +95,10 @@ def chart_of(series: Series) -> Chart | None:
     )
 
 
-def _level(highest: float) -> int:
-    """Return the smallest of 1, 2, 5, 10 and so on that reaches `highest` within `MAX_STEPS`."""
+def _level(highest: float, steps: int) -> int:
+    """Return the smallest of 1, 2, 5, 10 and so on that reaches `highest` within `steps`."""
     round_numbers = (digit * 10**power for power in itertools.count() for digit in (1, 2, 5))
-    return next(int(level) for level in round_numbers if level * MAX_STEPS >= highest)
+    return next(int(level) for level in round_numbers if level * steps >= highest)
 
 
 def _short(value: int) -> str:

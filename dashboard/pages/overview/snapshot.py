@@ -28,6 +28,7 @@ from fencewatch.workitems.queries.overview.late_outcomes import with_open_double
 from fencewatch.workitems.queries.overview.overview import Overview, overview
 from fencewatch.workitems.queries.status import mirror
 from fencewatch.workitems.queries.trends import trends
+from fencewatch.workitems.queries.trends.flow import Flow, recent_flow
 from fencewatch.workitems.queries.work.double_effects import open_doubles
 from fencewatch.workitems.queries.work.next_step import Step
 
@@ -44,6 +45,7 @@ class Snapshot:
     delays: Mapping[str, str]  # why the `rates` or the `charts` are out of date, if they are
     names: dict[int, str]
     stamp: str
+    flow: Flow | None = None  # of an attached table, unless its query timed out
     drawn: dict[object, str] = field(default_factory=dict)
 
 
@@ -56,6 +58,7 @@ def snapshot(scope: Scope) -> Snapshot:
     with in_parts() as parts:
         warnings = _warnings(scope, summary, parts)
         runs = parts.read("late tasks", recorded_runs) or {}
+        flow = parts.read("the finished jobs", lambda: recent_flow(scope, at=summary.at)) if status else None
         hour = parts.read("the charts", lambda: last_hour(scope, at=summary.at))
         charts = hour and parts.read("the causes' charts", lambda: cause_charts(scope, first_seen, hour))
         steps = parts.read("the next steps", lambda: oldest_steps(summary.causes, at=summary.at)) or {}
@@ -80,12 +83,20 @@ def snapshot(scope: Scope) -> Snapshot:
         overview=summary,
         warnings=[warnings],
         hour=hour,
+        flow=flow,
         charts={(database, key): one for key, one in (charts or {}).items()},
         steps={(database, key): one for key, one in steps.items()},
         delays=delays,
         names=dict(names_of(person for cause in summary.causes for person in cause.people)),
         stamp=stamp_of(
-            summary.at, summary.stamp, warnings, delays, steps, rollups and rollups.recorded_until, bucket_seconds=60
+            summary.at,
+            summary.stamp,
+            warnings,
+            delays,
+            steps,
+            rollups and rollups.recorded_until,
+            flow and flow.counted_until,
+            bucket_seconds=60,
         ),
     )
 

@@ -14,6 +14,7 @@ from fencewatch.dashboard.pages.common.context import PersonRequest, fans_out
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, mirror_status, not_modified
 from fencewatch.dashboard.pages.common.tables import SORT
+from fencewatch.dashboard.pages.overview.flow import panel_of
 from fencewatch.dashboard.pages.overview.signals import signals, stale_figures
 from fencewatch.dashboard.pages.overview.snapshot import Snapshot, merged, snapshot
 from fencewatch.dashboard.pages.overview.status import status_line
@@ -66,6 +67,7 @@ def _figures(request: PersonRequest, found: Snapshot) -> SafeString:
 def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], shows: dict[str, Any]) -> str:
     overview, mirror = found.overview, mirror_status(request)  # the cache keeps a snapshot only for one status
     is_partial = any(one["left_out"] or one.get("is_suspended") for one in found.warnings)
+    counts = {tile.key: tile.count for tile in overview.tiles}
     table = CausesTable(
         causes,
         at=overview.at,
@@ -89,7 +91,10 @@ def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], sh
         "has_problems": any(one["problems"] or one["tasks"] or one["batches"] for one in found.warnings),
         "has_doubles": any(one["doubles"] for one in found.warnings),
         "has_ended_key": any(key.is_over for one in found.warnings for key in one["ending_keys"]),
-        "signals": signals(overview, found.hour, found.delays),
+        # A failed job's item is unknown, so the same number would stand there twice.
+        "are_all_dead": mirror and mirror.has_dead_rows and counts.get("unknown") == counts.get("dead"),
+        "panel": found.flow and panel_of(found.flow),
+        "signals": () if found.flow else signals(overview, found.hour, found.delays),
         "stale": stale_figures(overview, found.hour, found.delays),
         # Late maintenance is in the status line already.
         "why_stale": "" if any(one["tasks"] for one in found.warnings) else next(iter(found.delays.values()), ""),

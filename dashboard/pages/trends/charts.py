@@ -6,9 +6,9 @@ from dataclasses import dataclass, replace
 from urllib.parse import urlencode
 
 from fencewatch.workitems.conf.abilities import abilities
-from fencewatch.workitems.mirror.scanning.limits import LIMITS
 from fencewatch.workitems.queries.overview.overview import THRESHOLDS
 from fencewatch.workitems.queries.overview.rates import QUARANTINE_THRESHOLD, TAKEOVER_THRESHOLD
+from fencewatch.workitems.queries.trends.flow import MEASURES as OF_FLOW
 from fencewatch.workitems.queries.trends.trends import SAMPLED, Point
 
 
@@ -38,6 +38,11 @@ class Chart:
     def is_sampled(self) -> bool:
         """True if each step shows the peak of its minutes."""
         return self.measure in SAMPLED
+
+    @property
+    def is_counted(self) -> bool:
+        """True if it shows counts of an attached table's finished jobs."""
+        return self.measure in OF_FLOW
 
 
 _ALL = Selection("All items")
@@ -109,16 +114,52 @@ CHARTS = (
 )
 
 
+_FAILED = Selection("Listed failures", "state=unknown&state=quarantined&state=failed_terminal")
+_STILL_QUEUED = Selection("Still queued", "state=queued&sort=-age", has_start=False)
+FLOW_CHARTS = (
+    Chart(measure="done", title="Done", meaning="jobs in each step", unit="count", colour="succeeded", selections=()),
+    Chart(
+        measure="failed",
+        title="Failed",
+        meaning="jobs in each step",
+        unit="count",
+        colour="failed_terminal",
+        selections=(_FAILED,),
+    ),
+    Chart(
+        measure="failure_share",
+        title="Failed share",
+        meaning="of finished jobs",
+        unit="share",
+        colour="failed_terminal",
+        selections=(_FAILED,),
+    ),
+    Chart(
+        measure="backlog",
+        title="Waiting",
+        meaning="due jobs, peak of each step",
+        unit="count",
+        colour="queued",
+        selections=(_STILL_QUEUED,),
+    ),
+    Chart(
+        measure="longest_wait",
+        title="Longest wait",
+        meaning="of due jobs, peak of each step",
+        unit="seconds",
+        colour="queued",
+        selections=(_STILL_QUEUED,),
+        limit=THRESHOLDS["queued"],
+    ),
+)
+
+
 def shown_charts() -> tuple[Chart, ...]:
-    """Return the charts of this installation. A mirror has those that are sampled, because scans miss events."""
+    """Return the charts of this installation. Scans miss events, so a mirror has its flow and what is sampled."""
     if abilities().see_claims:
         return CHARTS
-    listed = f"listed items, peak of each step, up to {LIMITS['queued']:,}"
-    return tuple(
-        replace(one, selections=one.selections[-1:], meaning=listed if one.measure == "backlog" else one.meaning)
-        for one in CHARTS
-        if one.is_sampled
-    )
+    sampled = (one for one in CHARTS if one.measure in ("stalled", "unknown_age"))
+    return (*FLOW_CHARTS, *(replace(one, selections=one.selections[-1:]) for one in sampled))
 
 
 @dataclass(frozen=True)

@@ -27,7 +27,7 @@ class Figure(tables.Column):
 
     def render(self, value: float, record: dict[str, Any], table: TrendsTable) -> str:
         text = measure(value, self.chart.unit)
-        if not value:
+        if not value or not self.chart.selections:
             return text
         url = table.links.behind([Point(record["since"], record["until"], value)], self.chart.selections[0])
         return format_html('<a href="{}">{}</a>', url, text)

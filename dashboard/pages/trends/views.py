@@ -4,7 +4,7 @@ import datetime
 import json
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from html import escape
 from typing import Any
 from urllib.parse import urlencode
@@ -16,16 +16,19 @@ from django.views.decorators.http import require_safe
 
 from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.context import PersonRequest, fans_out
+from fencewatch.dashboard.pages.common.flow_table import FlowTable
 from fencewatch.dashboard.pages.common.known_filters import UnknownFilter, accepts_filters
 from fencewatch.dashboard.pages.common.rendering import absent_type, page
 from fencewatch.dashboard.pages.trends.charts import Chart, WorkLinks, shown_charts
 from fencewatch.dashboard.pages.trends.tables import TrendsTable
 from fencewatch.dashboard.routing.shards import shard_url
 from fencewatch.dashboard.services.fan_out import Parts, shard_state_of
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.models import JobType
 from fencewatch.workitems.queries.common.reading import database_clock
 from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.queries.common.type_labels import type_label
+from fencewatch.workitems.queries.trends.flow import flow
 from fencewatch.workitems.queries.trends.trends import DAY, PERIODS, Marker, Trends, merged, trends
 from fencewatch.workitems.text.zones import abbreviation, clock_changes
 
@@ -53,6 +56,8 @@ def _read(request: PersonRequest) -> _Read | None:
 
     def reads() -> _Read:
         found = trends(scope, period, at=database_clock(), job_type=job_type)
+        if not abilities().see_claims:
+            found = replace(found, flow=flow(scope, period, at=found.at, job_type=job_type))
         return _Read(found, tuple(JobType.objects.order_by("name").values_list("name", flat=True)))
 
     return cached(request, ("trends", scope, period, job_type), reads)
@@ -79,6 +84,9 @@ def trends_page(request: PersonRequest, parts: Parts[_Read | None]) -> HttpRespo
         "markers": [_listed(marker, links) for marker in reversed(found.markers[-MARKERS_LISTED:])],
         "earlier_markers": max(0, len(found.markers) - MARKERS_LISTED),
     }
+    if found.flow:
+        of_types = {name: value for name, value in chosen.items() if name != "type"}
+        context |= {"flow": found.flow, "by_type": FlowTable(found.flow.types, kept=of_types)}
     if "show" in chosen:
         context["table"] = TrendsTable(found, links).sorted_for(request)
     else:
@@ -139,7 +147,7 @@ def _drawn(chart: Chart, found: Trends, links: WorkLinks) -> dict[str, Any]:
     return {
         "chart": chart,
         "samples": values,
-        "current": found.current(chart.measure),
+        "current": None if chart.is_counted else found.current(chart.measure),
         "data": json.dumps(data, separators=(",", ":")),
         "links": [(one, links.behind(points, one)) for one in chart.selections],
     }

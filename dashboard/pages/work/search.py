@@ -10,7 +10,9 @@ from django.views.decorators.http import require_http_methods
 from fencewatch.dashboard.pages.common.context import PersonRequest, caller_of, operator_view
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
 from fencewatch.dashboard.pages.common.rendering import page
+from fencewatch.dashboard.pages.work import table_search
 from fencewatch.dashboard.services import search
+from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.errors import BadIdentifier
 from fencewatch.workitems.queries.work import find
 
@@ -20,6 +22,10 @@ NO_DIGEST = "This is not a digest. Search for four characters or more of a diges
 @require_http_methods(["GET", "HEAD", "POST"])
 def search_page(request: HttpRequest) -> HttpResponseBase:
     """Find items by digest, link or real id. The search box uses POST to keep real ids out of access logs."""
+    if abilities().search_table and request.POST.get("in") == "payloads":
+        return table_search.in_payloads(request)
+    if abilities().search_table and request.method != "POST" and not request.GET:
+        return table_search.show_search(request, None)
     return _by_text(request) if request.method == "POST" else _by_digest(request)
 
 
@@ -36,7 +42,8 @@ def _by_digest(request: HttpRequest) -> HttpResponseBase:
 def _by_text(request: HttpRequest) -> HttpResponseBase:
     caller = caller_of(request)
     try:
-        findings = search.by_text(caller, request.POST.get("q", ""))
+        so_far = table_search.resumed(request) if abilities().search_table and "so_far" in request.POST else None
+        findings = search.by_text(caller, request.POST.get("q", ""), so_far=so_far)
     except BadIdentifier as error:
         return _page(request, {"refused": f"This is not a digest or an operation id: {error}"}, status=400)
     except search.SearchRefused as refused:
@@ -49,6 +56,9 @@ def _by_text(request: HttpRequest) -> HttpResponseBase:
         return redirect("item", digest=found.rows[0].full)
     if found.rows:
         return _page(request, {"found": found, "at": found.at})
+    if findings.in_table:
+        status = 503 if findings.fault else 200
+        return table_search.show_search(request, findings.in_table, fault=findings.fault, status=status)
     return _page(request, {"ended_state": removed.ended_state, "ended_at": removed.ended_at} if removed else {})
 
 

@@ -9,7 +9,7 @@ from django.http import Http404, HttpResponse
 from django.shortcuts import redirect
 from django.views.decorators.http import require_safe
 
-from fencewatch.dashboard.pages.common.action_forms import batch_actions
+from fencewatch.dashboard.pages.common.action_forms import list_actions
 from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.context import PersonRequest, fans_out, operator_view
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
@@ -62,9 +62,10 @@ def work(request: PersonRequest, parts: Parts[Listing | Exception | None]) -> Ht
     cause = cause_of(found.filters)
     context = _filter_bar(request, cause=cause.words if cause else "", counts=_as_far_as_known(request, listing.counts))
     form = context["form"]
-    batch_choices, mirror = batch_actions(found.filters.wanted), mirror_status(request)
+    (batch_choices, may_reveal), mirror = list_actions(found.filters.wanted), mirror_status(request)
     context |= {
         "able": batch_choices,
+        "may_reveal": may_reveal,
         "suggested": listing.commonest_verb([verb.code for verb in batch_choices]),
         "left_out": listing.left_out,
         "chosen": pairs_in(request.GET),

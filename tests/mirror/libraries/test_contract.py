@@ -9,17 +9,20 @@ from contextlib import closing
 
 import pytest
 
+from fencewatch.dashboard.templatetags.charts import NOT_KNOWN
 from fencewatch.workitems.mirror.profiles.profile_file import built_in_names, read_profile
 from fencewatch.workitems.mirror.table.profile import WHY_NOT, WRITE
 from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA
 from tests.fixtures.attach_folder import Folder, words
 from tests.fixtures.processes import wait_until
+from tests.mirror.flow_pages import by_type, chart_values
 from tests.mirror.libraries import ADAPTERS, LIBRARIES
 from tests.mirror.libraries.adapter import Adapter
 from tests.mirror.libraries.bank import CUSTOMER, FAILS
 from tests.mirror.libraries.incident import STATES, Incident
 from tests.mirror.libraries.lookups import declare_lookup
 from tests.mirror.libraries.on_call import OnCall
+from tests.mirror.searching import FIND, hits, in_payloads, open_hit
 from tests.mirror.starting import grant_as_printed, start
 from tests.mirror.team import team_database
 from tests.mirror.tenants import assert_apart
@@ -357,6 +360,32 @@ def test_held_back_and_unreadable_jobs_are_counted_and_stop_no_start(adapter, te
 def test_a_user_of_one_tenant_gets_nothing_of_another(incident, queue, attach_queue) -> None:
     north, south = (incident.dead_job({"shop": shop}) for shop in ("north", "south"))
     assert_apart(attach_queue(f'read.tenant_id = "{queue.shop}"'), north=north, south=south)
+
+
+def test_jobs_are_found_by_id_and_payload_and_counted_by_their_own_times(incident, queue, attach_queue) -> None:
+    payload = {"shop": "east", "to": "zoë@example.com"}
+    done = [queue.enqueue(payload) for _ in range(3)]
+    failed, scheduled = incident.dead_job(payload), queue.enqueue(payload, later=True)
+    incident.wait_for_runs(*done)
+    queue.wait_for_end(*done)
+    queue.let_pass("10 minutes", *done, failed)
+    kept = [job for job in done if queue.of(job, "true")]
+    assert kept == ([] if queue.name == "graphile-worker" else done)
+    attached = attach_queue(f'read.tenant_id = "{queue.shop}"')
+    eve = attached.person("eve", "east")
+
+    attached.count()
+    ((*numbers, waiting, _),) = by_type(eve).values()
+    assert (numbers[:2], waiting) == (["3+" if kept else NOT_KNOWN, "1+"], "0")
+    assert kept or numbers[2] == NOT_KNOWN
+    assert sum(filter(None, chart_values(eve, "done"))) == len(kept)
+
+    found = in_payloads(eve, "ZOË@example")
+    assert (hits(found).keys(), done[0] in attached.items()) == ({*kept, failed, scheduled}, False)
+    page = words(eve.post(FIND, {"q": done[0]}, follow=True))
+    assert ("Succeeded" if kept else "No job that you may see has this id") in page
+    for job in kept[1:2]:
+        assert "Succeeded" in words(open_hit(eve, found, job))
 
 
 def test_the_real_command_leads_from_the_url_alone_to_one_more_run(incident, queue, jobs, tmp_path) -> None:

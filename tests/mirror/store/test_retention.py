@@ -10,20 +10,13 @@ from fencewatch.workitems.mirror.scanning.limits import FEW, LIMITS
 from fencewatch.workitems.mirror.table.connection import CannotWatch
 from tests.fixtures.attach_folder import _form
 from tests.mirror.queues import MAILS
-from tests.mirror.retention import keeper_works
+from tests.mirror.retention import erase, keeper_works
 
 MARKER = "DE89370400440532013000"
 BY_CODE = MAILS.profile.replace("[read]", '[read]\noperation_id = "code"')
 ONLY_DEAD = "DELETE FROM mails WHERE id <> 4"
 MARKED = f"""{ONLY_DEAD}; ALTER TABLE mails ADD code text;
 UPDATE mails SET code = 'pay-{MARKER}', payload = '["{MARKER}"]', last_error = 'no account {MARKER}'"""
-
-
-def erase(attached, **chosen):
-    (tenant,) = attached.ours.execute("SELECT encode(tenant_digest, 'hex') FROM tenant").fetchone()
-    address = attached.ada.post("/data/erase/", {"tenant": tenant, **chosen})["Location"]
-    assert attached.ada.post(f"{address}start/", {"reason": "request 17"}).status_code == 303
-    return address
 
 
 def cancel(attached, operation):

@@ -49,7 +49,7 @@ BEGIN
               WHERE p.pronamespace = 'fencewatch'::regnamespace
                 AND NOT (keeps_functions AND pg_get_userbyid(p.proowner) = 'fencewatch_owner'));
     DROP TYPE IF EXISTS fencewatch.press, fencewatch.read_row, fencewatch.followed_item, fencewatch.renamed_item,
-        fencewatch.retrying_group, fencewatch.verb_rule CASCADE;
+        fencewatch.finished_group, fencewatch.retrying_group, fencewatch.verb_rule CASCADE;
     -- A blocked session may be inside one of the remaining functions. It survives a replacement, but fails after a
     -- drop. So only revoke their privileges and mark them. install.py finally drops those that no file has replaced.
     FOR found IN SELECT p.oid::regprocedure AS called,

@@ -169,7 +169,7 @@ END $$;
 CREATE OR REPLACE FUNCTION fencewatch.table_bars(of_verb text) RETURNS boolean
 LANGUAGE sql STABLE
 RETURN EXISTS (SELECT FROM fencewatch.attachment a
-                WHERE a.read_only <> ''
+                WHERE a.read_only <> '' AND of_verb <> 'reveal'   -- which writes nothing there
                    OR NOT a.names -> 'write' ? CASE WHEN of_verb IN ('redrive', 'approve') THEN 'requeue'
                                                     WHEN of_verb = 'run_now' THEN 'run_now'
                                                     WHEN of_verb = 'revoke' THEN 'park' END);

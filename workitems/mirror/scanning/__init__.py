@@ -1,1 +1,1 @@
-"""Finds the rows of the team's table that have changed. Start with reader.py."""
+"""Reads many rows of the team's table: to find those that changed (start with reader.py), to count, and to search."""

@@ -20,6 +20,7 @@ from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, is
 from fencewatch.workitems.mirror.table.row_errors import LARGE_BYTES, Place
 from fencewatch.workitems.mirror.table.rows import BY_INDEX, BY_PAGES, OF_VIEW, Key
 from fencewatch.workitems.mirror.table.table import Table
+from fencewatch.workitems.mirror.table.walk import Extent
 from fencewatch.workitems.states import State
 
 FEW_QUEUED = 100
@@ -33,14 +34,6 @@ TRIES = 3
 MAX_UNMAPPED = 100
 _TOO_SLOW = psycopg.errors.QueryCanceled
 _PASSING = (_TOO_SLOW, psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetected)
-_PAGES = """
-WITH RECURSIVE part (oid) AS (
-    SELECT $1::bigint::oid UNION SELECT i.inhrelid FROM pg_inherits i JOIN part ON i.inhparent = part.oid)
-SELECT max(pg_relation_size(part.oid)) / current_setting('block_size')::int,
-       pg_snapshot_xmin(pg_current_snapshot())::text::bigint,
-       array_agg(pg_relation_filenode(part.oid) ORDER BY part.oid)::text
-  FROM part
-"""
 NOT_LISTED = ("unmapped", "no_key")
 
 
@@ -72,6 +65,7 @@ class SliceResult(NamedTuple):
 
     counts: Any
     firsts: Any
+    waiting: Any
     last: list[str] | None
     stamps_of_passed: bytes
     passed: list[Entry]
@@ -134,7 +128,8 @@ class Reader:
 
     def _in_slices(self, scan: Scan) -> Iterator[Listed]:
         scan.has_index = self._trusts_index and self._has_index(scan.table)
-        ((scan.pages, scan.oldest_xid, scan.files),) = self._source.read(_PAGES, [scan.table.relation.oid])
+        extent = Extent.of(self._source, scan.table)
+        scan.pages, scan.oldest_xid, scan.files = extent.pages, extent.oldest_xid, extent.files
         self._begin(scan)
         if not scan.has_index and scan.pages > LARGEST and self._finds_few(scan.table):
             try:
@@ -212,7 +207,7 @@ class Reader:
         while True:
             size = self._size
             try:
-                counts, firsts, last, listed = self._ask(scan, of_size(size))
+                found, listed = self._ask(scan, of_size(size))
                 break
             except psycopg.Error as error:
                 if self._sets_rows_aside(scan, of_size(size), error, is_smallest=failures == TRIES - 1):
@@ -227,8 +222,10 @@ class Reader:
             self._size = min(LARGEST, size * 2)
         elif self._source.last_seconds > SLOW_SECONDS:
             self._size = max(FIRST // 8, size // 2)
-        self._count(scan, counts or (), firsts or ())
-        return size, listed, last
+        self._count(scan, found.counts or (), found.firsts or ())
+        for tenant_id, job_type, rows, since in found.waiting or ():
+            scan.count_waiting((tenant_id, self.admission.groups.job_type(job_type)), rows, since and float(since))
+        return size, listed, found.last
 
     def _count(self, scan: Scan, counts: Sequence[Any], firsts: Sequence[Any]) -> None:
         for tenant_id, state, flaw, job_type, items, oldest, newest in counts:
@@ -244,7 +241,7 @@ class Reader:
             if len(scan.firsts[state]) == self._limits[state]:
                 scan.cut.add(state)
 
-    def _ask(self, scan: Scan, part: Slice) -> tuple[Any, Any, list[str] | None, Listed]:
+    def _ask(self, scan: Scan, part: Slice) -> tuple[SliceResult, Listed]:
         """Run a slice's query. If it has passed over rows that are to be listed, run it again to read those too."""
         found = self._query(scan, part, scan.known)
         if scan.known and (wanted := self._stamps_to_read(scan, found)):
@@ -266,7 +263,7 @@ class Reader:
         versions = [version for version, _, _ in itertools.compress(found.read, is_listed)]
         columns = [list(itertools.compress(column or (), is_listed)) for column in found.columns]
         listed = Listed(versions, columns, [version for version, _, _ in found.passed])
-        return found.counts, found.firsts, found.last, listed
+        return found, listed
 
     def _changed_rows(self, scan: Scan, found: SliceResult) -> set[int]:
         """Return the positions in `found.read` of the dead and retrying rows that are listed with another version.
@@ -288,13 +285,15 @@ class Reader:
     def _query(self, scan: Scan, part: Slice, known: Known | None) -> SliceResult:
         chosen = f"{self.unreadable.unfinished(scan.table, uses_index=part.uses_index)} {part.rest}"
         statement = slice_query(scan, chosen, self._limits, last_of=part.last_of, known=known)
-        ((counts, firsts, last, of_passed, of_read, versions, groups, *columns),) = self._source.read(
+        ((counts, firsts, waiting, last, of_passed, of_read, versions, groups, *columns),) = self._source.read(
             statement, part.values, {**part.settings, **scan.table.settings}
         )
         passed = known.stamps.find(of_passed) if known else []
         absent = [entry for entry in passed if entry[0] not in scan.mirrored]
         read = list(map(self._entry, versions or (), groups or (), strict=True))
-        return SliceResult(counts, firsts, last, of_passed or b"", passed, absent, of_read or b"", read, columns)
+        return SliceResult(
+            counts, firsts, waiting, last, of_passed or b"", passed, absent, of_read or b"", read, columns
+        )
 
     def _stamps_to_read(self, scan: Scan, found: SliceResult) -> list[int]:
         """Return the stamps of the skipped rows that are not in the mirror yet, and that the limits now admit."""

@@ -5,15 +5,17 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from fencewatch.workitems.db.statements import array_text
-from fencewatch.workitems.mirror.scanning.limits import MOST_JOB_TYPES, OLD_SECONDS, Groups, Listing
+from fencewatch.workitems.mirror.scanning.limits import MOST_JOB_TYPES, OLD_SECONDS, Groups, Listing, Pair, Prefixes
 from fencewatch.workitems.mirror.scanning.stamps import Stamped
 from fencewatch.workitems.mirror.table.rows import MOST_TENANT_BYTES, Key, has_identity
 from fencewatch.workitems.mirror.table.sql_text import literal
 from fencewatch.workitems.mirror.table.table import Table
+from fencewatch.workitems.mirror.table.walk import written_since
 from fencewatch.workitems.states import State
 
 OVERDUE_SECONDS = 300  # as in fencewatch.take_scan
 HELD_BACK_SECONDS = 15 * 60
+_NOW = "(SELECT date_part('epoch', now()))"
 _FLAW = """
 CASE WHEN state IS NULL THEN 'unmapped'
      WHEN has_key IS NOT TRUE THEN 'no_key'
@@ -79,6 +81,7 @@ class Scan:
     has_index: bool = True
     share: float | None = 0.0  # the fraction of the table scanned so far, or None if unknown
     counts: dict[Group, tuple[int, float | None]] = field(default_factory=dict)  # row count and oldest updated_at
+    waiting: dict[Pair, tuple[int, float | None]] = field(default_factory=dict)  # due rows, and since when
     firsts: dict[str, list[Ranked]] = field(default_factory=dict)  # the rows to list, for each state of RANKS
     cut: set[str] = field(default_factory=set)  # the states of which rows are left out, or may be
 
@@ -91,8 +94,16 @@ class Scan:
 
     def count(self, group: Group, rows: int, oldest: float | None) -> None:
         """Add rows to `counts`."""
-        before, earlier = self.counts.get(group, (0, None))
-        self.counts[group] = (before + rows, min((one for one in (oldest, earlier) if one is not None), default=None))
+        _add(self.counts, group, rows, oldest)
+
+    def count_waiting(self, pair: Pair, rows: int, since: float | None) -> None:
+        """Add rows to `waiting`."""
+        _add(self.waiting, pair, rows, since)
+
+
+def _add[Of](counts: dict[Of, tuple[int, float | None]], key: Of, rows: int, oldest: float | None) -> None:
+    before, earlier = counts.get(key, (0, None))
+    counts[key] = (before + rows, min((one for one in (oldest, earlier) if one is not None), default=None))
 
 
 def slice_query(scan: Scan, chosen: str, limits: Mapping[str, int], *, last_of: int | None, known: Known | None) -> str:
@@ -110,7 +121,7 @@ def slice_query(scan: Scan, chosen: str, limits: Mapping[str, int], *, last_of: 
         has_key += f" AND concat_ws(' ', tenant_id, operation_id, {whole}) ~ {_IS_UTF8}"
     names = ("tenant_id", "operation_id", "state", "own_state", "updated_at", "due_at", "version")
     read = {name: value[name] for name in names}
-    read |= {"job_type": _job_type(scan), "was_tried": table.was_tried, "sign": _sign(table)}
+    read |= {"job_type": job_type_of(table, scan.listing.prefixes), "was_tried": table.was_tried, "sign": _sign(table)}
     read |= {"xid": "NULL::xid"} if table.is_view else {"xid": "t.xmin", "place": "t.ctid", "part": "t.tableoid"}
     stamp = "0::bigint" if table.is_view else _STAMP
     met = passed = ""
@@ -135,6 +146,11 @@ SELECT (SELECT json_agg(json_build_array(CASE WHEN octet_length(tenant_id) <= {M
                   FROM slice GROUP BY 1, 2, 3, 4, 5, 6 {passed}) c),
        (SELECT json_agg(json_build_array(state, rank, version, ARRAY[{", ".join(found_by)}]))
           FROM ({" UNION ALL ".join(_firsts(scan, limits))}) f),
+       (SELECT json_agg(json_build_array(tenant_id, job_type, items, since))
+          FROM (SELECT tenant_id, job_type, count(*) AS items, min(greatest(updated_at, due_at)) AS since
+                  FROM slice
+                 WHERE has_key AND (sign = 'due' OR sign = 'waits' AND greatest(updated_at, due_at) <= {_NOW})
+                 GROUP BY 1, 2) w),
        (SELECT last FROM {"fencewatch_met" if met else "slice"} WHERE last IS NOT NULL),
        {"(SELECT string_agg(stamps, '') FROM fencewatch_met)" if met else "NULL::bytea"},
        string_agg(int8send(stamp), ''), array_agg(version),
@@ -155,9 +171,8 @@ def _met(table: Table, known: Known, keys_of_slice: str, last: str) -> str:
     table. So is a retrying row that is due, because other rows may hold it back.
     """
     read = table.profile.read
-    # The age of a very old, frozen row may be negative.
     state = f"""
-CASE WHEN age(t.xmin) NOT BETWEEN 0 AND (SELECT age('{known.oldest_xid % 2**32}'::xid)) THEN
+CASE WHEN NOT {written_since(known.oldest_xid)} THEN
 CASE ({table.profile.state})::text
      WHEN 'dead' THEN 'dead'
      WHEN 'unknown' THEN 'unknown'
@@ -194,16 +209,16 @@ def _firsts(scan: Scan, limits: Mapping[str, int]) -> Iterator[str]:
         )
 
 
-def _job_type(scan: Scan) -> str:
+def job_type_of(table: Table, prefixes: Sequence[Prefixes]) -> str:
     """Return the SQL for a row's job type, as fencewatch.type_of_read_row chooses it."""
-    value = scan.table.values
-    if "job_type" in scan.table.profile.read or not scan.listing.prefixes:
+    value = table.values
+    if "job_type" in table.profile.read or not prefixes:
         return f"{value['job_type']}::text"
     arms = (
         f"WHEN starts_with({value['operation_id']}, {literal(one.of_operation)})"
         f" AND starts_with(coalesce({value['payload_ref']}::text, ''), {literal(one.of_payload_ref)})"
         f" THEN {literal(one.job_type)}"
-        for one in scan.listing.prefixes
+        for one in prefixes
     )
     return f"CASE {' '.join(arms)} END"
 
@@ -223,8 +238,7 @@ END"""
 
 def _flaw_of_sign() -> str:
     """Return the SQL for a row's flaw. The signs `due` and `waits` are flaws only once they have lasted too long."""
-    now = "(SELECT date_part('epoch', now()))"
     return f"""
-CASE sign WHEN 'due' THEN CASE WHEN updated_at < {now} - {OVERDUE_SECONDS} THEN 'overdue' END
-          WHEN 'waits' THEN CASE WHEN greatest(updated_at, due_at) < {now} - {HELD_BACK_SECONDS} THEN 'held_back' END
+CASE sign WHEN 'due' THEN CASE WHEN updated_at < {_NOW} - {OVERDUE_SECONDS} THEN 'overdue' END
+          WHEN 'waits' THEN CASE WHEN greatest(updated_at, due_at) < {_NOW} - {HELD_BACK_SECONDS} THEN 'held_back' END
           ELSE sign END"""

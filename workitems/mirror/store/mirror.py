@@ -10,8 +10,10 @@ import psycopg
 from django.db import connections
 
 from fencewatch.workitems.db.statements import array_text
+from fencewatch.workitems.mirror.scanning.finished import ALL_TENANTS, Count
 from fencewatch.workitems.mirror.scanning.limits import Listing, Pair, Prefixes
 from fencewatch.workitems.mirror.scanning.scan import Scan
+from fencewatch.workitems.mirror.scanning.search import Match
 from fencewatch.workitems.mirror.scanning.unreadable import Unreadable
 from fencewatch.workitems.mirror.store.conversion import as_gone, as_read_row, as_unreadable, moment
 from fencewatch.workitems.mirror.table.profile import Description, from_stored
@@ -47,6 +49,10 @@ class Mirror:
     def call(self, statement: str, *values: Any) -> list[Any]:
         """Run a statement, and return its rows."""
         return psycopg.Cursor(self._connection).execute(statement.encode(), values, binary=True).fetchall()
+
+    def transaction(self) -> contextlib.AbstractContextManager[object]:
+        """Return a block whose calls commit together."""
+        return self._connection.transaction()
 
     def clock(self) -> float:
         """Return the time in Fencewatch's database, in Unix seconds."""
@@ -188,8 +194,62 @@ class Mirror:
             if group.flaw or group.state in scan.cut
         ]
         statement = "SELECT fencewatch.take_scan(%s::jsonb, %s::jsonb, %s::text[])"
-        self.call(statement, json.dumps(status), json.dumps(counts), array_text(sorted(scan.cut)))
+        with self.transaction():
+            self.call(statement, json.dumps(status), json.dumps(counts), array_text(sorted(scan.cut)))
+            if is_complete:
+                self._take_waiting(scan, server)
+
+    def _take_waiting(self, scan: Scan, server: Server) -> None:
+        counts = [
+            {"tenant_id": of_tenant, "job_type": job_type, "items": items, "since": moment(since, server.skew)}
+            for (tenant_id, job_type), (items, since) in scan.waiting.items()
+            for of_tenant in (tenant_id, ALL_TENANTS)
+        ]
+        statement = "SELECT fencewatch.take_waiting(%s::jsonb, %s::timestamptz)"
+        self.call(statement, json.dumps(counts), moment(server.replayed_at))
+
+    def counted_tenants(self, *, most: int) -> list[str]:
+        """Return the ids of the tenants whose finished jobs get numbers of their own."""
+        return [tenant_id for (tenant_id,) in self.call("SELECT * FROM fencewatch.counted_tenants(%s::int)", most)]
+
+    def take_count(self, count: Count) -> None:
+        """Store a count of the finished jobs that has read the whole table."""
+        buckets = [(*series, bucket, *numbers) for (series, bucket), numbers in count.buckets.items()]
+        series = [{"tenant_id": of, "job_type": name, **vars(seen)} for (of, name), seen in count.seen.items()]
+        given = map(json.dumps, (buckets, series, [step._asdict() for step in count.steps]))
+        statement = "SELECT fencewatch.take_count(%s::jsonb, %s::jsonb, %s::jsonb, to_timestamp(%s), %s)"
+        self.call(statement, *given, count.until, count.basis)
+
+    def take_count_fault(self, cause: str) -> None:
+        """Store why the finished jobs cannot be counted, for the dashboard."""
+        self.call("SELECT fencewatch.take_count_fault(%s)", cause)
 
     def take_fault(self, cause: str, *, stops_actions: bool) -> None:
         """Store why the last scan failed, for the dashboard. The items stay as they are."""
         self.call("SELECT fencewatch.take_fault(%s, %s)", cause, stops_actions)
+
+    def take_search_turn(self, seconds: float, *, credit: float) -> float:
+        """Take `seconds` of the searches' budget and return 0, or return how long to wait (hits.sql)."""
+        return float(self.call("SELECT fencewatch.take_search_turn(%s::float8, %s::float8)", seconds, credit)[0][0])
+
+    def end_search_turn(self, seconds: float) -> float:
+        """Take or give back `seconds` more, and return how long the next stretch must wait."""
+        return float(self.call("SELECT fencewatch.end_search_turn(%s::float8)", seconds)[0][0])
+
+    def tenant_ids(self, digests: Sequence[bytes]) -> dict[bytes, str]:
+        """Return the ids of tenants by their digests."""
+        return dict(self.call("SELECT * FROM fencewatch.tenant_ids(%s::bytea[])", list(digests)))
+
+    def name_matches[One: Match | Row](self, table: Table, rows: Sequence[One]) -> list[tuple[One, bytes, bytes, str]]:
+        """Return each row with its digest, its tenant's digest and its job type. Erased ones are left out."""
+        given = [
+            {"tenant_id": row.tenant_id, "operation_id": row.operation_id, "item_operation": row.operation_id}
+            | {"job_type": row.job_type, "state": "", "is_shared": False, "row_key": None if table.mapped else row.key}
+            for row in rows
+        ]
+        named = self.call("SELECT * FROM fencewatch.name_rows(%s::jsonb)", json.dumps(given)) if rows else []
+        return [(rows[n - 1], digest, tenant, job_type) for n, digest, tenant, job_type in named]
+
+    def keep_opened(self, digests: Sequence[bytes]) -> list[bytes]:
+        """Keep these items for a while, and return the digests of those that exist."""
+        return [one for (one,) in self.call("SELECT * FROM fencewatch.keep_opened(%s::bytea[])", list(digests))]

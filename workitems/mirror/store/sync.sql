@@ -474,7 +474,7 @@ BEGIN
 END $$;
 
 -- Remove the items that never needed an operator, and are no longer listed: those with these keys, and all finished
--- ones but the newest 200, at which somebody may still be looking.
+-- ones but the newest 200, at which somebody may still be looking. An item that a search has opened stays for its time.
 CREATE OR REPLACE FUNCTION fencewatch.drop_passed(tenants text[], operations text[], read_at timestamptz) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp SET enable_seqscan = off AS $$
 BEGIN
@@ -483,9 +483,12 @@ BEGIN
         SELECT * FROM unnest(tenants, operations)
          UNION
         (SELECT m.tenant_id, coalesce(m.item_operation, m.operation_id) FROM fencewatch.mirrored_row m
-          WHERE NOT m.is_open AND NOT m.is_kept
+          WHERE NOT m.is_open AND NOT m.is_kept AND m.opened_until IS NULL
           ORDER BY m.written_at DESC
-         OFFSET 200)),
+         OFFSET 200)
+         UNION
+        SELECT m.tenant_id, coalesce(m.item_operation, m.operation_id) FROM fencewatch.mirrored_row m
+         WHERE NOT m.is_open AND NOT m.is_kept AND m.opened_until < read_at),
     locked AS MATERIALIZED (
         SELECT w.item_id, w.tenant_id, w.operation_id, w.op_digest
           FROM named n
@@ -495,6 +498,7 @@ BEGIN
     passed AS (
         DELETE FROM fencewatch.mirrored_row m USING locked l
          WHERE m.item_id = l.item_id AND NOT m.is_kept AND m.written_at < read_at
+           AND (m.opened_until >= read_at) IS NOT TRUE
         RETURNING l.*),
     keys AS (
         DELETE FROM fencewatch.item_key k USING passed p WHERE k.op_digest = p.op_digest)

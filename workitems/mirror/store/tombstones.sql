@@ -7,7 +7,7 @@ LANGUAGE sql STABLE
 RETURN encode(sha256(uuid_send(a.salt) || convert_to(id, 'UTF8')), 'hex');
 
 -- Return the items that must stay although they have ended: those with an open alarm, a row that cannot be read, or an
--- unconfirmed change.
+-- unconfirmed change. An item that only a search has opened is left to the scans, which remove it without a tombstone.
 CREATE OR REPLACE FUNCTION fencewatch.unsettled_items() RETURNS SETOF bigint
 LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp ROWS 10 AS $$
     SELECT m.item_id FROM fencewatch.mirrored_row m WHERE m.alarm IS NOT NULL
@@ -15,6 +15,9 @@ LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp ROWS 
     SELECT m.item_id FROM fencewatch.mirrored_row m WHERE m.unreadable IS NOT NULL
      UNION ALL
     SELECT i.item_id FROM fencewatch.intent i
+     UNION ALL
+    SELECT m.item_id FROM fencewatch.mirrored_row m
+     WHERE m.opened_until > (SELECT clock_timestamp()) - interval '1 hour' AND NOT m.is_kept
 $$;
 
 -- Before the keeper deletes an item: leave its row's tombstone, or skip the item if it has just become unsettled.
@@ -199,6 +202,8 @@ BEGIN
     UPDATE fencewatch.mirrored_row m SET tenant_id = '' WHERE m.tombstone IS NOT NULL AND m.tenant_id = OLD.tenant_id;
     DELETE FROM fencewatch.mirror_count c WHERE c.tenant_digest = OLD.tenant_digest;
     DELETE FROM fencewatch.old_rows o WHERE o.tenant_digest = OLD.tenant_digest;
+    DELETE FROM fencewatch.job_flow f WHERE f.tenant_digest = OLD.tenant_digest;
+    DELETE FROM fencewatch.finished_count c WHERE c.tenant_digest = OLD.tenant_digest;
     RETURN NULL;
 END $$;
 

@@ -149,7 +149,7 @@ class Source:
         self.before_statement: Callable[[], None] | None = None  # runs while the connection is open and idle
         self._ends = ends
         self._connection: psycopg.Connection[Any] | None = None
-        self._free_at = 0.0
+        self.free_at = 0.0  # the time.monotonic() at which the pause after the last statement ends
         self.last_seconds = 0.0
 
     def read(self, statement: str, values: Sequence[Any] = (), settings: Mapping[str, str] | None = None) -> list[Any]:
@@ -170,7 +170,7 @@ class Source:
             raise
         finally:
             self.last_seconds = time.monotonic() - began
-            self._free_at = time.monotonic() + pause_after(self.last_seconds) / (5 if self.is_in_a_hurry else 1)
+            self.free_at = time.monotonic() + pause_after(self.last_seconds) / (5 if self.is_in_a_hurry else 1)
 
     def _recover(self, error: psycopg.Error) -> None:
         """Close the connection after an error, unless a row has caused it: a search for such rows meets many."""
@@ -182,7 +182,7 @@ class Source:
 
     def rest(self, *, seconds: float = 0.0) -> None:
         """Sleep for `seconds`, or longer if the pause after the last query is not over. Raises Stopped on shutdown."""
-        if self._ends.wait(max(seconds, self._free_at - time.monotonic())):
+        if self._ends.wait(max(seconds, self.free_at - time.monotonic())):
             raise Stopped
 
     def close(self) -> None:

@@ -77,6 +77,7 @@ SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_com
        names -> 'columns' ? 'due_at', has_more_job_types IS TRUE,
        names ? 'library' AND NOT names -> 'columns' ? 'invalid_payload' AND names #>> '{columns,state}' !~ 'quarantined',
        names ? 'library' AND names -> 'columns' ? 'job_type' AND has_more_job_types IS NOT TRUE,
+       names -> 'columns' ? 'payload',
        (SELECT ARRAY[code, detail, process] FROM fencewatch.access_fault()),
        (SELECT json_object_agg(kind, items ORDER BY kind)::text FROM fencewatch.alarm_counts())
   FROM fencewatch.attachment
@@ -153,6 +154,7 @@ class Status:
     has_more_job_types: bool  # the table has named more job types than the mirror takes
     lacks_quarantine: bool  # a library's profile reads no row as quarantined
     lacks_untyped_jobs: bool  # a library's profile gives each row a job type
+    has_payloads: bool  # the profile says where a row's payload is
     access_fault: Fault | None  # why actions fail, although they should work
     alarms: Mapping[str, int]  # the open ones, by kind
     counts: Sequence[Count]

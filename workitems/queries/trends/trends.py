@@ -11,64 +11,36 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, statements
 from fencewatch.workitems.queries.common.scope import Scope
 from fencewatch.workitems.queries.overview.cause_history import Key
+from fencewatch.workitems.queries.trends.flow import MEASURES as OF_FLOW
+from fencewatch.workitems.queries.trends.flow import Flow
+from fencewatch.workitems.queries.trends.periods import DAY as DAY
+from fencewatch.workitems.queries.trends.periods import HOUR as HOUR
+from fencewatch.workitems.queries.trends.periods import MINUTE
+from fencewatch.workitems.queries.trends.periods import MONTH as MONTH
+from fencewatch.workitems.queries.trends.periods import NEW_CAUSE as NEW_CAUSE
+from fencewatch.workitems.queries.trends.periods import OLD_CAUSE as OLD_CAUSE
+from fencewatch.workitems.queries.trends.periods import PERIODS as PERIODS
+from fencewatch.workitems.queries.trends.periods import WEEK as WEEK
+from fencewatch.workitems.queries.trends.periods import Period as Period
+from fencewatch.workitems.queries.trends.periods import Point as Point
+from fencewatch.workitems.queries.trends.periods import Series as Series
 
 LATE = datetime.timedelta(minutes=3)  # the keeper rolls up once a minute
 SIGNALS = ("stalled", "unknown_age", "quarantine_rate", "takeover_rate")
 MEASURES = (*SIGNALS, "throughput", "backlog", "wait")
-SAMPLED = ("stalled", "unknown_age", "backlog")  # read once a minute; a bucket has their peak
+SAMPLED = ("stalled", "unknown_age", "backlog", "longest_wait")  # read once a minute; a bucket has their peak
 MARKERS = 500  # the newest ones of a period are read
 
 _SQL = Path(__file__).with_name("trends.sql")
 _SAME_EVENT = datetime.timedelta(minutes=5)
-_MINUTE = datetime.timedelta(minutes=1)
-_EPOCH = datetime.datetime.fromtimestamp(0, datetime.UTC)
 
 
-@dataclass(frozen=True)
-class Period:
-    """The time that a chart covers: `buckets` steps of `minutes` each, aligned to UTC."""
-
-    name: str
-    label: str
-    minutes: int
-    buckets: int
-
-    @property
-    def step(self) -> datetime.timedelta:
-        """The length of one bucket."""
-        return self.minutes * _MINUTE
-
-    def starts(self, at: datetime.datetime) -> list[datetime.datetime]:
-        """Return the start of each bucket, oldest first. The last one holds the last whole minute before `at`."""
-        last = _EPOCH + (at - _MINUTE - _EPOCH) // self.step * self.step
-        return [last - back * self.step for back in reversed(range(self.buckets))]
-
-
-HOUR = Period("hour", "Hour", 1, 60)
-DAY = Period("day", "Day", 15, 96)
-WEEK = Period("week", "Week", 120, 84)
-MONTH = Period("month", "30 days", 360, 120)
-PERIODS: Mapping[str, Period] = {period.name: period for period in (HOUR, DAY, WEEK, MONTH)}
-NEW_CAUSE = Period("new", "Two hours", 5, 24)
-OLD_CAUSE = Period("old", "Day", 60, 24)
-
-
-@dataclass(frozen=True, slots=True)
-class Point:
-    """One value of a series, from `since` up to but excluding `until`. None is a gap, which is not zero."""
-
-    since: datetime.datetime
-    until: datetime.datetime
-    value: float | None
-
-
-type Series = tuple[Point, ...]
 type _Span = tuple[datetime.datetime, datetime.datetime]
 
 
 @dataclass(frozen=True, slots=True)
 class Totals:
-    """The figures of one bucket. The first three are peaks of the samples, and the others are sums."""
+    """The figures of one bucket. The first three and the last are peaks of the samples, and the others are sums."""
 
     stalled: int = 0
     backlog: int = 0
@@ -80,9 +52,12 @@ class Totals:
     finished: int = 0
     waits: int = 0
     waited: float = 0
+    longest_wait: float | None = None  # in seconds, of an attached table's due rows, if they have times
 
     def measure(self, name: str, minutes: float) -> float | None:
         """Compute one of `MEASURES` for a bucket that covers `minutes`. A ratio with nothing to count is None."""
+        if name == "longest_wait":
+            return self.longest_wait if self.backlog else 0
         part, whole = {
             "stalled": (self.stalled, 1),
             "unknown_age": (self.unknown_age, 1),
@@ -131,6 +106,7 @@ class Trends:
     markers: tuple[Marker, ...] = ()  # oldest first
     notes: tuple[str, ...] = ()  # remarks on the period's data, to be shown as they are
     last_hour: Trends | None = None  # of a longer period, for `current`
+    flow: Flow | None = None  # of an attached table, for the same period
 
     @property
     def since(self) -> datetime.datetime:
@@ -152,6 +128,8 @@ class Trends:
 
         `stalled` and `backlog` are items, `unknown_age` and `wait` seconds, rates 0 to 1, `throughput` items a minute.
         """
+        if self.flow and measure in OF_FLOW:
+            return self.flow.series(measure)
         step = self.period.step
         return tuple(Point(start, start + step, self._value(measure, start)) for start in self.period.starts(self.at))
 
@@ -166,7 +144,7 @@ class Trends:
             return None
         if measure in SAMPLED:
             last = max(hour.totals)
-            return Point(last, last + _MINUTE, hour.totals[last].measure(measure, 1))
+            return Point(last, last + MINUTE, hour.totals[last].measure(measure, 1))
         return Point(hour.since, hour.until, _sum(list(hour.totals.values())).measure(measure, len(hour.totals)))
 
     def _value(self, measure: str, start: datetime.datetime) -> float | None:
@@ -174,7 +152,7 @@ class Trends:
             return None
         end = start + self.period.step
         covered = min(end, self.recorded_until or end) - max(start, self.recorded_since or start)
-        return self.totals[start].measure(measure, max(1, covered / _MINUTE))
+        return self.totals[start].measure(measure, max(1, covered / MINUTE))
 
 
 def trends(scope: Scope, period: Period, *, at: datetime.datetime, job_type: str = "") -> Trends:
@@ -255,7 +233,8 @@ def merged(found: Sequence[Trends]) -> Trends:
 
 
 def _sum(same: Sequence[Totals]) -> Totals:
-    sums: dict[str, Any] = {field.name: sum(getattr(one, field.name) for one in same) for field in fields(Totals)}
+    names = [field.name for field in fields(Totals) if field.name != "longest_wait"]  # no mirror has shards
+    sums: dict[str, Any] = {name: sum(getattr(one, name) for one in same) for name in names}
     sums["unknown_age"] = max(one.unknown_age for one in same)
     return Totals(**sums)
 

@@ -6,13 +6,13 @@
 -- One row per bucket with any activity, in the order of trends.Totals.
 SELECT r.bucket, NULL, sum(r.stalled), sum(r.backlog), max(r.unknown_age), sum(r.claims)::bigint,
        sum(r.takeovers)::bigint, sum(r.results)::bigint, sum(r.quarantines)::bigint, sum(r.finished)::bigint,
-       sum(r.waits)::bigint, sum(r.waited)
+       sum(r.waits)::bigint, sum(r.waited), max(r.longest_wait)
   FROM fencewatch.rollup r
  WHERE r.minutes = %(minutes)s AND r.tenant_digest = ANY (%(tenants)s::bytea[]) AND r.job_type = %(job_type)s
    AND r.bucket >= (SELECT %(since)s::timestamptz)   -- hidden from the planner, which might choose the index by time
  GROUP BY r.bucket
  UNION ALL
-SELECT NULL, u.sampled, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0 FROM fencewatch.rolled_up u;
+SELECT NULL, u.sampled, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0 FROM fencewatch.rolled_up u;
 
 -- name: causes
 -- One row per cause with any sample: its place in the arrays (from 1), its buckets' places (from 0), and their items.

@@ -53,7 +53,7 @@ _JOB_TYPE_PROBLEMS = tuple(kind for kind in ONE_JOB_TYPE if kind not in ("held",
 METRICS = (
     Metric(
         name="queued_items",
-        about="Items that are due and wait for a worker, counted up to 10,000, or 1,000 in a mirror.",
+        about="Items that are due and wait for a worker, counted up to 10,000. On an attached table, all of them.",
     ),
     Metric(
         name="queue_age_seconds",
@@ -154,6 +154,14 @@ METRICS = (
         values=_VERBS,
     ),
     Metric(
+        name="finished_jobs_total",
+        about="Jobs of an attached table that are done or have failed. A series is missing while that is not known.",
+        kind="counter",
+        label="outcome",
+        values=(),
+    ),
+    _of_all("finished_until_timestamp_seconds", "The time up to which an attached table's finished jobs are counted."),
+    Metric(
         name="waited_seconds", about="How long due items waited for their claim, not for a limit.", kind="histogram"
     ),
     Metric(name="ran_seconds", about="The duration of claims that their own worker ended.", kind="histogram"),
@@ -164,6 +172,7 @@ NOT_ON_MIRROR = {
     *("job_trouble", "sweep_lag_seconds", "outbox_items", "outbox_age_seconds"),
     *("events_total", "waited_seconds", "ran_seconds"),
 }
+ONLY_ON_MIRROR = {"finished_jobs_total", "finished_until_timestamp_seconds"}
 
 
 def exposition() -> str:
@@ -173,7 +182,7 @@ def exposition() -> str:
         found.setdefault(name, {})[job_type, label] = number
     found["build_info"] = {("", __version__): 1}
     job_types = [job_type for job_type, _ in found["held"]]
-    known = [metric for metric in METRICS if not (metric.name in NOT_ON_MIRROR and is_mirror())]
+    known = [metric for metric in METRICS if metric.name not in (NOT_ON_MIRROR if is_mirror() else ONLY_ON_MIRROR)]
     return "".join(f"{line}\n" for metric in known for line in _lines(metric, found, job_types))
 
 

@@ -20,7 +20,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
         SELECT 'queue_age_seconds',
                fencewatch.seconds_waited(h.kind, least(fencewatch.unpaused_head(h.kind, h.since), clock), clock)
         ) m (metric, number)
-     WHERE h.since <= clock
+     WHERE h.since <= clock AND NOT (SELECT fencewatch.knows_waiting())
     UNION ALL
     SELECT 'pending_items', p.job_type, '', count(*)
       FROM (SELECT i.job_type FROM fencewatch.work_item i
@@ -33,6 +33,27 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp SET enable_seqscan = o
       FROM fencewatch.rate_limit r
       JOIN fencewatch.job_type j ON j.name = r.job_type
      WHERE r.until > clock - interval '1 minute'
+$$;
+
+-- The waiting and finished jobs of an attached table, by job type. A counter is missing until such a job was seen.
+CREATE OR REPLACE FUNCTION fencewatch.flow_gauges()
+RETURNS TABLE (metric text, job_type text, label text, number float8)
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+    SELECT m.metric, f.job_type, m.label, m.number
+      FROM fencewatch.job_flow f,
+           LATERAL (VALUES ('queued_items', '', f.waiting::float8, (SELECT fencewatch.knows_waiting())),
+                           ('queue_age_seconds', '',
+                            greatest(0, date_part('epoch', fencewatch.page_clock() - f.waiting_since)),
+                            (SELECT fencewatch.knows_waiting())),
+                           ('finished_jobs_total', 'done', f.done_total,
+                            NOT isempty(f.done_seen) AND NOT f.deletes_successes),
+                           ('finished_jobs_total', 'failed', f.failed_total, NOT isempty(f.failed_seen))
+                   ) m (metric, label, number, is_known)
+     WHERE f.tenant_digest = '' AND m.is_known
+    UNION ALL
+    SELECT 'finished_until_timestamp_seconds', NULL, '', extract(epoch FROM a.counted_until)
+      FROM fencewatch.attachment a
+     WHERE a.counted_until IS NOT NULL
 $$;
 
 -- Claim gauges by job type: claimed items, and stalled ones (an expired lease, or no progress for longer than the job
@@ -231,6 +252,7 @@ BEGIN
             UNION ALL SELECT * FROM fencewatch.open_gauges('unknown', clock)
             UNION ALL SELECT * FROM fencewatch.open_gauges('quarantined', clock)
             UNION ALL SELECT * FROM fencewatch.retrying_gauges()
+            UNION ALL SELECT * FROM fencewatch.flow_gauges()
             UNION ALL SELECT * FROM fencewatch.crew_gauges(clock)
             UNION ALL SELECT * FROM fencewatch.keeping_gauges(clock)) m
       LEFT JOIN fencewatch.job_type j ON j.name = m.job_type

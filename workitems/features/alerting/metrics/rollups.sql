@@ -101,6 +101,7 @@ DECLARE
     ended timestamptz := this_minute - interval '1 minute';
     former fencewatch.rolled_up;
     counts_queue boolean;
+    knows_waiting boolean := fencewatch.knows_waiting();
     queued bigint;
     step record;
 BEGIN
@@ -115,36 +116,42 @@ BEGIN
     WITH counted AS (
         DELETE FROM fencewatch.rollup_delta d WHERE d.minute < this_minute RETURNING d.*),
     queue AS MATERIALIZED (
-        SELECT * FROM fencewatch.sample_queue(clock) WHERE counts_queue),
-    samples (tenant_digest, job_type, stalled, backlog, unknown_age) AS (
-        SELECT s.tenant_digest, s.job_type, s.items, 0, 0::float8
+        SELECT *, NULL::float8 AS longest_wait FROM fencewatch.sample_queue(clock)
+         WHERE counts_queue AND NOT knows_waiting
+         UNION ALL   -- a mirror lists only some queued rows, but its scans count them all
+        SELECT f.tenant_digest, f.job_type, 0, f.waiting, date_part('epoch', fencewatch.page_clock() - f.waiting_since)
+          FROM fencewatch.job_flow f
+         WHERE counts_queue AND knows_waiting AND f.tenant_digest <> ''),
+    samples (tenant_digest, job_type, stalled, backlog, unknown_age, longest_wait) AS (
+        SELECT s.tenant_digest, s.job_type, s.items, 0, 0::float8, NULL::float8
           FROM fencewatch.sample_stalled(least(clock, fencewatch.page_clock())) s
          UNION ALL
-        SELECT u.tenant_digest, u.job_type, 0, 0, u.seconds FROM fencewatch.sample_unknown(clock) u
+        SELECT u.tenant_digest, u.job_type, 0, 0, u.seconds, NULL FROM fencewatch.sample_unknown(clock) u
          UNION ALL
-        SELECT q.tenant_digest, q.job_type, 0, q.due, 0 FROM queue q WHERE q.due > 0
+        SELECT q.tenant_digest, q.job_type, 0, q.due, 0, q.longest_wait FROM queue q WHERE q.due > 0
          UNION ALL
-        SELECT r.tenant_digest, r.job_type, 0, r.backlog, 0
+        SELECT r.tenant_digest, r.job_type, 0, r.backlog, 0, NULL
           FROM fencewatch.rollup r
          WHERE NOT counts_queue AND r.minutes = 1 AND r.bucket = former.up_to - interval '1 minute'
            AND r.tenant_digest <> '' AND r.job_type <> '' AND r.backlog > 0),
     figures AS (
         SELECT c.minute, c.tenant_digest, c.job_type, c.claims, c.takeovers, c.results, c.quarantines, c.finished,
-               c.waits, c.waited, 0 AS stalled, 0 AS backlog, 0 AS unknown_age
+               c.waits, c.waited, 0 AS stalled, 0 AS backlog, 0 AS unknown_age, NULL::float8 AS longest_wait
           FROM counted c
          WHERE c.minute >= least(lower(former.sampled), ended)
          UNION ALL
         SELECT ended, s.tenant_digest, coalesce(j.name, 'unregistered'), 0, 0, 0, 0, 0, 0, 0, s.stalled, s.backlog,
-               s.unknown_age
+               s.unknown_age, s.longest_wait
           FROM samples s
           LEFT JOIN fencewatch.job_type j ON j.name = s.job_type
          WHERE s.tenant_digest IS NOT NULL),
     added AS (
         INSERT INTO fencewatch.rollup AS r (minutes, bucket, tenant_digest, job_type, claims, takeovers, results,
-                                            quarantines, finished, waits, waited, stalled, backlog, unknown_age)
+                                            quarantines, finished, waits, waited, stalled, backlog, unknown_age,
+                                            longest_wait)
         SELECT s.minutes, b.bucket, coalesce(f.tenant_digest, ''), coalesce(f.job_type, ''), sum(f.claims),
                sum(f.takeovers), sum(f.results), sum(f.quarantines), sum(f.finished), sum(f.waits), sum(f.waited),
-               sum(f.stalled), sum(f.backlog), max(f.unknown_age)
+               sum(f.stalled), sum(f.backlog), max(f.unknown_age), max(f.longest_wait)
           FROM figures f
          CROSS JOIN fencewatch.rollup_steps() s
          CROSS JOIN date_bin(make_interval(mins => s.minutes), f.minute, 'epoch') b (bucket)
@@ -156,7 +163,8 @@ BEGIN
                finished = r.finished + excluded.finished, waits = r.waits + excluded.waits,
                waited = r.waited + excluded.waited, stalled = greatest(r.stalled, excluded.stalled),
                backlog = greatest(r.backlog, excluded.backlog),
-               unknown_age = greatest(r.unknown_age, excluded.unknown_age))
+               unknown_age = greatest(r.unknown_age, excluded.unknown_age),
+               longest_wait = greatest(r.longest_wait, excluded.longest_wait))
     SELECT coalesce(sum(q.items), 0) INTO queued FROM queue q;
     PERFORM fencewatch.roll_up_causes(ended, clock);
     PERFORM fencewatch.mark_failover(former.timeline, clock), fencewatch.forget_markers(clock);

@@ -77,7 +77,8 @@ STAYING = (
     *("audit_entry", "audit_text", "batch", "batch_item", "erasure", "erasure_item", "action_token", "taken_cause"),
     *("report", "report_part", "report_item", "minute_total", "tenant_move", "set_aside", "owed_erasure"),
     *("rollup", "rollup_delta", "cause_rollup", "marker", "worker_release", "one_time_link", "limit_start"),
-    *("intent", "mirror_count", "mirrored_row", "old_rows"),  # only a mirror fills them, and it has no shards
+    # Only a mirror fills these, and it has no shards.
+    *("intent", "mirror_count", "mirrored_row", "old_rows", "job_flow", "finished_count"),
 )
 OF_NO_TENANT = (
     *("attachment", "approval_rule"),
