@@ -11,7 +11,7 @@ from fencewatch.workitems.mirror.store.mirror import Mirror
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Source, cause_of, is_of_rows
 from fencewatch.workitems.mirror.table.server import Server
 from fencewatch.workitems.mirror.table.table import Table
-from fencewatch.workitems.mirror.table.walk import Extent
+from fencewatch.workitems.mirror.table.walk import Extent, Place
 
 EVERY_SECONDS = 20  # from the start of one count to that of the next, at least
 AFTER_FAULT_SECONDS = 15 * 60  # after a statement that the table's rows make fail, or that is too slow
@@ -27,7 +27,7 @@ class Counting:
         self._source = source
         self._count: Count | None = None
         self._last: tuple[str, str, int] | None = None  # the basis, files and `next_oldest_xid` of the last count
-        self._skipped: set[int] = set()
+        self._skipped: set[Place] = set()
         self._due_at = self._forgotten_at = -math.inf
         self._most_tenants = MOST_TENANTS
 
@@ -102,5 +102,5 @@ class Counting:
             if table.is_view and isinstance(error, psycopg.errors.QueryCanceled):
                 cause = f"the view takes over {VIEW_SECONDS} seconds to read. Attach the table under it"
             elif not isinstance(error, psycopg.errors.QueryCanceled):  # its message may quote a row
-                cause = f"the profile fails on many finished rows, with the error {type(error).__name__}"
+                cause = f"the profile fails on finished rows, with the error {type(error).__name__}"
         mirror.take_count_fault(cause)

@@ -192,7 +192,9 @@ BEGIN
        FROM fencewatch.item_key w WHERE w.op_digest = ANY (hits);
     IF hits = '{}' THEN
         PERFORM fencewatch.enter('search', outcome,
-                                 CASE WHEN ended_state IS NULL THEN 'nothing_found' ELSE 'removed' END,
+                                 CASE WHEN ended_state IS NOT NULL THEN 'removed'
+                                      WHEN fencewatch.is_attached() THEN 'not_listed'   -- the table is asked next
+                                      ELSE 'nothing_found' END,
                                  of_tenant => CASE cardinality(open_tenants) WHEN 1 THEN open_tenants[1] END);
     END IF;
 END $$;
@@ -203,7 +205,8 @@ CREATE POLICY actions_read ON tombstone FOR SELECT TO fencewatch_actions
 GRANT SELECT (op_digest, tenant_digest, state, ended_at) ON tombstone TO fencewatch_actions;
 GRANT SELECT (op_digest, tenant_digest) ON item_key TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.digests_of(bytea[], bytea, bytea[], boolean),
-    fencewatch.known_to_provider_as, fencewatch.entered_in_a_minute(bigint, text, text) TO fencewatch_actions;
+    fencewatch.known_to_provider_as, fencewatch.entered_in_a_minute(bigint, text, text), fencewatch.is_attached
+    TO fencewatch_actions;
 GRANT EXECUTE ON FUNCTION fencewatch.search(bytea[], bytea) TO fencewatch_web;
 GRANT CREATE ON SCHEMA fencewatch TO fencewatch_actions;
 ALTER FUNCTION fencewatch.search(bytea[], bytea) OWNER TO fencewatch_actions;

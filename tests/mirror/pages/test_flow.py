@@ -148,6 +148,31 @@ def test_one_job_type_that_deletes_its_successes_does_not_raise_the_share_of_all
     assert (total.failed, total.failure_share, total.is_done_cut) == (510, 0.1, True)
 
 
+def test_the_sum_of_all_successes_is_no_zero_while_those_of_one_job_type_are_not_seen(team, shop) -> None:
+    add(team, "done", of="report", ago="5 hours")
+    add(team, "failed", 30, ago="10 minutes")
+    assert {point.value for point in flow_of(shop()).series("done")} == {None}
+
+
+def test_a_count_goes_on_after_the_table_was_locked(team, shop, monkeypatch) -> None:
+    add(team, "done", 3)
+    attached, read_part = shop(), finished.Count.read_part
+    add(team, "done", 2)
+
+    def read_under_a_lock(count: finished.Count, source: connection.Source) -> None:
+        with team.superuser.transaction():
+            team.run("LOCK TABLE jobs")
+            read_part(count, source)
+
+    with monkeypatch.context() as patched:
+        patched.setattr(finished.Count, "read_part", read_under_a_lock)
+        attached.sync.counting.hasten()
+        attached.sync.poll_if_due(attached.mirror)
+    assert attached.sync.counting.is_under_way
+    attached.count()
+    assert totals(attached)[0] == 5
+
+
 def test_a_leftover_success_proves_nothing_once_running_jobs_are_seen_to_vanish(team, shop) -> None:
     add(team, "done", 1, ago="2 hours")
     add(team, "failed", 10, ago="10 minutes")
@@ -258,7 +283,7 @@ def test_the_page_says_why_nothing_is_counted_if_the_profile_fails_on_many_finis
     add(team, "done", 3, payload=r'{"shop": "marker\u0000"}')
     monkeypatch.setattr(walk, "MOST_SKIPPED", 2)
     said = panel_words(shop().ada)
-    assert "cannot be counted: the profile fails on many finished rows" in said
+    assert "cannot be counted: the profile fails on finished rows" in said
     assert "marker" not in said
 
 

@@ -23,6 +23,7 @@ from tests.factories.people import add_person, signed_in
 from tests.factories.reveals import parts_of
 from tests.fixtures.attach_folder import WHY, words
 from tests.mirror.attached import Attached
+from tests.mirror.flow_pages import by_type
 from tests.mirror.retention import erase, keeper_works
 from tests.mirror.searching import FIND, form_of, hits, in_payloads, open_hit, progress
 from tests.mirror.shop import SHOP, add
@@ -150,32 +151,89 @@ def test_the_hits_that_have_not_succeeded_become_a_batch(team, shop) -> None:
     assert ALL_DONE in words(attached.ada.post(FIND, done))
 
 
-@pytest.mark.parametrize(
-    ("stored", "typed"),
-    [
-        (r'"Jürgen Müller"', "JÜRGEN"),
-        (r'"J\u00fcrgen"', "jürgen"),
-        (r'"J\u00fcrgen"', "Ju\u0308rgen"),
-        (r'"https:\/\/example.com\/a"', "example.com/a"),
-        (r'"say \"hi\" to C:\\temp"', r'"hi" to C:\temp'),
-        ('"100% o_k\'; --"', "0% o_k'; --"),
-        ('"INV-2027-17"', "\u200bINV\u20112027-17\u00a0"),
-        (f'"{"x" * 5000}needle{"y" * 5000}"', "needle"),
-    ],
-    ids=["case", "escaped", "decomposed", "slashes", "quotes", "sql", "pasted", "long"],
-)
-def test_a_text_is_found_however_json_has_spelled_it(team, shop, stored: str, typed: str) -> None:
-    (job,) = add(team, "done", payload=f'{{"shop": "north", "to": {stored}}}')
-    mail(team, "done", "100x ozk")
-    found = hits(in_payloads(shop().ada, typed))
-    assert found.keys() == {job}
-    assert len(found[job]) <= search.EXCERPT + 2
+def test_a_text_is_found_however_json_has_spelled_it(team, shop) -> None:
+    spellings = {  # what is typed, and what is stored
+        "anna@EXAMPLE.com": '"Anna@Example.COM"',
+        "öztürk": r'"\u00d6zt\u00FCrk"',
+        "иван": r'"\u0418\u0432\u0430\u043d"',
+        "Ju\u0308rgen": '"JÜRGEN"',
+        "hi 😀": r'"hi \ud83d\ude00"',
+        "AT&T": r'"AT\u0026T"',
+        "bob+shop@example.org": r'"bob\u002Bshop@example.org"',
+        "Müller": r'"{\"name\": \"M\\u00fcller\"}"',
+        '"invoice": 4711': '{"invoice":4711}',
+        "example.com/a": r'"https:\/\/example.com\/a"',
+        r'"hi" to C:\temp': r'"say \"hi\" to C:\\temp"',
+        "0% o_k'; --": '"100% o_k\'; --"',
+        "(a.*)[b]{2}$|": '"(a.*)[b]{2}$|"',
+        "\u200bINV\u20112027-17\u00a0": '"INV-2027-17"',
+        "needle": f'"{"x" * 5000}needle{"y" * 5000}"',
+        "я" * 500: f'"{"Я" * 500}"',
+    }
+    jobs = [add(team, "done", payload=f'{{"shop": "north", "to": {stored}}}') for stored in spellings.values()]
+    mail(team, "done", "100x ozk abb")
+    ada = shop().ada
+    found = {typed: hits(in_payloads(ada, typed)) for typed in spellings}
+    assert {typed: list(some) for typed, some in found.items()} == dict(zip(spellings, jobs, strict=True))
+    (excerpt,) = found["needle"].values()
+    assert ("needle" in excerpt, len(excerpt)) == (True, search.EXCERPT + 2)
 
 
 def test_a_payload_of_bytes_is_searched_as_text(team, shop) -> None:
     (job,) = add(team, "done", payload='{"shop": "north", "to": "Jürgen"}')
     profile = SHOP.profile.replace('payload = "payload"', "payload = \"convert_to(payload::text, 'UTF8')\"")
-    assert hits(in_payloads(shop(profile).ada, "Jürgen")).keys() == {job}
+    assert hits(in_payloads(shop(profile).ada, "JÜRGEN")).keys() == {job}
+
+
+def test_a_profile_whose_unfinished_has_an_or_gives_only_true_hits(team, shop) -> None:
+    mail(team, "failed", "bob@example.com")
+    (job,) = mail(team, "waits")
+    profile = SHOP.profile.replace("status <> 'done'", "status = 'failed' OR status = 'runs' OR status = 'waits'")
+    assert hits(in_payloads(shop(profile).ada, ADDRESS)).keys() == {job}
+
+
+def test_a_search_begins_again_if_the_table_is_rewritten(team, shop, short_stretches) -> None:
+    gone = mail(team, "done", "bob@example.com", 300)
+    (job,) = mail(team, "done")
+    mail(team, "done", "bob@example.com", 300)
+    ada = shop().ada
+    first = in_payloads(ada, ADDRESS)
+    team.run(f"DELETE FROM jobs WHERE id <= {gone[-1]}")
+    team.run("VACUUM FULL jobs")
+    last = to_the_end(ada, first)[-1]
+    assert (last.status_code, hits(last).keys()) == (200, {job})
+
+
+def test_a_match_whose_tenant_id_is_too_long_is_mentioned(team, shop) -> None:
+    mail(team, "done", shop="x" * 200)
+    assert "Some rows could not be read" in progress(in_payloads(shop().ada, ADDRESS))
+
+
+def test_a_row_that_cannot_be_read_hides_none_at_its_place_in_another_partition(team, shop) -> None:
+    team.run(f"""
+        ALTER TABLE jobs RENAME TO whole;
+        CREATE TABLE jobs (LIKE whole INCLUDING DEFAULTS INCLUDING IDENTITY, PRIMARY KEY (id)) PARTITION BY RANGE (id);
+        CREATE TABLE first PARTITION OF jobs FOR VALUES FROM (1) TO (2);
+        CREATE TABLE others PARTITION OF jobs DEFAULT;
+        GRANT SELECT ON jobs TO {team.role}""")
+    (job,) = mail(team, "done")
+    add(team, "done", payload=r'{"shop": "south", "to": "\u0000"}')
+    attached = shop()
+    assert hits(in_payloads(attached.ada, ADDRESS)).keys() == {job}
+    attached.count()
+    assert by_type(attached.ada)["email"][0] == "1+"
+
+
+def test_the_copy_of_an_opened_cancelled_job_goes_after_its_time(team, shop) -> None:
+    (job,) = mail(team, "cancelled")
+    profile = SHOP.profile.replace("WHEN 'done'", "WHEN 'cancelled' THEN 'failed_terminal' WHEN 'done'")
+    attached = shop(profile.replace("status <> 'done'", "status NOT IN ('done', 'cancelled')"))
+    attached.ada.post(FIND, {"q": job})
+    attached.scan()
+    assert len(attached.items()) == 1
+    attached.ours.execute("UPDATE mirrored_row SET opened_until = opened_until - interval '31 minutes'")
+    attached.scan()
+    assert not attached.items()
 
 
 def test_each_post_searches_one_stretch_and_nothing_is_said_only_at_the_end(team, shop, short_stretches) -> None:

@@ -14,7 +14,7 @@ from fencewatch.workitems.mirror.scanning.limits import Groups, Listing
 from fencewatch.workitems.mirror.scanning.scan import job_type_of
 from fencewatch.workitems.mirror.table.connection import Source
 from fencewatch.workitems.mirror.table.table import Table
-from fencewatch.workitems.mirror.table.walk import Extent, Walk, at_places, written_since
+from fencewatch.workitems.mirror.table.walk import Extent, Place, Walk, at_places, time_limits, written_since
 
 MINUTE, HOUR, DAY = 60, 3600, 86400
 STATEMENT_SECONDS, LONGEST_SECONDS = 0.08, 0.25  # what a statement should take, and when it is cancelled
@@ -71,7 +71,7 @@ class Count:
     tenants: Sequence[str]  # those that get numbers of their own
     extent: Extent
     oldest_xid: int | None = None  # an earlier count has found that no row from before this transaction is in time
-    skipped: Collection[int] = ()  # the places of rows that an earlier count could not read
+    skipped: Collection[Place] = ()  # the rows that an earlier count could not read
     buckets: dict[tuple[Series, int], list[int]] = field(default_factory=dict)  # the numbers of done and failed jobs
     seen: defaultdict[Series, Seen] = field(default_factory=lambda: defaultdict(Seen))
 
@@ -99,12 +99,10 @@ class Count:
         table, values = self.table, [list(self.tenants)]
         source.rest()  # so that the walk does not measure the pause
         if table.is_view:
-            limits = {"statement_timeout": f"{VIEW_SECONDS}s"}
-            self._add(source.read(self._statement("true"), values, limits | table.settings))
+            self._add(source.read(self._statement("true"), values, time_limits(VIEW_SECONDS) | table.settings))
             self.is_over = True
             return
-        limits = {"statement_timeout": f"{LONGEST_SECONDS}s"}
-        groups = self.walk.read(source, self._statement, values, limits | table.settings)
+        groups = self.walk.read(source, table, self._statement, values, time_limits(LONGEST_SECONDS) | table.settings)
         if groups is not None:
             self._add(groups)
             self.walk.advance(seconds=STATEMENT_SECONDS, round_trip=self.extent.round_trip)
@@ -131,7 +129,7 @@ END"""
         if self.oldest_xid is not None:
             yield written_since(self.oldest_xid)
         if self.skipped:
-            yield f"NOT {at_places(list(self.skipped))}"
+            yield f"NOT {at_places(self.skipped)}"
 
     def _statement(self, part: str) -> str:
         table, value = self.table, self.table.values

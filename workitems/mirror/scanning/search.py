@@ -3,7 +3,6 @@
 The text is only ever a parameter. An error's message may quote it, so callers must not show or log one.
 """
 
-import json
 import re
 import time
 import uuid
@@ -15,12 +14,13 @@ import psycopg
 
 from fencewatch.workitems.mirror.scanning.limits import Listing, Pair
 from fencewatch.workitems.mirror.scanning.scan import job_type_of
+from fencewatch.workitems.mirror.scanning.spellings import is_storable, pattern_for
 from fencewatch.workitems.mirror.table import sql_text
 from fencewatch.workitems.mirror.table.catalog import Column
 from fencewatch.workitems.mirror.table.connection import LONGEST_SECONDS, CannotWatch, Reads, is_of_rows
 from fencewatch.workitems.mirror.table.rows import BY_PAGES, has_identity
 from fencewatch.workitems.mirror.table.table import Table
-from fencewatch.workitems.mirror.table.walk import Extent, Walk, at_places, written_since
+from fencewatch.workitems.mirror.table.walk import Extent, Place, Walk, at_places, time_limits, written_since
 from fencewatch.workitems.states import LEGACY
 
 STRETCH_SECONDS = 1.0  # no statement begins after this time, or takes longer
@@ -65,6 +65,10 @@ class Position:
     is_over: bool = False
     has_skipped: bool = False  # a row that the user may see could not be read
 
+    def begin_again(self) -> None:
+        """Go back to where a search begins."""
+        vars(self).update(vars(Position()))
+
     @property
     def share(self) -> float:
         """The part of the finished rows that was searched."""
@@ -81,7 +85,7 @@ class TableSearch:
     wanted: Wanted
     position: Position
     _matches: list[Match] = field(default_factory=list)
-    _texts: list[str] = field(default_factory=list)  # the spellings that are sent
+    _texts: list[str] = field(default_factory=list)  # the ids that are sent, or the one regular expression
     _payload: str = ""  # the SQL for a row's payload as text
 
     def run(self, *, most: int) -> list[Match]:
@@ -92,9 +96,9 @@ class TableSearch:
             return []
         extent = Extent.of(self.source, self.table)
         if position.extent and position.extent.files != extent.files:
-            raise CannotWatch("The table was rewritten meanwhile. Search again.")
+            position.begin_again()  # the table was rewritten, so its rows have moved
         position.extent = position.extent or extent
-        self._texts = self._spellings() if self.wanted.in_payloads else self._ids
+        self._texts = [self._pattern()] if self.wanted.in_payloads else self._ids
         while not position.is_over and len(self._matches) < most:
             self._read_next(extent, most=most - len(self._matches))
             if time.monotonic() >= ends_at:
@@ -105,8 +109,10 @@ class TableSearch:
         position, walk = self.position, self.position.walk
         rows = self._read_part(walk, most) if walk else self._read_at_once(most)
         if rows is not None:
-            self._matches += [Match._make((*row[:-1], _excerpt(*row[-1]))) for row in rows[:most]]
-            position.after = self._matches[-1].key if len(rows) > most else None
+            matches = [Match._make((*row[:-1], _excerpt(*row[-1]))) for row in rows[:most]]
+            self._matches += [match for match in matches if match.operation_id is not None]
+            position.has_skipped |= any(match.operation_id is None for match in matches)
+            position.after = matches[-1].key if len(rows) > most else None
             if position.after:
                 return
             if walk:
@@ -137,9 +143,7 @@ class TableSearch:
             rows = f"t.{column.quoted} = ANY ($1::text[]::{column.type}[]){self._leading_values(column)}"
         seconds = LONGEST_SECONDS if table.is_view else STRETCH_SECONDS
         try:
-            return self.source.read(
-                self._statement(rows, most), self._values, {"statement_timeout": f"{seconds}s", **table.settings}
-            )
+            return self.source.read(self._statement(rows, most), self._values, time_limits(seconds) | table.settings)
         except psycopg.Error as error:
             if table.is_view and isinstance(error, psycopg.errors.QueryCanceled):
                 raise CannotWatch(
@@ -154,15 +158,17 @@ class TableSearch:
         rows = f"({self.table.unfinished}) IS TRUE"
         if self.position.is_at_finished:  # a row that was written since may have moved past the first walk
             rows = f"(NOT {rows} OR {written_since(self.position.extent.oldest_xid)})"
-        settings = {"statement_timeout": f"{STRETCH_SECONDS}s", **self.table.settings}
-        found = walk.read(self.source, lambda part: self._statement(f"{part} AND {rows}", most), self._values, settings)
+        settings = time_limits(STRETCH_SECONDS) | self.table.settings
+        found = walk.read(
+            self.source, self.table, lambda part: self._statement(f"{part} AND {rows}", most), self._values, settings
+        )
         if found is None:
             self.position.after = None
         while walk.skipped:
             self.position.has_skipped |= self._may_see(walk.skipped.pop(), settings)
         return found
 
-    def _may_see(self, place: int, settings: dict[str, str]) -> bool:
+    def _may_see(self, place: Place, settings: dict[str, str]) -> bool:
         """Return whether the user may see a row that cannot be read. Without a tenant, it is for users of all."""
         if self.wanted.tenants is None:
             return True
@@ -187,7 +193,10 @@ class TableSearch:
         ]
 
     def _statement(self, rows: str, most: int) -> str:
-        """Return the query for the matches among `rows`. The CASE keeps the text away from rows that are barred."""
+        """Return the query for the matches among `rows`. The CASE keeps the text away from rows that are barred.
+
+        A row whose ids cannot be an item's gets none.
+        """
         table, value = self.table, self.table.values
         named = job_type_of(table, self.listing.prefixes)
         job_type = f"""CASE WHEN {named} COLLATE "C" = ANY ($3::text[]) THEN {named} ELSE '{LEGACY}' END COLLATE "C" """
@@ -197,20 +206,21 @@ class TableSearch:
     AND (cardinality($4::text[]) = 0 OR {job_type} <> ALL ($4::text[]))
     AND (cardinality($5::text[]) = 0 OR {pair} <> ALL ($5::text[]))"""
         if self.wanted.in_payloads:
-            is_match = f"{self._place_of_text} > 0"
-            start = f"greatest(1, {self._place_of_text} - {BEFORE_MATCH})"
+            is_match = f"{self._payload} ~ ($1::text[])[1]"
+            place = f"strpos({self._payload}, substring({self._payload}, ($1::text[])[1]))"
+            start = f"greatest(1, {place} - {BEFORE_MATCH})"
             start = f"CASE WHEN length({self._payload}) > {EXCERPT} THEN {start} ELSE 1 END"
             excerpt = f"ARRAY[({start})::text, substr({self._payload}, {start}, {EXCERPT + 1})]"
         else:
             is_match, excerpt = f"""{value["operation_id"]} COLLATE "C" = ANY ($1::text[])""", "ARRAY['1', NULL]"
         has_key = has_identity(value["tenant_id"], value["operation_id"])
+        ids = ", ".join(f"CASE WHEN {has_key} THEN {value[name]} END" for name in ("tenant_id", "operation_id"))
         key = f"ARRAY[{', '.join(f't.{one.quoted}::text COLLATE "C"' for one in table.key)}]"
         return f"""
 SELECT *
-  FROM (SELECT {key} AS key, {value["tenant_id"]}, {value["operation_id"]}, {value["state"]}, {named},
-               {value["updated_at"]}, {excerpt}
+  FROM (SELECT {key} AS key, {ids}, {value["state"]}, {named}, {value["updated_at"]}, {excerpt}
           FROM {table.name} t
-         WHERE {rows} AND CASE WHEN {is_open} THEN CASE WHEN {is_match} THEN {has_key} END END
+         WHERE ({rows}) AND CASE WHEN {is_open} THEN {is_match} END
         OFFSET 0) r
  WHERE $6::text[] IS NULL OR key > $6::text[]
  ORDER BY key
@@ -220,37 +230,13 @@ SELECT *
     def _of_tenants(self, parameter: str) -> str:
         return f"""{self.table.values["tenant_id"]} COLLATE "C" = ANY ({parameter}::text[])"""
 
-    @property
-    def _place_of_text(self) -> str:
-        """The SQL for the place of the text in the payload, whatever its case, or null."""
-        texts = (f"lower(($1::text[])[{n}])" for n in range(1, len(self._texts) + 1))
-        payload = f'lower({self._payload} COLLATE "default")'
-        return f"coalesce({', '.join(f'nullif(strpos({payload}, {text}), 0)' for text in texts)})"
-
-    def _spellings(self) -> list[str]:
-        """Return the ways in which a payload may have the text: as it is, or escaped as JSON or in a bytea."""
+    def _pattern(self) -> str:
+        """Return the regular expression for the text, and set the SQL for the payload that it is matched with."""
         table, sql = self.table, self.table.profile.read["payload"]
         of_type = f"SELECT pg_typeof((SELECT ({sql}) FROM {table.name} t WHERE false)) = 'bytea'::regtype"
-        ((is_bytes,),) = self.source.read(of_type, (), table.settings)
-        self._payload = f"encode({sql}, 'escape')" if is_bytes else f"({sql})::text"
-        found = []
-        for text in self.wanted.texts:
-            found += [text, json.dumps(text, ensure_ascii=False)[1:-1]]
-            for cased in (text, text.lower()):  # lower() leaves an escaped letter as it is
-                escaped = json.dumps(cased)[1:-1]
-                found += [escaped, escaped.replace("/", r"\/")]
-        return self._storable(list(map(_as_escaped_bytes, found)) if is_bytes else found)
-
-    def _storable(self, texts: Sequence[str]) -> list[str]:
-        """Return the distinct texts that the encoding of the team's database can hold."""
-        texts = list(dict.fromkeys(texts))
-        if self.table.relation.encoding in ("UTF8", "SQL_ASCII"):
-            return texts
-        codec = self.table.relation.encoding.replace("WIN", "cp").replace("ISO_8859_", "iso8859-")
-        try:
-            return [text for text in texts if text.encode(codec, "ignore").decode(codec) == text]
-        except LookupError:
-            return texts
+        ((is_bytea,),) = self.source.read(of_type, (), table.settings)
+        self._payload = (f"encode({sql}, 'escape')" if is_bytea else f"({sql})::text") + ' COLLATE "C"'
+        return pattern_for(self.wanted.texts, encoding=table.relation.encoding, is_bytea=is_bytea)
 
     @property
     def _id_column(self) -> Column | None:
@@ -266,7 +252,8 @@ SELECT *
     @property
     def _ids(self) -> list[str]:
         """The texts that can be an operation id. The team's server would log another one, with its error."""
-        column, texts = self._id_column, self._storable(self.wanted.texts)
+        column, encoding = self._id_column, self.table.relation.encoding
+        texts = [text for text in self.wanted.texts if is_storable(text, encoding)]
         if column and column.type == "uuid":
             return [str(uuid.UUID(text)) for text in texts if re.fullmatch(r"(?i)[0-9a-f]{8}(-?[0-9a-f]{4}){6}", text)]
         if column and (largest := _LARGEST_INTEGER.get(column.type)):
@@ -294,11 +281,6 @@ AND t.{leading.quoted} = ANY (ARRAY(
         SELECT ({lowest.replace("{}", f"WHERE n.{leading.quoted} > l.value")})
           FROM fencewatch_leading l WHERE l.value IS NOT NULL)
     SELECT value FROM fencewatch_leading))"""
-
-
-def _as_escaped_bytes(text: str) -> str:
-    """Return a text's bytes in UTF-8 as PostgreSQL's encode(…, 'escape') writes them."""
-    return "".join(f"\\{byte:03o}" if byte > 127 else chr(byte) for byte in text.replace("\\", "\\\\").encode())
 
 
 def _excerpt(start: str, text: str | None) -> str | None:

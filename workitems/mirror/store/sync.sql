@@ -488,7 +488,7 @@ BEGIN
          OFFSET 200)
          UNION
         SELECT m.tenant_id, coalesce(m.item_operation, m.operation_id) FROM fencewatch.mirrored_row m
-         WHERE NOT m.is_open AND NOT m.is_kept AND m.opened_until < read_at),
+         WHERE (NOT m.is_open OR m.row_state = 'failed_terminal') AND NOT m.is_kept AND m.opened_until < read_at),
     locked AS MATERIALIZED (
         SELECT w.item_id, w.tenant_id, w.operation_id, w.op_digest
           FROM named n

@@ -1,7 +1,7 @@
 """Reads all rows of the team's table in short statements, from its last page to its first, around rows that fail."""
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -25,6 +25,8 @@ SELECT max(pg_relation_size(part.oid)) / current_setting('block_size')::int,
        array_agg(pg_relation_filenode(part.oid) ORDER BY part.oid)::text
   FROM part
 """
+
+type Place = tuple[int, int]  # the oid of a row's table or partition, and its place in that one
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,9 +54,19 @@ def written_since(xid: int) -> str:
     return f"age(t.xmin) BETWEEN 0 AND (SELECT age('{xid % 2**32}'::xid))"
 
 
-def at_places(places: Sequence[int]) -> str:
+def at_places(places: Collection[Place]) -> str:
     """Return the SQL condition that the row `t` is at one of these places."""
-    return f"""t.ctid = ANY ('{{{",".join(f'"{_tid(place)}"' for place in places)}}}'::tid[])"""
+
+    def in_partition(oid: int) -> str:
+        tids = ",".join(f'"{_tid(place)}"' for of, place in places if of == oid)
+        return f"t.tableoid = '{oid}' AND t.ctid = ANY ('{{{tids}}}'::tid[])"
+
+    return f"({' OR '.join(map(in_partition, sorted({oid for oid, _ in places}))) or 'false'})"
+
+
+def time_limits(seconds: float) -> dict[str, str]:
+    """Return the settings that cancel a statement after `seconds`. A wait for a lock fails sooner, as what it is."""
+    return {"statement_timeout": f"{seconds}s", "lock_timeout": f"{seconds / 2}s"}
 
 
 def _tid(place: int) -> str:
@@ -71,7 +83,7 @@ class Walk:
     end: int
     size: int = FIRST
     failed_from: int | None = None  # the start of the last part that failed. Parts do not grow until it is passed
-    skipped: list[int] = field(default_factory=list)  # places
+    skipped: list[Place] = field(default_factory=list)
     took: float = 0.0  # the seconds of the last statement
 
     @classmethod
@@ -91,6 +103,7 @@ class Walk:
     def read(
         self,
         source: Reads,
+        table: Table,
         statement_for: Callable[[str], str],
         values: Sequence[Any],
         settings: Mapping[str, str],
@@ -114,9 +127,17 @@ class Walk:
             self.size, self.failed_from = max(1, (self.end - start) // 8), start
             return None
         source.read(statement_for("false"), values, settings)  # if this fails too, no row is at fault
-        self.skipped.append(start)
-        self.end, self.size, self.failed_from = start, PAGE, None
-        return None
+        failing = []
+        for (oid,) in source.read(f"SELECT t.tableoid::bigint FROM {table.name} t WHERE {part}", (), settings):
+            try:  # each partition may have a row at this place
+                source.read(statement_for(at_places([(oid, start)])), values, settings)
+            except psycopg.Error as error:
+                if not is_of_rows(error):
+                    raise
+                failing.append((oid, start))
+        self.skipped += failing
+        self.size, self.failed_from = 1, None
+        return source.read(statement_for(f"{part} AND NOT {at_places(failing)}"), values, settings)
 
     def advance(self, *, seconds: float, round_trip: float) -> None:
         """Go on to the next part, and size it so that it takes the server about `seconds`."""

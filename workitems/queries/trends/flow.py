@@ -44,6 +44,11 @@ class TypeFlow:
     waiting: int | None  # queued rows that are due
     longest_wait: float | None  # in seconds
 
+    @property
+    def lacks_successes(self) -> bool:
+        """True if it has failures or waiting jobs, and no success was seen. Its queue may be deleting them."""
+        return self.finished.done is None and bool(self.finished.failed or self.waiting)
+
 
 class Burst(NamedTuple):
     """The steps around the one with the most failures, as far as they have a quarter as many."""
@@ -74,7 +79,7 @@ class Flow:
     @property
     def without_successes(self) -> list[str]:
         """The job types with failures or waiting jobs, of which no success was seen in the period."""
-        return [one.name for one in self.types if one.finished.done is None and (one.finished.failed or one.waiting)]
+        return [one.name for one in self.types if one.lacks_successes]
 
     @property
     def burst(self) -> Burst | None:
@@ -118,7 +123,9 @@ def flow(scope: Scope, period: Period, *, at: datetime.datetime, job_type: str =
         )
         wait = max(0.0, (scanned_at - since).total_seconds()) if scanned_at and since else None
         types.append(TypeFlow(name=name, finished=finished, waiting=waiting if scanned_at else None, longest_wait=wait))
-    done_seen, failed_seen = _joined(done_seen), _joined(failed_seen)
+    # While one job type's successes cannot be seen, no sum of all successes is known to be zero.
+    done_seen = [] if any(one.lacks_successes for one in types) else _joined(done_seen)
+    failed_seen = _joined(failed_seen)
 
     def of_step(start: datetime.datetime) -> Finished:
         span = (start, min(start + period.step, until))
