@@ -65,6 +65,7 @@ def to_the_end(client: Any, answer: Any) -> list[Any]:
     answers = [answer]
     while form := form_of(answers[-1], "further"):
         answers.append(client.post(FIND, form))
+        assert answers[-1].status_code == 200
     return answers
 
 
