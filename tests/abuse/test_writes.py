@@ -268,6 +268,8 @@ MAY_CALL: dict[str, set[str]] = {
         ),
         *("decided_dead", "listing", "rows_with_items", "end_listing", "take_unreadable"),
         "items_to_relabel",
+        *("take_waiting", "take_count", "take_count_fault", "counted_tenants"),
+        *("take_search_turn", "end_search_turn", "tenant_ids", "name_rows", "keep_opened"),
         *("missed_items", "first_read", "mirrored_item", "open_row_intent", "take_described_rows", "alarms"),
         *("unsent_change", "open_intent", "close_intent", "open_intents", "settle_intent", "note_failed_write"),
         "note_shared_identity",

@@ -294,7 +294,7 @@ def test_one_user_sees_the_outage_finds_and_reads_jobs_and_settles_them_in_a_few
     shows(ada.find(sent).locator(".item-name"), "Succeeded")
     assert [find_by_address(ada, sent_to, "Succeeded"), find_by_address(ada, failed_to, "Failed")] == [(3, 2)] * 2
     logs = "".join(file.read_text() for file in (*shop.folder.glob("log/*"), *shop.folder.glob("ops/**/*.log")))
-    assert ("/work/find/" in logs, sent_to in logs, failed_to in logs) == (True, False, False)
+    assert ("The dashboard is at" in logs, sent_to in logs, failed_to in logs) == (True, False, False)
 
     assert make_harmless(ada, "shop.SendEmail") == (4, 1)
     ada.find(email)

@@ -65,6 +65,7 @@ BUDGETS = {
 }
 FORMS = {
     *(
+        "reveal-many",
         "take",
         "assign",
         "leave",
@@ -178,4 +179,4 @@ def test_a_list_calls_no_template_for_a_row_or_a_tenant(site: Site, monkeypatch:
     called, render = [], Template._render
     monkeypatch.setattr(Template, "_render", lambda self, context: called.append(self.name) or render(self, context))
     assert site[0].get("/work/").text.count("<tr id=") == 25
-    assert 0 < len(called) == len(set(called)) <= 10, called
+    assert 0 < len(called) == len(set(called)) <= 12, called

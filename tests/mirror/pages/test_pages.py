@@ -234,14 +234,15 @@ def test_a_page_that_is_not_offered_for_an_attached_table_says_so(attach) -> Non
         assert (answer.status_code, "not offered for an attached table" in answer.text) == (404, True)
 
 
-def test_trends_show_only_what_is_sampled(team: Team, attach) -> None:
+def test_trends_show_only_what_is_counted_or_sampled(team: Team, attach) -> None:
     team.add("claimed", 3)
     attached = attach()
     count()
     attached.ours.execute("UPDATE rolled_up SET up_to = up_to - interval '1 minute'")
     count()
     page = attached.ada.get("/trends/?period=hour").text
-    assert re.findall(r'class="panel chart [^"]*" id="(\w+)"', page) == ["stalled", "unknown_age", "backlog"]
+    charts = re.findall(r'class="panel chart [^"]*" id="(\w+)"', page)
+    assert charts == ["done", "failed", "failure_share", "backlog", "longest_wait", "stalled", "unknown_age"]
     assert re.search(r"values&quot;:\[[^]]*\b3\b", page)
     assert "Throughput" not in attached.text("/trends/?show=table")
 

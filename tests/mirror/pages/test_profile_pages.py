@@ -92,7 +92,7 @@ def test_no_page_promises_more_than_the_profile_or_calls_its_rows_legacy(team: T
         assert NO_ERROR in text.lower()
         assert UNTYPED in text
     assert {row for row, text in shown.items() if STAYS in text} == {"6", "7", "8"}
-    assert "Your table may have the row" in words(attached.ada.post("/work/find/", {"q": "5"}))
+    assert "Succeeded" in words(attached.ada.post("/work/find/", {"q": "5"}, follow=True))
     assert "Closed as unresolved" in shown["7"]
     assert "workers had it" not in shown["1"]
     assert not [row for row, text in shown.items() if re.search(r"[Ff]ence \d", text)]
