@@ -162,7 +162,8 @@ def test_a_count_goes_on_after_the_table_was_locked(team, shop, monkeypatch) -> 
     def read_under_a_lock(count: finished.Count, source: connection.Source) -> None:
         with team.superuser.transaction():
             team.run("LOCK TABLE jobs")
-            read_part(count, source)
+            while not count.is_over:
+                read_part(count, source)
 
     with monkeypatch.context() as patched:
         patched.setattr(finished.Count, "read_part", read_under_a_lock)

@@ -214,13 +214,14 @@ def test_a_row_that_cannot_be_read_hides_none_at_its_place_in_another_partition(
     team.run(f"""
         ALTER TABLE jobs RENAME TO whole;
         CREATE TABLE jobs (LIKE whole INCLUDING DEFAULTS INCLUDING IDENTITY, PRIMARY KEY (id)) PARTITION BY RANGE (id);
-        CREATE TABLE first PARTITION OF jobs FOR VALUES FROM (1) TO (2);
+        CREATE TABLE first PARTITION OF jobs FOR VALUES FROM (770077007700) TO (770077007701);
         CREATE TABLE others PARTITION OF jobs DEFAULT;
         GRANT SELECT ON jobs TO {team.role}""")
     (job,) = mail(team, "done")
     add(team, "done", payload=r'{"shop": "south", "to": "\u0000"}')
+    mail(team, "waits", "bob@example.com")
     attached = shop()
-    assert hits(in_payloads(attached.ada, ADDRESS)).keys() == {job}
+    assert hits(in_payloads(attached.person("nora", "north"), ADDRESS)).keys() == {job}
     attached.count()
     assert by_type(attached.ada)["email"][0] == "1+"
 
