@@ -162,6 +162,7 @@ ROWS = {
         form=lambda it, caller: {"shown": it["digest"], "reason": WHY},
         others=(302, 405),
         reveals=True,
+        reveals_tenant=True,
     ),
     "/work/<digest>/": Row(get=STAFF, about=subjects.item),
     **{f"/work/<digest>/{verb}/": on_item(verb) for verb in ON_ITEMS},

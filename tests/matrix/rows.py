@@ -42,6 +42,7 @@ class Row:
     mounted: bool = True  # False: the route exists only in `fencewatch web`
     signs_out: bool = False
     reveals: bool = False  # it shows real ids, with an audit entry
+    reveals_tenant: bool = False  # and the tenant's id with them
     notes_in: tuple[str, ...] = ()  # tables that even a refused request may change
 
 

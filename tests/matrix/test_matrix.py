@@ -148,7 +148,8 @@ def faults_of(world, route, methods):
             caller.role in SIGNED_IN and not row.signs_out and asks_to_sign_in(world, answer)
         ):
             yield f"{method} as {caller} is refused: {answer.status} {answer.location}"
-        if found := set(leaks(caller, answer, it)) - ({"canary-", OWN} if row.reveals else set()):
+        revealed = {"canary-", OWN} if row.reveals_tenant else {"canary-"} if row.reveals else set()
+        if found := set(leaks(caller, answer, it)) - revealed:
             yield f"{method} as {caller} shows {found}"
 
 

@@ -109,10 +109,12 @@ class TableSearch:
         position, walk = self.position, self.position.walk
         rows = self._read_part(walk, most) if walk else self._read_at_once(most)
         if rows is not None:
-            matches = [Match._make((*row[:-1], _excerpt(*row[-1]))) for row in rows[:most]]
-            self._matches += [match for match in matches if match.operation_id is not None]
-            position.has_skipped |= any(match.operation_id is None for match in matches)
-            position.after = matches[-1].key if len(rows) > most else None
+            for key, tenant_id, *values, excerpt in rows[:most]:
+                if tenant_id is None:
+                    position.has_skipped = True
+                else:
+                    self._matches.append(Match._make((key, tenant_id, *values, _excerpt(*excerpt))))
+            position.after = rows[most - 1][0] if len(rows) > most else None
             if position.after:
                 return
             if walk:
