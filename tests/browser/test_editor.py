@@ -53,7 +53,9 @@ def tab_to(page: Page, selector: str) -> None:
     pytest.fail(f"Tab does not reach {selector}")
 
 
-@pytest.mark.parametrize(("has_mouse", "width", "height"), [(True, 1440, 900), (False, 390, 844)])
+@pytest.mark.parametrize(
+    ("has_mouse", "width", "height"), [(True, 1440, 900), pytest.param(False, 390, 844, marks=pytest.mark.long)]
+)
 def test_ten_payloads_are_replaced_in_at_most_three_clicks_each(
     has_mouse: bool, width: int, height: int, new_page: Callable[..., Page], pages: Pages, tenants: Any, superuser: Any
 ) -> None:

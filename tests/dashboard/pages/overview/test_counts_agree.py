@@ -26,7 +26,7 @@ def counts_on(page):
     return found
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", [1, *(pytest.param(seed, marks=pytest.mark.long) for seed in (2, 3))])
 def test_each_count_equals_its_list_and_the_apis(tenants, superuser, seed):
     omar = add_person("omar", None)
     fill(seed, tenants, superuser, omar)
