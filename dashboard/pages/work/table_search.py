@@ -36,7 +36,7 @@ _LATEST = 221_845_219_200  # the year 9000
 
 @dataclass(frozen=True, repr=False)  # a debug log may print the context
 class Typed:
-    """What the user has entered."""
+    """The search text and the reason from the form, which the page shows again."""
 
     text: str
     reason: str

@@ -44,7 +44,7 @@ class Match(NamedTuple):
 
 @dataclass(frozen=True, kw_only=True, repr=False)
 class Wanted:
-    """What to search for, and in which rows."""
+    """The texts of a search, and the tenants and job types to which it is limited."""
 
     texts: Sequence[str]  # a row matches if one of them is its operation id, or with `in_payloads`, is in its payload
     in_payloads: bool
