@@ -13,10 +13,7 @@ from tests.mirror.batch_runs import allow_slow_groups, changed, groups, results,
 pytestmark = pytest.mark.programs
 
 FORMAT_5 = "035e50c7"
-ADVISORY_LOCKS = (
-    "SELECT FROM pg_locks l JOIN pg_database d ON d.oid = l.database WHERE d.datname = current_database()"
-    " AND l.locktype = 'advisory' AND l.classid = hashtext('fencewatch.batch')::oid"
-)
+SESSIONS = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND backend_type = 'client backend'"
 KEEPER = """
 import importlib, os, django
 django.setup()
@@ -44,16 +41,19 @@ def test_todays_keeper_settles_the_intent_of_an_earlier_one_and_finishes_its_bat
     def open_intents():
         return attached.ours.execute("SELECT FROM intent").rowcount
 
+    def sessions():
+        return {*attached.ours.execute(SESSIONS), *team.run(SESSIONS)}
+
+    before = sessions()
     environment = database.environment | {
         "FENCEWATCH_ATTACHED_DATABASE_URL": team.url,
         "PYTHONPATH": str(code_of(FORMAT_5) / "deploy/package"),
     }
     subprocess.run([sys.executable, "-P", "-c", KEEPER], env=environment, cwd=tmp_path, check=True)
+    # A session of the dead keeper finishes its statement, and holds the batch's row until then.
+    wait_until(lambda: sessions() <= before, what="the dead keeper's sessions have ended")
     assert (groups(attached), open_intents(), len(changed(team))) == ([1] * 7, 1, 8)
     wait_until(lambda: attached.recover() or not open_intents(), what="the intent is settled")
-    wait_until(
-        lambda: not attached.ours.execute(ADVISORY_LOCKS).rowcount, what="the dead keeper has let go of the batch"
-    )
-    attached.run_batches(3)
+    attached.run_batches(3)  # the last items, back to the start, and an item that its second thread had left behind
     assert (batches.standing(attached.ours, batch), results(attached, batch)) == (("ended", "finished"), ["done"] * 12)
     assert [attached.entries(f"quarantined-{n}") for n in changed(team)] == [[("reject", "applied")]] * 12
