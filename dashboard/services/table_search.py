@@ -1,6 +1,7 @@
 """A user's search of the attached table. Each request searches one stretch, and the next one carries on from there."""
 
 import base64
+import copy
 import hmac
 import json
 import unicodedata
@@ -18,7 +19,7 @@ from fencewatch.workitems.operations import table_search
 from fencewatch.workitems.operations.messages import refusal_message
 from fencewatch.workitems.operations.search import forms_for_item
 from fencewatch.workitems.operations.table_search import Hit
-from fencewatch.workitems.text.invisible import plain
+from fencewatch.workitems.text.invisible import as_typed, plain
 from fencewatch.workitems.text.pasted import trimmed
 
 MOST_HITS = 500  # in one list
@@ -99,7 +100,9 @@ def by_id(caller: Caller, search: Search) -> None:
 def in_payloads(caller: Caller, search: Search, *, reason: str) -> None:
     """Audit and search a stretch for a text in the payloads. Raises SearchRefused or NotSearched."""
     text = search.text.strip()
-    bare = plain(text).strip()  # without the invisible characters that come with a pasted text
+    bare = as_typed(text).strip()
+    if not bare.startswith('"'):  # JSON's quotes mark where a value ends, and other ones only come with a pasted text
+        bare = plain(bare)
     if not SHORTEST <= len(bare) <= len(text) <= LONGEST or not bare.isprintable() or "\0" in text:
         raise SearchRefused("text_unfit")
     if _folded(bare) in _folded(reason):
@@ -128,14 +131,15 @@ def _go_on(
     if search.is_full:
         search.hits, search.earlier_hits = [], search.earlier_hits + len(search.hits)
     most = MOST_HITS - len(search.hits)
-    found = table_search.search_stretch(spellings, search.position, within, in_payloads=search.in_payloads, most=most)
+    position = copy.deepcopy(search.position)  # an error loses the stretch's hits, so the search must not move on then
+    found = table_search.search_stretch(spellings, position, within, in_payloads=search.in_payloads, most=most)
     known = {hit.digest for hit in search.hits}
     new = list({hit.digest: hit for hit in found.hits if hit.digest not in known}.values())
     if new:
         with caller.context(writes=True, only_searches=reason is None):
             new = table_search.enter_hits(new, reason=reason)
     search.hits += new
-    search.new_hits, search.wait_seconds = len(new), found.wait_seconds
+    search.position, search.new_hits, search.wait_seconds = position, len(new), found.wait_seconds
 
 
 def _folded(text: str) -> str:

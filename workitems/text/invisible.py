@@ -21,9 +21,14 @@ def visible(text: str) -> str:
     return (text if text.isascii() else _INVISIBLE.sub("", text)).strip()
 
 
+def as_typed(text: str) -> str:
+    """Remove invisible characters, and convert Unicode spaces and dashes to ASCII."""
+    return visible(text).translate(_PLAIN)
+
+
 def plain(text: str) -> str:
     """Remove invisible characters and enclosing quotation marks, and convert Unicode spaces and dashes to ASCII."""
-    seen = visible(text).translate(_PLAIN)
+    seen = as_typed(text)
     return (seen[1:-1] if len(seen) > 2 and seen[0] in _QUOTES and seen[-1] in _QUOTES else seen).strip()
 
 

@@ -265,6 +265,18 @@ def test_a_profile_with_other_job_types_counts_the_last_day_anew_and_not_twice(t
     assert (totals(attached), totals(attached, job_type="EMAIL")) == ((6, 0), (6, 0))
 
 
+def test_jobs_that_were_counted_as_untyped_do_not_count_again_once_their_type_is_admitted(team, shop) -> None:
+    add(team, "done", 400, ago="10 minutes")
+    team.run("UPDATE jobs SET type = 'a' || id")
+    add(team, "done", 9, of="webhook", ago="10 minutes")
+    attached = shop()
+    assert "webhook" not in "".join(metrics("finished_jobs_total"))
+    add(team, "runs", of="webhook")
+    attached.count()
+    assert (totals(attached), totals(attached, job_type="webhook")) == ((409, 0), (9, 0))
+    assert sum(metrics("finished_jobs_total").values()) == 409
+
+
 def test_a_finished_row_that_cannot_be_read_is_skipped_and_not_tried_by_the_next_count(team, shop, monkeypatch) -> None:
     add(team, "done", 300)
     add(team, "done", 1, payload=r'{"shop": "\u0000"}')

@@ -6,6 +6,7 @@ import re
 import subprocess
 from typing import Any
 
+import psycopg
 import pytest
 from django.conf import settings
 from psycopg.conninfo import make_conninfo
@@ -152,7 +153,7 @@ def test_the_hits_that_have_not_succeeded_become_a_batch(team, shop) -> None:
     assert ALL_DONE in words(attached.ada.post(FIND, done))
 
 
-def test_a_text_is_found_however_json_has_spelled_it(team, shop) -> None:
+def test_a_text_is_found_however_json_has_spelled_it(team, shop, monkeypatch) -> None:
     spellings = {  # what is typed, and what is stored
         "anna@EXAMPLE.com": '"Anna@Example.COM"',
         "öztürk": r'"\u00d6zt\u00FCrk"',
@@ -170,19 +171,40 @@ def test_a_text_is_found_however_json_has_spelled_it(team, shop) -> None:
         "\u200bINV\u20112027-17\u00a0": '"INV-2027-17"',
         "needle": f'"{"x" * 5000}needle{"y" * 5000}"',
         "я" * 500: f'"{"Я" * 500}"',
+        "Yılmaz": '"YILMAZ"',
+        "IŞIK": r'"I\u015f\u0131k"',
+        "izmir": '"İzmir"',
+        "İSTANBUL": '"istanbul"',
+        "ΟΔΥΣΣΈΑΣ": '"Οδυσσέας"',
+        "STRASSE": '"Straße"',
+        "Gießen": '"GIESSEN"',
+        "300\u212a": '"300k"',
+        "[11,22,33]": "[11, 22, 33]",
+        '{"a": 1, "b": 2}': '{"a":1,"b":2}',
+        "“quoted”": '"unquoted text"',
     }
     jobs = [add(team, "done", payload=f'{{"shop": "north", "to": {stored}}}') for stored in spellings.values()]
     mail(team, "done", "100x ozk abb")
     ada = shop().ada
+    monkeypatch.setattr(operations, "authorise_payload_search", lambda reason: None)  # it allows only 30 a minute
     found = {typed: hits(in_payloads(ada, typed)) for typed in spellings}
     assert {typed: list(some) for typed, some in found.items()} == dict(zip(spellings, jobs, strict=True))
     (excerpt,) = found["needle"].values()
     assert ("needle" in excerpt, len(excerpt)) == (True, search.EXCERPT + 2)
 
 
-def test_a_payload_of_bytes_is_searched_as_text(team, shop) -> None:
+def test_a_value_in_double_quotes_is_found_only_as_a_whole(team, shop) -> None:
+    (job,) = add(team, "failed", payload='{"shop": "north", "id": "42"}')
+    add(team, "failed", payload='{"shop": "north", "user_id": "421"}')
+    ada = shop().ada
+    assert [list(hits(in_payloads(ada, text))) for text in ('"id": "42"', '"42"')] == [[job]] * 2
+
+
+@pytest.mark.parametrize("of_type", ["bytea", "blob"])
+def test_a_payload_of_bytes_is_searched_as_text(team, shop, of_type: str) -> None:
+    team.run("CREATE DOMAIN blob AS bytea")
     (job,) = add(team, "done", payload='{"shop": "north", "to": "Jürgen"}')
-    profile = SHOP.profile.replace('payload = "payload"', "payload = \"convert_to(payload::text, 'UTF8')\"")
+    profile = SHOP.profile.replace('payload = "payload"', f"payload = \"convert_to(payload::text, 'UTF8')::{of_type}\"")
     assert hits(in_payloads(shop(profile).ada, "JÜRGEN")).keys() == {job}
 
 
@@ -261,6 +283,24 @@ def test_a_job_that_finishes_during_a_search_is_found_and_listed_once(team, shop
     team.run("UPDATE jobs SET status = 'done' WHERE status = 'waits'")
     assert progress(to_the_end(attached.ada, first)[-1]).startswith("1 job found.")
     assert list(hits(first)) == [job]
+
+
+def test_a_stretch_that_fails_after_a_hit_is_searched_again(team, shop, short_stretches, monkeypatch) -> None:
+    (job,) = mail(team, "done")
+    mail(team, "done", "bob@example.com", 200)
+    ada, run = shop().ada, search.TableSearch.run
+
+    def run_and_lose_the_connection(self: search.TableSearch, *, most: int) -> list[search.Match]:
+        if run(self, most=most):
+            raise psycopg.OperationalError
+        return []
+
+    with monkeypatch.context() as patched:
+        patched.setattr(search.TableSearch, "run", run_and_lose_the_connection)
+        answer = in_payloads(ada, ADDRESS)
+        while answer.status_code == 200:
+            answer = ada.post(FIND, form_of(answer, "further"))
+    assert (answer.status_code, list(hits(to_the_end(ada, answer)[-1]))) == (503, [job])
 
 
 def test_a_full_list_is_followed_by_the_next_hits(team, shop, monkeypatch) -> None:

@@ -235,7 +235,8 @@ SELECT *
     def _pattern(self) -> str:
         """Return the regular expression for the text, and set the SQL for the payload that it is matched with."""
         table, sql = self.table, self.table.profile.read["payload"]
-        of_type = f"SELECT pg_typeof((SELECT ({sql}) FROM {table.name} t WHERE false)) = 'bytea'::regtype"
+        value = f"SELECT coalesce(({sql}), NULL) FROM {table.name} t WHERE false"  # coalesce gives a domain's base type
+        of_type = f"SELECT pg_typeof(({value})) = 'bytea'::regtype"
         ((is_bytea,),) = self.source.read(of_type, (), table.settings)
         self._payload = (f"encode({sql}, 'escape')" if is_bytea else f"({sql})::text") + ' COLLATE "C"'
         return pattern_for(self.wanted.texts, encoding=table.relation.encoding, is_bytea=is_bytea)

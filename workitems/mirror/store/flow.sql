@@ -127,7 +127,15 @@ BEGIN
     IF a.counted_until BETWEEN until AND until + interval '10 minutes' THEN   -- beyond that, a clock was wrong
         RETURN;
     END IF;
-    -- Under another profile, a job may count for another tenant, type or time, and so would count twice.
+    -- Finished jobs leave 100 of the 500 job types to those that need an operator.
+    PERFORM fencewatch.admit_mirrored_types(ARRAY(
+        SELECT DISTINCT s ->> 'job_type' FROM jsonb_array_elements(series) s
+         WHERE NOT EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = s ->> 'job_type')
+         ORDER BY 1
+         LIMIT greatest(0, 400 - (SELECT count(*) FROM fencewatch.job_type))));
+    -- Under another profile, a job may count for another tenant, type or time, and so would count twice. So would an
+    -- untyped one, once a scan has admitted its type beyond those 400.
+    basis := basis || '/' || greatest(400, (SELECT count(*) FROM fencewatch.job_type));
     is_recount := (a.counted_by <> basis) IS TRUE;
     IF is_recount THEN
         DELETE FROM fencewatch.finished_count c WHERE c.bucket >= day_start;
@@ -135,12 +143,6 @@ BEGIN
            SET done_seen = f.done_seen * tstzmultirange(tstzrange(NULL, day_start)),
                failed_seen = f.failed_seen * tstzmultirange(tstzrange(NULL, day_start));
     END IF;
-    -- Finished jobs leave 100 of the 500 job types to those that need an operator.
-    PERFORM fencewatch.admit_mirrored_types(ARRAY(
-        SELECT DISTINCT s ->> 'job_type' FROM jsonb_array_elements(series) s
-         WHERE NOT EXISTS (SELECT FROM fencewatch.job_type t WHERE t.name = s ->> 'job_type')
-         ORDER BY 1
-         LIMIT greatest(0, 400 - (SELECT count(*) FROM fencewatch.job_type))));
     groups := ARRAY(SELECT ROW(k.tenant_digest, k.job_type, to_timestamp((b ->> 2)::float8), b ->> 3, b ->> 4, 0, 0)
                            ::fencewatch.finished_group
                       FROM jsonb_array_elements(buckets) b, fencewatch.flow_key(b ->> 0, b ->> 1) k);
