@@ -48,6 +48,10 @@ def each_version():
 
 
 one_by_one_and_in_batches = pytest.mark.parametrize("on_call", ["one by one", "in batches"], indirect=True)
+# For a test whose SET lists another test already sends in batches on every commit.
+one_by_one_and_long_in_batches = pytest.mark.parametrize(
+    "on_call", ["one by one", pytest.param("in batches", marks=pytest.mark.long)], indirect=True
+)
 
 
 @pytest.fixture(scope="module", params=list(each_version()))
@@ -163,7 +167,7 @@ def test_a_job_that_happened_succeeds_without_another_run(incident, queue, on_ca
     assert_runs_once_more(incident, on_call, set())
 
 
-@one_by_one_and_in_batches
+@one_by_one_and_long_in_batches
 def test_a_job_that_is_closed_as_unresolved_never_runs_again(incident, on_call) -> None:
     assert on_call.do("take") == HELD
     assert on_call.do("cannot tell") == set(), "a call may still be running"
@@ -201,7 +205,7 @@ def test_a_harmless_job_is_taken_and_run_again_or_run_now_by_one_user(incident, 
     assert_runs_once_more(incident, on_call, {"dead", *STALLED, *retrying})
 
 
-@one_by_one_and_in_batches
+@one_by_one_and_long_in_batches
 def test_a_confirmed_exit_starts_the_settle_time_and_a_retry_waits_for_its_own(incident, queue, on_call) -> None:
     attached, retrying = on_call.attached, {"retrying"} & on_call.jobs.keys()
     assert on_call.do("run now") == set(), "its last call may still be running"
@@ -225,7 +229,7 @@ def test_a_cancelled_job_never_runs(incident, on_call) -> None:
     assert_runs_once_more(incident, on_call, set())
 
 
-@one_by_one_and_in_batches
+@one_by_one_and_long_in_batches
 def test_a_reconcile_ends_the_job_that_paid_and_lets_the_others_run(incident, queue, on_call, monkeypatch) -> None:
     declare_lookup(on_call, queue.bank, queue.row(on_call.attached, on_call.jobs["dead"]).job_type, monkeypatch)
     unknown = take_stalled_and_let_settle(on_call)
@@ -236,13 +240,13 @@ def test_a_reconcile_ends_the_job_that_paid_and_lets_the_others_run(incident, qu
     assert_runs_once_more(incident, on_call, {"dead", "frozen"})
 
 
-@one_by_one_and_in_batches
+@one_by_one_and_long_in_batches
 def test_an_approved_job_runs_once_more(incident, on_call) -> None:
     assert on_call.do("approve") == {"quarantined"}
     assert_runs_once_more(incident, on_call, {"quarantined"})
 
 
-@one_by_one_and_in_batches
+@one_by_one_and_long_in_batches
 def test_a_rejected_job_is_unknown_until_it_is_cancelled_and_never_runs_again(incident, on_call) -> None:
     assert on_call.do("reject") == {"quarantined"}
     assert changed(on_call) == {"quarantined": "unknown"}
