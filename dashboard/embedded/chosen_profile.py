@@ -77,10 +77,13 @@ def choose(option: str, names: Names, stored: Description | None, *, folder: Pat
         and ((earlier and earlier.source == source) or is_spelling(profile.table, of=stored.table))
     ):
         kept = stored.table
-    zone = names.time_zone or (stored.time_zone if stored else "")
+    zone = names.time_zone or (stored.time_zone if stored else "") or profile.time_zone
     # A profile without its library was stored by a release that wrote to any schema.
     was_allowed = earlier is not None and (earlier.allows_unknown_schema or not earlier.library)
     profile = replace(profile, allows_unknown_schema=bool(option) or was_allowed)
+    is_named = bool(option) or (earlier is not None and earlier.allows_untested_worker)
+    if is_named and profile.library and not profile.library.is_worker_tested:
+        profile = replace(profile, allows_untested_worker=True)
     return Chosen(
         profile=replace(profile, table=names.table or profile.table or kept, time_zone=zone, source=source),
         mistakes=[one for one in mistakes if one.key != "table" or not (names.table or kept)],

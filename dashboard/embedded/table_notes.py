@@ -12,7 +12,7 @@ from fencewatch.workitems.mirror.table.catalog import Relation
 from fencewatch.workitems.mirror.table.connection import Reads, cause_of
 from fencewatch.workitems.mirror.table.hidden_rows import hidden_states, may_hide_rows
 from fencewatch.workitems.mirror.table.profile import Library, Profile
-from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA, Table
+from fencewatch.workitems.mirror.table.table import Table
 
 SEARCHED_ROWS = 100_000  # for one that `unfinished` hides. Scans search the others
 _LATE_WRITES = {
@@ -69,7 +69,7 @@ def _on_library(source: Reads, table: Table, library: Library) -> Iterator[str]:
         yield f"The database also has {others}."
     yield "For another table, run this with --table in another folder."
     if not table.is_known:
-        yield f"Warning: {UNKNOWN_SCHEMA}, so jobs may be shown wrongly."
+        yield f"Warning: {table.unknown_schema}, so jobs may be shown wrongly."
     if not library.has_lease:
         yield "Its workers send no heartbeat, so a lost job looks like a slow one: both show as claimed for long."
     for note in library.notes:

@@ -146,7 +146,9 @@ class Given:
         is_given = bool(stored or self.names.columns or self.names.states)
         may_be_library = not is_given and (self.names.table or not find(source, USUAL_TABLE))
         if may_be_library and (profile := built_in.recognise(source, self.names.table)):
-            return check_profile(source, replace(profile, time_zone=self.names.time_zone), acts=acts)
+            return check_profile(
+                source, replace(profile, time_zone=self.names.time_zone or profile.time_zone), acts=acts
+            )
         try:
             table = inspect(source, self.names.over(stored or Names()))
             if table.resolved != stored:  # no guess stops a mapping that has been accepted

@@ -76,8 +76,8 @@ _BECAUSE = {
     " still needed, enqueue it with your own program.",
     "gone": "Its row is no longer seen in the table.",
     "unreachable": "The table could not be reached, so nothing was done. Try again in a few seconds.",
-    "table_refused": "The table refused the change by a constraint, trigger or policy, so nothing was done. The"
-    " dashboard's log names it.",
+    "table_refused": "The table refused the change by a constraint, trigger or policy, or a statement did not change"
+    " exactly one row, so nothing was done. The dashboard's log names the cause.",
     "unsafe_for_row": "The table's profile rules this out for this row. The item's page says why.",
     "not_in_profile": "The table's profile lacks the key that this needs: write.requeue to run again or approve,"
     " write.run_now to run now, and write.park to take, cancel or reject.",

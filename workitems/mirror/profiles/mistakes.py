@@ -16,13 +16,14 @@ from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads, cau
 from fencewatch.workitems.mirror.table.hidden_rows import hidden_states
 from fencewatch.workitems.mirror.table.mapping import TYPES
 from fencewatch.workitems.mirror.table.profile import CONDITION, READ, Mistake, Profile
+from fencewatch.workitems.mirror.table.statements import set_lists_of, statements_of
 from fencewatch.workitems.mirror.table.table import (
-    UNKNOWN_SCHEMA,
     Table,
     has_known_schema,
     inspect,
     key_mistakes,
     relation_of,
+    with_unknown_schema,
 )
 
 SAMPLE_ROWS = 2_000
@@ -47,12 +48,12 @@ class BadProfile(CannotWatch):
 class UnfitSchema(BadProfile):
     """A library's schema is of an untested version, and the SQL of the library's `profile` fails on it."""
 
-    def __init__(self, profile: Profile, mistakes: Sequence[Mistake]) -> None:
+    def __init__(self, profile: Profile, mistakes: Sequence[Mistake], *, about_schema: str) -> None:
         super().__init__(profile, mistakes)
-        self.profile = profile
+        self.profile, self.about_schema = profile, about_schema
 
     def __str__(self) -> str:
-        cause = f"{UNKNOWN_SCHEMA}, and {self.profile.source} does not fit {self.profile.table}:"
+        cause = f"{self.about_schema}, and {self.profile.source} does not fit {self.profile.table}:"
         return "\n  ".join((cause, *map(str, self.mistakes)))
 
 
@@ -61,7 +62,7 @@ def check_profile(
 ) -> Table:
     """Inspect the table, or raise BadProfile with the mistakes `of_file` and all others. Raises psycopg.Error too.
 
-    The SET lists are checked only if `acts` is true. A missing privilege that only they need is not an error: the table
+    The writes are checked only if `acts` is true. A missing privilege that only they need is not an error: the table
     is then read-only until it is granted. A key of `[read]` may fail on some rows, and on all if its SQL is that of the
     `accepted` profile: scans then set those rows aside.
     """
@@ -85,7 +86,7 @@ def check_profile(
         *_of_writes(source, table),
     ]
     if mistakes and not (of_file or grants.to_read or has_known_schema(source, table)):
-        raise UnfitSchema(profile, mistakes)
+        raise UnfitSchema(profile, mistakes, about_schema=with_unknown_schema(source, table).unknown_schema)
     mistakes += _of_zones(table)
     if mistakes or grants.to_read:
         raise BadProfile(profile, mistakes, grants.to_read | grants.to_write)
@@ -153,21 +154,27 @@ def _of_writes(source: Reads, table: Table) -> Iterator[Mistake]:
     profile = table.profile
     kept = (profile.read.get(name, "") for name in ("tenant_id", "operation_id", "payload", "payload_hash"))
     fixed = {*profile.key, *(sql_text.name_of(sql_text.without_alias(sql)) for sql in kept)}
-    for name, sql in profile.write.items():
-        for column, value in sql_text.assignments(sql).items():
+    for name, write in profile.write.items():
+        for column, value in (one for text in set_lists_of(write) for one in sql_text.assignments(text).items()):
             known = table.relation.columns.get(column)
             if column in fixed:
                 yield Mistake(f"write.{name}", f"sets {column}, but no action may change the key or the payload")
             elif known and known.is_not_null and value.upper() == "(NULL)":
                 yield Mistake(f"write.{name}", f"sets {column} to NULL, which that column does not take")
-        try:
-            # The server checks privileges last, so EXPLAIN finds other mistakes even without them.
-            if not table.is_view:
+        tried = [("", f"UPDATE {table.name} t SET {write}")] if isinstance(write, str) else []
+        for number, one in enumerate(statements_of(write), start=1):
+            tried += [(f"statement {number}: ", one.texts(table=table.name, key="true")[1])]
+            tried += [(f"`when` of statement {number}: ", f"SELECT FROM {table.name} t WHERE ({one.when})")] * bool(
+                one.when
+            )
+        for place, sql in () if table.is_view else tried:
+            try:
+                # The server checks privileges last, so EXPLAIN finds other mistakes even without them.
                 with contextlib.suppress(psycopg.errors.InsufficientPrivilege, *_SLOW):
-                    source.read(f"EXPLAIN UPDATE {table.name} t SET {sql}", (), table.settings)
-        except psycopg.Error as error:
-            if not table.relation.is_standby:
-                yield Mistake(f"write.{name}", _cause(error))
+                    source.read(f"EXPLAIN {sql}", (), table.settings)
+            except psycopg.Error as error:
+                if not table.relation.is_standby:
+                    yield Mistake(f"write.{name}", place + _cause(error))
 
 
 def _of_zones(table: Table) -> Iterator[Mistake]:
@@ -176,8 +183,11 @@ def _of_zones(table: Table) -> Iterator[Mistake]:
     The server's own zone is no guide, because a worker's driver may set another one.
     """
     profile = table.profile
-    used = {f"read.{name}": sql for name, sql in profile.read.items()}
-    for key, sql in (used | {f"write.{name}": sql for name, sql in profile.write.items()}).items():
+    used = [(f"read.{name}", sql) for name, sql in profile.read.items()]
+    for name, write in profile.write.items():
+        texts = [write] if isinstance(write, str) else [text for one in write for text in (one.when, one.sql)]
+        used += [(f"write.{name}", text) for text in texts]
+    for key, sql in used:
         columns = table.without_zone(re.sub(r'(?i)(\w+|"[^"\']+") (IS (NOT )?NULL|= \(NULL\))', "", sql))
         if columns and not profile.time_zone and not {"zone", "timezone"} & sql_text.names_in(sql):
             yield Mistake(

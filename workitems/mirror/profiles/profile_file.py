@@ -1,17 +1,29 @@
 """Reads a profile from a TOML file, or from the package."""
 
-from collections.abc import Collection, Iterator, Mapping
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from fencewatch.workitems.mirror.table import sql_text
 from fencewatch.workitems.mirror.table.connection import CannotWatch
-from fencewatch.workitems.mirror.table.profile import LATE_WRITES, READ, RUN_NOW, WRITE, Library, Mistake, Profile
+from fencewatch.workitems.mirror.table.profile import (
+    LATE_WRITES,
+    READ,
+    RUN_NOW,
+    WHY_NOT,
+    WRITE,
+    Library,
+    Mistake,
+    Profile,
+)
+from fencewatch.workitems.mirror.table.statements import MOST_STATEMENTS, Statement, Write
 from fencewatch.workitems.text import toml
 from fencewatch.workitems.text.files import BadText, read_path
 from fencewatch.workitems.text.spelling import suggest
 
 LIMIT_BYTES = 64 * 1024
+REMOVING = ("requeue", "succeed")  # the writes that may remove a row. A parked one must stay, to be run again
 _BUILT_IN = Path(__file__).with_name("libraries")
 _TOP = ("extends", "table", "key", "late_writes", "read", "write")
 _SECTIONS: Mapping[str, Collection[str]] = {"read": READ, "write": (*WRITE, RUN_NOW)}
@@ -45,13 +57,15 @@ def read_profile(source: str) -> tuple[Profile, list[Mistake]]:
     Raises CannotWatch if the file cannot be read or is not TOML.
     """
     values, mistakes = _parse(source), []
-    library = None
+    library, about = None, {}
     if source in built_in_names():
-        library = _library(source, values.pop("library"), gives_late_writes=True)
+        library = _library(source, about := values.pop("library"), gives_late_writes=True)
     elif values.get("extends") in built_in_names():
         base = _parse(values["extends"])
-        library = _library(values["extends"], base.pop("library"), gives_late_writes="late_writes" not in values)
-        values = _over(values, base)
+        library = _library(
+            values["extends"], about := base.pop("library"), gives_late_writes="late_writes" not in values
+        )
+        values = _over(values, _inherited(base, about.get("former_why_not", {}), by=values))
     elif "extends" in values:
         mistakes.append(Mistake("extends", f"must name a built-in profile: {', '.join(built_in_names())}"))
     mistakes += _unknown_keys(values, _TOP, prefix="")
@@ -65,13 +79,22 @@ def read_profile(source: str) -> tuple[Profile, list[Mistake]]:
     if late_writes not in LATE_WRITES:
         late_writes = LATE_WRITES[0]
         mistakes.append(Mistake("late_writes", f"""must be one of {", ".join(f'"{one}"' for one in LATE_WRITES)}"""))
-    read, write = (_section(name, values.get(name, {}), mistakes) for name in _SECTIONS)
+    read = _section("read", values.get("read", {}), _expression, mistakes)
+    write = _section("write", values.get("write", {}), _write, mistakes)
     for name, meaning in _REQUIRED.items():
         if name not in read and f"read.{name}" not in dict(mistakes):
             mistakes.append(Mistake(f"read.{name}", f"is missing. {meaning}"))
     key = tuple(map(str, key))
     profile = Profile(
-        table=table, key=key, read=read, write=write, late_writes=late_writes, source=source, library=library
+        table=table,
+        key=key,
+        read=read,
+        write=write,
+        late_writes=late_writes,
+        time_zone=about.get("time_zone", ""),
+        source=source,
+        library=library,
+        allows_untested_worker=bool(library and not library.is_worker_tested and source != library.name),
     )
     return profile, mistakes
 
@@ -84,6 +107,10 @@ def _library(name: str, section: Mapping[str, Any], *, gives_late_writes: bool) 
         notes=[sql_text.expression(note) for note in section["notes"]],
         has_lease=section.get("has_lease", True),
         gives_late_writes=gives_late_writes,
+        version=sql_text.expression(section["version"]) if "version" in section else "",
+        known_versions=section.get("known_versions", ""),
+        is_worker_tested=section.get("is_worker_tested", True),
+        unseen=section.get("unseen", ""),
     )
 
 
@@ -96,6 +123,21 @@ def _parse(source: str) -> dict[str, Any]:
     except toml.BadToml as error:
         where = f"{source}, line {error.line}" if error.line else source
         raise CannotWatch(f"{where}: this is not valid TOML. {error}") from None
+
+
+def _inherited(base: Mapping[str, Any], former: Mapping[str, str], *, by: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a built-in profile as the file with the values `by` inherits it.
+
+    Some writes have statements on other rows in place of a `former` refusal. A file with its own version of such a write,
+    or of its `why_not_…`, may rely on that refusal or lift it. So it inherits the refusal, and not those statements.
+    """
+    read, write = dict(base["read"]), dict(base.get("write", {}))
+    own = {key for name in _SECTIONS if isinstance(by.get(name), dict) for key in by[name]}
+    for name, refusal in former.items():
+        if own & {name, WHY_NOT[name]}:
+            (write[name],) = (one.set_list for one in map(_statement, write[name]) if one.is_of_own_row)
+            read[WHY_NOT[name]] = f"coalesce(({refusal}\n), ({read.get(WHY_NOT[name], 'NULL')}\n))"
+    return {**base, "read": read, "write": write}
 
 
 def _over(values: Mapping[str, Any], base: Mapping[str, Any]) -> dict[str, Any]:
@@ -112,7 +154,9 @@ def _over(values: Mapping[str, Any], base: Mapping[str, Any]) -> dict[str, Any]:
     return merged
 
 
-def _section(name: str, values: Any, mistakes: list[Mistake]) -> dict[str, str]:
+def _section[Value](
+    name: str, values: Any, parse: Callable[[str, Any], Value], mistakes: list[Mistake]
+) -> dict[str, Value]:
     if not isinstance(values, dict):
         mistakes.append(Mistake(name, f"must be a section, which begins with [{name}]"))
         return {}
@@ -120,12 +164,41 @@ def _section(name: str, values: Any, mistakes: list[Mistake]) -> dict[str, str]:
     found = {}
     for key in (key for key in values if key in _SECTIONS[name]):
         try:
-            if not isinstance(values[key], str):
-                raise sql_text.BadSql("must be SQL in quotes")
-            found[key] = (sql_text.expression if name == "read" else sql_text.set_list)(values[key])
+            found[key] = parse(key, values[key])
         except sql_text.BadSql as error:
             mistakes.append(Mistake(f"{name}.{key}", str(error)))
     return found
+
+
+def _expression(_key: str, value: Any) -> str:
+    if not isinstance(value, str):
+        raise sql_text.BadSql("must be SQL in quotes")
+    return sql_text.expression(value)
+
+
+def _write(key: str, value: Any) -> Write:
+    if isinstance(value, str):
+        if re.match(r"(?i)\s*(INSERT\s+INTO|DELETE\s+FROM|UPDATE\s+\S+\s+SET)\s", value):
+            raise sql_text.BadSql('is a statement, so it must be in a list, as in ["DELETE FROM t"]')
+        return sql_text.set_list(value)
+    if not (isinstance(value, list) and 0 < len(value) <= MOST_STATEMENTS):
+        raise sql_text.BadSql(f"must be SQL in quotes, or a list of 1 to {MOST_STATEMENTS} statements")
+    statements = []
+    for number, one in enumerate(value, start=1):
+        try:
+            statements.append(statement := _statement(one))
+            if statement.removes_row and (number < len(value) or key not in REMOVING):
+                raise sql_text.BadSql(f"removes the row, which only the last one of {' or '.join(REMOVING)} may do")
+        except sql_text.BadSql as error:
+            raise sql_text.BadSql(f"statement {number} {error}") from None
+    return tuple(statements)
+
+
+def _statement(value: Any) -> Statement:
+    parts = value if isinstance(value, dict) else {"sql": value}
+    if parts.keys() - {"when"} != {"sql"} or not all(isinstance(one, str) for one in parts.values()):
+        raise sql_text.BadSql('must be SQL in quotes, or { when = "…", sql = "…" }')
+    return Statement.parse(**parts)
 
 
 def _unknown_keys(values: Mapping[str, Any], known: Collection[str], *, prefix: str) -> Iterator[Mistake]:

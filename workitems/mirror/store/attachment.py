@@ -10,6 +10,7 @@ from fencewatch.workitems.conf import options
 from fencewatch.workitems.db.statements import fetch_value
 from fencewatch.workitems.mirror.table.connection import CannotWatch
 from fencewatch.workitems.mirror.table.profile import Description, Profile, from_stored
+from fencewatch.workitems.mirror.table.statements import text_of
 from fencewatch.workitems.mirror.table.table import Table
 
 _TEMPORARY = "`fencewatch watch` only reads"
@@ -131,5 +132,6 @@ def _audited(described: Description) -> dict[str, Any]:
     about = {"profile": described.fingerprint, "key": ", ".join(described.key), "late_writes": described.late_writes}
     about |= {"time_zone": described.time_zone} if described.time_zone else {}
     about |= {"unknown_schema": "allowed"} if described.allows_unknown_schema else {}
-    sections = {"read": described.read, "write": described.write}
+    about |= {"untested_worker": "allowed"} if described.allows_untested_worker else {}
+    sections = {"read": described.read, "write": {name: text_of(write) for name, write in described.write.items()}}
     return about | {f"{name}.{key}": sql for name, section in sections.items() for key, sql in section.items()}

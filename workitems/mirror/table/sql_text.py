@@ -1,7 +1,7 @@
-"""Checks that a value of a profile is one SQL expression or SET list, so that it cannot alter the query around it."""
+"""Checks that a value of a profile is one expression, SET list or statement, so that it cannot alter the SQL around it."""
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Collection, Iterator
 
 from psycopg import sql
 
@@ -60,6 +60,36 @@ def set_list(text: str) -> str:
         f"{sql.Identifier(column).as_string()} = {value if value.upper() == 'DEFAULT' else f'({value})'}"
         for column, value in assignments(text).items()
     )
+
+
+def one_line(text: str) -> str:
+    """Return a statement on one line, without its comments. Raises BadSql."""
+    return ", ".join("".join(pieces).strip() for pieces in _between_commas(text))
+
+
+def clauses(text: str, keywords: Collection[str]) -> tuple[str, list[tuple[str, str]]]:
+    """Split SQL at these keywords, where they are outside brackets. Return the start, and each with its text."""
+    found: list[tuple[str, list[str]]] = [("", [])]
+    depth, last = 0, ""
+    for piece in _pieces(text):
+        depth += (piece in ("(", "[")) - (piece in (")", "]"))
+        if not depth and piece.lower() in keywords and last not in ("distinct", "."):  # as in IS DISTINCT FROM
+            found.append((piece.lower(), []))
+        else:
+            found[-1][1].append(piece)
+        last = last if piece == " " else piece.lower()
+    (_, start), *others = [(keyword, "".join(pieces).strip()) for keyword, pieces in found]
+    return start, others
+
+
+def with_columns(text: str, replace: Callable[[str], str]) -> str:
+    """Return SQL with `replace(column)` in place of each `t.column`."""
+    pieces = list(_pieces(text))
+    for at in reversed(range(len(pieces) - 2)):
+        is_qualified = at > 0 and pieces[at - 1] == "."
+        if name_of(pieces[at]) == "t" and pieces[at + 1] == "." and name_of(pieces[at + 2]) and not is_qualified:
+            pieces[at : at + 3] = [replace(pieces[at + 2]), "", ""]
+    return "".join(pieces)
 
 
 def name_of(piece: str) -> str:

@@ -1,9 +1,10 @@
 """The team's table under its profile, and the SQL that reads its rows under Fencewatch's names."""
 
+import contextlib
 import re
 import shlex
-from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 
 import psycopg
@@ -11,13 +12,16 @@ import psycopg
 from fencewatch.workitems.mirror.table import sql_text
 from fencewatch.workitems.mirror.table.catalog import WITH_ZONE, WITHOUT_ZONE, Column, Relation, find
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads
+from fencewatch.workitems.mirror.table.grants import Lack, lacks_of
 from fencewatch.workitems.mirror.table.mapping import Mapped
 from fencewatch.workitems.mirror.table.names import COLUMNS, NUMBER, TIME, Names
 from fencewatch.workitems.mirror.table.profile import READ, ROW_STATES, WHY_NOT, Description, Mistake, Profile
+from fencewatch.workitems.mirror.table.statements import Statement, set_lists_of, statements_of
 
 ONLY_TENANT = "main"  # the tenant id used for a table without tenants
 NO_TENANT = "(no tenant)"  # and for a row whose profile gives it none
 UNKNOWN_SCHEMA = "the queue has a schema that its profile was not tested with"
+UNTESTED_WORKER = "the profile's writes were tested with the queue's statements, but not with its own workers"
 # A profile's `updated_at` may call now(), to count a due time once it has passed. Evaluate it at two fixed times, so
 # that only a write changes it.
 STILL_CLOCKS = {"updated_early": "to_timestamp(0)", "updated_late": "to_timestamp(2147483647)"}
@@ -37,6 +41,8 @@ class Table:
     profile: Profile
     mapped: Mapped | None = None
     is_known: bool = True  # False if a library's schema is none that its profile was tested with
+    schema_version: str = ""  # of such a schema, if it tells
+    lacks: Mapping[Statement, Lack] = field(default_factory=dict)  # the writes' statements that the role may not run
 
     @property
     def name(self) -> str:
@@ -72,11 +78,24 @@ class Table:
 
     @property
     def written(self) -> list[Column]:
-        """The columns that an action may set."""
+        """The columns that an action may set. If it sets none, one that the role must be able to update to lock a row."""
         if self.mapped:
             return list(self.mapped.written.values())
-        names = {name for text in self.profile.write.values() for name in sql_text.assignments(text)}
-        return [column for column in self.relation.columns.values() if column.name in names]
+        set_lists = (text for write in self.profile.write.values() for text in set_lists_of(write))
+        names, columns = (
+            {name for text in set_lists for name in sql_text.assignments(text)},
+            self.relation.columns.values(),
+        )
+        if self.profile.write and not names:
+            return sorted((one for one in columns if not one.is_generated), key=lambda one: one.may_update)[-1:]
+        return [column for column in columns if column.name in names]
+
+    @property
+    def unknown_schema(self) -> str:
+        """The sentence about a library's schema that is not known, with its version and the known ones."""
+        known = self.profile.library.known_versions if self.profile.library else ""
+        parts = (self.schema_version and f"it has {self.schema_version}", known and f"the profile knows {known}")
+        return ": ".join(filter(None, (UNKNOWN_SCHEMA, ", and ".join(filter(None, parts)))))
 
     @property
     def read_only(self) -> str:
@@ -85,9 +104,11 @@ class Table:
             return f"{self.name} is no table. To act, attach the table under it"
         if self.mapped and self.mapped.harm:
             return self.mapped.harm
+        consent = f"To act all the same, restart `fencewatch attach` with --profile {shlex.quote(self.profile.source)}"
         if not self.is_known and not self.profile.allows_unknown_schema:
-            option = f"--profile {shlex.quote(self.profile.source)}"
-            return f"{UNKNOWN_SCHEMA}. To act all the same, restart `fencewatch attach` with {option}"
+            return f"{self.unknown_schema}. {consent}"
+        if (library := self.profile.library) and not (library.is_worker_tested or self.profile.allows_untested_worker):
+            return f"{UNTESTED_WORKER}. {consent}"
         if self.relation.is_standby:
             return "--url names a replica. To act, name the primary"
         if lacking := [column.quoted for column in self.written if not column.may_update]:
@@ -164,7 +185,7 @@ class Table:
         """
         read, state = self.profile.read, self._text("state")
         column = _STATE_COLUMN.match(read["state"])
-        reasons = (f"'{name}', nullif(left({self._text(key)}, 300), '')" for name, key in WHY_NOT.items())
+        reasons = (f"'{name}', {self._why_not(name)}" for name in dict.fromkeys((*WHY_NOT, *self.profile.write)))
         values = {name: self._value(name) for name in (*COLUMNS, "due_at", "failing_since")} | {
             "state": self.state,
             "own_state": f"{column[1]}::text" if column else state,
@@ -201,6 +222,19 @@ class Table:
             return None
         return replace(self, profile=replace(self.profile, read={**read, **later})).values
 
+    def _why_not(self, name: str) -> str:
+        """Return the SQL for the reason against a write: the profile's own, or else a statement that the role may not run."""
+        reasons = [f"nullif(left({self._text(WHY_NOT.get(name, ''))}, 300), '')"]
+        statements = () if self.read_only else statements_of(self.profile.write.get(name, ""))
+        if lacks := {one: self.lacks[one] for one in statements if one in self.lacks}:
+            grants = " ".join(dict.fromkeys(grant for lack in lacks.values() for grant in lack.grants))
+            applies = " OR ".join(
+                f"({one.when if one.when and lack.can_test_when else 'true'})" for one, lack in lacks.items()
+            )
+            reason = sql_text.literal(f"The role {self.relation.role} lacks privileges for this. It needs: {grants}")
+            reasons.append(f"CASE WHEN {applies} THEN {reason} END")
+        return f"coalesce({', '.join(reasons)})"
+
     def _version(self, values: dict[str, str]) -> str:
         """Return the SQL for a hash that changes with each write to the row, and with the profile.
 
@@ -218,6 +252,8 @@ class Table:
         )
         written = hashed("updated_at", "outcome_code", "max_attempts", "job_type") if self.is_view else "t.xmin::text"
         always = ", ".join(values[name] for name in ("key", "tenant_id", "fence", "attempts", "payload_hash"))
+        if self.profile.keeps_state_elsewhere:  # so xmin does not show another run
+            always += f", {values['claim']}"
         seed = int(replace(self.profile, table=self.name).fingerprint[:15], 16)
         return f"hash_record_extended(ROW({always}, {written}, {by_state}), {seed})"
 
@@ -257,7 +293,17 @@ def inspect(source: Reads, described: Description) -> Table:
                 f"the role {relation.role} may not use the type of {column.name}. It needs:"
                 f" GRANT USAGE ON SCHEMA {column.hidden_schema} TO {relation.role};"
             )
-    return replace(table, is_known=has_known_schema(source, table))
+    table = replace(table, lacks=lacks_of(source, relation, table.profile.statements, table.settings))
+    return table if has_known_schema(source, table) else with_unknown_schema(source, table)
+
+
+def with_unknown_schema(source: Reads, table: Table) -> Table:
+    """Return a library's table whose schema is not known, with the version that it tells. Raises psycopg.Error."""
+    version = None
+    if (library := table.profile.library) and library.version:
+        with contextlib.suppress(psycopg.ProgrammingError, psycopg.DataError):
+            ((version,),) = source.read(f"SELECT left(({library.version})::text, 100)", (), table.settings)
+    return replace(table, is_known=False, schema_version=" ".join((version or "").split()))
 
 
 def has_known_schema(source: Reads, table: Table) -> bool:

@@ -1,4 +1,4 @@
-"""Chooses the SET lists that repeat an item's change in its row, and checks what they have made of the row."""
+"""Chooses the writes that repeat an item's change in its row, and checks what they have made of the row."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -7,6 +7,7 @@ from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.mirror.table.mapping import LIST_FOR, RAISE_FENCE
 from fencewatch.workitems.mirror.table.profile import PARKED, RUN_NOW
 from fencewatch.workitems.mirror.table.rows import Row
+from fencewatch.workitems.mirror.table.statements import Write, text_of
 from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.states import State
 
@@ -22,8 +23,8 @@ class TableRefused(FencewatchError):
         self.because = because
 
 
-def lists_for(table: Table, row: Row, item: Mapping[str, Any]) -> dict[str, str]:
-    """Return the SET lists that make `row` follow its changed `item`, by name and in order. Raises TableRefused.
+def lists_for(table: Table, row: Row, item: Mapping[str, Any]) -> dict[str, Write]:
+    """Return the writes that make `row` follow its changed `item`, by name and in order. Raises TableRefused.
 
     A decision about a parked row needs none, unless the fence is the table's own.
     """
@@ -32,7 +33,7 @@ def lists_for(table: Table, row: Row, item: Mapping[str, Any]) -> dict[str, str]
         name = RAISE_FENCE if state == row.state else LIST_FOR[state]
         if name not in write:
             raise TableRefused(f"the table has no state for {state}. Name it by --state {state}=…")
-        return {name: ", ".join((write[name], *_copied(table, row, item).values()))}
+        return {name: ", ".join((text_of(write[name]), *_copied(table, row, item).values()))}
     if (row.state, state) == (State.CLAIMED, State.QUEUED) and table.profile.late_writes != "rejected":
         raise TableRefused('its job type has the target "same transaction", but the profile accepts late writes')
     if state == State.QUEUED == item["state_before"]:
@@ -75,6 +76,15 @@ def check(table: Table, name: str, before: Row, after: Row, item: Mapping[str, A
     if after.is_claimable != (name in ("requeue", RUN_NOW)):
         cause = f"after write.{name}, read.claimable is {str(after.is_claimable).lower()}"
         raise TableRefused(cause, because="still_claimable" if after.is_claimable else "not_claimable")
+
+
+def as_removed(name: str, before: Row) -> Row:
+    """Return what the mirror keeps of a row that the write `name` has removed. Its absence then raises no alarm."""
+    state = State.QUEUED if name == "requeue" else State.SUCCEEDED
+    nothing: dict[str, Any] = dict.fromkeys(
+        ("lease_expires_at", "outcome_code", "error", "error_excerpt", "failing_since")
+    )
+    return before._replace(state=state, is_claimable=False, why_not={}, version=~before.version, **nothing)
 
 
 def foreseen(row: Row, verb: str, inputs: Mapping[str, Any]) -> list[dict[str, Any]]:

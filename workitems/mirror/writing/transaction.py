@@ -3,7 +3,7 @@
 import threading
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from functools import lru_cache, partial
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 import psycopg
@@ -40,6 +40,25 @@ SELECT s.subxact_overflowed FROM pg_stat_get_backend_idset() b, pg_stat_get_back
 # the rows that the role may update.
 _UPDATABLE = "current_setting('fencewatch.updatable', true)"
 _NOTE_UPDATABLE = f"set_config('fencewatch.updatable', concat({_UPDATABLE}, ' ', fencewatch_n), true) IS NULL"
+
+
+type Query = tuple[str, Sequence[Any]]  # a statement and its parameters
+
+
+class Sent(NamedTuple):
+    """The replies to the statements of one row's write."""
+
+    replies: Sequence[Reply]
+    released: Reply  # it has the error of any of them
+
+    @property
+    def error(self) -> psycopg.Error | None:
+        """The error that has rolled them back, if any."""
+        try:
+            self.released.result()
+        except psycopg.Error as error:
+            return error
+        return None
 
 
 class Locks(NamedTuple):
@@ -147,27 +166,28 @@ class Transaction:
 
         return locks
 
-    def update(self, statements: Sequence[tuple[str, Sequence[Any]]]) -> Sequence[Callable[[], int]]:
-        """Queue UPDATEs, each in a subtransaction that its error rolls back. Each function gives one's number of rows."""
-        add, counts = self._pipeline.add, []
+    def update(self, writes: Sequence[Sequence[Query]]) -> list[Sent]:
+        """Queue the statements of several rows, each row's in a subtransaction that an error rolls back."""
+        add, sent = self._pipeline.add, []
         if not self._has_updates:
             add("SAVEPOINT updates")
             self._has_updates = True
         add("SAVEPOINT one")
-        for statement, values in statements:
+        for statements in writes:
             add("SET CONSTRAINTS ALL DEFERRED", may_fail=True)
-            self._limit_next(has_deadline=self._has_deadline)
-            updated = add(statement, values, may_fail=True)
+            replies = []
+            for statement, values in statements:
+                self._limit_next(has_deadline=self._has_deadline)
+                replies.append(add(statement, values, may_fail=True))
             self._limit_next(has_deadline=self._has_deadline)
             add("SET CONSTRAINTS ALL IMMEDIATE", may_fail=True)  # so that the commit has nothing left to refuse
             add(_usual_limits(), may_fail=True)  # also for the commit, which may have to queue for a NOTIFY
-            released = add("RELEASE one", may_fail=True)
+            sent.append(Sent(replies, add("RELEASE one", may_fail=True)))
             add("SAVEPOINT one")
             self._pipeline.sync()
             add("ROLLBACK TO one")  # after an error, this undoes the row. Otherwise the savepoint is new and empty
-            counts.append(partial(_rows_changed, updated, released))
         add("RELEASE one")
-        return counts
+        return sent
 
     def _limit_next(self, *, has_deadline: bool) -> None:
         """Queue the limits of the next statement. If its deadline has passed, it fails as if it were cancelled."""
@@ -219,11 +239,6 @@ class Transaction:
     def close(self) -> None:
         """End the connection."""
         self._connection.close()
-
-
-def _rows_changed(updated: Reply, released: Reply) -> int:
-    released.result()  # it has the error of any statement for this row
-    return updated.result().command_tuples or 0
 
 
 def _usual_limits() -> str:

@@ -8,12 +8,13 @@ import psycopg
 from fencewatch.workitems.errors import FencewatchError
 from fencewatch.workitems.mirror.table.profile import WHY_NOT
 from fencewatch.workitems.mirror.table.rows import Key, Row, by_keys
+from fencewatch.workitems.mirror.table.statements import Write
 from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.mirror.writing import changes
 from fencewatch.workitems.mirror.writing.changes import TableRefused
+from fencewatch.workitems.mirror.writing.row_write import RowWrite
 from fencewatch.workitems.mirror.writing.transaction import Transaction
 from fencewatch.workitems.mirror.writing.twins import ask_twins
-from fencewatch.workitems.states import State
 
 MOST_UPDATES = 60  # each is a subtransaction, and more than 64 would slow down every query on the team's server
 
@@ -61,14 +62,14 @@ def update_rows(theirs: Transaction, table: Table, wanted: Mapping[int, Change])
 
 
 class _Attempt:
-    """One run of the SET lists of some rows. All first lists share a round trip, and so do all second lists."""
+    """One run of the writes of some rows. All first writes share their round trips, and so do all second ones."""
 
     def __init__(self, theirs: Transaction, table: Table, wanted: Mapping[int, Change]) -> None:
         self._theirs, self._table, self._wanted = theirs, table, wanted
         self.rows = {one: change.row for one, change in wanted.items()}  # those without an error
         self.errors: dict[int, Exception] = {}
         self._touched: set[int] = set()  # an UPDATE of their rows has run to its end
-        self._lists: dict[int, dict[str, str]] = {}
+        self._lists: dict[int, dict[str, Write]] = {}
         for one, change in wanted.items():
             try:
                 self._lists[one] = changes.lists_for(table, change.row, change.item)
@@ -95,68 +96,53 @@ class _Attempt:
 
     def _run_lists(self, names: Mapping[int, str], *, is_first: bool) -> None:
         theirs, table = self._theirs, self._table
-        barred = {one: self._barred(one) if is_first else [] for one in names}
-        counts = theirs.update([self._update(one, name, barred[one]) for one, name in names.items()])
-        keys = [self.rows[one].key_in(table) for one in names]
-        read, read_later = theirs.ask_rows(table, keys), self._ask_a_moment_later(keys)
+        writes = self._writes(names, is_first=is_first)
         # Another row with this operation id may have run the operation, or may still, unless it has failed for good.
-        # The search follows the updates, so that it also finds two rows that this group has both requeued.
-        requeued = [self.rows[one] for one, name in names.items() if name == "requeue"]
-        read_twins = ask_twins(theirs, table, requeued, counts_failed=False)
+        # The search follows the updates, so that it also finds two rows that this group has both requeued. But it starts
+        # from the row, so it comes before the row's removal.
+        requeued = [write for write in writes.values() if write.name == "requeue"]
+        read_early = ask_twins(theirs, table, [one.row for one in requeued if one.removes_row], counts_failed=False)
+        sent = theirs.update([write.queries() for write in writes.values()])
+        keys = [write.row.key_in(table) for write in writes.values()]
+        read, read_later = theirs.ask_rows(table, keys), self._ask_a_moment_later(keys)
+        read_twins = ask_twins(theirs, table, [one.row for one in requeued if not one.removes_row], counts_failed=False)
         has_overflowed = theirs.ask_overflow()
-        if theirs.is_group and (in_time := _updates_in_time(counts)) < len(counts):
-            raise GroupTooLarge("its updates take too long", fits=in_time // 2)
+        late = [n for n, one in enumerate(sent) if isinstance(one.error, psycopg.errors.QueryCanceled)]
+        if theirs.is_group and late:
+            raise GroupTooLarge("its updates take too long", fits=late[0] // 2)
         if has_overflowed():
             raise GroupTooLarge("the table's triggers add subtransactions", fits=len(names) // 2, is_lasting=True)
-        twins = read_twins()
-        found, later = {row.key_in(table): row for row in read() if not row.is_shared}, read_later()
-        for (one, name), count in zip(names.items(), counts, strict=True):
-            before = self.rows[one]
+        twins = read_early() | read_twins()
+        found, later = {row.key_in(table): row for row in read()}, read_later()
+        for (one, write), key, replies in zip(writes.items(), keys, sent, strict=True):
+            if not replies.error:  # also with no row changed, because a trigger may have written something
+                self._touched.add(one)
             try:
-                changed = count()
-                self._touched.add(one)  # also with no row changed, because a trigger may have written something
-                if tuple(before.key) in twins:
+                if tuple(write.row.key) in twins and not replies.error:
                     raise TableRefused("another row has its operation id", because="identity_shared")
-                after = self._changed_row(before, found.get(before.key_in(table)), changed=changed, barred=barred[one])
-                as_claimed = after._replace(**later.get(before.key_in(table), {}))
-                changes.check(table, name, before, as_claimed, self._wanted[one].item)
-                self.rows[one] = after
+                write.require_done(replies, found.get(key))
+                self.rows[one] = self._checked(one, write, found.get(key), later.get(key, {}))
             except (psycopg.Error, TableRefused) as error:
                 self._fail(one, error)
 
-    def _barred(self, one: int) -> list[str]:
-        """Return the names of an item's lists against which the profile can give a reason."""
-        return [name for name in self._lists[one] if WHY_NOT.get(name) in self._table.profile.read]
+    def _writes(self, names: Mapping[int, str], *, is_first: bool) -> dict[int, RowWrite]:
+        """Return each item's write of this name, with the statements that its row needs."""
+        table, writes = self._table, {}
+        for one, name in names.items():
+            barred = [other for other in self._lists[one] if is_first and WHY_NOT.get(other) in table.profile.read]
+            writes[one] = RowWrite(table, name, self._lists[one][name], row=self.rows[one], barred=barred)
+        asked = {one: self._theirs.ask(*write.question) for one, write in writes.items() if write.question}
+        for one, reply in asked.items():
+            writes[one].choose(reply.rows())
+        return writes
 
-    def _update(self, one: int, name: str, barred: Sequence[str]) -> tuple[str, list[Any]]:
-        """Return an UPDATE that applies if the row is as it was read, and no reason has arisen against `barred`.
-
-        The row's lock does not ensure that, because a profile may also read other rows and tables.
-        """
-        table, row = self._table, self.rows[one]
-        seen = self._seen(row)
-        conditions = [f"t.{column.quoted} = ${n}::text::{column.type}" for n, column in enumerate(table.key, start=1)]
-        conditions += [
-            f"{table.values[field]} IS NOT DISTINCT FROM ${n}" for n, field in enumerate(seen, len(row.key) + 1)
-        ]
-        conditions += [f"NOT {table.values['why_not']} ? '{list_name}'" for list_name in barred]
-        statement = f"UPDATE {table.name} t SET {self._lists[one][name]} WHERE {' AND '.join(conditions)}"
-        return statement, [*row.key, *seen.values()]
-
-    def _seen(self, row: Row) -> dict[str, Any]:
-        fields = ["state", "fence", "attempts", "payload_hash", "payload"]
-        fields.append("claim" if row.state == State.CLAIMED and self._table.profile.tells_claims else "version")
-        return {field: getattr(row, field) for field in fields}
-
-    def _changed_row(self, before: Row, after: Row | None, *, changed: int, barred: Sequence[str]) -> Row:
-        """Return the row that an UPDATE has changed, or raise TableRefused with the reason why it has not."""
-        if after and not changed:
-            if any(getattr(after, field) != value for field, value in self._seen(before).items()):
-                raise TableRefused("the row's claim has changed", because="changed_meanwhile")
-            if after.why_not.keys() & barred:
-                raise TableRefused("the profile now gives a reason against it", because="unsafe_for_row")
-        if changed != 1 or not after:
+    def _checked(self, one: int, write: RowWrite, after: Row | None, later: Mapping[str, Any]) -> Row:
+        """Return the row as a write has left it, or raise TableRefused with the condition that fails."""
+        if write.removes_row and not after:
+            return changes.as_removed(write.name, write.row)
+        if write.removes_row or not after or after.is_shared:
             raise TableRefused(changes.UNDONE)
+        changes.check(self._table, write.name, write.row, after._replace(**later), self._wanted[one].item)
         return after
 
     def _ask_a_moment_later(self, keys: Sequence[Key]) -> Callable[[], dict[Key, dict[str, Any]]]:
@@ -172,15 +158,3 @@ class _Attempt:
     def _fail(self, one: int, error: Exception) -> None:
         self.errors[one] = error
         del self.rows[one]
-
-
-def _updates_in_time(counts: Sequence[Callable[[], int]]) -> int:
-    """Return the number of UPDATEs before the first that was cancelled."""
-    for position, count in enumerate(counts):
-        try:
-            count()
-        except psycopg.errors.QueryCanceled:
-            return position
-        except psycopg.Error:
-            continue
-    return len(counts)

@@ -147,7 +147,7 @@ def _doubt_waiting(evidence: Evidence) -> None:
 
 
 def _mistakes(source: Reads, profile: Profile) -> list[str]:
-    write = {name: sql_text.set_list(sql) for name, sql in profile.write.items()}
+    write = {name: sql_text.set_list(str(sql)) for name, sql in profile.write.items()}
     try:
         check_profile(source, replace(profile, write=write), acts=True)
     except BadProfile as error:

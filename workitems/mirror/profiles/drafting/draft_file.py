@@ -41,7 +41,7 @@ def as_toml(draft: Draft) -> str:
         lines.append("")
     lines.append("[write]  # SET lists. Answer the questions above a line before you remove its #")
     for name, question in QUESTIONS.items():
-        proposed = f"{name} = {_string(profile.write[name])}" if name in profile.write else f"No {name} was found."
+        proposed = f"{name} = {_string(str(profile.write[name]))}" if name in profile.write else f"No {name} was found."
         lines += [_comment(question), f"# {proposed}", ""]
     return "\n".join(lines)
 
