@@ -28,10 +28,10 @@ def refusal(team: Team, *words: str, **more: Any) -> str:
     return str(refused.value)
 
 
-def grant_as_printed(team: Team, schema: str) -> str:
+def grant_as_printed(team: Team, schema: str, *words: str) -> str:
     """Revoke the role's privileges in `schema`, then run and return the statements that a refused start prints."""
     team.run(f"REVOKE ALL ON ALL TABLES IN SCHEMA {schema} FROM {team.role}")
     team.run(f"REVOKE ALL ON SCHEMA {schema} FROM {team.role}")
-    team.run(printed := refusal(team).partition("\n")[2])
-    assert not re.search("GRANT|POLICY|read-only|Warning", " ".join(start(team).notes))
+    team.run(printed := refusal(team, *words).partition("\n")[2])
+    assert not re.search("GRANT|POLICY|read-only|Warning", " ".join(start(team, *words).notes))
     return printed

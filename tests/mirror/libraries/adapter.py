@@ -123,6 +123,10 @@ class Adapter(ABC):
     versions: Sequence[str]  # that run the contract: the first on every commit, and the others as long tests
     next_schema: str  # SQL after which the schema is none that the profile knows
     shop: str  # SQL for the payload's key `shop`
+    id_column = "id"  # which holds a job's operation id
+    keeps_successes = True  # False if a job that succeeds leaves no row
+    options: Sequence[str] = ()  # of a start that acts, beside the URL
+    is_brief = True  # only the contract's main cells run on every commit
     limits: Sequence[Limit] = ()
     lacks: Mapping[str, str] = {}  # the states and traits of the contract that it does not have, each with the reason
     unique: Mapping[str, Any] = {}  # the options of `enqueue` that give a job a unique key, unless it `lacks` that
@@ -245,7 +249,13 @@ class Adapter(ABC):
 
     def of(self, job: str, sql: str) -> Any:
         """Evaluate `sql` on the job's row. Return None if the row is deleted."""
-        return self.team.run(f"SELECT (SELECT {sql} FROM {self.table} t WHERE id = '{job}')").fetchone()[0]
+        return self.team.run(f"SELECT (SELECT {sql} FROM {self.table} t WHERE {self.id_column} = '{job}')").fetchone()[
+            0
+        ]
+
+    def version_of(self, job: str) -> object:
+        """Return something that changes with each write to the job."""
+        return self.of(job, "xmin")
 
     def row(self, attached: Attached, job: str, *, searches: bool = False) -> Row:
         key = tuple(self.of(job, f"{column}::text") for column in attached.table.profile.key)
@@ -258,7 +268,7 @@ class Adapter(ABC):
     def let_pass(self, interval: str, *jobs: str) -> None:
         """Move the timestamps of these jobs back by `interval`, or without any, those of all the library's tables."""
         ((own,),) = self.team.run(f"SELECT '{self.table}'::regclass::text")
-        where = f"WHERE id::text = ANY ('{{{','.join(jobs)}}}')" if jobs else ""
+        where = f"WHERE {self.id_column}::text = ANY ('{{{','.join(jobs)}}}')" if jobs else ""
         with self.team.superuser.transaction():
             self.team.run("SET LOCAL session_replication_role = replica")  # time passes without triggers
             for table, names in self.team.superuser.execute(_TIMES, [self.schema]).fetchall():

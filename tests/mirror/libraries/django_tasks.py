@@ -7,6 +7,7 @@ class DjangoTasks(Adapter):
     name, table, versions = "django-tasks-db", "public.django_tasks_database_dbtaskresult", ("0.13",)
     next_schema = "INSERT INTO django_migrations VALUES (DEFAULT, 'django_tasks_database', '0022_next', now())"
     shop = "args_kwargs #>> '{kwargs,shop}'"
+    is_brief = False
     lacks = {
         "retrying": "the library never retries a task",
         "holding back": "a worker takes each task that is due",

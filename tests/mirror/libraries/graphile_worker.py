@@ -9,15 +9,9 @@ class GraphileWorker(Adapter):
     name, table, versions = "graphile-worker", "graphile_worker._private_jobs", ("18", "17", "16")
     next_schema = "INSERT INTO graphile_worker.migrations (id) VALUES (999)"
     shop = "payload->>'shop'"
+    is_brief = False
+    keeps_successes = False
     limits = (
-        Limit(
-            write="park",
-            what="take a job in a named queue",
-            because="that queue would stay locked",
-            page_says="also holds a named queue",
-            state="killed",
-            options={"queueName": "ledger"},
-        ),
         Limit(
             write="requeue",
             what="rerun a job that was changed later",

@@ -24,7 +24,8 @@ def declare_lookup(on_call: OnCall, bank: Bank, job_type: str, monkeypatch: pyte
         remembers_records = "365d"
         unique_across_tenants = true
     """
-    if "succeed" not in on_call.attached.table.profile.write:  # its queue deletes each success
+    profile = on_call.attached.table.profile
+    if "succeed" not in profile.write or profile.removes("succeed"):  # its queue deletes each success
         bank.payments.append("earlier")
         text += (
             'known_success = { operation_id = "earlier", at = ' + f"{datetime.now(UTC).date() - timedelta(days=30)} }}"

@@ -10,6 +10,7 @@ class PgBoss(Adapter):
     name, table, versions = "pg-boss", "pgboss.job", ("12", "11", "10")
     next_schema = "UPDATE pgboss.version SET version = 999"
     shop = "data->>'shop'"
+    is_brief = False
     limits = (
         Limit(
             write="requeue",

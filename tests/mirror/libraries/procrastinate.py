@@ -9,6 +9,7 @@ class Procrastinate(Adapter):
     name, table, versions = "procrastinate", "public.procrastinate_jobs", ("3.12",)
     next_schema = "CREATE FUNCTION procrastinate_finish_job_v2() RETURNS int RETURN 1"
     shop = "args->>'shop'"
+    is_brief = False
     limits = (later_job_limit("queueing lock", {"once": "limited"}),)
     unique = {"once": "invoice"}
     tested_with = "3.12; the schemas from 3.1 are known"

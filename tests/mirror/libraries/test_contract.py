@@ -38,13 +38,33 @@ AT_FIRST = (
 )
 
 
-def each_version():
+main_cell = pytest.mark.every_commit  # also for an adapter that `is_brief`
+
+
+def each_version(*, is_main: bool):
     """Each version's tests go to one runner, because they share its workers."""
     for adapter in ADAPTERS:
         for version in adapter.versions:
             name = f"{adapter.name}-{version}"
-            marks = [pytest.mark.xdist_group(name), *([] if version == adapter.versions[0] else [pytest.mark.long])]
+            is_long = version != adapter.versions[0] or (adapter.is_brief and not is_main)
+            marks = [pytest.mark.xdist_group(name), *[pytest.mark.long] * is_long]
             yield pytest.param((adapter, version), id=name, marks=marks)
+
+
+def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    if "incident" in metafunc.fixturenames:
+        is_main = bool(metafunc.definition.get_closest_marker(main_cell.name))
+        metafunc.parametrize("incident", list(each_version(is_main=is_main)), indirect=True, scope="module")
+
+
+def each_adapter(*, without: str = ""):
+    """Parametrize a test that installs the library itself, and is no main cell, for those that do not lack something."""
+    cases = [
+        pytest.param(one, id=f"{one.name}-{one.versions[0]}", marks=[pytest.mark.long] * one.is_brief)
+        for one in ADAPTERS
+        if without not in one.lacks
+    ]
+    return pytest.mark.parametrize("adapter", cases)
 
 
 one_by_one_and_in_batches = pytest.mark.parametrize("on_call", ["one by one", "in batches"], indirect=True)
@@ -54,16 +74,16 @@ one_by_one_and_long_in_batches = pytest.mark.parametrize(
 )
 
 
-@pytest.fixture(scope="module", params=list(each_version()))
+@pytest.fixture(scope="module")
 def incident(request: pytest.FixtureRequest, cluster, tmp_path_factory) -> Iterator[Incident]:
     """The team's role has only the privileges that a start asks for, and a time zone other than the workers'."""
     adapter, version = request.param
     tests = [one for one in request.session.items if one.path == request.path and "jobs" in one.fixturenames]
     with team_database(cluster) as team, adapter.installed(team, tmp_path_factory.mktemp("queue"), version) as queue:
         # Long ids, which no page has by chance.
-        team.run(f"SELECT setval(pg_get_serial_sequence('{queue.table}', 'id'), 770077007700)")
+        team.run(f"SELECT setval(pg_get_serial_sequence('{queue.table}', '{queue.id_column}'), 770077007700)")
         team.run(f"ALTER ROLE {team.role} SET timezone = 'America/Los_Angeles'")
-        grant_as_printed(team, queue.schema)
+        grant_as_printed(team, queue.schema, *queue.options)
         yield Incident(queue, tests=max(1, sum(one.callspec.params.get("incident") == request.param for one in tests)))
 
 
@@ -91,7 +111,7 @@ def on_call(request: pytest.FixtureRequest, queue: Adapter, jobs, attach_queue) 
     # However slow the machine is, only `let_settle` ends the settle time.
     attached.declare(f'[job_types."{queue.row(attached, jobs["dead"]).job_type}"]\nsettle_time = "30m"')
     in_batches = getattr(request, "param", "") == "in batches"
-    return OnCall(attached, jobs, version=lambda job: queue.of(job, "xmin"), in_batches=in_batches)
+    return OnCall(attached, jobs, version=queue.version_of, in_batches=in_batches)
 
 
 def assert_runs_once_more(incident: Incident, on_call: OnCall, expected: set[str]) -> None:
@@ -125,6 +145,7 @@ def take_stalled_and_let_settle(on_call: OnCall) -> set[str]:
     return STALLED | {"dead"}
 
 
+@main_cell
 def test_each_job_shows_its_true_state_and_goes_its_way_if_nobody_acts(incident, queue, on_call) -> None:
     attached, jobs = on_call.attached, on_call.jobs
     assert changed(on_call) == {}
@@ -156,14 +177,19 @@ def test_each_job_shows_its_true_state_and_goes_its_way_if_nobody_acts(incident,
     assert changed(on_call).keys() == {"healthy", *waiting}
 
 
+@main_cell
 @one_by_one_and_in_batches
 def test_a_job_that_happened_succeeds_without_another_run(incident, queue, on_call) -> None:
     unknown = take_stalled_and_let_settle(on_call)
     queue.bank.payments += [on_call.jobs[name] for name in unknown]
     assert on_call.do("happened") == unknown
     assert changed(on_call) == dict.fromkeys(unknown, "succeeded")
-    marks_rows = "succeed" in on_call.attached.table.profile.write
-    assert {queue.row(on_call.attached, on_call.jobs[name]).state == "succeeded" for name in unknown} == {marks_rows}
+    profile = on_call.attached.table.profile
+    states = {queue.of(on_call.jobs[name], f"({queue.read['state']})::text") for name in unknown}
+    if profile.removes("succeed"):
+        assert states == {None}
+    else:
+        assert {state == "succeeded" for state in states} == {"succeed" in profile.write}
     assert_runs_once_more(incident, on_call, set())
 
 
@@ -178,6 +204,7 @@ def test_a_job_that_is_closed_as_unresolved_never_runs_again(incident, on_call) 
     assert_runs_once_more(incident, on_call, set())
 
 
+@main_cell
 @one_by_one_and_in_batches
 def test_a_job_that_did_not_happen_runs_once_more(incident, on_call) -> None:
     waiting = WAITING & on_call.jobs.keys()
@@ -218,6 +245,7 @@ def test_a_confirmed_exit_starts_the_settle_time_and_a_retry_waits_for_its_own(i
     assert_runs_once_more(incident, on_call, retrying)
 
 
+@main_cell
 @one_by_one_and_in_batches
 def test_a_cancelled_job_never_runs(incident, on_call) -> None:
     waiting = WAITING & on_call.jobs.keys()
@@ -273,20 +301,22 @@ def test_a_redrive_grants_a_dead_job_one_run_even_if_that_fails_too(incident, qu
     assert queue.bank.runs[job] == 2
 
 
+@main_cell
 def test_a_frozen_workers_late_write_is_rejected_as_declared_or_else_raises_an_alarm(incident, queue, attach_queue):
     attached, sleeper = attach_queue(), incident.sleeper
     late = [sleeper.succeeds, sleeper.fails]
     for job in late:
         attached.act(job, "revoke")
-    versions = {job: queue.of(job, "xmin") for job in late}
+    versions = {job: queue.version_of(job) for job in late}
     sleeper.worker.wake()
     attached.scan()
     assert [job in queue.bank.payments for job in late] == [True, False], "nothing stops its calls"
-    overwritten = {job for job in late if queue.of(job, "xmin") != versions[job]}
+    overwritten = {job for job in late if queue.version_of(job) != versions[job]}
     assert attached.alarms().keys() == overwritten
     assert not overwritten or attached.table.profile.late_writes == "accepted"
 
 
+@main_cell
 def test_the_pages_refuse_what_a_profile_declares_that_it_cannot_do(incident, queue, attach_queue) -> None:
     profile = read_profile(queue.name)[0]
     limited = {name for name in WRITE if name not in profile.write or WHY_NOT[name] in profile.read}
@@ -300,7 +330,7 @@ def test_the_pages_refuse_what_a_profile_declares_that_it_cannot_do(incident, qu
             attached.deny(job)
         assert limit.page_says in attached.text(attached.page(job))
         for in_batches in (False, True) if limit.write != "succeed" else ():
-            on_call = OnCall(attached, {"job": job}, version=lambda job: queue.of(job, "xmin"), in_batches=in_batches)
+            on_call = OnCall(attached, {"job": job}, version=queue.version_of, in_batches=in_batches)
             assert on_call.do({"park": "take", "requeue": "redrive"}[limit.write]) == set()
 
 
@@ -323,14 +353,10 @@ def test_a_job_is_not_run_again_once_a_later_job_with_its_key_has_run(incident, 
     assert queue.bank.runs[job] == 1
 
 
-@pytest.mark.parametrize(
-    "adapter",
-    [one for one in ADAPTERS if "giving up" not in one.lacks],
-    ids=lambda one: f"{one.name}-{one.versions[0]}",
-)
+@each_adapter(without="giving up")
 def test_the_redrive_of_a_job_that_its_queue_gave_up_on_asks_whether_it_still_runs(adapter, team, tmp_path, attach):
     with adapter.installed(team, tmp_path) as queue:
-        grant_as_printed(team, queue.schema)
+        grant_as_printed(team, queue.schema, *queue.options)
         jobs = queue.give_up()
         attached = attach(profile=queue.profile)
         attached.let_settle()
@@ -341,10 +367,10 @@ def test_the_redrive_of_a_job_that_its_queue_gave_up_on_asks_whether_it_still_ru
             assert attached.send((url, fields), worker_exited="").status_code == 422
 
 
-@pytest.mark.parametrize("adapter", ADAPTERS, ids=lambda adapter: f"{adapter.name}-{adapter.versions[0]}")
+@each_adapter()
 def test_held_back_and_unreadable_jobs_are_counted_and_stop_no_start(adapter, team, tmp_path, attach) -> None:
     with adapter.installed(team, tmp_path) as queue:
-        grant_as_printed(team, queue.schema)
+        grant_as_printed(team, queue.schema, *queue.options)
         held = queue.hold_back()
         assert len(held) == (0 if "holding back" in queue.lacks else 1)
         queue.let_pass("16 minutes")
@@ -374,7 +400,7 @@ def test_jobs_are_found_by_id_and_payload_and_counted_by_their_own_times(inciden
     queue.wait_for_end(*done)
     queue.let_pass("10 minutes", *done, failed)
     kept = [job for job in done if queue.of(job, "true")]
-    assert kept == ([] if queue.name == "graphile-worker" else done)
+    assert kept == (done if queue.keeps_successes else [])
     attached = attach_queue(f'read.tenant_id = "{queue.shop}"')
     eve = attached.person("eve", "east")
 
@@ -395,7 +421,7 @@ def test_jobs_are_found_by_id_and_payload_and_counted_by_their_own_times(inciden
 def test_the_real_command_leads_from_the_url_alone_to_one_more_run(incident, queue, jobs, tmp_path) -> None:
     (tmp_path / "ops").mkdir()
     with closing(Folder(tmp_path / "ops")) as folder:
-        running = folder.attach("--url", queue.team.url, "--user=ada", "--user=ben")
+        running = folder.attach("--url", queue.team.url, *queue.options, "--user=ada", "--user=ben")
         ada, ben, page = running.user("ada"), running.user("ben"), folder.page(jobs["killed"])
         ada.act(page, "revoke")
         folder.let_settle()
@@ -411,11 +437,16 @@ def test_the_real_command_leads_from_the_url_alone_to_one_more_run(incident, que
 
 
 @pytest.mark.parametrize("adapter", ADAPTERS, ids=lambda adapter: f"{adapter.name}-{adapter.versions[0]}")
-def test_an_unknown_schema_is_read_only_until_the_profile_is_named(adapter: type[Adapter], team, tmp_path) -> None:
+def test_a_queue_is_recognised_and_an_unknown_schema_is_read_only_until_the_profile_is_named(
+    adapter: type[Adapter], team, tmp_path
+) -> None:
     with adapter.installed(team, tmp_path) as queue:
-        grant_as_printed(team, queue.schema)
+        grant_as_printed(team, queue.schema, *queue.options)
+        unnamed = () if "--profile" in queue.options else queue.options
+        found = start(team, *unnamed).table
+        assert (found.profile.source, bool(found.read_only)) == (queue.name, "--profile" in queue.options)
         team.run(queue.next_schema)
-        assert start(team).table.read_only.startswith(UNKNOWN_SCHEMA)
+        assert start(team, *unnamed).table.read_only.startswith(UNKNOWN_SCHEMA)
         named = start(team, "--profile", queue.name).table
         assert (named.read_only, named.profile.late_writes) == ("", "accepted")
 
