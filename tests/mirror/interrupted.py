@@ -1,7 +1,7 @@
 """
 A program that acts on an attached table, and meets a fault at its n-th round trip to any database.
 
-Each line of its input is a JSON object: `fault`, `step`, and `user` and `item`, or the `place` of a batch's group.
+Each line of its input is a JSON object: `fault`, `step`, and `user`, `item` and perhaps a `verb`, or the `place` of a batch's group.
 The program forks a process for each line. It prints "met" if the fault occurred, or "done" if the work ended before it.
 """
 
@@ -84,7 +84,9 @@ def work(order: dict[str, Any]) -> None:
             with operator_context(order["user"], writes=True):
                 sabotage()
                 seen = actions.ExpectedState(state="quarantined", fence=1, reason="a bad payload", token=uuid4())
-                answer = actions.submit_item_action("reject", bytes.fromhex(order["item"]), seen, using="default")
+                answer = actions.submit_item_action(
+                    order.get("verb", "reject"), bytes.fromhex(order["item"]), seen, using="default"
+                )
             print(answer.outcome, answer.because, end=" ", flush=True)
         else:
             django.db.connections["keeper"].ensure_connection()

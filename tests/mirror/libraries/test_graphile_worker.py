@@ -63,6 +63,42 @@ def test_a_killed_workers_job_blocks_a_redriven_one_in_its_named_queue(queue: Gr
     assert queue.row(attached, failed).is_claimable
 
 
+@each_version
+def test_a_take_frees_the_named_queue_of_a_killed_worker(queue: GraphileWorker, attach) -> None:
+    held = [queue.enqueue(queueName=name, retries=True) for name in ("ledger", "mail")]
+    queue.freeze_worker(*held).kill()
+    behind, still_behind = (queue.enqueue(queueName=name) for name in ("ledger", "mail"))
+    attached = attach(profile=queue.profile, may_update=False)
+    attached.act(held[0], "revoke")
+    queue.work_off(behind)
+    assert (list(queue.bank.payments), queue.bank.runs[held[0]], queue.bank.runs[still_behind]) == ([behind], 1, 0)
+
+
+# What a start printed before a take could free a named queue.
+FORMER_ROLE = "REVOKE UPDATE ON _private_job_queues FROM {0}; DROP POLICY update_by_{0} ON _private_job_queues"
+OWN_PARK = 'write.park = "locked_at = NULL, locked_by = NULL, max_attempts = t.attempts"'
+
+
+@pytest.mark.parametrize(
+    ("own", "refusal"),
+    [("", "GRANT UPDATE (locked_at, locked_by) ON"), (OWN_PARK, "would stay locked"), ('read.why_not_park = ""', None)],
+    ids=["built in", "its own write", "its own reason"],
+)
+def test_a_role_that_may_not_free_a_named_queue_keeps_its_actions(queue: GraphileWorker, attach, own, refusal) -> None:
+    queue.team.run(FORMER_ROLE.format(queue.team.role))
+    plain, named = queue.enqueue(), queue.enqueue(queueName="ledger")
+    queue.freeze_worker(plain, named).kill()
+    waiting = queue.enqueue(queueName="ledger")
+    attached = attach(profile=queue.profile + own, may_update=False)
+    attached.act(plain, "revoke")
+    if own != OWN_PARK:  # which cannot park a job without an attempt
+        attached.act(waiting, "abandon")
+    if refusal:
+        assert (attached.form(named, "revoke"), refusal in attached.text(attached.page(named))) == (None, True)
+    else:
+        attached.act(named, "revoke")
+
+
 def test_a_redriven_batch_repeats_only_the_parts_that_failed(queue: GraphileWorker, attach) -> None:
     job = queue.enqueue([{"name": "a"}, {"name": "b"} | FAILS])
     attached = attach(profile=queue.profile)

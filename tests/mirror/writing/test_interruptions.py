@@ -15,6 +15,7 @@ from tests.factories import batches
 from tests.fixtures.cluster import Database
 from tests.fixtures.processes import ROOT, wait_until
 from tests.mirror.attached import Attached
+from tests.mirror.ledger import GRAVEYARD, GRAVEYARD_PROFILE
 from tests.mirror.own_servers import OwnServers
 from tests.mirror.queues import RUNS
 from tests.mirror.team import Team
@@ -152,6 +153,43 @@ def test_a_batch_changes_each_row_once_wherever_a_group_is_interrupted(
             break
     assert step > 20
     assert recovered(attached) or fault == "the intent's cut"
+
+
+@pytest.mark.programs
+@pytest.mark.parametrize(
+    ("fault", "size"),
+    [
+        pytest.param(*one, marks=[] if one == ("killed", 1) else [pytest.mark.long])
+        for one in itertools.product(FAULTS, [1, 2])
+    ],
+)
+def test_a_list_that_removes_its_row_moves_it_once_wherever_it_is_interrupted(team, attach, interrupt, fault, size):
+    """A size of 2 is a batch."""
+    team.run(f"{GRAVEYARD}; INSERT INTO buried (name) SELECT generate_series(1, 150)")
+    attached = attach(profile=GRAVEYARD_PROFILE.replace("'dead'", "'quarantined'"))
+    attached.loosen("", "one")
+    ada = attached.people["ada"]
+    for step in itertools.count():
+        jobs = [str(size * step + n + 1) for n in range(size)]
+        if size == 1:
+            answer = interrupt(fault=fault, step=step, user=ada.pk, item=attached.digest(jobs[0]).hex(), verb="approve")
+        else:
+            batch = attached.start_batch("approve", jobs)
+            answer = interrupt(fault=fault, step=step, place=1)
+        settle(attached)
+        for _ in range(4 * (size - 1)):
+            if batches.standing(attached.ours, batch)[0] != "ended":
+                attached.run_batches()
+        for job in jobs:
+            places = [team.run(f"SELECT FROM {table} WHERE name = '{job}'").rowcount for table in ("live", "buried")]
+            applied = attached.entries(job).count(("approve", "applied"))
+            assert (places, attached.items()[job]) == ([applied, 1 - applied], "queued" if applied else "quarantined")
+            assert applied or size == 1
+        if answer.endswith("done"):
+            break
+    attached.scan()
+    assert (step > 15, applied, attached.items()[job], attached.alarms()) == (True, 1, "gone", {})
+    assert "applied" in recovered(attached) or fault in ("theirs cut", "the intent's cut")
 
 
 @pytest.fixture

@@ -2,7 +2,9 @@
 
 import json
 import re
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
 import pytest
@@ -12,6 +14,7 @@ from fencewatch.workitems.mirror.table.sql_text import assignments
 from fencewatch.workitems.mirror.writing.transaction import Transaction
 from fencewatch.workitems.operations.messages import refusal_message
 from tests.factories import batches
+from tests.fixtures.processes import wait_until
 from tests.mirror.attached import Attached, words
 from tests.mirror.ledger import GRAVEYARD, GRAVEYARD_PROFILE, LEDGER, LEDGER_PROFILE, PLACES
 from tests.mirror.starting import refusal, start
@@ -95,17 +98,15 @@ def test_a_batch_undoes_only_the_list_that_went_wrong(team: Team, attach) -> Non
     assert places(team) == AT_FIRST | {"3": "failed"}
 
 
-def test_a_take_does_not_wait_for_a_worker_that_completes_its_job(team, ledger, worker) -> None:
+def test_a_take_does_not_wait_for_a_worker_that_completes_its_job(team, ledger, worker, monkeypatch) -> None:
     worker.execute("DELETE FROM held WHERE job_id = 2")
-    ledger.send(ledger.form("3", "revoke"))
-    with pytest.MonkeyPatch.context() as patch:
-        errors, update = [], Transaction.update
-        patch.setattr(Transaction, "update", lambda *given: errors.extend(sent := update(*given)) or sent)
-        assert says(ledger.send(ledger.form("2", "revoke")), "locked")
-    assert "could not obtain lock on row" in str(errors[0].error), "and not: canceling statement due to lock timeout"
+    writes, update = [], Transaction.update
+    monkeypatch.setattr(Transaction, "update", lambda *given: writes.extend(sent := update(*given)) or sent)
+    assert says(ledger.send(ledger.form("2", "revoke")), "locked")
+    assert "could not obtain lock on row" in str(writes[0].error), "the end of a wait is a lock timeout"
     worker.execute("UPDATE job SET done_at = now() WHERE id = 2")
     worker.commit()
-    assert places(team) == AT_FIRST | {"2": "done", "3": "failed"}
+    assert places(team) == AT_FIRST | {"2": "done"}
 
 
 @pytest.mark.parametrize(
@@ -123,6 +124,27 @@ def test_a_list_is_refused_if_a_worker_moves_the_job_under_its_lock(
     before_the_write(monkeypatch, team, change)
     assert ledger.send(ledger.form(job, verb)).status_code == 409
     assert (places(team), team.run("SELECT FROM failed WHERE why <> ''").rowcount) == (AT_FIRST | {job: place}, 0)
+
+
+def test_a_take_spares_a_claim_that_begins_while_it_locks_the_former_one(team: Team, attach, worker) -> None:
+    team.run(LEDGER)
+    pauses = "h.job_id = t.id AND (SELECT pg_advisory_xact_lock_shared(120)) IS NOT NULL"
+    attached = attach(profile=LEDGER_PROFILE.replace("h.job_id = t.id", pauses))
+    worker.execute("SELECT pg_advisory_xact_lock(120)")
+    worker.execute("DELETE FROM held WHERE job_id = 2; INSERT INTO held (job_id) VALUES (2)")
+    answered = threading.Event()
+
+    def commit_at_the_pause() -> None:
+        waiting = "SELECT FROM pg_locks WHERE objid = 120 AND locktype = 'advisory' AND NOT granted"
+        wait_until(lambda: answered.is_set() or worker.execute(waiting).rowcount, what="the take pauses")
+        worker.commit()
+
+    with ThreadPoolExecutor(1) as pool:
+        committed = pool.submit(commit_at_the_pause)
+        answer = attached.send(attached.form("2", "revoke"))
+        answered.set()
+        committed.result()
+    assert (answer.status_code in (409, 503), places(team)) == (True, AT_FIRST)
 
 
 def test_a_run_that_leaves_the_jobs_own_row_untouched_voids_a_verdict(team: Team, ledger: Attached) -> None:
@@ -161,7 +183,7 @@ def test_a_list_is_undone_if_the_row_that_it_removes_is_still_there(graveyard: T
     assert names(graveyard, "live") == []
 
 
-def test_a_row_is_not_moved_if_another_has_its_operation_id(graveyard: Team, attach, monkeypatch) -> None:
+def test_a_row_is_not_moved_if_another_has_its_operation_id(graveyard: Team, attach) -> None:
     attached = attach(profile=GRAVEYARD_PROFILE.replace("read = {", 'read = { operation_id = "ref",'))
     attached.let_settle()
     attached.deny("x")
