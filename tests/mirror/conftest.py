@@ -12,6 +12,7 @@ from django.conf import settings
 from django.test import override_settings
 
 from fencewatch.dashboard.watch import settings as of_watch
+from fencewatch.workitems.mirror import sync
 from fencewatch.workitems.mirror.store.mirror import Mirror
 from fencewatch.workitems.mirror.table import connection
 from fencewatch.workitems.mirror.table.connection import Source
@@ -44,8 +45,9 @@ def team(their_database: Team) -> Team:
 
 @pytest.fixture
 def source_at(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[str], Source]]:
-    """A function that connects to a team's database by its URL, without the pauses that limit the load on it."""
+    """A function that connects to a team's database by its URL, without the pauses and waits of its scans."""
     monkeypatch.setattr(connection, "PAUSE_FACTOR", 0)
+    monkeypatch.setattr(sync, "MOVED_SECONDS", 0)
     with ExitStack() as stack:
         yield lambda url: stack.enter_context(closing(Source(connection.parse_url(url), ends=threading.Event())))
 

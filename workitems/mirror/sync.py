@@ -42,6 +42,8 @@ HURRIED_SCANS = 2
 # Limits on looking up the queued and failed items that a scan has not listed. Items that have needed an operator
 # (MOST_KEPT) take turns. The others (MOST_PASSING) are looked up once, because somebody may be looking at one.
 MOST_KEPT, MOST_PASSING = 2_000, 200
+# A job that a redrive has moved out of the table stays queued for this long, so that a batch sees it fail again.
+MOVED_SECONDS = 60
 AWAKE_SECONDS = 60  # how long after a scan a count may keep the team's server from sleeping
 OFF_CLOCK_SECONDS = 25 * 60  # most time zones are at least half an hour apart
 
@@ -63,6 +65,7 @@ class Sync:
         self._taken = self._analyzed_at = 0  # rows stored so far, and at the last ANALYZE
         self._newest = self._newest_seen_at = 0.0  # the latest updated_at of any scan, and when the last scan began
         self._is_behind = False
+        self._moved_at: dict[int, float] = {}  # when a scan first missed a moved job's row, by item id
 
     def run(
         self,
@@ -225,6 +228,11 @@ class Sync:
         """
         unreadable = self._reader.unreadable.keys
         missed = [item for item in missed if item.key_in(scan.table) not in unreadable]
+        if scan.table.profile.removes("requeue"):
+            now, moved = time.monotonic(), (item.item_id for item in missed if item.row_state == "queued")
+            self._moved_at = {one: self._moved_at.get(one, now) for one in moved}
+            recent = {one for one, at in self._moved_at.items() if now - at < MOVED_SECONDS}
+            missed = [item for item in missed if item.item_id not in recent]
         random.shuffle(missed)
         limited = [item for item in missed if item.row_state in RANKS]
         kept = sorted((item for item in limited if item.is_kept), key=lambda item: item.row_state != "queued")

@@ -9,13 +9,16 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg
 import pytest
 
+from fencewatch.workitems.mirror import sync
 from fencewatch.workitems.mirror.table.profile import from_stored
 from fencewatch.workitems.mirror.table.sql_text import assignments
 from fencewatch.workitems.mirror.writing.transaction import Transaction
 from fencewatch.workitems.operations.messages import refusal_message
 from tests.factories import batches
 from tests.fixtures.processes import wait_until
+from tests.mirror import batch_runs
 from tests.mirror.attached import Attached, words
+from tests.mirror.batch_runs import before, started
 from tests.mirror.ledger import GRAVEYARD, GRAVEYARD_PROFILE, LEDGER, LEDGER_PROFILE, PLACES
 from tests.mirror.starting import refusal, start
 from tests.mirror.team import Team
@@ -38,8 +41,7 @@ def graveyard(team: Team) -> Team:
 
 @pytest.fixture
 def worker(team: Team) -> Iterator[psycopg.Connection]:
-    info = team.superuser.info
-    with psycopg.connect(info.dsn, password=info.password) as connection:
+    with batch_runs.worker(team) as connection:
         yield connection
 
 
@@ -53,18 +55,6 @@ def names(team: Team, table: str) -> list[str]:
 
 def says(answer, because: str) -> bool:
     return answer.status_code in (409, 422, 503) and refusal_message(because) in words(answer)
-
-
-def before_the_write(monkeypatch, team: Team, sql: str) -> None:
-    """Run `sql` once, after an action has locked and read its row."""
-    update, left = Transaction.update, [sql]
-
-    def late(*arguments):
-        if left:
-            team.run(left.pop())
-        return update(*arguments)
-
-    monkeypatch.setattr(Transaction, "update", late)
 
 
 def test_each_action_runs_the_statements_that_its_row_needs(team: Team, ledger: Attached) -> None:
@@ -121,7 +111,7 @@ def test_a_take_does_not_wait_for_a_worker_that_completes_its_job(team, ledger, 
 def test_a_list_is_refused_if_a_worker_moves_the_job_under_its_lock(
     team, ledger, monkeypatch, job, verb, change, place
 ):
-    before_the_write(monkeypatch, team, change)
+    before(monkeypatch, "update", lambda: team.run(change))
     assert ledger.send(ledger.form(job, verb)).status_code == 409
     assert (places(team), team.run("SELECT FROM failed WHERE why <> ''").rowcount) == (AT_FIRST | {job: place}, 0)
 
@@ -168,6 +158,26 @@ def test_a_removed_row_raises_no_alarm_and_its_next_failure_is_the_same_item(gra
     assert (set(attached.items().values()), attached.alarms()) == ({"unknown"}, {"b": "contradicted"})
     attached.let_settle()
     assert [attached.form(job, "redrive") for job in "ac"] == [None, None], "the verdicts were about the first runs"
+
+
+def test_a_batch_stops_if_its_first_moved_job_fails_again_after_some_scans(
+    graveyard: Team, attach, monkeypatch
+) -> None:
+    monkeypatch.setattr(sync, "MOVED_SECONDS", 3600)
+    attached = attach(profile=GRAVEYARD_PROFILE)
+    attached.loosen("", "one")
+    attached.let_settle()
+    for job in "abc":
+        attached.deny(job)
+    batch = started(attached, "redrive", first=1)
+    for _ in range(3):
+        attached.run_batches()
+        attached.scan()
+    assert (names(graveyard, "live"), attached.items()["a"]) == (["a"], "queued")
+    graveyard.run("DELETE FROM live; INSERT INTO buried (name) VALUES ('a')")
+    attached.scan()
+    attached.run_batches(2)
+    assert (batches.standing(attached.ours, batch), names(graveyard, "live")) == (("stopped", "failures"), [])
 
 
 def test_a_list_is_undone_if_the_row_that_it_removes_is_still_there(graveyard: Team, attach) -> None:
