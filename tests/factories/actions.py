@@ -14,7 +14,7 @@ from fencewatch.workitems.operations.perform import perform_action, request_seco
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.verbs import VERBS
 from tests.factories import reconciles
-from tests.factories.items import HASH, JOB_TYPE, guard_off, row
+from tests.factories.items import HASH, JOB_TYPE, moving_times, row
 
 NEW = {"operation": "order-4711"}
 WHY = "the host is gone"
@@ -145,7 +145,7 @@ def age_answers(superuser: Any, *, seconds: int) -> None:
 
 def age_items(superuser: Any, *, seconds: int) -> None:
     """Make the last change of all items older, and their effects too."""
-    with guard_off(superuser):
+    with moving_times(superuser):
         superuser.execute(
             "UPDATE work_item SET updated_at = updated_at - make_interval(secs => %s), effect_at = effect_at"
             " - make_interval(secs => %s),"

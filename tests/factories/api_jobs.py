@@ -9,7 +9,7 @@ from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker import reconciler
 from fencewatch.workitems.worker.runner import run_one
-from tests.factories.items import guard_off, let_leases_run_out, row
+from tests.factories.items import let_leases_run_out, moving_times, row
 from tests.factories.jobs import make_due
 from tests.factories.payment_provider import Provider, reply
 
@@ -70,7 +70,7 @@ class Shop:
         return [verdict for (verdict,) in self.superuser.execute("SELECT verdict FROM reconcile_run ORDER BY run_id")]
 
     def age(self, column, by):
-        with guard_off(self.superuser):
+        with moving_times(self.superuser):
             self.superuser.execute(f"UPDATE work_item SET {column} = {column} - %s", [by])
 
     def row(self, key="1"):

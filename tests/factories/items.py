@@ -99,6 +99,30 @@ def guard_off(superuser: Any) -> Iterator[None]:
         )
 
 
+_SWITCH_TRIGGERS = "UPDATE pg_trigger SET tgenabled = %s WHERE tgrelid = 'work_item'::regclass AND NOT tgisinternal"
+# An ALTER TABLE that is rolled back makes this session, and no other, read the table's triggers again.
+_REREAD_TRIGGERS = """
+DO 'BEGIN ALTER TABLE work_item ENABLE TRIGGER USER; RAISE raise_exception; EXCEPTION WHEN raise_exception THEN END'
+"""
+
+
+@contextmanager
+def moving_times(superuser: Any) -> Iterator[None]:
+    """
+    Like `guard_off`, but only for the superuser's own statements that change times. The block is one transaction.
+
+    After `guard_off`, each session plans all its statements on the work table again. After this they keep their plans.
+    """
+    try:
+        with superuser.transaction():
+            superuser.execute(_SWITCH_TRIGGERS, ["D"])
+            superuser.execute(_REREAD_TRIGGERS)
+            yield
+            superuser.execute(_SWITCH_TRIGGERS, ["A"])
+    finally:
+        superuser.execute(_REREAD_TRIGGERS)  # after the commit: waiting for the table with locked rows could deadlock
+
+
 def let_leases_run_out(superuser: Any) -> None:
     superuser.execute(
         "UPDATE work_item SET lease_expires_at = clock_timestamp() - interval '1 second' WHERE state = 'claimed'"

@@ -13,7 +13,7 @@ from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.jobs.stores import store
 from fencewatch.workitems.protocol import Claim
 from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
-from tests.factories.items import guard_off, row
+from tests.factories.items import moving_times, row
 
 # Seconds, for tests of the worker's own timers, which no back-dated row sets off. The work within takes milliseconds.
 SHORT_LEASE = 10
@@ -119,7 +119,7 @@ def state_and_outcome(tenant_id: str, operation_id: str = "op-1") -> tuple[str, 
 
 def make_due(superuser: Any) -> None:
     """End every backoff."""
-    with guard_off(superuser):
+    with moving_times(superuser):
         superuser.execute(
             "UPDATE work_item SET available_at = clock_timestamp() - interval '1 second' WHERE state = 'queued'"
         )

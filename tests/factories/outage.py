@@ -7,7 +7,7 @@ from typing import Any
 from fencewatch.workitems import protocol
 from fencewatch.workitems.db.statements import execute
 from fencewatch.workitems.states import QuarantineReason
-from tests.factories.items import add_job_type, claim_one, enqueue, guard_off
+from tests.factories.items import add_job_type, claim_one, enqueue, moving_times
 from tests.factories.rollups import add_minute, add_sampled
 from tests.factories.worker_reports import report
 
@@ -52,7 +52,7 @@ def outage(superuser: Any, tenants: Sequence[str]) -> None:
         protocol.begin(claimed(name))
     enqueue(tenants[0], "canary-strange", job_type="loyalty.credit")
     execute("SELECT fencewatch.count_events()", using="keeper")
-    with guard_off(superuser):
+    with moving_times(superuser):
         superuser.execute(
             "UPDATE work_item SET updated_at = updated_at - %(ago)s::interval, available_at = available_at - %(ago)s::interval,"
             " lease_expires_at = lease_expires_at - %(ago)s::interval",

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from fencewatch.workitems import protocol
-from tests.factories.items import add_job_type, claim_one, enqueue, guard_off
+from tests.factories.items import add_job_type, claim_one, enqueue, moving_times
 
 HEADINGS = ("Created", "Idempotency key", "Amount", "Status")
 AT = datetime.datetime(2026, 1, 1, 12, tzinfo=datetime.UTC)  # when the unknown payments may have been made
@@ -42,7 +42,7 @@ def unknown_payments(superuser: Any, tenant: str, *operations: str, job_type: st
         claim = claim_one(job_type=job_type)
         protocol.begin(claim)
         protocol.park(claim, outcome_code="timeout")
-    with guard_off(superuser):
+    with moving_times(superuser):
         superuser.execute(
             "UPDATE work_item SET first_effect_at = %(at)s, effect_at = %(at)s, updated_at = %(at)s"
             " WHERE state = 'unknown' AND tenant_id = %(tenant)s",
@@ -59,7 +59,7 @@ def succeeded_payments(superuser: Any, tenant: str, job_type: str = "test.job", 
         claim = claim_one(job_type=job_type)
         protocol.begin(claim)
         protocol.complete(claim, outcome_code="paid")
-    with guard_off(superuser):
+    with moving_times(superuser):
         for operation, later in hours.items():
             superuser.execute(
                 "UPDATE work_item SET first_effect_at = %(at)s, effect_at = %(at)s, updated_at = %(at)s"

@@ -4,12 +4,12 @@ from typing import Any
 
 from django.db import connections
 
-from tests.factories.items import guard_off
+from tests.factories.items import moving_times
 
 
 def age_items(superuser: Any, *, days: int = 40) -> None:
     """Make the last change of all items older."""
-    with guard_off(superuser):
+    with moving_times(superuser):
         superuser.execute("UPDATE work_item SET updated_at = updated_at - make_interval(days => %s)", [days])
     superuser.execute("ALTER TABLE archived_item DISABLE TRIGGER guard_archived")
     superuser.execute("UPDATE archived_item SET updated_at = updated_at - make_interval(days => %s)", [days])

@@ -5,7 +5,7 @@ from typing import Any
 
 from django.db import connections
 
-from tests.factories.items import guard_off
+from tests.factories.items import moving_times
 
 
 def report(
@@ -60,5 +60,5 @@ def pass_minutes(superuser: Any, minutes: int, table: str = "worker_presence", c
 
 def wait_minutes(superuser: Any, minutes: int) -> None:
     """Make the waiting time of all queued items longer."""
-    with guard_off(superuser):
+    with moving_times(superuser):
         pass_minutes(superuser, minutes, "work_item", "available_at")

@@ -13,7 +13,7 @@ from fencewatch.workitems.queries.overview.overview import Overview, overview
 from fencewatch.workitems.queries.work.lists import read_items
 from tests.factories.actions import act, act_on, age_items
 from tests.factories.actions import seen as as_seen
-from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, row, write_all
+from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, moving_times, row, write_all
 from tests.factories.people import add_person, signed_in
 from tests.factories.readers import EVERYBODY, NORTH, reading_as
 
@@ -28,7 +28,7 @@ def north(people: tuple[str, str]) -> str:
 
 
 def claim(superuser: Any) -> protocol.Claim:
-    with guard_off(superuser):
+    with moving_times(superuser):
         superuser.execute("UPDATE work_item SET available_at = now() WHERE state = 'queued'")
     return claim_one(job_type=JOB)
 

@@ -9,7 +9,7 @@ from fencewatch.workitems.features.duplicates import tasks
 from fencewatch.workitems.features.duplicates.tasks import find_twins
 from fencewatch.workitems.operations.rotation import redigest, rotate_tenant_key
 from tests.factories.actions import act, seen
-from tests.factories.items import add_job_type, claim_one, enqueue, guard_off, quarantine, row
+from tests.factories.items import add_job_type, claim_one, enqueue, moving_times, quarantine, row
 from tests.factories.page_forms import text
 from tests.factories.people import add_person, digest_of, signed_in
 from tests.fixtures.cluster import Database, signed_in_as
@@ -26,7 +26,7 @@ def found(superuser: Any) -> set[tuple[str, str]]:
 
 def let_pass(superuser: Any, minutes: int) -> None:
     """Move everything into the past, as if so many minutes had gone by."""
-    with guard_off(superuser):
+    with moving_times(superuser):
         superuser.execute(
             "UPDATE work_item SET enqueued_at = enqueued_at - make_interval(mins => %(m)s),"
             " updated_at = updated_at - make_interval(mins => %(m)s)",

@@ -20,7 +20,7 @@ from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
 from tests.factories import provider_stories as stories
 from tests.factories.api_jobs import Shop
-from tests.factories.items import claim_one, guard_off, let_leases_run_out
+from tests.factories.items import claim_one, guard_off, let_leases_run_out, moving_times
 from tests.factories.jobs import make_due, make_retries_due
 from tests.factories.payment_provider import Provider
 from tests.factories.provider_stories import DONE, LOST, STORIES, Story, Teller, at_stripe, batch, ok, payouts
@@ -60,7 +60,7 @@ class Stage:
         return self.run(rounds)["it"][0]
 
     def pending_since(self, age: timedelta) -> Any:
-        with guard_off(self.superuser):
+        with moving_times(self.superuser):
             self.superuser.execute("UPDATE work_item SET pending_since = now() - %s", [age])
         return self.run(1)["it"][0]
 

@@ -11,7 +11,7 @@ from fencewatch.workitems.features.retention import erasures, tasks
 from fencewatch.workitems.features.retention.rules import Rule, set_rule
 from fencewatch.workitems.jobs.stores import PostgresPayloads
 from fencewatch.workitems.models import LegalHold
-from tests.factories.items import claim_one, enqueue, guard_off
+from tests.factories.items import claim_one, enqueue, moving_times
 from tests.factories.tombstones import grace_goes_by, hour_goes_by, store_long_ago
 from tests.features.retention.erasing import digest
 
@@ -35,7 +35,7 @@ def pay(tenant: str, operation: str, *, payload_ref: str | None = None, job_type
 
 def age(superuser: Any, claims: Iterable[protocol.Claim], *, days: int) -> None:
     """Make the last change of these items older."""
-    with guard_off(superuser):
+    with moving_times(superuser):
         superuser.execute(
             "UPDATE work_item SET updated_at = updated_at - make_interval(days => %s) WHERE op_digest = ANY (%s)",
             [days, [claim.op_digest for claim in claims]],

@@ -19,7 +19,7 @@ from fencewatch.workitems.jobs.work import BadHandler
 from fencewatch.workitems.worker import reconciler
 from fencewatch.workitems.worker.runner import ClaimOutcome, run_one
 from tests.factories.actions import act, reconcile_with, seen
-from tests.factories.items import JOB_TYPE, guard_off, let_leases_run_out, row
+from tests.factories.items import JOB_TYPE, guard_off, let_leases_run_out, moving_times, row
 from tests.factories.jobs import KEY, define_and_sync, enqueue, make_due, notes, state_and_outcome
 from tests.factories.payment_provider import act_and_hang_up, answer, provider
 from tests.factories.people import add_person
@@ -38,7 +38,7 @@ def die_after_begin(work: Work) -> None:
 
 
 def age_item(superuser: Any, hours: int) -> None:
-    with guard_off(superuser):
+    with moving_times(superuser):
         superuser.execute(
             "UPDATE work_item SET enqueued_at = enqueued_at - make_interval(hours => %s), first_effect_at ="
             " first_effect_at - make_interval(hours => %s)",

@@ -17,7 +17,7 @@ from fencewatch import Api, Job, job
 from fencewatch.workitems.jobs.registration.job_type_table import sync
 from fencewatch.workitems.jobs.registration.registry import job_types
 from fencewatch.workitems.worker.runner import run_one
-from tests.factories.items import guard_off
+from tests.factories.items import moving_times
 from tests.factories.provider_replies import IN_HEADER, PROVIDERS, Means, Provider, Row
 from tests.factories.replies_server import TOKEN, Reply, Seen, Server, guide, serving
 
@@ -104,7 +104,7 @@ class Bench:
 
     def run_each_once(self) -> dict[str, Stand]:
         """Let every open item be claimed once. Returns how they stand, by the names of their rows."""
-        with guard_off(self.superuser):
+        with moving_times(self.superuser):
             due = self.superuser.execute(
                 "UPDATE work_item SET available_at = now() - interval '1 s',"
                 " lease_expires_at = lease_expires_at - interval '1 h' WHERE state IN ('queued', 'claimed')"
