@@ -31,7 +31,7 @@ def outage(tenants: tuple[str, str]) -> None:
         add_person(name, tenants[0])
 
 
-@pytest.mark.parametrize("has_script", [True, False])
+@pytest.mark.parametrize("has_script", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_an_outage_is_handed_over_and_cleared_by_keyboard_alone(
     has_script: bool, new_page: Callable[..., Page], pages: Pages, outage: None
 ) -> None:

@@ -17,6 +17,7 @@ from tests.fixtures.readability import ANY, assert_fits_and_is_readable
 pytestmark = pytest.mark.browser
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("own_job_types")
 def test_a_person_insists_and_the_job_is_cut_over(new_page: Callable[..., Page], pages: Pages) -> None:
     @Celery(set_as_current=False).task(name="shop.tasks.pay_back", shared=False)

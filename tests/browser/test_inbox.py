@@ -141,6 +141,7 @@ def test_a_stale_page_acts_only_on_the_items_that_it_showed(
     assert states == ["failed_terminal", "failed_terminal", "failed_terminal", "quarantined"]
 
 
+@pytest.mark.long
 def test_the_pages_of_producers_fit_every_width_and_are_readable_by_everybody(
     page: Page, pages: Pages, waiting: None, tenants: tuple[str, str], superuser: Any
 ) -> None:

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import pytest
 from playwright.sync_api import Page, expect
 
 from tests.browser.sign_in import give_session
@@ -13,6 +14,7 @@ from tests.fixtures.processes import Pages
 from tests.fixtures.readability import assert_fits_and_is_readable
 
 
+@pytest.mark.long
 def test_limits_fit_and_are_readable(page: Page, pages: Pages, tenants: tuple[str, str], superuser: Any) -> None:
     add_job_type(lease=600)
     enqueue(tenants[0], "runs")

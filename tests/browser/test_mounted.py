@@ -19,6 +19,7 @@ def sign_in(page: Page, name: str) -> None:
     page.click("[type=submit]")
 
 
+@pytest.mark.long
 def test_an_invited_user_of_the_host_gets_from_its_sign_in_to_a_first_action(
     mount: Callable[..., Mounted], page: Page, unknown: Shown
 ) -> None:

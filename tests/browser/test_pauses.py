@@ -38,7 +38,10 @@ def tab_to(page, control):
     raise AssertionError("Tab does not reach it")
 
 
-@pytest.mark.parametrize("means", ["mouse", "keyboard", "no script"])
+@pytest.mark.parametrize(
+    "means",
+    [pytest.param("mouse", marks=pytest.mark.long), "keyboard", pytest.param("no script", marks=pytest.mark.long)],
+)
 def test_one_tenant_is_paused_in_four_clicks_while_the_other_goes_on(new_page, pages, omar, tenants, means):
     north, south = tenants
     page = new_page(java_script_enabled=means != "no script")

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import pytest
 from playwright.sync_api import Page, expect
 
 from tests.browser.sign_in import give_session
@@ -11,6 +12,7 @@ from tests.fixtures.processes import Pages
 from tests.fixtures.readability import assert_fits_and_is_readable
 
 
+@pytest.mark.long
 def test_schedules_fit_and_are_readable(page: Page, pages: Pages, superuser: Any) -> None:
     daily = deploy(name="billing.daily", cron="0 6 * * *", timezone="Europe/Berlin", cron_tenants="all")
     long = ",".join(map(str, range(60))) + " 3 * * *"

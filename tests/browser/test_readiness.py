@@ -12,6 +12,7 @@ from tests.fixtures.readability import assert_fits_and_is_readable
 pytestmark = pytest.mark.browser
 
 
+@pytest.mark.long
 def test_a_person_confirms_with_one_click_and_sees_new_results_without_a_reload(
     page: Page, pages: Pages, tenants: tuple[str, str], superuser: object
 ) -> None:

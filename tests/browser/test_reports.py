@@ -21,7 +21,7 @@ def press(page: Page, name: str) -> None:
     page.keyboard.press("Enter")
 
 
-@pytest.mark.parametrize("scripted", [True, False])
+@pytest.mark.parametrize("scripted", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_a_person_clears_unknown_items_with_a_file(
     scripted: bool, new_page: Callable[..., Page], pages: Pages, superuser: Any, tenants: tuple[str, str]
 ) -> None:

@@ -36,6 +36,7 @@ def tab_to(page: Page, selector: str) -> None:
     pytest.fail(f"the Tab key does not reach {selector}")
 
 
+@pytest.mark.long
 def test_many_exceptions_are_marked_and_signed_below_by_mouse(page: Page, pages: Pages, complaints: Complaints) -> None:
     complaints.expect("422")
     made = open_exceptions(page, pages)
@@ -64,7 +65,7 @@ def test_many_exceptions_are_marked_and_signed_below_by_mouse(page: Page, pages:
     expect(page.locator(".signed")).to_contain_text("All have tickets")
 
 
-@pytest.mark.parametrize("scripted", [True, False])
+@pytest.mark.parametrize("scripted", [True, pytest.param(False, marks=pytest.mark.long)])
 def test_many_exceptions_are_marked_and_signed_by_keyboard(
     new_page: Callable[..., Page], pages: Pages, scripted: bool
 ) -> None:

@@ -34,7 +34,7 @@ def by_keyboard(target: Locator) -> None:
     pytest.fail(f"Tab does not reach {target}")
 
 
-@pytest.mark.parametrize("press", [by_mouse, by_keyboard])
+@pytest.mark.parametrize("press", [pytest.param(by_mouse, marks=pytest.mark.long), by_keyboard])
 def test_filtering_across_a_change_of_the_clocks(
     press: Callable[[Locator], None],
     new_page: Callable[..., Page],

@@ -59,7 +59,15 @@ def press(page: Page, verb: str, reason: str = "asked the producer") -> None:
     page.click(f"#act-{verb} button[type=submit]")
 
 
-@pytest.mark.parametrize("role", ["viewer", "operator", "approver", "auditor"])
+@pytest.mark.parametrize(
+    "role",
+    [
+        pytest.param("viewer", marks=pytest.mark.long),
+        "operator",
+        pytest.param("approver", marks=pytest.mark.long),
+        "auditor",
+    ],
+)
 def test_the_menu_shows_every_page_on_a_phone(role: str, page: Page, pages: Pages, tenants: tuple[str, str]) -> None:
     add_person("mia", tenants[0], role=role)
     give_session(page, pages, "mia")

@@ -137,7 +137,9 @@ def earlier(repository: Path, tmp_path_factory: pytest.TempPathFactory) -> list[
     return wheel(folder / "source", folder / "dist")
 
 
-@pytest.mark.parametrize("way", [git_url, wheel, source_zip])
+@pytest.mark.parametrize(
+    "way", [pytest.param(git_url, marks=pytest.mark.long), wheel, pytest.param(source_zip, marks=pytest.mark.long)]
+)
 def test_pip_replaces_an_earlier_release(way: Way, earlier, repository: Path, tmp_path: Path) -> None:
     python = new_environment(tmp_path / "venv")
     pip = (ROOT / ".uv/bin/python", "-m", "pip", "--python", python)

@@ -190,6 +190,7 @@ def test_a_worker_that_sleeps_until_its_lease_ran_out_changes_nothing_when_it_wa
     assert bank.repeats == 0
 
 
+@pytest.mark.every_commit
 def test_after_a_worker_was_killed_after_its_effect_the_next_one_asks_and_does_not_repeat_it(
     tenants: tuple[str, str], jobs: dict[str, JobType], bank: Provider, celery: Path, superuser: Any
 ) -> None:
@@ -228,6 +229,7 @@ def test_a_wrong_definition_stops_the_start_of_a_worker(start_celery: StartProce
     assert "names tests.faults.no_such_jobs, which cannot be imported" in log.read_text()
 
 
+@pytest.mark.every_commit
 def test_a_warm_shutdown_finishes_the_current_item(
     tenants: tuple[str, str], jobs: dict[str, JobType], bank: Provider, start_celery: StartProcess, superuser: Any
 ) -> None:

@@ -61,11 +61,10 @@ class Skew:
         }
 
 
-# One clock ahead and one behind, one with a wrong monotonic clock. `make test-long` runs the other two combinations
-# too.
+# Each commit runs one combination. Its tests also start workers with the opposite skew.
 SKEWS = [
     Skew(HOUR, monotonic=True),
-    Skew(-HOUR, monotonic=False),
+    pytest.param(Skew(-HOUR, monotonic=False), marks=pytest.mark.long),
     pytest.param(Skew(HOUR, monotonic=False), marks=pytest.mark.long),
     pytest.param(Skew(-HOUR, monotonic=True), marks=pytest.mark.long),
 ]

@@ -134,7 +134,11 @@ def bodies(count: int) -> list[bytes]:
     return [message(tenant, f"op-{number:03}") for number in range(count) for tenant in TENANTS]
 
 
-@ON_EVERY_BROKER
+@pytest.mark.parametrize(
+    "broker_queue",
+    ["rabbitmq", pytest.param("redis_server", marks=pytest.mark.long), pytest.param("sqs", marks=pytest.mark.long)],
+    indirect=True,
+)
 @pytest.mark.every_commit
 def test_an_intake_that_dies_before_or_after_its_commit_loses_and_repeats_no_message(
     tenants: tuple[str, str], broker_queue: BrokerQueue, run: Run, superuser: Any

@@ -63,6 +63,7 @@ def assert_each_time_once(superuser: Any, first: datetime, last: datetime) -> No
     assert value(superuser, is_early) == 0
 
 
+@pytest.mark.long
 def test_killed_and_frozen_workers_neither_repeat_nor_lose_a_time(start_process: StartProcess, superuser: Any) -> None:
     start = partial(start_process, "manage.py", "worker", "--concurrency", "2", **MODULES)
     workers = [start()[0] for _ in range(3)]

@@ -85,6 +85,7 @@ def latest_run(superuser: Any) -> tuple[Any, ...]:
     return tuple(found)
 
 
+@pytest.mark.every_commit
 def test_a_person_can_reconcile_and_redrive_an_item_without_a_beat(
     browser: httpx.Client,
     start_worker: Callable[[], Path],

@@ -39,7 +39,7 @@ def succeeded(superuser: Any) -> set[str]:
     return {digest for (digest,) in found}
 
 
-@both_brokers
+@pytest.mark.parametrize("broker", [pytest.param("rabbitmq", marks=pytest.mark.long), "redis_server"], indirect=True)
 @pytest.mark.parametrize(("moment", "times"), [("taken", 1), ("sent", 2)])
 @pytest.mark.every_commit
 def test_a_relay_that_is_killed_leaves_its_outcomes_to_another(

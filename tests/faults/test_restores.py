@@ -33,7 +33,7 @@ pytestmark = [pytest.mark.programs, pytest.mark.xdist_group("restores")]
 TENANT = next(iter(TENANTS))
 BACKUPS = [
     pytest.param(Site.dump, id="pg_restore"),
-    pytest.param(Site.base_backup, id="base backup"),
+    pytest.param(Site.base_backup, id="base backup", marks=pytest.mark.long),
     pytest.param(lambda at: at.base_backup(recovers=True), id="base backup with recovery"),
     pytest.param(Site.dump_all, id="pg_dumpall on a new server", marks=pytest.mark.long),
 ]

@@ -195,7 +195,6 @@ def ended(host: Host) -> dict[str, tuple[str, str | None]]:
     return host.items()
 
 
-@pytest.mark.every_commit
 def test_every_exception_ends_its_item_at_once_and_no_other(host: Host) -> None:
     host.write_jobs(EXCEPTIONS)
     worker = host.start_worker()

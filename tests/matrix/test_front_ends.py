@@ -115,6 +115,12 @@ ACTIONS |= {
     for verb in page_rows.ON_ITEMS
     for state in VERBS[verb].own_states
 }
+# These take the same way through each front end as another request or decision, so only the long tests send them.
+# On each commit, test_matrix.py sends their routes as each role.
+VARIANTS = {
+    *(f"request {verb}" for verb in TAKES_TWO if verb not in ("redrive", "approve")),
+    *("decline", "withdraw", "pause batch", "resume batch", "cancel batch"),
+}
 
 
 @pytest.fixture(scope="module")
@@ -199,7 +205,9 @@ def test_a_hold_has_one_outcome_for_each_role(ends, world, verb):
     assert set(told.values()) == {"refused"}
 
 
-@pytest.mark.parametrize("name", ACTIONS)
+@pytest.mark.parametrize(
+    "name", [pytest.param(name, marks=[pytest.mark.long] * (name in VARIANTS)) for name in ACTIONS]
+)
 def test_an_action_has_one_outcome_for_each_role(ends, world, name):
     action, told = ACTIONS[name], {}
     row = page_rows.ROWS[action.page]

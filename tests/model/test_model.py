@@ -48,6 +48,7 @@ def check(checker: Path, changes: Mapping[str, object]) -> str:
     return run_checker(checker, MODEL, (SETTINGS | changes).values())
 
 
+@pytest.mark.long
 def test_the_full_design_holds_and_takes_every_arrow(checker: Path) -> None:
     """The numbers of states are those of docs/internals/model.md: Spin counts the same ones on every machine."""
     states, never_run = {}, []
@@ -68,6 +69,7 @@ def arrows(*, without: set[int]) -> set[str]:
     }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("variant", VARIANTS, ids=lambda variant: variant.rule)
 def test_without_this_rule_the_model_finds_a_fault(checker: Path, variant: Variant) -> None:
     """The checker looks only for the expected fault, so that no variant fails for another reason."""

@@ -62,9 +62,8 @@ def set_again(rule):
     call_command("retention", "set", *rule.split(), "--reason=meant", stdout=io.StringIO())
 
 
-@pytest.mark.parametrize(
-    "commit", [FORMATS[4], *(pytest.param(one, marks=LONG) for one in (FORMATS[2], FORMATS[3], SCHEMAS[22]))]
-)
+@LONG
+@pytest.mark.parametrize("commit", [FORMATS[4], FORMATS[2], FORMATS[3], SCHEMAS[22]])
 def test_short_rules_without_effect_delete_nothing_until_they_are_set_again(database, superuser, tmp_path, commit):
     rules = ("work --days=30", "history --days=10", "work --job-type=new.name --days=5")
     hosts = installed(commit, database, tmp_path, *rules)

@@ -31,7 +31,7 @@ def hosts(request: pytest.FixtureRequest, database: Database, tmp_path: Path) ->
         yield running
 
 
-@pytest.mark.parametrize("hosts", [FORMATS[2], LAST_FORMAT], indirect=True)
+@pytest.mark.parametrize("hosts", [pytest.param(FORMATS[2], marks=pytest.mark.long), LAST_FORMAT], indirect=True)
 def test_work_goes_on_through_an_upgrade_and_each_item_has_one_effect(hosts: Hosts) -> None:
     assert hosts.start("upgrade", "fencewatch", "migrate").wait(300) == 0, hosts.log("upgrade")
     assert drift.differences() == ()

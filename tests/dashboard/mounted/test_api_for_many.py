@@ -1,6 +1,7 @@
 """Webhook tokens, requests, batches and holds of the HTTP API work in a host project, without its session or CSRF token."""
 
 import httpx
+import pytest
 
 from fencewatch.workitems.jobs.http import webhook_tokens
 from fencewatch.workitems.states import State
@@ -10,6 +11,7 @@ from tests.factories.items import JOB_TYPE, add_job_type, make_item
 from tests.factories.people import add_person, digest_of
 
 
+@pytest.mark.long
 def test_each_kind_of_endpoint_acts_under_the_prefix(mounted, tenants):
     add_job_type(second_person=["abandon"])
     make_item(State.UNKNOWN, tenants[0], f"{JOB_TYPE}/1")

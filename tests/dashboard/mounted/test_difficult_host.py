@@ -23,7 +23,7 @@ from tests.factories.people import add_person, digest_of
 from tests.fixtures.cluster import Cluster
 from tests.fixtures.mounted import Mounted, make_project
 
-pytestmark = pytest.mark.programs
+pytestmark = [pytest.mark.programs, pytest.mark.long]
 NORTH = "tenant-north"
 
 

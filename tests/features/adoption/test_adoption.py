@@ -159,6 +159,7 @@ def test_only_rows_from_after_the_adoption_get_uuids_as_keys(adopted: Old) -> No
         assert with_uuid.fetchall() == [("later",)]
 
 
+@pytest.mark.long
 def test_each_batch_reads_its_own_rows_and_not_the_whole_table(
     make_old: MakeOld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -273,6 +274,7 @@ def test_the_next_run_finishes_an_adoption_that_was_killed_at_any_moment(
     assert report.normalised == {what: count * rows // 20 for what, count in PUT_RIGHT.items()}
 
 
+@pytest.mark.long
 def test_the_next_run_finishes_an_adoption_that_was_killed_before_it_recorded_a_migration(make_old: MakeOld) -> None:
     old = make_old(100)
     old.run_printed_scripts()
@@ -284,6 +286,7 @@ def test_the_next_run_finishes_an_adoption_that_was_killed_before_it_recorded_a_
     assert adoption.adopt(workers=[old.role]).finished_at is not None
 
 
+@pytest.mark.long
 def test_an_adoption_waits_for_a_transaction_that_locks_the_table_and_names_it(make_old: MakeOld) -> None:
     old = make_old(100)
     old.run_printed_scripts()
@@ -304,6 +307,7 @@ def test_an_adoption_waits_for_a_transaction_that_locks_the_table_and_names_it(m
     assert any(f"pid {pid} of {old.role}" in line for line in lines)
 
 
+@pytest.mark.long
 def test_an_adoption_ends_though_long_transactions_overlap_all_the_time(
     make_old: MakeOld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -322,6 +326,7 @@ def test_an_adoption_ends_though_long_transactions_overlap_all_the_time(
     assert drift.differences() == ()
 
 
+@pytest.mark.long
 def test_an_adoption_waits_for_a_locked_row(make_old: MakeOld) -> None:
     old = make_old(100)
     old.run_printed_scripts()
@@ -407,6 +412,7 @@ def test_a_table_that_cannot_be_adopted_is_refused_before_any_change(change: str
         assert cursor.fetchone() == (None,)
 
 
+@pytest.mark.long
 def test_a_constraint_becomes_valid_only_while_no_worker_writes(
     database: Any, superuser: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

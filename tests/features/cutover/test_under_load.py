@@ -87,7 +87,6 @@ def more_of(path: str, paid: Callable[[], Counter[tuple[str, int]]], log: Path) 
     wait_until(lambda: number() > known + 20, what=f"the {path} path ran (see {log})")
 
 
-@pytest.mark.every_commit
 def test_each_operation_runs_once_while_its_job_is_cut_over_and_back_and_forward_again(
     tenants: tuple[str, str],
     refund: Job,

@@ -77,7 +77,6 @@ def manage_in_a_new_program(host: Host, first: str, words: str) -> None:
     subprocess.run([sys.executable, "start.py"], cwd=host.folder, env=environment, check=True, timeout=RUN_SECONDS)
 
 
-@pytest.mark.every_commit
 def test_earlier_tests_pass_unchanged_and_no_test_sees_the_jobs_of_another(shop: Host) -> None:
     shop.write("accounts/jobs.py", "print('the jobs.py of another library')")
     said = shop.manage("test", "billing.earlier.RolledBack", "billing.twice", "--parallel", "2")

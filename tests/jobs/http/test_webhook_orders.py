@@ -39,6 +39,8 @@ CALLS = [
     *product(["succeeded", "succeeded without an id", "failed", "pending", "lost"], [None]),
     *product(["pending", "lost"], STATES),
 ]
+# Between them these calls have a reply and none, and each answer of a lookup. The long tests vary the others too.
+MAIN_CALLS = [("succeeded", None), ("pending", "failed"), ("lost", "succeeded")]
 MOMENTS = ("call", "between", "poll", "rest", "end")
 WEBHOOKS = list(product(STATES, ["key", "reference", "both"]))
 
@@ -168,8 +170,17 @@ def play_all(shop, in_view, call, orders, *, is_async=False):
     assert (len(calls), set(calls.values()), shop.bank.repeats) == (len(playing) + 1, {1}, 0)
 
 
-@pytest.mark.parametrize("is_async", [False, True], ids=["sync", "async"])
-@pytest.mark.parametrize("call", CALLS, ids=str)
+def long_unless_main(call):
+    return [] if call in MAIN_CALLS else [pytest.mark.long]
+
+
+@pytest.mark.parametrize(
+    ("call", "is_async"),
+    [
+        *(pytest.param(call, False, id=f"{call}-sync") for call in CALLS),
+        *(pytest.param(call, True, id=f"{call}-async", marks=long_unless_main(call)) for call in CALLS),
+    ],
+)
 def test_every_order_with_one_webhook(shop, in_view, call, is_async):
     play_all(shop, in_view, call, [[(at, *webhook)] for at in MOMENTS for webhook in WEBHOOKS], is_async=is_async)
 
@@ -181,7 +192,7 @@ def pairs():
 
 
 @pytest.mark.parametrize("step", [13, pytest.param(1, marks=pytest.mark.long)], ids=["some", "all"])
-@pytest.mark.parametrize("call", CALLS, ids=str)
+@pytest.mark.parametrize("call", [pytest.param(call, marks=long_unless_main(call)) for call in CALLS], ids=str)
 def test_every_order_with_two_webhooks(shop, in_view, call, step):
     play_all(shop, in_view, call, list(pairs())[CALLS.index(call) % step :: step])
 

@@ -130,7 +130,7 @@ def test_only_a_role_in_all_tenants_changes_a_rule_and_only_an_administrator_loo
     assert attached.rule("receipt") == "two"
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in (1, 2, 3))])
 def test_no_changes_to_users_let_one_person_loosen_the_rule_of_a_team_that_has_had_two(attached, seed: int) -> None:
     """Ada holds her own account, those that she invites, and Ben's once she has reset its password."""
     assert attached.boss
