@@ -72,12 +72,12 @@ class Attached:
         while self.sync.counting.is_under_way:
             self.sync.count_finished(self.mirror)
 
-    def let_settle(self) -> None:
-        """Move leases and `updated_at` in the mirror two hours back, so that the settle time has passed."""
+    def let_settle(self, *, by: str = "2 hours") -> None:
+        """Move leases and `updated_at` in the mirror back, by default so far that the settle time has passed."""
         with self.ours.transaction():
-            self.ours.execute("UPDATE mirrored_row SET lease_until = lease_until - interval '2 hours'")
+            self.ours.execute("UPDATE mirrored_row SET lease_until = lease_until - %s::interval", [by])
             self.ours.execute("SET LOCAL ROLE fencewatch_owner; SET LOCAL fencewatch.syncs = 'on'")
-            self.ours.execute("UPDATE work_item SET updated_at = updated_at - interval '2 hours'")
+            self.ours.execute("UPDATE work_item SET updated_at = updated_at - %s::interval", [by])
 
     def recover(self) -> None:
         recovery.settle(self.mirror, self.source)

@@ -26,7 +26,7 @@ NOW_S, EARLIER_S = "extract(epoch FROM now())", f"extract(epoch FROM {EARLIER})"
 # For each shape of table: its columns after the id, its rows, and the states that a draft should give those rows.
 SHAPES = {
     "times instead of a state": (
-        "locked_at timestamp, failed_at timestamp, run_at timestamp, attempts int, handler text, locked_by text",
+        "locked_at timestamp, failed_at timestamp, run_at timestamp, attempts int, body text, locked_by text",
         f"(1, NULL, NULL), (2, now(), NULL), (3, {EARLIER}, NULL), (4, NULL, now())",
         "queued claimed stalled dead",
     ),
@@ -80,7 +80,7 @@ SHAPES = {
     "deleted when done, with a delay": ("runnable_from timestamptz, payload text", f"(1, {LATER})", "queued"),
     "dispatched before it is finished": (
         "dispatched_at timestamptz, finished_at timestamptz, run_at timestamptz",
-        "(1, now(), NULL), (5, now(), now())",
+        f"(1, now(), NULL, {LATER}), (5, now(), now(), now())",
         "queued succeeded",
     ),
     "held without a lease": ("in_flight bool, retries_left int", "(1, false, 1), (3, true, 1)", "queued stalled"),
@@ -117,10 +117,15 @@ def drafted(source: Source, **options: Any) -> Draft:
     return draft_of(source, find(source, likely_tables(source)[0]), **options)
 
 
+def with_writes(text: str) -> str:
+    """Uncomment each SET list of a draft that is not empty."""
+    return re.sub(r'(?m)^# (\w+ = (?!""$))', r"\1", text)
+
+
 def uncommented(source: Source, draft: Draft, folder: Path) -> Table:
     """Check the draft's file as written, then with its [write] keys uncommented. Return the table of the latter."""
     text, file = as_toml(draft), folder / "profile.toml"
-    for version, lists in ((text, {}), (re.sub(r"(?m)^# (\w+ = )", r"\1", text), draft.profile.write)):
+    for version, lists in ((text, {}), (with_writes(text), draft.profile.write)):
         file.write_text(version)
         profile, mistakes = read_profile(str(file))
         assert (list(profile.write), profile.late_writes) == (list(lists), "accepted")
@@ -133,7 +138,8 @@ def try_lists(team: Team, source: Source, table: Table) -> None:
     key = table.values["key"]
     keys = [one for (one,) in team.run(f"SELECT {key} FROM {table.name} t WHERE {table.unfinished}")]
     assert keys
-    for name in ("park", "requeue", "park", *{"succeed"} & table.profile.write.keys()):
+    assert table.profile.write
+    for name in (one for one in ("park", "requeue", "park", "succeed") if one in table.profile.write):
         before = look_up(source, table, keys)
         team.run(f"UPDATE {table.name} t SET {table.profile.write[name]} WHERE {table.unfinished}")
         for old, new in zip(before, look_up(source, table, keys), strict=True):
@@ -153,7 +159,7 @@ def test_a_draft_reads_each_queue_and_its_park_and_requeue_suit_the_workers_clai
     assert queue is not LETTERS or "none will show as stalled" in str(draft.doubts)
     assert "updated_at" in draft.profile.read
     table = uncommented(source, draft, tmp_path)
-    for name in ("park", "requeue"):
+    for name in (one for one in ("park", "requeue") if one in table.profile.write):
         team.run(f"UPDATE {table.name} t SET {table.profile.write[name]} WHERE id = 1")
         assert (queue.claim(team, 1) is None) == (name == "park")
     try_lists(team, source, table)
@@ -195,7 +201,7 @@ def test_a_draft_infers_max_attempts_only_from_an_idle_row(
 ) -> None:
     team.run(
         "DROP TABLE work_item; CREATE TABLE jobs (id int PRIMARY KEY, tries int, last_try timestamptz, sent bool);"
-        f" INSERT INTO jobs VALUES (1, 7, {tried})"
+        f" INSERT INTO jobs VALUES (1, 7, {tried}, false), (5, 1, now(), true)"
     )
     draft = drafted(source)
     assert (draft.profile.read.get("max_attempts"), "park" in draft.profile.write) == (limit, bool(limit))

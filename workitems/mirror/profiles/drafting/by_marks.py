@@ -2,6 +2,7 @@
 
 from fencewatch.workitems.mirror.profiles.drafting import lifecycle
 from fencewatch.workitems.mirror.profiles.drafting.evidence import Evidence
+from fencewatch.workitems.mirror.profiles.drafting.fields import Field
 from fencewatch.workitems.mirror.profiles.drafting.lifecycle import HOLDING, Lifecycle, Stop, first_of
 
 _LEAST_LIMIT = 3
@@ -28,9 +29,21 @@ def by_marks(evidence: Evidence) -> Lifecycle:
     waits = [one.is_unset for one in (done, cancelled) if one] + [stop.opposite if stop else ""]
     found.state = first_of(cases, "queued", between="\n    ")
     found.claimable = " AND ".join(filter(None, (*waits, *lifecycle.is_due(evidence), is_free))) or "true"
-    if stop:
-        found.moves["park"] = dict(stop.assignments)
+    is_open = [one.is_unset for one in (done, cancelled) if one]
+    if is_held:
+        found.held = " AND ".join((is_held, *is_open, *([dead.is_unset] if dead else [])))
+    if stop and stop.state == "dead" and not (dead and _is_final(evidence, dead)):
+        found.failed = " AND ".join((stop.condition, *is_open))
+    if stop and (dead or "park" not in found.moves):
+        found.moves["park"], found.parks_as_failed = dict(stop.assignments), bool(found.failed)
+        if stop.state == "unknown":
+            found.unproven["park"] = lifecycle.why_not_postpone(evidence, " AND ".join(is_open) or "true")
     return found
+
+
+def _is_final(evidence: Evidence, dead: Field) -> bool:
+    """Return whether the name of the column that marks a dead row, or an index of waiting rows, says that it is final."""
+    return bool(lifecycle.final_mark(evidence)) or any(dead.is_unset in one for one in evidence.declared("index"))
 
 
 def _endings(evidence: Evidence, found: Lifecycle) -> list[tuple[str, str]]:
@@ -82,7 +95,5 @@ def _limit_reached(evidence: Evidence) -> str:
     assumed = f"{most}, the highest in the table" if is_reached else "that no row stays behind for that reason"
     evidence.doubts.append(f"At which value of {attempts.column.name} do workers give up? The draft assumes {assumed}.")
     if is_reached:
-        evidence.doubts.append(
-            f"If they go on after {most}, rows that show as dead still run, even if they are parked or cancelled."
-        )
+        evidence.doubts.append(f"If they go on after {most}, rows that show as dead still run.")
     return str(int(most)) if is_reached else ""

@@ -6,11 +6,12 @@ from fencewatch.workitems.mirror.profiles.drafting import lifecycle
 from fencewatch.workitems.mirror.profiles.drafting.evidence import Evidence
 from fencewatch.workitems.mirror.profiles.drafting.lifecycle import HOLDING, Assignments, Lifecycle, Stop, first_of
 from fencewatch.workitems.mirror.profiles.drafting.vocabulary import FAILED, HANDED, RETRY, STATES, plain
-from fencewatch.workitems.mirror.table.sql_text import literal
+from fencewatch.workitems.mirror.table import sql_text
 
 _READ_AS = {RETRY: "queued", FAILED: "dead", "ended": "dead"}
 _PARKING = ("unknown", "dead", FAILED, "ended")
 _NEW_VALUE = "parked"
+_LATER = ("scheduled", "delayed", "deferred")
 
 
 class ByStatus:
@@ -67,7 +68,7 @@ class ByStatus:
         claimable = [self._among(waiting), *lifecycle.is_due(evidence), stop.opposite if stop else "", is_free]
         if not stop and evidence.limit.isdecimal():
             claimable.append(f"{evidence.fields['attempts']} < {evidence.limit}")
-        return Lifecycle(
+        found = Lifecycle(
             state=f"CASE {self._status}{state} END" if arms else f"{self._status}::text",
             claimable=" AND ".join(filter(None, claimable)),
             unfinished=self._unfinished(),
@@ -75,6 +76,74 @@ class ByStatus:
             limit=evidence.limit,
             moves=self._moves(stop),
         )
+        if self._meant["claimed"]:
+            found.held = self._among(self._meant["claimed"])
+        elif is_held:
+            found.held = f"{self._among(waiting)} AND {is_held}"
+        self._doubt_parking(found, stop, waiting)
+        found.unproven |= {"requeue": self._why_not_requeue(), "succeed": self._why_not_succeed()}
+        return found
+
+    def _doubt_parking(self, found: Lifecycle, stop: Stop | None, waiting: list[str]) -> None:
+        """Set in `found` which dead rows may still run, and why a parked one may."""
+        evidence, parking = self._evidence, self._parking()[:1]
+        doubted = [value for value in dict.fromkeys(parking + self._of(FAILED, "ended")) if self._may_run_again(value)]
+        if not waiting:
+            found.unproven["park"] = (
+                f"No value of {self._status.column.name} says which rows wait, so any may be claimed."
+            )
+        if stop and stop.state == "unknown":
+            found.unproven["park"] = lifecycle.why_not_postpone(evidence, self._among(self._queued()[:1]))
+        elif stop and not lifecycle.final_mark(evidence):
+            found.failed, found.parks_as_failed = f"{self._among(waiting)} AND {stop.condition}", True
+        elif not stop and doubted:
+            found.failed, found.parks_as_failed = self._among(doubted[:1]), parking[0] in doubted
+            found.also_failed = self._among(doubted[1:]) if doubted[1:] else ""
+        if not stop and parking and parking[0] not in self._words and not self._polled():
+            found.unproven["park"] = (
+                "No value for a dead row was found, and no index shows that your claim skips a new one."
+            )
+
+    def _may_run_again(self, value: str) -> bool:
+        """Return whether workers may claim rows with this value, although the draft reads them as parked."""
+        if value in self._retried or value not in self._words:
+            return False
+        if value in self._polled() or value in self._of(FAILED, "ended"):
+            return True
+        # An index of unfinished rows that ignores the status suggests that the claim does too.
+        indexes = [sql_text.names_in(one) for one in self._evidence.declared("index")]
+        ends = {one.column.name for one in self._evidence.having("done")}
+        return any(names & ends and self._status.column.name not in names for names in indexes)
+
+    def _polled(self) -> set[str]:
+        """Return the values in the conditions of those indexes that cover waiting rows."""
+        indexed = [set(self._evidence.compared([one], "=")) for one in self._evidence.declared("index")]
+        return {value for values in indexed if values & set(self._meant["queued"]) for value in values}
+
+    def _queued(self) -> list[str]:
+        """Return the values of waiting rows. The first is the likeliest to be claimed."""
+        polled = self._polled()
+        return sorted(
+            self._of("queued", RETRY), key=lambda value: (value not in polled, value != self._evidence.default)
+        )
+
+    def _why_not_requeue(self) -> str:
+        values, name = self._meant["queued"], self._status.column.name
+        target = self._queued()[0] if self._queued() else None
+        if target is None or target in self._polled():
+            return ""
+        if self._words.get(target) not in f"{STATES['queued']} {STATES[RETRY]}".split():
+            return f"Nothing shows that workers claim a row whose {name} is {self._sql(target)}."
+        others = [value for value in values if value != target and self._words[value] not in _LATER]
+        if others or (self._words[target] in _LATER and len(values) > 1):
+            return f"Your claim may take only one of these values of {name}: {', '.join(map(self._sql, values))}."
+        return ""
+
+    def _why_not_succeed(self) -> str:
+        values = self._meant["succeeded"]
+        if len(values) < 2 or self._words[values[0]].startswith(("succe", "complete", "done")):
+            return ""
+        return f"Workers may still take a row in one of these states: {', '.join(map(self._sql, values))}."
 
     def _words_of_values(self) -> dict[str, str]:
         """Return the word for each value. The column's comment may give those of numbers, as in `0 = pending`."""
@@ -136,7 +205,7 @@ class ByStatus:
 
     def _moves(self, stop: Stop | None) -> dict[str, Assignments]:
         evidence, moves = self._evidence, {}
-        queued = sorted(self._of("queued", RETRY), key=lambda value: value != evidence.default)
+        queued = self._queued()
         targets = {
             "park": self._retried + queued if stop else self._parking(),
             "requeue": queued,
@@ -196,7 +265,11 @@ class ByStatus:
         return [value for meaning in meanings for value in self._meant[meaning]]
 
     def _sql(self, value: str) -> str:
-        return value if self._status.column.category == "N" and re.fullmatch("-?[0-9]+", value) else literal(value)
+        return (
+            value
+            if self._status.column.category == "N" and re.fullmatch("-?[0-9]+", value)
+            else sql_text.literal(value)
+        )
 
     def _among(self, values: list[str], *, operators: tuple[str, str] = ("=", "IN")) -> str:
         listed = ", ".join(map(self._sql, values))

@@ -8,7 +8,8 @@ from fencewatch.workitems.mirror.profiles.drafting.by_status import ByStatus
 from fencewatch.workitems.mirror.profiles.drafting.evidence import Evidence
 from fencewatch.workitems.mirror.profiles.drafting.fields import Field
 from fencewatch.workitems.mirror.profiles.drafting.lifecycle import Lifecycle, latest
-from fencewatch.workitems.mirror.profiles.drafting.set_lists import set_lists
+from fencewatch.workitems.mirror.profiles.drafting.resting import Rest, rest_of
+from fencewatch.workitems.mirror.profiles.drafting.set_lists import Proposal, set_lists
 from fencewatch.workitems.mirror.profiles.mistakes import BadProfile, check_profile
 from fencewatch.workitems.mirror.profiles.privileges import missing_grants
 from fencewatch.workitems.mirror.table import sql_text
@@ -40,20 +41,29 @@ class Draft:
 
     profile: Profile
     doubts: Sequence[str]
+    left_empty: Mapping[str, str]  # why each missing SET list is missing
+    no_writes: str  # why the table gets no SET lists at all, whatever its workers' claim is
     counts: Mapping[str, int]  # of rows by state. Empty if they could not be counted
     is_sample: bool
     grants: Sequence[str]  # the GRANT statements that the SET lists would need
 
 
-def draft_of(source: Reads, relation: Relation, *, time_zone: str = "") -> Draft:
-    """Draft the profile of a table that the role may read. Raises CannotWatch or psycopg.Error."""
+def draft_of(source: Reads, relation: Relation, *, time_zone: str = "", no_writes: str = "") -> Draft:
+    """Draft the profile of a table that the role may read. Raises CannotWatch or psycopg.Error.
+
+    `no_writes` is a reason to draft only [read].
+    """
     evidence = Evidence(source, relation, time_zone=time_zone or ASSUMED_ZONE)
     key = _key(evidence)
     for role in ("owner", "token"):  # a column of the key identifies the row, so it cannot describe a claim
         if role in evidence.fields and evidence.fields[role].column.name in key:
             del evidence.fields[role]
     lifecycle = ByStatus(evidence).lifecycle() if "status" in evidence.fields else by_marks(evidence)
-    read, write = _read(evidence, lifecycle), set_lists(evidence, lifecycle)
+    rest = rest_of(evidence, lifecycle)
+    read = _read(evidence, lifecycle) | {"claimable": _claimable(evidence, lifecycle, rest)}
+    if relation.is_view and not no_writes:
+        no_writes = "A view is only read. To act, name the table under it."
+    write, left_empty = Proposal({}, {}) if no_writes else set_lists(evidence, lifecycle, rest)
     _doubt_waiting(evidence)
     profile = Profile(table=relation.name, key=key, read=read, write=write, time_zone=time_zone)
     table = Table(relation=relation, profile=profile)
@@ -68,6 +78,8 @@ def draft_of(source: Reads, relation: Relation, *, time_zone: str = "") -> Draft
     return Draft(
         profile=profile,
         doubts=[*mistakes, *evidence.doubts],
+        left_empty=left_empty,
+        no_writes=no_writes,
         counts=counts,
         is_sample=not evidence.sample.is_whole,
         grants=list(missing_grants(source, table).to_write),
@@ -96,7 +108,8 @@ def _read(evidence: Evidence, lifecycle: Lifecycle) -> dict[str, str]:
         "state": lifecycle.state,
         "claimable": lifecycle.claimable,
         "unfinished": lifecycle.unfinished,
-        "lease_expires_at": lifecycle.lease,
+        # A verdict waits for the end of the lease, so a row that has just failed must have none.
+        "lease_expires_at": lifecycle.lease and f"CASE WHEN {lifecycle.held} THEN {lifecycle.lease} END",
         "updated_at": _last_change(evidence),
         "due_at": latest([one.time for one in evidence.having("due", "retry_due")]),
         **{key: str(evidence.fields.get(role, "")) for key, role in _AS_THEY_ARE.items()},
@@ -106,6 +119,26 @@ def _read(evidence: Evidence, lifecycle: Lifecycle) -> dict[str, str]:
         code = read.pop("outcome_code")  # Fencewatch stores outcome codes but not errors, so read free text as an error
         read["error"] = f"nullif(concat_ws(': ', {code}, {read['error']}), '')" if read["error"] else code
     return {key: sql for key, sql in read.items() if sql}
+
+
+def _claimable(evidence: Evidence, lifecycle: Lifecycle, rest: Rest | None) -> str:
+    """Return `read.claimable`, which includes the dead rows that workers are not shown to leave alone.
+
+    Cancelling a dead row that is not claimable writes nothing. So if the draft left out a row that workers do retry, a
+    cancellation would stop nothing.
+    """
+    may_run = [lifecycle.also_failed] if lifecycle.also_failed else []
+    if lifecycle.failed and not rest:
+        may_run.append(lifecycle.failed)
+    elif rest and rest.differences:
+        may_run.append(f"{lifecycle.failed} AND ({' OR '.join(rest.differences)})")
+    if not may_run:
+        return lifecycle.claimable
+    evidence.doubts.append(
+        "Does your claim take the failed rows in the last line of read.claimable? The table does not rule that out, so"
+        " they can be cancelled only with write.park. If it does not, remove that line."
+    )
+    return f"{lifecycle.claimable}\n    OR {' OR '.join(may_run)}"
 
 
 def _may_be_free_text(evidence: Evidence, field: Field) -> bool:

@@ -6,7 +6,7 @@ import textwrap
 from pathlib import Path
 
 from fencewatch.workitems.mirror.profiles.drafting.draft import Draft
-from fencewatch.workitems.mirror.profiles.drafting.set_lists import QUESTIONS
+from fencewatch.workitems.mirror.profiles.drafting.set_lists import ASK, QUESTIONS
 
 _LATE_WRITES = (
     "Can a worker still complete or fail a row that was taken from it? If each of its UPDATEs requires its own token or"
@@ -17,7 +17,7 @@ _ABOUT = {
     " (ended on purpose). Anything else is counted as not understood.",
     "claimable": "The WHERE of your workers' claim. Compare it with your code.",
     "unfinished": "Scans read only these rows. An index with this condition makes them cheap.",
-    "lease_expires_at": "After this time, a claimed row is stalled.",
+    "lease_expires_at": "After this time, a claimed row is stalled. Keep it null for other rows: verdicts wait for it.",
     "updated_at": 'When the row last changed or fell due. The age of dead rows and "long due" rest on it.',
     "due_at": "When a queued row may run. One that is due, and still not claimable after a quarter of an hour, is reported.",
     "tenant_id": "Users can be limited to tenants. This line can be added later, but not changed.",
@@ -39,11 +39,21 @@ def as_toml(draft: Draft) -> str:
     lines += [f"{key} = {_string(sql)}" for key, sql in profile.read.items() if key not in _ABOUT]
     if lines[-1]:
         lines.append("")
-    lines.append("[write]  # SET lists. Answer the questions above a line before you remove its #")
+    return "\n".join((*lines, *_write(draft)))
+
+
+def _write(draft: Draft) -> list[str]:
+    if draft.no_writes:
+        return [_comment(f"This draft has no [write]. {draft.no_writes}"), ""]
+    lines = ["[write]  # SET lists. Answer the questions above a line before you remove its #"]
+    if draft.left_empty:
+        lines += [_comment(ASK), ""]
     for name, question in QUESTIONS.items():
-        proposed = f"{name} = {_string(str(profile.write[name]))}" if name in profile.write else f"No {name} was found."
-        lines += [_comment(question), f"# {proposed}", ""]
-    return "\n".join(lines)
+        lines.append(_comment(question))
+        if name in draft.left_empty:
+            lines.append(_comment(f"Left empty: {draft.left_empty[name]}"))
+        lines += [f"# {name} = {_string(str(draft.profile.write.get(name, '')))}", ""]
+    return lines
 
 
 def save(text: str) -> Path:

@@ -10,7 +10,7 @@ from fencewatch.workitems.mirror.profiles.drafting.roles import kinds_of, roles_
 from fencewatch.workitems.mirror.profiles.drafting.sample import Sample
 from fencewatch.workitems.mirror.profiles.drafting.vocabulary import ROLES
 from fencewatch.workitems.mirror.table import sql_text
-from fencewatch.workitems.mirror.table.catalog import Relation
+from fencewatch.workitems.mirror.table.catalog import Column, Relation
 from fencewatch.workitems.mirror.table.connection import Reads
 
 MOST_VALUES = 40
@@ -38,6 +38,20 @@ SELECT 'trigger', '', tgname FROM pg_trigger JOIN this ON tgrelid = this.oid WHE
  UNION ALL
 SELECT 'locks', '', o.oid::regclass::text FROM this JOIN pg_class c USING (oid) JOIN pg_class o USING (relnamespace)
  WHERE o.oid <> c.oid AND o.relkind = 'r' AND o.relname ~* '(^|_)(lock|lease|claim|worker|heartbeat)s?$'
+ UNION ALL
+SELECT DISTINCT kind, '', o.oid::regclass::text   -- tables that refer to this one, by a foreign key or a column's name
+  FROM this JOIN pg_class c USING (oid) JOIN pg_class o USING (relnamespace) JOIN pg_attribute a ON a.attrelid = o.oid,
+       unnest(ARRAY['child', 'child with attempts']) kind
+ WHERE o.oid <> c.oid AND o.relkind IN ('r', 'p') AND NOT o.relispartition
+   AND (replace(lower(a.attname), '_', '') = rtrim(replace(lower(c.relname), '_', ''), 's') || 'id'
+        OR EXISTS (SELECT FROM pg_constraint WHERE (conrelid, confrelid) = (o.oid, c.oid)))
+   AND (kind = 'child' OR EXISTS (SELECT FROM pg_index i JOIN pg_attribute n ON n.attrelid = i.indrelid
+                                   WHERE i.indrelid = o.oid AND i.indisunique AND n.attnum = ANY (i.indkey)
+                                     AND n.attname ~* 'attempt(?!_?id)|try|number'))
+ UNION ALL
+SELECT 'parent with state', '', confrelid::regclass::text
+  FROM pg_constraint JOIN this ON conrelid = this.oid JOIN pg_attribute ON attrelid = confrelid
+ WHERE attname ~* '(status|state)$'
 """
 _STRING = "'(?:[^']|'')*+'"
 _CAST = r"\)?(?:::[a-z ]+?)?"
@@ -59,6 +73,10 @@ class Evidence:
         """Return the table's checks, index conditions and so on, or only those of one column."""
         rows = [(column, text) for found, column, text in self._definition if found == kind and text]
         return sorted(text for column, text in rows if of is None or column == of.column.name)
+
+    def default_of(self, column: Column) -> str:
+        """Return the SQL of a column's default, or ""."""
+        return "".join(self.declared("default", Field(column)))
 
     def having(self, *roles: str) -> list[Field]:
         """Return the columns that the table has for these roles."""
@@ -109,6 +127,12 @@ class Evidence:
             if found := re.search(rf"(?<!\w){re.escape(str(attempts))} <(=?) (\d+)", " ".join(texts)):
                 return str(int(found[2]) + bool(found[1]) - (not of_index))
         return ""
+
+    @cached_property
+    def first_count(self) -> int:
+        """The count of attempts that a new row has."""
+        default = self.default_of(self.fields["attempts"].column)
+        return int(default) if default.isdecimal() else 0
 
     def is_tied(self, field: Field, value: str) -> bool:
         """Return whether a check relates a column to this value of the status."""

@@ -1,5 +1,6 @@
 """Drafts the SQL for when a row is due, held or out of attempts, and for parking it if no status does that."""
 
+import re
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -18,9 +19,14 @@ class Lifecycle:
     state: str
     claimable: str
     unfinished: str = ""
+    held: str = ""  # the condition for a row that a worker holds
     lease: str = ""
     limit: str = ""
     moves: dict[str, Assignments] = field(default_factory=dict)
+    failed: str = ""  # the condition for rows that are read as dead, by a mark that a retried row may have too
+    parks_as_failed: bool = False  # whether a parked row is one of those
+    also_failed: str = ""  # further such rows, about which the rows of `failed` tell nothing
+    unproven: dict[str, str] = field(default_factory=dict)  # why a move may not reach its target state
 
 
 class Stop(NamedTuple):
@@ -101,7 +107,7 @@ def holding(evidence: Evidence, *marks: str) -> tuple[str, str, str]:
 def final_mark(evidence: Evidence) -> Field | None:
     """Return the column that marks a dead row, unless its name suggests that it may only mark a failed attempt."""
     dead = evidence.mark("dead")
-    return dead if dead and not plain(dead.column.name).startswith(("fail", "isfail")) else None
+    return dead if dead and not plain(dead.column.name).startswith(("fail", "isfail", "expired")) else None
 
 
 def spent(evidence: Evidence, limit: str) -> Stop | None:
@@ -123,8 +129,20 @@ def postponed(evidence: Evidence) -> Stop | None:
     """Return the Stop that parks a row by postponing it for ever, or None if the table has no due time."""
     due = evidence.fields.get("due")
     if due and is_recurring(evidence) and not due.column.is_not_null:
-        return Stop("unknown", f"{due} IS NULL", "", {due: "NULL"})
+        # Null would not do as the parked value, because some claims take it for "at once".
+        return Stop("unknown", f"({due} IS NULL OR {due} >= {due.never})", "", {due: due.never})
     return Stop("unknown", f"{due} >= {due.never}", "", {due: due.never}) if due else None
+
+
+def why_not_postpone(evidence: Evidence, waiting: str) -> str:
+    """Return why a due time far ahead may not stop a row that meets the condition `waiting`, or ""."""
+    due = evidence.fields["due"]
+    is_named = "status" not in evidence.fields and re.match(
+        "next|vt|visible|available|notbefore", plain(due.column.name)
+    )
+    if is_named or evidence.sample.value(f"bool_or({waiting} AND {due.time} > now() + interval '1 minute')"):
+        return ""
+    return f"Only {due.column.name} could stop a row, and no waiting row shows that your claim tests it."
 
 
 def first_of(cases: list[tuple[str, str]], otherwise: str, *, between: str = " ") -> str:

@@ -66,7 +66,7 @@ ROLES = {
     "attempts": (
         "number",
         f"""(n|num|numberof|total|current|failed|retry|{_OF})?(attempts?|tries|try)(count|made|started|number|no)?
-        (n|num|numberof)?(retry|retries|retried)(count|times)?
+        (n|num|numberof)?(retry|retries|retried)(count|times|num)?
         (error|failure|fail|delivery|receive|read|executions?)(count|ct) failures""",
     ),
     "token": (
@@ -133,6 +133,31 @@ PLAIN_NAMES = (
 )
 TABLE_NAMES = re.compile("job|task|queue|outbox|inbox|work|deliver|webhook|message|event|run", re.IGNORECASE)
 HISTORY_NAMES = re.compile(r'(attempt|log|history|archive|execution)s?"?$', re.IGNORECASE)
+
+# The patterns below only keep a write from being drafted, so a word too many does no harm. Those for columns are about
+# the `plain` names of columns without a role.
+POLLED_TABLE_NAMES = re.compile("outbox|inbox|queue", re.IGNORECASE)
+PARENT_NAMES = re.compile(r'(run|flow|job|task|batch|batche|campaign|pipeline|execution|saga)s?"?$', re.IGNORECASE)
+STATE_TABLE_NAMES = re.compile(
+    "(queue|ready|pending|schedule|claim|lease|lock|state|status|statuse|outbox|dispatch)s?$"
+)
+STATE_NAMES = re.compile("(?!.*(http|response|last|prev|trace)).*(status|state|stage|phase)(name|id)?")
+SCHEDULE_NAMES = re.compile("cron|recurr|rrule|frequency|^repeat|^nextfire")
+CLAIM_TIME_NAMES = re.compile("expir|deadline|until|valid|ttl|cutoff|after|before|next|retry")
+CONTROL_NAMES = re.compile(
+    "attempt|retr(y|ie)|tries|remaining|(?<!b)lock|(?<!re)lease|claim|worker|reserv|assign|depend|blocked|pause|cancel"
+    "|expir|ttl|maxage|fail|dead|pid$|node|instance|host"
+)
+# What a run reports, and how long to wait between runs.
+INERT_NAMES = re.compile(
+    "result|output|response|error|reason|duration|latency|progress|log|stack|trace|backoff|interval|delay|timeout"
+    "|seconds|policy|strategy"
+)
+HANDED_NAMES = re.compile("delivered|dispatched|consumed|executed")
+BROKER_NAMES = re.compile(
+    "celery|sidekiq|resque|bullmq|dramatiq|temporal|inngest|qstash|broker|^(bull|a?rq|sqs|huey|queue|cloud)(job|task|message)"
+)
+WORK_ID_NAMES = re.compile("(message|event|job|task|delivery|notification|original|previous|retryof)id$")
 
 
 def plain(name: str) -> str:
