@@ -38,7 +38,7 @@ def offer_draft(source: Reads, names: Names, *, acts: bool, command: Callable[[S
     if library:
         yield printable(f"{table} looks like a table of {library.about}")
     if library and library.upgrade:
-        yield f"{library.upgrade} Then run:\n\n{command(['--table', table] if names.table else [])}\n"
+        yield f"{library.upgrade} Then run:\n\n{command([])}\n"
         yield "Until then, a draft can read the table."
     try:
         relation = relation_of(source, Names(table=table, time_zone=names.time_zone))

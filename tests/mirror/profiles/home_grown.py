@@ -233,6 +233,35 @@ TABLES = {
         claims="next_run_at <= now()",
         writes="",
     ),
+    "a flag tells whether a failure is retried": HomeGrown(
+        name="outbox",
+        columns="status text NOT NULL DEFAULT 'pending', is_transient bool, updated_at timestamptz",
+        rows=f"(1, 'pending', NULL, now()), (4, 'failed', false, {AGO}), (5, 'done', NULL, now()), (7, 'failed', true, now())",
+        claims="status = 'pending' OR status = 'failed' AND is_transient",
+        writes="succeed",
+    ),
+    "no next attempt after a deadline": HomeGrown(
+        name="outbox",
+        columns="next_attempt timestamptz DEFAULT now(), deadline timestamptz NOT NULL, latest_attempt timestamptz",
+        rows=f"(1, now(), {SOON}, NULL), (4, NULL, {AGO}, {AGO})",
+        claims="next_attempt <= now()",
+        writes="park",
+    ),
+    "a claim time with an odd name": HomeGrown(
+        name="outbox",
+        columns="status text NOT NULL, attempts int NOT NULL, sending_at timestamptz, sent_at timestamptz",
+        rows=f"(1, 'pending', 0, NULL, NULL), (3, 'sending', 1, {AGO}, NULL), (4, 'failed', 4, NULL, NULL),"
+        " (5, 'sent', 1, NULL, now()), (7, 'failed', 1, NULL, NULL)",
+        claims="status IN ('pending', 'failed') AND attempts < 4",
+        writes="succeed",
+    ),
+    "each attempt is logged under its number": HomeGrown(
+        columns="status text NOT NULL, attempts int NOT NULL DEFAULT 0, locked_at timestamptz",
+        rows="(1, 'queued', 0), (4, 'dead', 1), (5, 'done', 1)",
+        more="CREATE TABLE tries (job_id int, attempt int, UNIQUE (job_id, attempt)); INSERT INTO tries VALUES (4, 1)",
+        claims="status = 'queued' AND (id, attempts + 1) NOT IN (TABLE tries)",
+        writes="park succeed",
+    ),
     "a deadline": HomeGrown(
         columns="status text NOT NULL DEFAULT 'queued', run_at timestamptz NOT NULL, expires_at timestamptz NOT NULL",
         rows=f"(1, 'queued', now(), {SOON}), (4, 'dead', {AGO}, {AGO}), (5, 'done', {AGO}, {AGO})",

@@ -21,11 +21,7 @@ _ROWS_WITH_JSON = 200
 def obstacles(evidence: Evidence, lifecycle: Lifecycle, lists: Mapping[str, Assignments]) -> dict[str, str]:
     """Return the first reason against each of these lists that has one."""
     of_all = [*_states_elsewhere(evidence), *_end_may_be_a_claim(evidence)]
-    unexplained = [
-        f"The draft does not know what {column.name} is for, and your claim may test it."
-        for column in _unused_columns(evidence)
-        if _may_control(evidence, lifecycle, column)
-    ]
+    unexplained = unexplained_columns(evidence, lifecycle)
     found = {}
     for name, assignments in lists.items():
         reasons = [*of_all, lifecycle.unproven.get(name, "")]
@@ -34,11 +30,20 @@ def obstacles(evidence: Evidence, lifecycle: Lifecycle, lists: Mapping[str, Assi
             reasons += [*_counter_unclear(evidence, lifecycle), *_held_back_elsewhere(evidence)]
         elif "status" not in evidence.fields and evidence.fields.get("done") in assignments:
             reasons += [*unexplained, *_end_unused(evidence)]
-        elif name == "park" and lifecycle.parks_as_failed:  # such a column may be why the failed rows are at rest
+        elif name == "park" and lifecycle.parks_as_failed:
             reasons += unexplained
         if reason := next(filter(None, reasons), ""):
             found[name] = reason
     return found
+
+
+def unexplained_columns(evidence: Evidence, lifecycle: Lifecycle) -> list[str]:
+    """Return a reason for each column that has no role, and that may decide whether a row is claimed."""
+    return [
+        f"The draft does not know what {column.name} is for, and your claim may test it."
+        for column in _unused_columns(evidence)
+        if _may_control(evidence, lifecycle, column)
+    ]
 
 
 def _unused_columns(evidence: Evidence) -> list[Column]:

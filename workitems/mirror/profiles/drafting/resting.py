@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from fencewatch.workitems.mirror.profiles.drafting.evidence import Evidence
 from fencewatch.workitems.mirror.profiles.drafting.lifecycle import Assignments, Lifecycle, latest
+from fencewatch.workitems.mirror.profiles.drafting.obstacles import unexplained_columns
 from fencewatch.workitems.mirror.profiles.drafting.vocabulary import plain
 
 _RUN_TIMES = ("updated", "tried", "locked", "started", "heartbeat", "done", "dead")
@@ -23,6 +24,8 @@ class Rest(NamedTuple):
 def rest_of(evidence: Evidence, lifecycle: Lifecycle) -> Rest | None:
     """Return what the rows of `lifecycle.failed` that are at rest have in common, or None if there is no such row."""
     if not lifecycle.failed or lifecycle.unproven.get("park"):
+        return None
+    if unexplained_columns(evidence, lifecycle):  # such a column may be why a row rests
         return None
     resting = _resting(evidence, lifecycle)
 
