@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from fencewatch.dashboard.management.commands.attach import Command
+from tests.mirror.profiles.home_grown import with_writes
 from tests.mirror.queues import RUNS, SALES, STEPS
 from tests.mirror.starting import given, refusal, start
 from tests.mirror.team import Team
@@ -66,7 +67,7 @@ def test_the_url_alone_leads_to_a_draft_and_to_commands_that_run_as_printed(team
     assert start(team, *words).table.profile.write == {}
 
     file = Path("profile-2.toml")
-    file.write_text(re.sub(r"(?m)^# (\w+ = )", r"\1", file.read_text()))
+    file.write_text(with_writes(file.read_text()))
     assert start(team, *words).table.read_only
     team.run(re.findall("GRANT .*;", said)[0])
     assert not start(team, *words).table.read_only

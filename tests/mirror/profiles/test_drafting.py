@@ -19,6 +19,7 @@ from fencewatch.workitems.mirror.table.connection import Source
 from fencewatch.workitems.mirror.table.rows import look_up
 from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.mirror.writing import changes
+from tests.mirror.profiles.home_grown import with_writes
 from tests.mirror.queues import EARLIER, LATER, LETTERS, MAILS, QUEUES, TRUTH
 from tests.mirror.team import Team
 
@@ -115,11 +116,6 @@ SHAPES = {
 
 def drafted(source: Source, **options: Any) -> Draft:
     return draft_of(source, find(source, likely_tables(source)[0]), **options)
-
-
-def with_writes(text: str) -> str:
-    """Uncomment each SET list of a draft that is not empty."""
-    return re.sub(r'(?m)^# (\w+ = (?!""$))', r"\1", text)
 
 
 def uncommented(source: Source, draft: Draft, folder: Path) -> Table:
