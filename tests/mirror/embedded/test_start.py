@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fencewatch.dashboard.management.commands.attach import Command
-from tests.mirror.profiles.home_grown import with_writes
+from tests.mirror.profiles.drafts import with_writes
 from tests.mirror.queues import RUNS, SALES, STEPS
 from tests.mirror.starting import given, refusal, start
 from tests.mirror.team import Team

@@ -3,7 +3,6 @@
 Row 1 waits, 2 has a healthy worker, 3 is stalled, 4 is dead, 5 is done, and 7 has failed and will be tried again.
 """
 
-import re
 from dataclasses import dataclass
 
 from tests.mirror.team import Team
@@ -32,11 +31,6 @@ class HomeGrown:
     def claimed(self, team: Team) -> set[int]:
         """Return the rows that the workers' claim takes."""
         return {row for (row,) in team.run(f"SELECT id FROM {self.name} t WHERE {self.claims} FOR UPDATE SKIP LOCKED")}
-
-
-def with_writes(draft: str) -> str:
-    """Uncomment each SET list of a draft that is not empty."""
-    return re.sub(r'(?m)^# (\w+ = (?!""$))', r"\1", draft)
 
 
 def unix(time: str) -> str:

@@ -11,6 +11,7 @@ from fencewatch.workitems.mirror.profiles.drafting.set_lists import ASK
 from fencewatch.workitems.mirror.table.catalog import find
 from fencewatch.workitems.mirror.table.connection import Source
 from fencewatch.workitems.mirror.table.rows import look_up
+from tests.mirror.profiles.drafts import uncommented, with_writes
 from tests.mirror.profiles.home_grown import (
     FAILURE_TIME,
     LOCK_TIME,
@@ -18,9 +19,7 @@ from tests.mirror.profiles.home_grown import (
     RETRIED_FOR_EVER,
     TABLES,
     HomeGrown,
-    with_writes,
 )
-from tests.mirror.profiles.test_drafting import uncommented
 from tests.mirror.starting import refusal, start
 from tests.mirror.team import Team
 

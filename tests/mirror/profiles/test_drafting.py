@@ -2,7 +2,6 @@
 
 import re
 from collections import Counter
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -10,16 +9,13 @@ import pytest
 
 from fencewatch.workitems.mirror.profiles.drafting import sample
 from fencewatch.workitems.mirror.profiles.drafting.draft import Draft, draft_of
-from fencewatch.workitems.mirror.profiles.drafting.draft_file import as_toml
 from fencewatch.workitems.mirror.profiles.drafting.roles import likely_tables
-from fencewatch.workitems.mirror.profiles.mistakes import check_profile
-from fencewatch.workitems.mirror.profiles.profile_file import read_profile
 from fencewatch.workitems.mirror.table.catalog import find
 from fencewatch.workitems.mirror.table.connection import Source
 from fencewatch.workitems.mirror.table.rows import look_up
 from fencewatch.workitems.mirror.table.table import Table
 from fencewatch.workitems.mirror.writing import changes
-from tests.mirror.profiles.home_grown import with_writes
+from tests.mirror.profiles.drafts import uncommented
 from tests.mirror.queues import EARLIER, LATER, LETTERS, MAILS, QUEUES, TRUTH
 from tests.mirror.team import Team
 
@@ -116,17 +112,6 @@ SHAPES = {
 
 def drafted(source: Source, **options: Any) -> Draft:
     return draft_of(source, find(source, likely_tables(source)[0]), **options)
-
-
-def uncommented(source: Source, draft: Draft, folder: Path) -> Table:
-    """Check the draft's file as written, then with its [write] keys uncommented. Return the table of the latter."""
-    text, file = as_toml(draft), folder / "profile.toml"
-    for version, lists in ((text, {}), (with_writes(text), draft.profile.write)):
-        file.write_text(version)
-        profile, mistakes = read_profile(str(file))
-        assert (list(profile.write), profile.late_writes) == (list(lists), "accepted")
-        table = check_profile(source, replace(profile, time_zone=draft.profile.time_zone), mistakes, acts=True)
-    return table
 
 
 def try_lists(team: Team, source: Source, table: Table) -> None:
