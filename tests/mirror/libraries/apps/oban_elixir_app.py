@@ -2,11 +2,9 @@
 
 import datetime
 import json
-import signal
-import time
-from threading import Thread
 
 import paying
+import polling
 import psycopg
 
 NOW = "timezone('UTC', now())"
@@ -23,7 +21,11 @@ RETRY = f"state = 'retryable', scheduled_at = {NOW} + interval '1 day'"
 DISCARD = f"state = 'discarded', discarded_at = {NOW}"
 
 database = psycopg.connect(paying.URL, autocommit=True)
-stops: list[int] = []
+
+
+def fetch(most: int) -> list[tuple]:
+    database.execute(STAGE)
+    return database.execute(FETCH, [most]).fetchall()
 
 
 def execute(job: int, payload: object, attempt: int, max_attempts: int) -> None:
@@ -39,13 +41,4 @@ def execute(job: int, payload: object, attempt: int, max_attempts: int) -> None:
         database.execute(COMPLETE, [job])
 
 
-signal.signal(signal.SIGTERM, lambda number, _: stops.append(number))
-running: list[Thread] = []
-while not stops:
-    running = [thread for thread in running if thread.is_alive()]
-    database.execute(STAGE)
-    for fetched in database.execute(FETCH, [int(paying.CONCURRENCY) - len(running)]).fetchall():
-        running.append(Thread(target=execute, args=fetched))
-        running[-1].start()
-    time.sleep(0.1)  # the worker's polling interval
-print("stopping", flush=True)
+polling.work(fetch, execute)
