@@ -1,5 +1,6 @@
 """The queue libraries that have a built-in profile: an adapter for each, and the contract that all of them must pass."""
 
+from tests.mirror.libraries.delayed_job import DelayedJob
 from tests.mirror.libraries.django_tasks import DjangoTasks
 from tests.mirror.libraries.good_job import GoodJob
 from tests.mirror.libraries.graphile_worker import GraphileWorker
@@ -7,14 +8,8 @@ from tests.mirror.libraries.oban import ElixirOban, Oban
 from tests.mirror.libraries.pg_boss import PgBoss
 from tests.mirror.libraries.procrastinate import Procrastinate
 from tests.mirror.libraries.river import River
+from tests.mirror.libraries.symfony_messenger import SymfonyMessenger
 
-LIBRARIES = (
-    DjangoTasks,
-    Procrastinate,
-    PgBoss,
-    GraphileWorker,
-    Oban,
-    River,
-    GoodJob,
-)  # in the order of the guide's table
+# In the order of the guide's table.
+LIBRARIES = (DjangoTasks, Procrastinate, PgBoss, GraphileWorker, Oban, SymfonyMessenger, DelayedJob, River, GoodJob)
 ADAPTERS = (*LIBRARIES, ElixirOban)
