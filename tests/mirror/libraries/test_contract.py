@@ -293,9 +293,12 @@ def test_a_redrive_grants_a_dead_job_one_run_even_if_that_fails_too(incident, qu
     incident.wait_for_runs(job, runs=2)
     queue.wait_for_end(job)
     attached.scan()
-    assert (queue.row(attached, job).state, attached.items()[job], attached.alarms()) == ("dead", "unknown", {})
+    row = queue.row(attached, job)  # a queue that stores each failure in a new row gets a new item
+    of_row = "SELECT w.operation_id FROM work_item w JOIN mirrored_row m USING (item_id) WHERE m.row_key = %s"
+    ((item,),) = attached.ours.execute(of_row, [row.key])
+    assert (row.state, attached.items()[item], attached.alarms()) == ("dead", "unknown", {})
     attached.let_settle()
-    assert attached.form(job, "redrive") is None, "the verdict was about the first run"
+    assert attached.form(item, "redrive") is None, "the verdict was about the first run"
     queue.let_pass("2 days", job)
     incident.drain()
     assert queue.bank.runs[job] == 2
