@@ -10,13 +10,14 @@ import psycopg
 
 from fencewatch.workitems.mirror.profiles.built_in import locate
 from fencewatch.workitems.mirror.profiles.privileges import missing_grants
+from fencewatch.workitems.mirror.profiles.profile_file import read_profile
 from fencewatch.workitems.mirror.table import row_errors, sql_text
 from fencewatch.workitems.mirror.table.catalog import describe
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads, cause_of, is_of_rows
 from fencewatch.workitems.mirror.table.hidden_rows import hidden_states
 from fencewatch.workitems.mirror.table.mapping import TYPES
-from fencewatch.workitems.mirror.table.profile import CONDITION, READ, Mistake, Profile
-from fencewatch.workitems.mirror.table.statements import set_lists_of, statements_of
+from fencewatch.workitems.mirror.table.profile import CONDITION, READ, WHY_NOT, Mistake, Profile
+from fencewatch.workitems.mirror.table.statements import Statement, set_lists_of, statements_of
 from fencewatch.workitems.mirror.table.table import (
     Table,
     has_known_schema,
@@ -163,6 +164,8 @@ def _of_writes(source: Reads, table: Table) -> Iterator[Mistake]:
                 yield Mistake(f"write.{name}", f"sets {column} to NULL, which that column does not take")
         tried = [("", f"UPDATE {table.name} t SET {write}")] if isinstance(write, str) else []
         for number, one in enumerate(statements_of(write), start=1):
+            if _is_guarded(profile, name, one):
+                continue
             tried += [(f"statement {number}: ", one.texts(table=table.name, key="true")[1])]
             tried += [(f"`when` of statement {number}: ", f"SELECT FROM {table.name} t WHERE ({one.when})")] * bool(
                 one.when
@@ -175,6 +178,18 @@ def _of_writes(source: Reads, table: Table) -> Iterator[Mistake]:
             except psycopg.Error as error:
                 if not table.relation.is_standby:
                     yield Mistake(f"write.{name}", place + _cause(error))
+
+
+def _is_guarded(profile: Profile, name: str, statement: Statement) -> bool:
+    """Return True for a library's own statement on another table, in a write that has the library's `why_not_…`.
+
+    Some installations lack that table. The reason then refuses the write, and the profile still serves for the rest.
+    """
+    if not profile.library or statement.is_of_own_row or name not in WHY_NOT:
+        return False
+    built_in = read_profile(profile.library.name)[0]
+    reason = built_in.read.get(WHY_NOT[name])
+    return statement in built_in.statements and reason is not None and reason == profile.read.get(WHY_NOT[name])
 
 
 def _of_zones(table: Table) -> Iterator[Mistake]:
