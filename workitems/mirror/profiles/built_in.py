@@ -9,12 +9,13 @@ from fencewatch.workitems.mirror.table.catalog import describe
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads
 from fencewatch.workitems.mirror.table.profile import Profile
 
-# The tables named $1 that have all the columns $2.
+# The tables named $1 that have all the columns $2. A column may be given with its type, as `attempts integer`.
 _FITTING = """
 SELECT format('%I.%I', n.nspname, c.relname), pg_table_is_visible(c.oid)
   FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
  WHERE c.relname = $1 AND c.relkind IN ('r', 'p') AND c.relpersistence <> 't' AND NOT c.relispartition
-   AND $2::text[] <@ ARRAY(SELECT a.attname::text FROM pg_attribute a WHERE a.attrelid = c.oid)
+   AND $2::text[] <@ ARRAY(SELECT unnest(ARRAY[a.attname::text, a.attname || ' ' || format_type(a.atttypid, NULL)])
+                             FROM pg_attribute a WHERE a.attrelid = c.oid)
  ORDER BY 1
 """
 
@@ -33,7 +34,10 @@ def recognise(source: Reads, table: str = "") -> Profile | None:
     found = _all_queues(source)
     if found and table:
         named = describe(source, table)
-        found = [one for one in found if named and one.profile.table == named.name]
+        if named:
+            found = [one for one in found if one.profile.table == named.name]
+        else:  # a library's table is found in any schema, also by its bare name
+            found = [one for one in found if read_profile(one.profile.source)[0].table == table]
     lowest = min((rank_of(one.profile.source) for one in found), default=0)
     return _only([one for one in found if rank_of(one.profile.source) == lowest])
 
