@@ -85,6 +85,7 @@ class ActionForm:
     is_request: bool = False  # the form requests a second approver instead of acting
     url: str = ""
     caution: str = ""
+    keeps_row: str = ""  # why a verdict that it happened would leave an attached table's row as it is
     follow_ups: Mapping[str, bool] = field(default_factory=dict)  # see follow_ups.py
 
     @property
@@ -129,6 +130,7 @@ def forms_for_item(
         return ActionForm(
             verb=reworded.get(offer.verb) or VERBS[offer.verb],
             caution=caution if item.facts.is_foreign else "",
+            keeps_row=_why_row_stays(item) if offer.verb == "verdict" else "",
             why_not="" if is_request else _why_not(offer, item),
             until=offer.settles_at if offer.because in _SETTLING else None,
             token=token_for(user_id, "request" if is_request else offer.verb, subject, item.state, item.fence),
@@ -180,6 +182,10 @@ def _why_not(offer: Offer, item: Item) -> str:
     if because == "not_understood" and item.facts.is_foreign:
         return "The payload is invalid. Correct the file of job types, or let your producer enqueue a new operation."
     return refusal_message(because, verb=offer.verb)
+
+
+def _why_row_stays(item: Item) -> str:
+    return (is_mirror() and reason_against_write(item.digest, "succeed")) or ""
 
 
 def inapplicable_actions(item: Item, offers: Sequence[Offer]) -> tuple[tuple[str, str], ...]:
