@@ -228,6 +228,10 @@ class Adapter(ABC):
         self.wait_for_end(job)
         return [job]
 
+    def retry_of(self, job: str) -> str:
+        """Return the id of a job that has failed and waits for its retry. Some libraries give it a new row."""
+        return job
+
     def hold_back(self) -> list[str]:
         """Return a due job for each way in which the library keeps one from its workers, such as a lock."""
         return []

@@ -27,6 +27,12 @@ class Incident:
 
     def __init__(self, queue: Adapter, *, tests: int) -> None:
         self.queue = queue
+        if "killed" not in queue.lacks:
+            self._stall(tests)
+        queue.worker()
+
+    def _stall(self, tests: int) -> None:
+        queue = self.queue
         self._killed = [queue.enqueue(retries=True) for _ in range(tests)]
         self._limited = {one.what: queue.enqueue(**one.options) for one in queue.limits if one.state == "killed"}
         queue.freeze_worker(*self._killed, *self._limited.values()).kill()
@@ -35,19 +41,29 @@ class Incident:
         late = queue.enqueue(retries=True), queue.enqueue(FAILS, retries=True)
         self.sleeper = Sleeper(queue.freeze_worker(*late), *late)
         queue.let_pass("2 hours")
-        queue.worker()
+
+    def among(self, *states: str) -> set[str]:
+        """Return those of these states that the library's profile has."""
+        return set(states) - self.queue.lacks.keys()
 
     def jobs(self) -> dict[str, str]:
         """Return a new job for each state that the library has."""
         queue = self.queue
-        jobs = {"killed": self._killed.pop(), "frozen": self._frozen.pop(), "scheduled": queue.enqueue(later=True)}
-        failing = {"dead": queue.enqueue(FAILS), "quarantined": queue.enqueue(IS_INVALID)}
-        if "retrying" not in queue.lacks:
-            failing["retrying"] = queue.enqueue(FAILS, retries=True)
-        healthy = queue.enqueue(HANGS)
-        self.wait_for_runs(healthy, *failing.values())
-        queue.wait_for_end(*failing.values())
-        return jobs | failing | {"healthy": healthy}
+        makers = {
+            "killed": lambda: self._killed.pop(),
+            "frozen": lambda: self._frozen.pop(),
+            "scheduled": lambda: queue.enqueue(later=True),
+            "dead": lambda: queue.enqueue(FAILS),
+            "quarantined": lambda: queue.enqueue(IS_INVALID),
+            "retrying": lambda: queue.enqueue(FAILS, retries=True),
+            "healthy": lambda: queue.enqueue(HANGS),
+        }
+        jobs = {state: make() for state, make in makers.items() if state not in queue.lacks}
+        self.wait_for_runs(*(job for state, job in jobs.items() if state != "scheduled"))
+        queue.wait_for_end(*(jobs[state] for state in self.among("dead", "quarantined", "retrying")))
+        if "retrying" in jobs:
+            jobs["retrying"] = queue.retry_of(jobs["retrying"])
+        return jobs
 
     def job_with(self, limit: Limit) -> str:
         """Return a job to which the limit applies."""

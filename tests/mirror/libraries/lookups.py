@@ -16,7 +16,7 @@ def declare_lookup(on_call: OnCall, bank: Bank, job_type: str, monkeypatch: pyte
     monkeypatch.setattr(runner, "POLL_SECONDS", 0.02)
     monkeypatch.setattr(runner.reconciler, "schedule_for", lambda *_, **__: 0)
     text = f"""
-        [job_types."{job_type}".reconcile]
+        [job_types.'{job_type}'.reconcile]
         url = "{bank.url}/payments/{{operation_id}}"
         happened = ["paid"]
         not_found = "did not happen"

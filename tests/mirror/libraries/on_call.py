@@ -41,7 +41,7 @@ class OnCall:
         """Try an action on all jobs `but` one. Return the names of those that it was done to; no other row may change."""
         jobs = {name: job for name, job in self.jobs.items() if name != but}
         before = {name: self.version(job) for name, job in jobs.items()}
-        if self.in_batches:
+        if self.in_batches and jobs:
             self.refusals = self._in_a_batch(action, jobs)
         else:
             self.refusals = {name: why for name, job in jobs.items() if (why := self._alone(action, job))}

@@ -4,7 +4,7 @@ Each action is tried on a job in each state, one by one and as a batch. The bank
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import closing
 
 import pytest
@@ -39,11 +39,12 @@ AT_FIRST = (
 
 
 main_cell = pytest.mark.every_commit  # also for an adapter that `is_brief`
+needs = pytest.mark.needs  # the states without which a cell is not about anything
 
 
-def each_version(*, is_main: bool):
+def each_version(*, is_main: bool, states: set[str]):
     """Each version's tests go to one runner, because they share its workers."""
-    for adapter in ADAPTERS:
+    for adapter in (one for one in ADAPTERS if states.isdisjoint(one.lacks)):
         for version in adapter.versions:
             name = f"{adapter.name}-{version}"
             is_long = version != adapter.versions[0] or (adapter.is_brief and not is_main)
@@ -54,7 +55,9 @@ def each_version(*, is_main: bool):
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if "incident" in metafunc.fixturenames:
         is_main = bool(metafunc.definition.get_closest_marker(main_cell.name))
-        metafunc.parametrize("incident", list(each_version(is_main=is_main)), indirect=True, scope="module")
+        states = {state for mark in metafunc.definition.iter_markers(needs.name) for state in mark.args}
+        cases = list(each_version(is_main=is_main, states=states))
+        metafunc.parametrize("incident", cases, indirect=True, scope="module")
 
 
 def each_adapter(*, without: str = ""):
@@ -97,7 +100,8 @@ def jobs(incident: Incident) -> Iterator[dict[str, str]]:
     made = incident.jobs()
     assert made.keys() == set(STATES) - incident.queue.lacks.keys()
     yield made
-    incident.queue.bank.open(made["healthy"])
+    if "healthy" in made:
+        incident.queue.bank.open(made["healthy"])
 
 
 @pytest.fixture
@@ -109,9 +113,14 @@ def attach_queue(queue: Adapter, attach):
 def on_call(request: pytest.FixtureRequest, queue: Adapter, jobs, attach_queue) -> OnCall:
     attached = attach_queue(f'read.invalid_payload = "{queue.invalid_payload}"')
     # However slow the machine is, only `let_settle` ends the settle time.
-    attached.declare(f'[job_types."{queue.row(attached, jobs["dead"]).job_type}"]\nsettle_time = "30m"')
+    attached.declare(f"[job_types.'{job_type_of(queue, jobs)}']\nsettle_time = '30m'")
     in_batches = getattr(request, "param", "") == "in batches"
     return OnCall(attached, jobs, version=queue.version_of, in_batches=in_batches)
+
+
+def job_type_of(queue: Adapter, jobs: Mapping[str, str]) -> str:
+    """The job type that all jobs of the contract have."""
+    return queue.of(next(iter(jobs.values())), f"({queue.read['job_type']})::text")
 
 
 def assert_runs_once_more(incident: Incident, on_call: OnCall, expected: set[str]) -> None:
@@ -140,9 +149,9 @@ def changed(on_call: OnCall) -> dict[str, str]:
 
 def take_stalled_and_let_settle(on_call: OnCall) -> set[str]:
     """Return the jobs that are then unknown."""
-    assert on_call.do("take", but="healthy") == STALLED
+    assert on_call.do("take", but="healthy") == STALLED & on_call.jobs.keys()
     on_call.attached.let_settle()
-    return STALLED | {"dead"}
+    return (STALLED | {"dead"}) & on_call.jobs.keys()
 
 
 @main_cell
@@ -151,16 +160,18 @@ def test_each_job_shows_its_true_state_and_goes_its_way_if_nobody_acts(incident,
     assert changed(on_call) == {}
     answers = {name: attached.ada.get(attached.page(job)) for name, job in jobs.items()}
     steps = {name: re.findall(r'data-step="(\w+)"', answer.text)[0] for name, answer in answers.items()}
-    assert {name for name in jobs if steps[name] == "revoke"} == STALLED
-    assert (steps["healthy"], steps["dead"], steps["quarantined"]) == ("its_worker", "settle_time", "approve")
+    stalled, held = incident.among(*STALLED), incident.among(*HELD)
+    assert {name for name in jobs if steps[name] == "revoke"} == stalled
+    expected = {"healthy": "its_worker", "dead": "settle_time", "quarantined": "approve"}
+    assert {name: steps[name] for name in incident.among(*expected)}.items() <= expected.items()
     pages = {name: words(answer) for name, answer in answers.items()}
     assert all(re.search(r"(?i)\bpay\b", text) and CUSTOMER not in text for text in pages.values())
-    assert ("HTTP 503" in pages["dead"]) == ("error" in queue.read)
-    assert {name for name in HELD if queue.row(attached, jobs[name]).lease_expires_at < queue.now()} == STALLED
+    assert ("HTTP 503" in pages.get("dead", "")) == ("error" in queue.read)
+    assert {name for name in held if queue.row(attached, jobs[name]).lease_expires_at < queue.now()} == stalled
     assert not any(queue.row(attached, jobs[name]).is_claimable for name in jobs)
-    (group,) = set(re.findall(r'href="(/inbox/items/[^"]+)"', attached.ada.get("/inbox/").text))
-    in_inbox = attached.ada.get(group.replace("&amp;", "&")).text
-    assert {name for name, job in jobs.items() if attached.page(job) in in_inbox} == {"quarantined"}
+    groups = set(re.findall(r'href="(/inbox/items/[^"]+)"', attached.ada.get("/inbox/").text))
+    in_inbox = "".join(attached.ada.get(group.replace("&amp;", "&")).text for group in groups)
+    assert {name for name, job in jobs.items() if attached.page(job) in in_inbox} == incident.among("quarantined")
 
     retrying = attached.ada.get("/work/?retrying=yes").text
     assert {name for name, job in jobs.items() if attached.page(job) in retrying} - HELD == {"retrying"} & jobs.keys()
@@ -171,10 +182,11 @@ def test_each_job_shows_its_true_state_and_goes_its_way_if_nobody_acts(incident,
 
     waiting = WAITING & jobs.keys()
     queue.let_pass("2 days", *(jobs[name] for name in waiting))
-    queue.bank.open(jobs["healthy"])
-    queue.wait_for_end(jobs["healthy"])
+    if "healthy" in jobs:
+        queue.bank.open(jobs["healthy"])
+        queue.wait_for_end(jobs["healthy"])
     assert_runs_once_more(incident, on_call, waiting)
-    assert changed(on_call).keys() == {"healthy", *waiting}
+    assert changed(on_call).keys() == incident.among("healthy", *waiting)
 
 
 @main_cell
@@ -195,12 +207,12 @@ def test_a_job_that_happened_succeeds_without_another_run(incident, queue, on_ca
 
 @one_by_one_and_long_in_batches
 def test_a_job_that_is_closed_as_unresolved_never_runs_again(incident, on_call) -> None:
-    assert on_call.do("take") == HELD
+    assert on_call.do("take") == incident.among(*HELD)
     assert on_call.do("cannot tell") == set(), "a call may still be running"
     on_call.attached.let_settle()
-    assert on_call.do("cannot tell") == STALLED | {"dead"}, "the lease of the healthy job has not run out"
+    assert on_call.do("cannot tell") == incident.among(*STALLED, "dead"), "the lease of the healthy job has not run out"
     assert on_call.do("redrive") == set()
-    assert changed(on_call) == dict.fromkeys(HELD, "unknown")
+    assert changed(on_call) == dict.fromkeys(incident.among(*HELD), "unknown")
     assert_runs_once_more(incident, on_call, set())
 
 
@@ -211,8 +223,9 @@ def test_a_job_that_did_not_happen_runs_once_more(incident, on_call) -> None:
     assert on_call.do("cancel") == waiting
     unknown = waiting | take_stalled_and_let_settle(on_call)
     assert on_call.do("did not happen, run again", but="dead") == unknown - {"dead"}
-    on_call.jobs, jobs = {"dead": on_call.jobs["dead"]}, on_call.jobs
-    assert (on_call.do("did not happen"), on_call.do("redrive")) == ({"dead"}, {"dead"})
+    dead = incident.among("dead")
+    on_call.jobs, jobs = {name: on_call.jobs[name] for name in dead}, on_call.jobs
+    assert (on_call.do("did not happen"), on_call.do("redrive")) == (dead, dead)
     on_call.jobs = jobs
     assert_runs_once_more(incident, on_call, unknown)
 
@@ -220,18 +233,19 @@ def test_a_job_that_did_not_happen_runs_once_more(incident, on_call) -> None:
 @one_by_one_and_in_batches
 def test_a_harmless_job_is_taken_and_run_again_or_run_now_by_one_user(incident, queue, on_call) -> None:
     attached = on_call.attached
-    attached.loosen(queue.row(attached, on_call.jobs["dead"]).job_type, "harmless")
+    attached.loosen(job_type_of(queue, on_call.jobs), "harmless")
     retrying = {"retrying"} & on_call.jobs.keys()
-    assert on_call.do("redrive") == {"dead"}
+    assert on_call.do("redrive") == incident.among("dead")
     on_call.jobs, jobs = {name: job for name, job in on_call.jobs.items() if name != "dead"}, on_call.jobs
-    assert on_call.do("take, run again", but="healthy") == STALLED
+    assert on_call.do("take, run again", but="healthy") == incident.among(*STALLED)
     on_call.jobs = {name: jobs[name] for name in retrying}  # a live worker may write to the rows that are due now
     assert not retrying or on_call.do("run now") == retrying
     on_call.jobs = jobs
     assert attached.ours.execute("SELECT FROM audit_entry WHERE second_person IS NOT NULL").rowcount == 0
-    assert_runs_once_more(incident, on_call, {"dead", *STALLED, *retrying})
+    assert_runs_once_more(incident, on_call, incident.among("dead", *STALLED, *retrying))
 
 
+@needs(*HELD)
 @one_by_one_and_long_in_batches
 def test_a_confirmed_exit_starts_the_settle_time_and_a_retry_waits_for_its_own(incident, queue, on_call) -> None:
     attached, retrying = on_call.attached, {"retrying"} & on_call.jobs.keys()
@@ -252,28 +266,31 @@ def test_a_cancelled_job_never_runs(incident, on_call) -> None:
     assert on_call.do("cancel") == waiting
     unknown = waiting | take_stalled_and_let_settle(on_call)
     assert on_call.do("did not happen, cancel", but="dead") == unknown - {"dead"}
-    assert (on_call.do("did not happen"), on_call.do("cancel")) == ({"dead"}, {"dead"})
+    assert (on_call.do("did not happen"), on_call.do("cancel")) == (incident.among("dead"),) * 2
     assert changed(on_call) == dict.fromkeys(unknown, "failed_terminal")
     assert_runs_once_more(incident, on_call, set())
 
 
 @one_by_one_and_long_in_batches
 def test_a_reconcile_ends_the_job_that_paid_and_lets_the_others_run(incident, queue, on_call, monkeypatch) -> None:
-    declare_lookup(on_call, queue.bank, queue.row(on_call.attached, on_call.jobs["dead"]).job_type, monkeypatch)
+    declare_lookup(on_call, queue.bank, job_type_of(queue, on_call.jobs), monkeypatch)
     unknown = take_stalled_and_let_settle(on_call)
-    queue.bank.payments.append(on_call.jobs["killed"])
+    paid = incident.among("killed")
+    queue.bank.payments += [on_call.jobs[name] for name in paid]
     assert on_call.do("reconcile") == unknown
-    assert changed(on_call) == {"killed": "succeeded", "frozen": "unknown"}
-    assert on_call.do("redrive") == {"dead", "frozen"}
-    assert_runs_once_more(incident, on_call, {"dead", "frozen"})
+    assert changed(on_call) == dict.fromkeys(paid, "succeeded") | dict.fromkeys(incident.among("frozen"), "unknown")
+    assert on_call.do("redrive") == unknown - paid
+    assert_runs_once_more(incident, on_call, unknown - paid)
 
 
+@needs("quarantined")
 @one_by_one_and_long_in_batches
 def test_an_approved_job_runs_once_more(incident, on_call) -> None:
     assert on_call.do("approve") == {"quarantined"}
     assert_runs_once_more(incident, on_call, {"quarantined"})
 
 
+@needs("quarantined")
 @one_by_one_and_long_in_batches
 def test_a_rejected_job_is_unknown_until_it_is_cancelled_and_never_runs_again(incident, on_call) -> None:
     assert on_call.do("reject") == {"quarantined"}
@@ -286,6 +303,7 @@ def test_a_rejected_job_is_unknown_until_it_is_cancelled_and_never_runs_again(in
     assert_runs_once_more(incident, on_call, set())
 
 
+@needs("dead")
 def test_a_redrive_grants_a_dead_job_one_run_even_if_that_fails_too(incident, queue, attach_queue) -> None:
     job = incident.dead_job({"later_runs": "fails"})
     attached = attach_queue()
@@ -305,6 +323,7 @@ def test_a_redrive_grants_a_dead_job_one_run_even_if_that_fails_too(incident, qu
 
 
 @main_cell
+@needs("frozen")
 def test_a_frozen_workers_late_write_is_rejected_as_declared_or_else_raises_an_alarm(incident, queue, attach_queue):
     attached, sleeper = attach_queue(), incident.sleeper
     late = [sleeper.succeeds, sleeper.fails]
@@ -323,9 +342,14 @@ def test_a_frozen_workers_late_write_is_rejected_as_declared_or_else_raises_an_a
 def test_the_pages_refuse_what_a_profile_declares_that_it_cannot_do(incident, queue, attach_queue) -> None:
     profile = read_profile(queue.name)[0]
     limited = {name for name in WRITE if name not in profile.write or WHY_NOT[name] in profile.read}
+    if not incident.among(*HELD, *WAITING):
+        limited.remove("park")  # each of its rows is parked already
     assert {limit.write for limit in queue.limits} == limited
     jobs = {limit.what: incident.job_with(limit) for limit in queue.limits}
     attached = attach_queue()
+    for limit in queue.limits:
+        if limit.state == "killed" and limit.write != "park":
+            attached.act(jobs[limit.what], "revoke")
     attached.let_settle()
     for limit in queue.limits:
         job = jobs[limit.what]
@@ -337,6 +361,7 @@ def test_the_pages_refuse_what_a_profile_declares_that_it_cannot_do(incident, qu
             assert on_call.do({"park": "take", "requeue": "redrive"}[limit.write]) == set()
 
 
+@needs("dead")
 def test_a_job_is_not_run_again_once_a_later_job_with_its_key_has_run(incident, queue, attach_queue) -> None:
     job = incident.dead_job(**queue.unique)
     attached = attach_queue()
@@ -378,8 +403,10 @@ def test_held_back_and_unreadable_jobs_are_counted_and_stop_no_start(adapter, te
         assert len(held) == (0 if "holding back" in queue.lacks else 1)
         queue.let_pass("16 minutes")
         payload, tenant = queue.unreadable
-        bad, good = queue.enqueue(payload, later=True), queue.enqueue(FAILS | {"shop": "7"})
-        queue.work_off(good)
+        sees_waiting, sees_dead = (state not in queue.lacks for state in ("scheduled", "dead"))
+        bad = queue.enqueue(payload, later=True) if sees_waiting else queue.enqueue(FAILS | payload)
+        good = queue.enqueue(FAILS | {"shop": "7"}, later=not sees_dead)
+        queue.work_off(bad, good)
         assert [queue.bank.runs[job] for job in held] == [0] * len(held)
         profile = f'{queue.profile}read.tenant_id = "{tenant.format(queue.shop)}"'
         (file := tmp_path / "tenants.toml").write_text(profile)
@@ -387,9 +414,11 @@ def test_held_back_and_unreadable_jobs_are_counted_and_stop_no_start(adapter, te
         attached = attach(profile=profile)
         counted = dict(attached.ours.execute("SELECT flaw, items FROM mirror_count").fetchall())
         assert counted == {"unreadable": 1} | ({"held_back": 1} if held else {})
-        assert (attached.items()[good], attached.page(bad) in attached.ada.get("/unlisted/").text) == ("unknown", True)
+        assert attached.items()[good] == ("unknown" if sees_dead else "queued")
+        assert attached.page(bad) in attached.ada.get("/unlisted/").text
 
 
+@needs("dead")
 def test_a_user_of_one_tenant_gets_nothing_of_another(incident, queue, attach_queue) -> None:
     north, south = (incident.dead_job({"shop": shop}) for shop in ("north", "south"))
     assert_apart(attach_queue(f'read.tenant_id = "{queue.shop}"'), north=north, south=south)
@@ -398,23 +427,26 @@ def test_a_user_of_one_tenant_gets_nothing_of_another(incident, queue, attach_qu
 def test_jobs_are_found_by_id_and_payload_and_counted_by_their_own_times(incident, queue, attach_queue) -> None:
     payload = {"shop": "east", "to": "zoë@example.com"}
     done = [queue.enqueue(payload) for _ in range(3)]
-    failed, scheduled = incident.dead_job(payload), queue.enqueue(payload, later=True)
+    failed = [incident.dead_job(payload) for _ in incident.among("dead")]
+    scheduled = [queue.enqueue(payload, later=True) for _ in incident.among("scheduled")]
     incident.wait_for_runs(*done)
     queue.wait_for_end(*done)
-    queue.let_pass("10 minutes", *done, failed)
+    queue.let_pass("10 minutes", *done, *failed)
     kept = [job for job in done if queue.of(job, "true")]
     assert kept == (done if queue.keeps_successes else [])
     attached = attach_queue(f'read.tenant_id = "{queue.shop}"')
     eve = attached.person("eve", "east")
 
     attached.count()
-    ((*numbers, waiting, _),) = by_type(eve).values()
-    assert (numbers[:2], waiting) == (["3+" if kept else NOT_KNOWN, "1+"], "0")
-    assert kept or numbers[2] == NOT_KNOWN
-    assert sum(filter(None, chart_values(eve, "done"))) == len(kept)
+    if failed:
+        ((*numbers, waiting, _),) = by_type(eve).values()
+        assert (numbers[:2], waiting) == (["3+" if kept else NOT_KNOWN, "1+"], "0" if scheduled else NOT_KNOWN)
+        assert kept or numbers[2] == NOT_KNOWN
+    if failed and scheduled:  # a profile that sees a part of its queue has no such chart
+        assert sum(filter(None, chart_values(eve, "done"))) == len(kept)
 
     found = in_payloads(eve, "ZOË@example")
-    assert (hits(found).keys(), done[0] in attached.items()) == ({*kept, failed, scheduled}, False)
+    assert (hits(found).keys(), done[0] in attached.items()) == ({*kept, *failed, *scheduled}, False)
     page = words(eve.post(FIND, {"q": done[0]}, follow=True))
     assert ("Succeeded" if kept else "No job that you may see has this id") in page
     for job in kept[1:2]:
@@ -423,17 +455,20 @@ def test_jobs_are_found_by_id_and_payload_and_counted_by_their_own_times(inciden
 
 def test_the_real_command_leads_from_the_url_alone_to_one_more_run(incident, queue, jobs, tmp_path) -> None:
     (tmp_path / "ops").mkdir()
+    job = jobs.get("killed") or jobs["dead"]
     with closing(Folder(tmp_path / "ops")) as folder:
         running = folder.attach("--url", queue.team.url, *queue.options, "--user=ada", "--user=ben")
-        ada, ben, page = running.user("ada"), running.user("ben"), folder.page(jobs["killed"])
-        ada.act(page, "revoke")
+        ada, ben, page = running.user("ada"), running.user("ben"), folder.page(job)
+        if "killed" in jobs:
+            ada.act(page, "revoke")
         folder.let_settle()
         ada.act(page, "verdict", verdict="did_not_happen", evidence="it is not on the statement")
         ada.act(page, "redrive", second=ben)
-        state = ("SELECT state FROM work_item WHERE operation_id = %s", jobs["killed"])
+        state = ("SELECT state FROM work_item WHERE operation_id = %s", job)
         wait_until(lambda: folder.ask(*state)[0][0] in ("succeeded", "gone"), what="a scan sees the run")
+    queue.wait_for_end(job)
     incident.drain()
-    assert (queue.bank.runs[jobs["killed"]], queue.bank.payments.count(jobs["killed"])) == (2, 1)
+    assert (queue.bank.runs[job], queue.bank.payments.count(job)) == (2, 1)
     assert f"It is read by the profile {queue.name}." in running.said
     assert re.search("reruns.*deletes", running.said, re.DOTALL), "it says what the queue does to stuck jobs"
     assert not re.search("GRANT|Warning|Traceback", running.said)
