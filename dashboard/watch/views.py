@@ -42,7 +42,7 @@ def overview_page(request: PersonRequest) -> HttpResponse:
         "scope": scope,
         "warnings": [render_to_string("dashboard/common/_left_out.html", {"left_out": seen.left_out})]
         * bool(seen.left_out),
-        "is_partial": mirror.is_uncertain or seen.left_out,
+        "is_partial": mirror.needs_a_look or seen.left_out,
         "request": request,
         "signals": signals(seen, None, {}),
         "table": WatchedCausesTable(seen.causes[:SHOWN], at=seen.at, has_due_times=mirror.has_due_times).sorted_for(

@@ -25,6 +25,7 @@ from fencewatch.workitems.features.alerting.notifications.descriptions import SU
 from fencewatch.workitems.features.alerting.notifications.health import HealthProblem
 from fencewatch.workitems.queries.approvals.approval_requests import requests_to_decide_at_end
 from fencewatch.workitems.queries.status import mirror
+from fencewatch.workitems.queries.status.unseen import NOTHING, Unseen
 from fencewatch.workitems.states import LEGACY
 
 
@@ -103,6 +104,11 @@ def mirror_status(request: Any) -> mirror.Status | None:
         request.mirror = mirror.status()
     found: mirror.Status = request.mirror
     return found
+
+
+def unseen_part(request: Any) -> Unseen:
+    """Return what an attached table's profile cannot see of its queue."""
+    return status.unseen if (status := mirror_status(request)) else NOTHING
 
 
 def absent_type(request: Any) -> str:

@@ -12,6 +12,7 @@ from fencewatch.workitems.features.readiness.controls import CONTROLS
 from fencewatch.workitems.queries.common.job_facts import JobFacts
 from fencewatch.workitems.queries.job_types.holds import TenantHold
 from fencewatch.workitems.queries.job_types.job_load import Count, Load
+from fencewatch.workitems.queries.status.unseen import Unseen
 
 STUCK = ("stalled", "unknown", "quarantined")
 
@@ -84,12 +85,13 @@ class JobTypesTable(Table):
         row_attrs = {"id": lambda record: f"t-{record.facts.name}"}
         empty_text = "No job type is registered yet."
 
-    def __init__(self, rows: Sequence[JobTypeRow], *, at: datetime.datetime) -> None:
+    def __init__(self, rows: Sequence[JobTypeRow], *, at: datetime.datetime, unseen: Unseen) -> None:
         can = abilities()
         shown = {"oldest": can.see_claims, "rate": can.see_claims, "limit": can.run_jobs, "paused": can.pause}
+        shown |= {"waiting": "queued" not in unseen.states, "running": "claimed" not in unseen.states}
         worst_first = sorted(rows, key=lambda row: row.troubles(at), reverse=True)
         super().__init__(worst_first, exclude=[name for name, is_shown in shown.items() if not is_shown])
-        self.at = at
+        self.at, self.unseen = at, unseen
 
 
 class BoardTable(Table):

@@ -20,7 +20,7 @@ from fencewatch.dashboard.pages.common.action_forms import (
 from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.context import PersonRequest, caller_of, fans_out, operator_view, request_context
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
-from fencewatch.dashboard.pages.common.rendering import SeeOther, live, mirror_status, missing, page
+from fencewatch.dashboard.pages.common.rendering import SeeOther, live, mirror_status, missing, page, unseen_part
 from fencewatch.dashboard.pages.common.tables import SORT
 from fencewatch.dashboard.pages.job_types.listing import Listing, listing, merged
 from fencewatch.dashboard.pages.job_types.pauses import ALL, pauses_of
@@ -64,7 +64,7 @@ def job_types(request: PersonRequest, parts: Parts[Any]) -> HttpResponse:
         context = _details(request, name, holds.merged(list(parts.values())))
         return page(request, "job_types/job_type", context) if context else missing(request)
     found = merged(list(parts.values()))
-    table = JobTypesTable(found.rows, at=found.at).sorted_for(request)
+    table = JobTypesTable(found.rows, at=found.at, unseen=unseen_part(request)).sorted_for(request)
     context = {"at": found.at, "table": table, "left_out": found.left_out}
     context |= {} if is_poll(request) else rule_context(request, DEFAULT)
     return live(

@@ -58,7 +58,9 @@ def snapshot(scope: Scope) -> Snapshot:
     with in_parts() as parts:
         warnings = _warnings(scope, summary, parts)
         runs = parts.read("late tasks", recorded_runs) or {}
-        flow = parts.read("the finished jobs", lambda: recent_flow(scope, at=summary.at)) if status else None
+        flow = None
+        if status:
+            flow = parts.read("the finished jobs", lambda: recent_flow(scope, at=summary.at, unseen=status.unseen))
         hour = parts.read("the charts", lambda: last_hour(scope, at=summary.at))
         charts = hour and parts.read("the causes' charts", lambda: cause_charts(scope, first_seen, hour))
         steps = parts.read("the next steps", lambda: oldest_steps(summary.causes, at=summary.at)) or {}

@@ -86,7 +86,7 @@ def _draw(request: PersonRequest, found: Snapshot, causes: Sequence[Waiting], sh
             render_to_string("dashboard/overview/_warnings.html", one | {"at": overview.at}) for one in found.warnings
         ],
         "status": status_line(found.warnings, at=overview.at),
-        "is_partial": shows["lacks"] or is_partial or (mirror and mirror.is_uncertain),
+        "is_partial": shows["lacks"] or is_partial or (mirror and mirror.needs_a_look),
         "mirror": mirror,
         "has_problems": any(one["problems"] or one["tasks"] or one["batches"] for one in found.warnings),
         "has_doubles": any(one["doubles"] for one in found.warnings),

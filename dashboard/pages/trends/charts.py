@@ -8,6 +8,7 @@ from urllib.parse import urlencode
 from fencewatch.workitems.conf.abilities import abilities
 from fencewatch.workitems.queries.overview.overview import THRESHOLDS
 from fencewatch.workitems.queries.overview.rates import QUARANTINE_THRESHOLD, TAKEOVER_THRESHOLD
+from fencewatch.workitems.queries.status.unseen import Unseen
 from fencewatch.workitems.queries.trends.flow import MEASURES as OF_FLOW
 from fencewatch.workitems.queries.trends.trends import SAMPLED, Point
 
@@ -30,7 +31,7 @@ class Chart:
     title: str
     meaning: str
     unit: str  # of templatetags/charts.py
-    colour: str  # an item state
+    colour: str  # the state of the items that it counts
     selections: tuple[Selection, ...]  # the closest fit first
     limit: float | None = None
 
@@ -154,12 +155,13 @@ FLOW_CHARTS = (
 )
 
 
-def shown_charts() -> tuple[Chart, ...]:
+def shown_charts(unseen: Unseen) -> tuple[Chart, ...]:
     """Return the charts of this installation. Scans miss events, so a mirror has its flow and what is sampled."""
     if abilities().see_claims:
         return CHARTS
     sampled = (one for one in CHARTS if one.measure in ("stalled", "unknown_age"))
-    return (*FLOW_CHARTS, *(replace(one, selections=one.selections[-1:]) for one in sampled))
+    charts = (*FLOW_CHARTS, *(replace(one, selections=one.selections[-1:]) for one in sampled))
+    return tuple(one for one in charts if one.colour not in unseen.states)
 
 
 @dataclass(frozen=True)

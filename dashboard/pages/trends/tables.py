@@ -1,6 +1,7 @@
 """The figures of the charts as a table, for readers without script and for exact values."""
 
 import datetime
+from collections.abc import Sequence
 from typing import Any
 
 import django_tables2 as tables
@@ -8,7 +9,7 @@ from django.utils.html import format_html
 from django.utils.timezone import localtime
 
 from fencewatch.dashboard.pages.common.tables import Table
-from fencewatch.dashboard.pages.trends.charts import Chart, WorkLinks, shown_charts
+from fencewatch.dashboard.pages.trends.charts import Chart, WorkLinks
 from fencewatch.dashboard.templatetags.charts import measure
 from fencewatch.dashboard.templatetags.durations import exact
 from fencewatch.workitems.queries.trends.trends import Point, Trends
@@ -44,11 +45,11 @@ class TrendsTable(Table):
     class Meta(Table.Meta):
         attrs = {"class": "work trends-table"}
 
-    def __init__(self, found: Trends, links: WorkLinks) -> None:
+    def __init__(self, found: Trends, links: WorkLinks, charts: Sequence[Chart]) -> None:
         self.links = links
-        figures = [(chart.measure, Figure(chart)) for chart in shown_charts()]
+        figures = [(chart.measure, Figure(chart)) for chart in charts]
         changes = ("changes", tables.Column("Changes", orderable=False, empty_values=()))
-        super().__init__(_rows(found), extra_columns=[*figures, changes], order_by="-since")
+        super().__init__(_rows(found, charts), extra_columns=[*figures, changes], order_by="-since")
 
     def render_since(self, value: datetime.datetime, record: dict[str, Any]) -> str:
         url = self.links.to(value, record["until"])
@@ -57,8 +58,8 @@ class TrendsTable(Table):
         return format_html('<a href="{}" title="{}" data-row>{}</a>', url, exact(value), shown)
 
 
-def _rows(found: Trends) -> list[dict[str, Any]]:
-    rows, charts = [], shown_charts()
+def _rows(found: Trends, charts: Sequence[Chart]) -> list[dict[str, Any]]:
+    rows = []
     for points in zip(*(found.series(chart.measure) for chart in charts), strict=True):
         since, until = points[0].since, points[0].until
         changes = ", ".join(marker.label for marker in found.markers if since <= marker.at < until)

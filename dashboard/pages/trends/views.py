@@ -18,7 +18,7 @@ from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.context import PersonRequest, fans_out
 from fencewatch.dashboard.pages.common.flow_table import FlowTable
 from fencewatch.dashboard.pages.common.known_filters import UnknownFilter, accepts_filters
-from fencewatch.dashboard.pages.common.rendering import absent_type, page
+from fencewatch.dashboard.pages.common.rendering import absent_type, page, unseen_part
 from fencewatch.dashboard.pages.trends.charts import Chart, WorkLinks, shown_charts
 from fencewatch.dashboard.pages.trends.tables import TrendsTable
 from fencewatch.dashboard.routing.shards import shard_url
@@ -57,7 +57,9 @@ def _read(request: PersonRequest) -> _Read | None:
     def reads() -> _Read:
         found = trends(scope, period, at=database_clock(), job_type=job_type)
         if not abilities().see_claims:
-            found = replace(found, flow=flow(scope, period, at=found.at, job_type=job_type))
+            found = replace(
+                found, flow=flow(scope, period, at=found.at, job_type=job_type, unseen=unseen_part(request))
+            )
         return _Read(found, tuple(JobType.objects.order_by("name").values_list("name", flat=True)))
 
     return cached(request, ("trends", scope, period, job_type), reads)
@@ -87,10 +89,11 @@ def trends_page(request: PersonRequest, parts: Parts[_Read | None]) -> HttpRespo
     if found.flow:
         of_types = {name: value for name, value in chosen.items() if name != "type"}
         context |= {"flow": found.flow, "by_type": FlowTable(found.flow.types, kept=of_types)}
+    charts = shown_charts(unseen_part(request))
     if "show" in chosen:
-        context["table"] = TrendsTable(found, links).sorted_for(request)
+        context["table"] = TrendsTable(found, links, charts).sorted_for(request)
     else:
-        context |= {"charts": [_drawn(chart, found, links) for chart in shown_charts()], "axis": _axis(found)}
+        context |= {"charts": [_drawn(chart, found, links) for chart in charts], "axis": _axis(found)}
     return page(request, "trends/trends", context)
 
 

@@ -13,7 +13,15 @@ from fencewatch.dashboard.pages.common.action_forms import list_actions
 from fencewatch.dashboard.pages.common.cache import cached
 from fencewatch.dashboard.pages.common.context import PersonRequest, fans_out, operator_view
 from fencewatch.dashboard.pages.common.known_filters import accepts_filters
-from fencewatch.dashboard.pages.common.rendering import is_unchanged, live, mirror_status, missing, not_modified, page
+from fencewatch.dashboard.pages.common.rendering import (
+    is_unchanged,
+    live,
+    mirror_status,
+    missing,
+    not_modified,
+    page,
+    unseen_part,
+)
 from fencewatch.dashboard.pages.reports.offer import file_for
 from fencewatch.dashboard.pages.work.filters import FilterBar, changed, chips
 from fencewatch.dashboard.pages.work.item_page import item_context
@@ -101,7 +109,8 @@ def _as_far_as_known(request: PersonRequest, counts: Mapping[str, Count]) -> dic
         state = State.CLAIMED if key in ("stalled", "without_progress") else key
         return bool((sharding and sharding.is_partial) or (mirror and mirror.misses(state)))
 
-    return {key: replace(count, capped=True) if may_be_more(key) else count for key, count in counts.items()}
+    seen = {key: count for key, count in counts.items() if key not in unseen_part(request).states or count.items}
+    return {key: replace(count, capped=True) if may_be_more(key) else count for key, count in seen.items()}
 
 
 def _how_to_narrow(request: PersonRequest) -> dict[str, str]:

@@ -20,6 +20,7 @@ from fencewatch.workitems.queries.common.rows import Row, rows_of
 from fencewatch.workitems.queries.common.scope import CAP, Scope
 from fencewatch.workitems.queries.common.waiting import tallies
 from fencewatch.workitems.queries.inbox.refusals import NAMED, Conflict, Refused, Rejected, refused
+from fencewatch.workitems.queries.status.unseen import unseen
 from fencewatch.workitems.queries.work.duplicates import Producer, producers
 from fencewatch.workitems.states import State
 
@@ -216,9 +217,9 @@ class HowToQuarantine(NamedTuple):
 
 
 def how_to_quarantine() -> HowToQuarantine | None:
-    """Return None unless a table is attached under a profile that does not mention quarantine."""
+    """Return None unless a table is attached under a profile that sees failed jobs, and does not mention quarantine."""
     found = fetch_row(_WITHOUT_QUARANTINE, using=DASHBOARD) if is_mirror() else None
-    if not found:
+    if not found or "dead" in unseen().states:
         return None
     library, source = found
     example = invalid_payload_example(library) if library in built_in_names() else ""

@@ -14,6 +14,7 @@ from fencewatch.workitems.mirror.scanning.reader import NOT_LISTED
 from fencewatch.workitems.mirror.table.profile import DEAD, LATE_WRITES
 from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA
 from fencewatch.workitems.queries.overview.overview import Overview, Tile
+from fencewatch.workitems.queries.status.unseen import Unseen
 from fencewatch.workitems.states import RETRYING, State
 from fencewatch.workitems.text.access_faults import Fault
 
@@ -44,6 +45,7 @@ DOUBTS = {
     "already_happened": "Rows are run again although their effects were found",
     "vanished": "Unresolved rows have vanished",
     "contradicted": "Rows were written after a decision",
+    "unseen": "The table holds only a part of the queue",
 }
 # What to do about each doubt. Doubts about the scans themselves are health problems, which have their own advice.
 NEXT_STEPS = {
@@ -77,7 +79,7 @@ SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_com
        names -> 'columns' ? 'due_at', has_more_job_types IS TRUE,
        names ? 'library' AND NOT names -> 'columns' ? 'invalid_payload' AND names #>> '{columns,state}' !~ 'quarantined',
        names ? 'library' AND names -> 'columns' ? 'job_type' AND has_more_job_types IS NOT TRUE,
-       names -> 'columns' ? 'payload',
+       names -> 'columns' ? 'payload', ARRAY[names #>> '{queue,unseen}', names #>> '{columns,state}'],
        (SELECT ARRAY[code, detail, process] FROM fencewatch.access_fault()),
        (SELECT json_object_agg(kind, items ORDER BY kind)::text FROM fencewatch.alarm_counts())
   FROM fencewatch.attachment
@@ -155,6 +157,7 @@ class Status:
     lacks_quarantine: bool  # a library's profile reads no row as quarantined
     lacks_untyped_jobs: bool  # a library's profile gives each row a job type
     has_payloads: bool  # the profile says where a row's payload is
+    unseen: Unseen
     access_fault: Fault | None  # why actions fail, although they should work
     alarms: Mapping[str, int]  # the open ones, by kind
     counts: Sequence[Count]
@@ -262,6 +265,7 @@ class Status:
             "first_scan": not self.is_complete,
             "stale": self._is_overdue or self.lags,
             "row_security": self.hides_rows,
+            "unseen": bool(self.unseen.words),
         }
         found = {*self.scan_doubts, *self.alarms, *(count.doubt for count in self.counts)}
         return [code for code in DOUBTS if applies.get(code) or code in found]
@@ -272,6 +276,11 @@ class Status:
         return bool(self.doubts)
 
     @property
+    def needs_a_look(self) -> bool:
+        """True if there is a doubt that somebody can remove. A profile's unseen part stays for good."""
+        return any(code != "unseen" for code in self.doubts)
+
+    @property
     def stamp(self) -> str:
         """A string that changes whenever the scan status that the dashboard shows for the mirrored table changes."""
         return repr((replace(self, age_seconds=0), self.is_stale))
@@ -280,6 +289,8 @@ class Status:
         """Return the advice to show for one of `doubts`."""
         if doubt == "cannot_act" and self.access_fault:
             return f"{self.access_fault.reason.cause} {self.access_fault.reason.next_step}"
+        if doubt == "unseen":
+            return f"Fencewatch cannot see {self.unseen.words}."
         return NEXT_STEPS.get(doubt, "Items may be old or missing.")
 
     def misses(self, state: str, job_type: str | None = None) -> bool:
@@ -289,7 +300,7 @@ class Status:
         return not self.is_complete or any(not (one.by_type and job_type) or job_type in one.by_type for one in found)
 
     def corrected(self, overview: Overview) -> Overview:
-        """Return `overview` with the mirrored table's unlisted rows added to its counts, and without rates."""
+        """Return `overview` with the mirrored table's unlisted rows added, and without rates and unseen zeros."""
         unlisted = {count.state: count for count in self.counts if count.flaw == UNLISTED}
         # A count without job types is an earlier release's, and scans are listing its rows just now.
         if (dead := unlisted.pop(DEAD, None)) and dead.by_type:
@@ -307,14 +318,16 @@ class Status:
         causes = tuple(
             replace(one, is_cut=one.is_cut or self.misses(one.state, one.facts.name)) for one in overview.causes
         )
-        return replace(overview, tiles=tuple(map(tile, overview.tiles)), causes=causes, rates=None)  # no history
+        tiles = tuple(one for one in map(tile, overview.tiles) if one.count or one.key not in self.unseen.states)
+        return replace(overview, tiles=tiles, causes=causes, rates=None)  # no history
 
 
 def status(*, using: str = DASHBOARD) -> Status:
     """Return the status of the mirrored table's latest scan. The dashboard's role needs a signed context."""
     counts = [replace(Count(*row[:4]), by_type=json.loads(row[4] or "{}")) for row in fetch_all(_COUNTS, using=using)]
-    *scan, access, alarms = fetch_row(_STATUS, using=using)
-    found = Status(*scan, access and Fault(*access), json.loads(alarms or "{}"), counts)  # type: ignore[call-arg]
+    *scan, unseen, access, alarms = fetch_row(_STATUS, using=using)
+    parsed = (Unseen.of(*unseen), access and Fault(*access), json.loads(alarms or "{}"), counts)
+    found = Status(*scan, *parsed)  # type: ignore[call-arg]
     # If the library's schema was migrated since attaching, the stored profile's `late_writes` may no longer be true.
     return replace(found, late_writes=LATE_WRITES[0]) if found.read_only.startswith(UNKNOWN_SCHEMA) else found
 

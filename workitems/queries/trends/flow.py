@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.db.statements import fetch_all, fetch_row, statements
 from fencewatch.workitems.queries.common.scope import Scope
+from fencewatch.workitems.queries.status.unseen import NOTHING, Unseen
 from fencewatch.workitems.queries.trends.periods import MINUTE, Period, Point, Series
 
 MEASURES = ("done", "failed", "failure_share")
@@ -97,15 +98,19 @@ class Flow:
         return Burst(worst[0].since, worst[-1].until, failed, worst[-1].until + self.period.step > self.counted_until)
 
 
-def recent_flow(scope: Scope, *, at: datetime.datetime) -> Flow:
+def recent_flow(scope: Scope, *, at: datetime.datetime, unseen: Unseen = NOTHING) -> Flow:
     """Return the last three hours by the minute, with the minute of `at`."""
-    return flow(scope, RECENT, at=at + MINUTE)
+    return flow(scope, RECENT, at=at + MINUTE, unseen=unseen)
 
 
-def flow(scope: Scope, period: Period, *, at: datetime.datetime, job_type: str = "") -> Flow:
+def flow(scope: Scope, period: Period, *, at: datetime.datetime, job_type: str = "", unseen: Unseen = NOTHING) -> Flow:
     """Return the flow of the tenants in `scope`, for one job type or for all."""
     sql, starts = statements(_SQL), period.starts(at)
     counted_until, fault, has_times, scanned_at, keeps_failures_since = fetch_row(sql["status"], using=DASHBOARD)
+    if "queued" in unseen.states:
+        scanned_at = None  # no scan has counted the waiting jobs
+    if "dead" in unseen.states:
+        keeps_failures_since = None
     until = max(starts[0], min(counted_until or starts[0], starts[-1] + period.step))
     params = {"tenants": [b""] if scope.sees_all else list(scope.tenants), "sees_all": scope.sees_all}
     params |= {"job_type": job_type, "seconds": period.minutes * 60, "since": starts[0], "until": until}

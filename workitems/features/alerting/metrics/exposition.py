@@ -14,6 +14,7 @@ from fencewatch.workitems.conf.databases import DASHBOARD
 from fencewatch.workitems.conf.mirror import is_mirror
 from fencewatch.workitems.db.statements import execute, fetch_all
 from fencewatch.workitems.features.alerting.notifications.descriptions import EVERYWHERE, ONE_JOB_TYPE
+from fencewatch.workitems.queries.status.unseen import NOTHING, Unseen, unseen
 
 UNREGISTERED = "unregistered"
 TIMEOUT_MILLISECONDS = 2_000
@@ -173,6 +174,12 @@ NOT_ON_MIRROR = {
     *("events_total", "waited_seconds", "ran_seconds"),
 }
 ONLY_ON_MIRROR = {"finished_jobs_total", "finished_until_timestamp_seconds"}
+# The state of the items that a metric is about. Where a profile cannot see that state, a zero would be false.
+_STATE_OF = {
+    f"{state}_{measure}": state
+    for state in ("queued", "retrying", "claimed", "stalled", "unknown", "quarantined")
+    for measure in ("items", "age_seconds")
+} | {"queue_age_seconds": "queued"}
 
 
 def exposition() -> str:
@@ -183,7 +190,8 @@ def exposition() -> str:
     found["build_info"] = {("", __version__): 1}
     job_types = [job_type for job_type, _ in found["held"]]
     known = [metric for metric in METRICS if metric.name not in (NOT_ON_MIRROR if is_mirror() else ONLY_ON_MIRROR)]
-    return "".join(f"{line}\n" for metric in known for line in _lines(metric, found, job_types))
+    part = unseen() if is_mirror() else NOTHING
+    return "".join(f"{line}\n" for metric in known for line in _lines(metric, found, job_types, part))
 
 
 def _read() -> list[tuple[str, str, str, float]]:
@@ -195,14 +203,16 @@ def _read() -> list[tuple[str, str, str, float]]:
         return fetch_all(sql, using=DASHBOARD)
 
 
-def _lines(metric: Metric, found: Mapping[str, Numbers], job_types: Iterable[str]) -> Iterator[str]:
+def _lines(metric: Metric, found: Mapping[str, Numbers], job_types: Iterable[str], part: Unseen) -> Iterator[str]:
     name, numbers = f"fencewatch_{metric.name}", found[metric.name]
     yield f"# HELP {name} {metric.about}"
     yield f"# TYPE {name} {metric.kind}"
     if metric.kind == "histogram":
         yield from _buckets(name, numbers, sums=found.get(f"{metric.name}_sum", {}))
         return
-    if metric.by_job_type:
+    if _STATE_OF.get(metric.name) in part.states:
+        numbers = {labels: number for labels, number in numbers.items() if number}
+    elif metric.by_job_type:
         numbers = dict.fromkeys(product(job_types, metric.values), 0.0) | numbers
     elif metric.label:
         numbers = {("", value): 0.0 for value in metric.values} | numbers

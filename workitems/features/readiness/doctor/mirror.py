@@ -30,8 +30,8 @@ def attached_table() -> Findings:
     if status.read_only and status.read_only != status.fault:
         yield Finding("note", f"the dashboard is read-only: {status.read_only_cause}", status.grant)
     for code in status.doubts:
-        if code in mirror.NEXT_STEPS:
-            yield Finding("note", f"{mirror.DOUBTS[code]}. {mirror.NEXT_STEPS[code]}")
+        if code in mirror.NEXT_STEPS or code == "unseen":
+            yield Finding("note", f"{mirror.DOUBTS[code]}. {status.advice(code)}")
     if status.is_slow and status.index:
         yield Finding("note", f"a scan takes {status.took_seconds:.0f} seconds. This makes it fast:", status.index)
 
