@@ -4,6 +4,7 @@ from tests.mirror.libraries.delayed_job import DelayedJob
 from tests.mirror.libraries.django_tasks import DjangoTasks
 from tests.mirror.libraries.good_job import GoodJob
 from tests.mirror.libraries.graphile_worker import GraphileWorker
+from tests.mirror.libraries.laravel import Laravel, LaravelJobs
 from tests.mirror.libraries.oban import ElixirOban, Oban
 from tests.mirror.libraries.pg_boss import PgBoss
 from tests.mirror.libraries.procrastinate import Procrastinate
@@ -11,5 +12,17 @@ from tests.mirror.libraries.river import River
 from tests.mirror.libraries.symfony_messenger import SymfonyMessenger
 
 # In the order of the guide's table.
-LIBRARIES = (DjangoTasks, Procrastinate, PgBoss, GraphileWorker, Oban, SymfonyMessenger, DelayedJob, River, GoodJob)
+LIBRARIES = (
+    DjangoTasks,
+    Procrastinate,
+    PgBoss,
+    GraphileWorker,
+    Oban,
+    Laravel,
+    LaravelJobs,
+    SymfonyMessenger,
+    DelayedJob,
+    River,
+    GoodJob,
+)
 ADAPTERS = (*LIBRARIES, ElixirOban)

@@ -1,0 +1,144 @@
+"""Tests that apply only to Laravel: its recognition, its own retry, and the jobs whose redrive would go wrong."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from fencewatch.workitems.mirror.profiles.built_in import recognise
+from tests.mirror.libraries.bank import FAILS
+from tests.mirror.libraries.laravel import Laravel, LaravelJobs
+from tests.mirror.starting import grant_as_printed, start
+from tests.mirror.team import Team
+
+pytestmark = [pytest.mark.programs, pytest.mark.usefixtures("source_at")]
+
+NO_JOBS_TABLE = "The table jobs is missing, differs from Laravel's, or was never used."
+
+
+@pytest.fixture
+def queue(team: Team, tmp_path: Path) -> Iterator[Laravel]:
+    with Laravel.installed(team, tmp_path) as made:
+        grant_as_printed(team, made.schema)
+        yield made
+
+
+def test_the_start_of_each_profile_names_the_other_table(queue: Laravel) -> None:
+    queue.team.run(f"GRANT SELECT ON jobs TO {queue.team.role}")
+    of_failed, of_waiting = (" ".join(start(queue.team, *words).notes) for words in ((), ("--table", "jobs")))
+    assert "by the profile laravel." in of_failed
+    assert "cannot see waiting, running and stalled jobs" in of_failed
+    assert "`--table jobs`" in of_failed
+    assert "by the profile laravel-jobs." in of_waiting
+    assert "`--table failed_jobs`" in of_waiting
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        "jobs (id bigserial PRIMARY KEY, queue text, payload text, attempts int, status text, created_at timestamptz)",
+        (
+            "jobs (id bigserial PRIMARY KEY, queue text, payload text, attempts int, reserved_at timestamptz,"
+            " available_at timestamptz, created_at timestamptz)"
+        ),
+        "failed_jobs (id bigserial PRIMARY KEY, queue text, payload text, exception text, failed_at timestamp)",
+        (
+            "failed_jobs (id bigserial PRIMARY KEY, uuid uuid UNIQUE, connection text, queue text, payload text,"
+            " exception text, failed_at timestamptz)"
+        ),
+    ],
+    ids=["own jobs", "jobs with other types", "own failed_jobs", "failed_jobs with other types"],
+)
+def test_a_teams_own_table_with_one_of_laravels_names_is_not_recognised(team: Team, source, table: str) -> None:
+    team.run(f"CREATE TABLE {table}")
+    assert (recognise(source), recognise(source, table.split()[0])) == (None, None)
+
+
+def test_a_redrive_equals_queue_retry_and_its_item_follows_the_job_to_its_next_failure(queue: Laravel, attach) -> None:
+    job, twin = (queue.enqueue(FAILS | {"later_runs": "fails"}) for _ in range(2))
+    queue.work_off(job, twin, secret := queue.enqueue(FAILS, encrypted=True))
+    queue.team.run(f"UPDATE failed_jobs SET queue = 'mail' WHERE uuid IN ('{job}', '{twin}')")
+    attached = attach(profile=queue.profile)
+    assert queue.row(attached, job).job_type == "App\\Jobs\\Pay"
+    attached.redrive(job, secret)
+    queue.call("retry", twin)
+    rows = f"""
+        SELECT queue, replace(payload, '{job}', '{twin}'), attempts, reserved_at, available_at = created_at,
+               date_part('epoch', now()) - available_at BETWEEN 0 AND 60
+          FROM jobs WHERE queue = 'mail'"""
+    ours, theirs = queue.team.run(rows).fetchall()
+    assert ours == theirs
+    attached.scan()
+    assert (attached.items()[job], attached.alarms()) == ("gone", {twin: "vanished"})
+    assert "be in the part of the queue that this dashboard cannot see" in attached.text(attached.page(job))
+
+    queue.team.run("UPDATE jobs SET queue = 'default'")
+    queue.work_off(job, secret)
+    attached.scan()
+    assert (attached.items()[job], attached.alarms().get(job), queue.bank.payments) == ("unknown", None, [secret])
+    assert "HTTP 503" in attached.text(attached.page(job))
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "DROP TABLE jobs",
+        "ALTER TABLE jobs RENAME TO queue_jobs; CREATE TABLE jobs (id bigserial PRIMARY KEY, title text)",
+        "ALTER SEQUENCE jobs_id_seq RESTART",
+    ],
+    ids=["missing", "the team's own", "never used"],
+)
+def test_without_laravels_table_jobs_only_the_redrive_is_refused(queue: Laravel, attach, change: str) -> None:
+    queue.work_off(wanted := queue.enqueue(FAILS), done := queue.enqueue(FAILS))
+    queue.team.run(change)
+    assert start(queue.team).table.read_only == ""
+    attached = attach(profile=queue.profile)
+    attached.let_settle()
+    attached.deny(wanted)
+    assert attached.form(wanted, "redrive") is None
+    assert NO_JOBS_TABLE in attached.text(attached.page(wanted))
+    attached.act(done, "verdict", verdict="happened", evidence="it is on the statement")
+    assert queue.team.run("SELECT uuid FROM failed_jobs").fetchall() == [(wanted,)]
+
+
+def test_a_payload_decides_which_writes_are_refused(queue: Laravel, attach) -> None:
+    """The last three have what Laravel 13 adds to the payload of a plain job, a unique one and a debounced one."""
+    jobs = {name: queue.enqueue(FAILS, **{name: True}) for name in ("plain", "encrypted", "chained", "batched")}
+    jobs["in time"] = queue.enqueue(FAILS, lifetime=3600)
+    added = {
+        "new": r"s:15:\"uniqueLockOwner\";s:0:\"\";s:13:\"debounceOwner\";s:0:\"\";",
+        "unique": r"s:15:\"uniqueLockOwner\";s:3:\"abc\";",
+        "debounced": r"s:13:\"debounceOwner\";s:3:\"abc\";",
+    }
+    jobs |= {name: queue.enqueue(FAILS) for name in added}
+    queue.work_off(*jobs.values())
+    for name, text in added.items():
+        statement = "UPDATE failed_jobs SET payload = replace(payload, ':{s:', ':{' || %s || 's:') WHERE uuid = %s"
+        queue.team.superuser.execute(statement, [text, jobs[name]])
+    attached = attach(profile=queue.profile)
+    assert {name: sorted(queue.row(attached, job).why_not) for name, job in jobs.items()} == {
+        **{name: [] for name in ("plain", "in time", "new")},
+        **{name: ["succeed"] for name in ("encrypted", "chained")},
+        **{name: ["requeue"] for name in ("unique", "debounced")},
+        "batched": ["requeue", "succeed"],
+    }
+    attached.let_settle()
+    attached.act(jobs["chained"], "verdict", verdict="happened", evidence="it is on the statement")
+    assert (attached.items()[jobs["chained"]], queue.of(jobs["chained"], "true")) == ("succeeded", True)
+
+
+@pytest.mark.long
+def test_a_worker_reruns_a_stalled_job_after_retry_after_but_not_one_that_was_taken(team, tmp_path, attach) -> None:
+    with LaravelJobs.installed(team, tmp_path) as queue:
+        grant_as_printed(team, queue.schema, *queue.options)
+        left, taken, redriven = queue.enqueue(retries=True), queue.enqueue(retries=True), queue.enqueue()
+        queue.freeze_worker(left, taken, redriven).kill()
+        queue.let_pass("2 hours")
+        attached = attach(profile=queue.profile)
+        for job in (taken, redriven):
+            attached.act(job, "revoke")
+        attached.redrive(redriven)
+        queue.worker(RETRY_AFTER="90")
+        queue.wait_for_end(left, redriven)
+        assert sorted(queue.bank.payments) == [left, redriven], "its only try was used, and it runs all the same"
+        assert queue.row(attached, taken).state == "unknown"
