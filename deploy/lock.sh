@@ -11,7 +11,8 @@ resolve() {
         --no-emit-index-url --no-emit-find-links "$@"
 }
 # Oban's dependency erlpack has no wheel, and would need a compiler. deploy/demo/attached/erlpack.py stands in for it.
-compile() { resolve --generate-hashes --no-emit-package erlpack --output-file "$@"; }
+# Nor has steady-queue's crontab, which only its recurring tasks use. The tests' application stands in for it.
+compile() { resolve --generate-hashes --no-emit-package erlpack --no-emit-package crontab --output-file "$@"; }
 compile uv.txt uv.in
 compile dev.txt dev.in "$@"
 # The smaller sets get the versions that the tests use.
