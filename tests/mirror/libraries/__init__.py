@@ -9,6 +9,7 @@ from tests.mirror.libraries.oban import ElixirOban, Oban
 from tests.mirror.libraries.pg_boss import PgBoss
 from tests.mirror.libraries.procrastinate import Procrastinate
 from tests.mirror.libraries.river import River
+from tests.mirror.libraries.solid_queue import SolidQueue, SteadyQueue
 from tests.mirror.libraries.symfony_messenger import SymfonyMessenger
 
 # In the order of the guide's table.
@@ -22,6 +23,8 @@ LIBRARIES = (
     LaravelJobs,
     SymfonyMessenger,
     DelayedJob,
+    SteadyQueue,
+    SolidQueue,
     River,
     GoodJob,
 )
