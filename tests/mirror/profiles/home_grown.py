@@ -96,7 +96,7 @@ TABLES = {
         columns="status text NOT NULL CHECK (status IN ('pending', 'leased', 'completed', 'failed')), lease_token text,"
         " lease_expires_at timestamptz, updated_at timestamptz NOT NULL, CHECK (status <> 'leased' OR lease_token IS NOT NULL)",
         rows=f"(1, 'pending', NULL, NULL, now()), (3, 'leased', 'b', {AGO}, {AGO}), (4, 'failed', NULL, NULL, {AGO}),"
-        f" (5, 'completed', NULL, NULL, {AGO})",
+        " (5, 'completed', NULL, NULL, now())",
         claims="status = 'pending' OR status = 'leased' AND lease_expires_at < now()",
         writes=ALL,
     ),
@@ -153,6 +153,18 @@ TABLES = {
         " (7, 'failed', 1, now())",
         claims="status IN ('pending', 'failed') AND attempts < 3",
         writes=ALL,
+    ),
+    "the workers stopped during a failed row's back-off": HomeGrown(
+        columns="status text NOT NULL DEFAULT 'pending', retries int NOT NULL DEFAULT 0, last_attempt_at timestamptz",
+        rows=f"(1, 'pending', 0, NULL), (5, 'sent', 0, {AGO} + interval '2 minutes'), (7, 'failed', 2, {AGO})",
+        claims="status = 'pending' OR status = 'failed' AND retries < 5 AND last_attempt_at < now() - interval '5 minutes'",
+        writes="requeue succeed",
+    ),
+    "the first back-off is hours long": HomeGrown(
+        columns="status text NOT NULL DEFAULT 'pending', retries int NOT NULL DEFAULT 0, last_attempt_at timestamptz",
+        rows=f"(1, 'pending', 0, NULL), (5, 'sent', 0, now()), (7, 'failed', 1, {AGO})",
+        claims="status = 'pending' OR status = 'failed' AND retries < 5 AND last_attempt_at < now() - interval '4 hours'",
+        writes="requeue succeed",
     ),
     "failed rows are retried up to their own limit": HomeGrown(
         columns="status text NOT NULL DEFAULT 'Pending', attempts int NOT NULL DEFAULT 0, lock_by text, lock_at timestamptz,"

@@ -199,7 +199,7 @@ class ByStatus:
         value = _NEW_VALUE.upper() if "".join(self._words).isupper() else _NEW_VALUE
         self._meant["unknown"] = [value]
         evidence.doubts.append(
-            f"No value for a dead row was found, so write.park uses a new one, {value}. Can your code load it?"
+            f"No value for a dead row was found, so read.state has a new one for write.park, {value}. Can your code load it?"
         )
         return None
 

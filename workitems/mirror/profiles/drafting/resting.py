@@ -84,16 +84,17 @@ def _resting(evidence: Evidence, lifecycle: Lifecycle) -> str:
 
 
 def _passed_over(evidence: Evidence, lifecycle: Lifecycle, *, changed: str, ran: str, seen: str) -> str:
-    """Return the SQL condition for a row that has not run for an hour, although workers have taken other rows since."""
+    """Return the SQL condition for a row that workers still left alone when they took another, an hour later."""
     was_taken = f"({lifecycle.state}) IN ('claimed', 'succeeded')"
     worked_at = evidence.sample.value(f"extract(epoch FROM max({seen}) FILTER (WHERE {was_taken}))::float8")
     if worked_at is None or abs(worked_at) == float("inf"):
         return "false"
-    conditions = [f"{changed} < now() - interval '1 hour'", f"{changed} <= to_timestamp({worked_at + 1})"]
+    conditions, wait = [], "1 hour"
     # Unless each attempt leaves a time in its row, a row that is retried at every poll looks idle too.
     if not any(plain(one.column.name).startswith(("next", "retry")) for one in evidence.having("due", "retry_due")):
         conditions.append(f"{ran} IS NOT NULL")
     if attempts := evidence.fields.get("attempts"):  # a row with fewer attempts may only be in a long back-off
-        most = evidence.sample.value(f"max({attempts}) FILTER (WHERE {lifecycle.failed})") or 0
+        most = evidence.sample.value(f"max({attempts})") or 0
         conditions.append(f"coalesce({attempts}, 0) >= {most}")
-    return " AND ".join(conditions)
+        wait = wait if most > 1 else "1 day"  # a table that counts attempts seldom allows only one
+    return " AND ".join([f"{changed} < least(to_timestamp({worked_at}), now()) - interval '{wait}'", *conditions])

@@ -23,7 +23,7 @@ ASK = (
 _NOT_FOUND = "No column or value was found for it."
 _NO_REST = (
     "No row shows that workers leave a failed row alone, and many claims take such a row again. A later draft may tell,"
-    " once a job has failed for good and rested for an hour."
+    " once a job has failed for good, and workers have gone on for a day."
 )
 
 
