@@ -334,9 +334,11 @@ def relation_of(source: Reads, described: Description) -> Relation:
 def key_mistakes(relation: Relation, profile: Profile) -> Iterator[Mistake]:
     """Yield why the profile's key does not name one row."""
     unique = [index for is_unique, index in relation.indexes if is_unique and None not in index]
+    # A library may create its key's index only on each partition.
+    is_exempt = relation.is_view or (profile.library is not None and relation.kind == "p" and not unique)
     if missing := [name for name in profile.key if name not in relation.columns]:
         yield Mistake("key", f"{relation.name} has no column {missing[0]}. It has these: {', '.join(relation.columns)}")
-    elif not relation.is_view and not any(set(index) <= set(profile.key) for index in unique):
+    elif not is_exempt and not any(set(index) <= set(profile.key) for index in unique):
         others = " or ".join(f"({', '.join(map(str, index))})" for index in unique)
         advice = f"Use {others}" if others else "Create one"
         yield Mistake("key", f"{relation.name} has no unique index on ({', '.join(profile.key)}). {advice}")
