@@ -145,7 +145,7 @@ def _facts(table: Table, row: Row) -> dict[str, Any]:
         "marks": {key: _mark(getattr(row, name)) for name, key in keys.items()},
         "claim_marks": [keys[name] for name in of_claims],
     }
-    if row.why_not:
+    if row.why_not or row.may_get_reason:  # with this key, the reasons are read again each minute
         facts["why_not"] = row.why_not
     if profile.read.keys() >= {"payload", "payload_hash"}:
         facts["payload"] = row.payload

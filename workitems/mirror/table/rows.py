@@ -47,6 +47,7 @@ class Row(NamedTuple):
     error_excerpt: bytes | None  # of `error`, or else of the uncut `outcome_code`. Only its kind is stored
     payload: str | None  # its SHA-256, unless `payload_hash` is that
     why_not: Mapping[str, str]  # by the names of the SET lists that are unsafe for this row
+    may_get_reason: bool  # its write also changes another row, so a reason may arise while this one stays as it is
     key: list[str]
     version: int
     xid: int | None  # its xmin; a view has none

@@ -196,6 +196,7 @@ class Table:
             "error_excerpt": _EXCERPT.format(self._text("error" if "error" in read else "outcome_code")),
             "payload": "NULL::text",
             "why_not": f"jsonb_strip_nulls(jsonb_build_object({', '.join(reasons)}))",
+            "may_get_reason": self._may_get_reason,
             "key": f"ARRAY[{', '.join(f't.{one.quoted}::text' for one in self.key)}]",
         }
         values |= {name: sql_text.with_clock(values["updated_at"], clock) for name, clock in STILL_CLOCKS.items()}
@@ -221,6 +222,14 @@ class Table:
         if later.items() <= read.items():
             return None
         return replace(self, profile=replace(self.profile, read={**read, **later})).values
+
+    @property
+    def _may_get_reason(self) -> str:
+        """The SQL condition for a row that needs a conditional statement of a write that has a `why_not_…`."""
+        guarded = (write for name, write in self.profile.write.items() if WHY_NOT.get(name) in self.profile.read)
+        statements = (one for write in guarded for one in statements_of(write) if one.when)
+        whens = [f"({one.when})" for one in statements if one not in self.lacks or self.lacks[one].can_test_when]
+        return f"(({' OR '.join(whens) or 'false'}) IS TRUE)"
 
     def _why_not(self, name: str) -> str:
         """Return the SQL for the reason against a write: the profile's own, or else a statement that the role may not run."""
