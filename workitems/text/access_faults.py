@@ -52,6 +52,10 @@ REASONS = {
         "Fencewatch may not write to the table.",
         "Run `fencewatch doctor`, which names the privilege, policy or setting that is missing.",
     ),
+    "unknown_schema": Reason(
+        "The queue has migrated to a schema that this release of Fencewatch does not know.",
+        "Upgrade Fencewatch, or run `fencewatch doctor`, which names the schema and the command that allows actions.",
+    ),
     "other_url": Reason(
         "A process's URL leads to another database than the keeper's.",
         "Give each host the same FENCEWATCH_ATTACHED_DATABASE_URL, and restart it.",

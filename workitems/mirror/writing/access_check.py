@@ -23,7 +23,7 @@ from fencewatch.workitems.mirror.table.connection import CannotWatch, cause_of, 
 from fencewatch.workitems.mirror.table.database_name import name_of
 from fencewatch.workitems.mirror.table.profile import from_stored
 from fencewatch.workitems.mirror.table.server import identify
-from fencewatch.workitems.mirror.table.table import inspect
+from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA, inspect
 from fencewatch.workitems.mirror.writing.transaction import Transaction
 from fencewatch.workitems.text.access_faults import Fault, code_of
 
@@ -50,7 +50,8 @@ def find_fault(address: Mapping[str, str], mirror: Mirror, *, is_keeper: bool = 
                 if not identify(theirs, table, our_clock=mirror.clock).is_same_as(identity):
                     return Fault("other_url", f"its URL names {name_of(address)}")
             if table.read_only:
-                return Fault("read_only", table.read_only)
+                is_migrated = table.read_only.startswith(UNKNOWN_SCHEMA)
+                return Fault("unknown_schema" if is_migrated else "read_only", table.read_only)
             if table.written and theirs.read("SHOW default_transaction_read_only") == [("on",)]:
                 return Fault("read_only", "default_transaction_read_only is on. To act, turn it off for the role")
     except psycopg.errors.LockNotAvailable, psycopg.errors.QueryCanceled:  # a migration, which the scan reports

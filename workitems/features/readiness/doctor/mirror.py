@@ -43,5 +43,5 @@ def _access(status: mirror.Status) -> Findings:
     for fault in (stored, None if own and stored and own.detail == stored.detail else own):
         if fault and (fault.detail != status.fault or fault.reason.signs):
             says = f"actions fail for {fault.process or 'this command'}: {fault.detail}"
-            has_advice = fault.code not in ("read_only", "unreachable")  # theirs is to run the doctor
+            has_advice = fault.code not in ("read_only", "unknown_schema", "unreachable")  # theirs is to run this
             yield Finding("WRONG", f"{says}. {fault.reason.next_step}" if has_advice else says)
