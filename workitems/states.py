@@ -30,6 +30,8 @@ RETRYING = "retrying"
 """The condition of a queued or claimed item whose last attempt has failed."""
 GAVE_UP = "gave_up"
 """The outcome code of an unknown item whose row is a dead letter. The row's own code follows it after a colon."""
+DEAD_LETTER = "dead_letter"
+"""The outcome code by which a profile says that a queued row is the copy of a failed job in a dead letter queue."""
 UNREADABLE = "unreadable"
 """The outcome code of a gone item that stands for a row which no scan has been able to read."""
 WORKER_LOST = ("job_expired", "heartbeat_lost", "job_aborted", "attempt_lost")

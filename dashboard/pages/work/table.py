@@ -28,7 +28,7 @@ from fencewatch.workitems.queries.common.type_labels import type_label
 from fencewatch.workitems.queries.status.mirror import Status
 from fencewatch.workitems.queries.work.lists import Page
 from fencewatch.workitems.queries.work.next_step import Step
-from fencewatch.workitems.states import RATE_LIMITED, State
+from fencewatch.workitems.states import DEAD_LETTER, RATE_LIMITED, State
 
 _NO_ITEM = "0" * 64
 _MAY_BE_ABSENT = {"worker": "lease_owner", "attempts": "attempts", "fence": "fence"}
@@ -258,6 +258,8 @@ class WorkTable(Table):
             return "runs again after the provider’s pause"
         if record.is_retrying:
             return _text(record.last_failure) + self._next_attempt(record)
+        if record.outcome_code == DEAD_LETTER and not self._can.run_jobs:
+            return "dead letter: the copy of a failed job"
         if not self._can.run_jobs:  # when it is due, and whether it runs again, is for the team's workers to say
             return "queued for your workers"
         if record.attempts:

@@ -7,6 +7,7 @@ from tests.mirror.libraries.graphile_worker import GraphileWorker
 from tests.mirror.libraries.laravel import Laravel, LaravelJobs
 from tests.mirror.libraries.oban import ElixirOban, Oban
 from tests.mirror.libraries.pg_boss import PgBoss
+from tests.mirror.libraries.pg_boss_9 import PgBoss9
 from tests.mirror.libraries.procrastinate import Procrastinate
 from tests.mirror.libraries.river import River
 from tests.mirror.libraries.solid_queue import SolidQueue, SteadyQueue
@@ -17,6 +18,7 @@ LIBRARIES = (
     DjangoTasks,
     Procrastinate,
     PgBoss,
+    PgBoss9,
     GraphileWorker,
     Oban,
     Laravel,

@@ -1,5 +1,7 @@
 """The adapter of pg-boss."""
 
+from typing import Any
+
 from tests.mirror.libraries.adapter import Adapter, Limit, later_job_limit, node_with
 from tests.mirror.libraries.bank import HANGS
 
@@ -14,15 +16,16 @@ class PgBoss(Adapter):
     limits = (
         Limit(
             write="requeue",
-            what="rerun a job that went to a dead letter queue",
-            because="its copy there could run too",
-            page_says="copied this job to a dead letter queue",
+            what="rerun a job whose copy in a dead letter queue no longer waits, or before 12.23 any job with a copy",
+            because="that copy could run too",
+            page_says="dead letter",
             options={"to": "pay-or-letter"},
+            then=lambda queue: queue.call("fetch", "letters", {"batchSize": 100}),
         ),
         later_job_limit("key", {"to": "pay-once", "singletonKey": "limited"}),
     )
     unique = {"to": "pay-once", "singletonKey": "invoice"}
-    tested_with = "10.4, 11.1, 12.45; the schemas from 12.40 are known"
+    tested_with = "10.0 to 12.45"
     itself = (
         "reruns an expired job that has retries left; deletes failed jobs after 7 days, or archives them after 12 hours"
         " in version 10"
@@ -33,7 +36,9 @@ class PgBoss(Adapter):
             self.call("createQueue", name)
         self.call("createQueue", "pay-or-letter", {"deadLetter": "letters", "retryLimit": 0})
         self.call(
-            "createQueue", "pay-once", {"policy": "stately" if self.version == "10" else "exclusive", "retryLimit": 0}
+            "createQueue",
+            "pay-once",
+            {"policy": "stately" if self.version.startswith(("10", "11.0")) else "exclusive", "retryLimit": 0},
         )
 
     def give_up(self):
@@ -56,4 +61,26 @@ class PgBoss(Adapter):
         return job
 
     def program(self):
+        if self.version not in self.versions:
+            return node_with("pg-boss-releases", f"{self.name}-{self.version}")
         return node_with(self.name, self.name if self.version == self.versions[0] else f"{self.name}-{self.version}")
+
+
+class PgBossByHand(PgBoss):
+    """The test fetches and fails jobs in place of a worker."""
+
+    def fetch(self, name: str = "pay") -> list[str]:
+        return [job["id"] for job in self.call("fetch", name, {"batchSize": 100})]
+
+    def running(self, to: str = "pay", **options: Any) -> str:
+        job = self.enqueue(to=to, **options)
+        assert self.fetch(to) == [job]
+        return job
+
+    def failed(self, to: str = "pay", **options: Any) -> str:
+        self.call("fail", to, job := self.running(to, **options), {"message": "declined"})
+        return job
+
+    def supervise(self) -> None:
+        """Let pg-boss expire and delete jobs now."""
+        self.call("maintain" if self.version.startswith("10") else "supervise")

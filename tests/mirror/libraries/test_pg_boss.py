@@ -1,37 +1,21 @@
-"""Tests that apply only to pg-boss: its retry, queue policies, flows, dead letters and maintenance."""
+"""Tests that apply only to pg-boss: its retry, queue policies, flows and maintenance."""
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from tests.mirror.libraries import pg_boss
+from fencewatch.workitems.features.readiness.doctor.mirror import attached_table
+from fencewatch.workitems.mirror.table.connection import parse_url
+from fencewatch.workitems.mirror.writing.access_check import KeeperCheck
+from fencewatch.workitems.text.access_faults import REASONS
 from tests.mirror.libraries.bank import FAILS
+from tests.mirror.libraries.pg_boss import PgBossByHand as PgBoss
 from tests.mirror.starting import start
 from tests.mirror.team import Team
 
 pytestmark = pytest.mark.programs
-
-
-class PgBoss(pg_boss.PgBoss):
-    """The test fetches and fails jobs in place of a worker."""
-
-    def fetch(self, name: str = "pay") -> list[str]:
-        return [job["id"] for job in self.call("fetch", name, {"batchSize": 100})]
-
-    def running(self, to: str = "pay", **options: Any) -> str:
-        job = self.enqueue(to=to, **options)
-        assert self.fetch(to) == [job]
-        return job
-
-    def failed(self, to: str = "pay", **options: Any) -> str:
-        self.call("fail", to, job := self.running(to, **options), {"message": "declined"})
-        return job
-
-    def supervise(self) -> None:
-        """Let pg-boss expire and delete jobs now."""
-        self.call("maintain" if self.version == "10" else "supervise")
 
 
 each_version = pytest.mark.parametrize("queue", PgBoss.cases(), indirect=True)
@@ -141,12 +125,12 @@ def test_only_jobs_that_pg_boss_would_fetch_are_claimable(queue: PgBoss, attach)
 @each_version
 def test_a_taken_job_gets_no_copy_in_a_dead_letter_queue_and_can_be_redriven(queue: PgBoss, attach) -> None:
     queue.call("updateQueue", "pay", {"deadLetter": "letters"})
-    copied, taken = queue.failed(), queue.running()
+    queue.failed()
+    taken = queue.running()
     queue.let_pass("2 hours")
     attached = attach(profile=queue.profile)
     attached.act(taken, "revoke")
     attached.redrive(taken)
-    assert queue.row(attached, copied).why_not.keys() == {"requeue"}
     assert (queue.fetch(), len(queue.fetch("letters"))) == ([taken], 1)
 
 
@@ -185,3 +169,34 @@ def test_a_frozen_worker_can_write_again_once_its_job_is_redriven(queue: PgBoss,
         for method, job in zip(("complete", "fail"), jobs, strict=True):
             queue.call(method, "pay", job)
     assert [queue.of(job, "state") for job in jobs] == ["completed", "failed"]
+
+
+@pytest.mark.parametrize("queue", ["10"], indirect=True)
+@pytest.mark.long
+def test_version_10_is_read_without_planning_each_queues_partition_again(queue: PgBoss, attach) -> None:
+    for number in range(300):
+        queue.call("createQueue", f"shop-{number}")
+    job = queue.failed("shop-7")
+    attached = attach(profile=queue.profile)
+    assert attached.items() == {job: "unknown"}
+    read = ", ".join(sql for name, sql in attached.table.values.items() if name != "why_not")
+    plan = "\n".join(line for (line,) in queue.team.run(f"EXPLAIN SELECT {read} FROM job t"))
+    partitions = re.findall(r" on (j[0-9a-f]{56}) ", plan)
+    assert 300 < len(partitions) == len(set(partitions))
+    attached.redrive(job)
+    assert queue.fetch("shop-7") == [job]
+
+
+def test_an_unknown_schema_is_named_everywhere_and_no_privilege_is_blamed(queue: PgBoss, attach) -> None:
+    attached = attach(profile=queue.profile)
+    check = KeeperCheck(parse_url(queue.team.url), say=(said := []).append)
+    check.run(attached.mirror)
+    queue.team.run(queue.next_schema)
+    attached.scan()
+    check.run(attached.mirror)
+    doctor = " ".join(map(str, attached_table()))
+    for text in (*said, attached.text(), doctor):
+        assert re.search("it has 999, and the profile knows 21 to 50, of pg-boss 10.0 to 12.45.*--profile", text)
+    health = attached.ada.get("/health/").text
+    assert REASONS["unknown_schema"].cause in health
+    assert not re.search("(?i)privilege|GRANT", " ".join((*said, attached.text(), doctor, health)))

@@ -16,6 +16,7 @@ from fencewatch.workitems.queries.common.outcome_labels import outcome_label
 from fencewatch.workitems.states import (
     AWAY,
     CANCELLED,
+    DEAD_LETTER,
     RAN_OUT,
     RATE_LIMITED,
     RETRY,
@@ -193,6 +194,8 @@ def _last_failure(item: Any) -> str:
 
 
 def _mirrored_queue_reason(item: Any) -> str:
+    if item.outcome_code == DEAD_LETTER:
+        return "A dead letter: your queue's copy of a job that has failed. It runs only if a worker fetches it."
     if item.age < 0:
         return f"Due in {duration_in_words(-item.age)}."
     return f"Queued for your workers. Its row last changed {duration_in_words(item.age)} ago."

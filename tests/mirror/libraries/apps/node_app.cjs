@@ -1,5 +1,5 @@
 // A team's application on pg-boss or graphile-worker: node node_app.cjs PACKAGE, and the arguments of ../adapter.py.
-// Its client calls the library's method of the given name.
+// Its client calls the library's method or function of the given name.
 const { createInterface } = require('node:readline')
 const { Pool } = require('pg')
 
@@ -26,6 +26,16 @@ async function pgBoss (library) {
   return boss
 }
 
+async function pgBoss9 ({ default: PgBoss }) {
+  const boss = new PgBoss({ connectionString, noSupervisor: true, noScheduling: true, max: 2 })
+  await boss.start()
+  for (let left = role === 'worker' ? Number(concurrency) : 0; left; left--) {
+    await boss.work('pay', { newJobCheckInterval: 500 }, job => pay(job.id, job.data))
+  }
+  // Its stop() leaves the pool open, which would keep the process alive.
+  return boss.on('stopped', () => boss.db.close())
+}
+
 function graphileWorker (library) {
   const silent = new library.Logger(() => () => {})
   if (role === 'client') return library.makeWorkerUtils({ connectionString, logger: silent })
@@ -44,7 +54,7 @@ function graphileWorker (library) {
 
 async function main () {
   const library = await import(require.resolve(name))
-  const starting = (name.startsWith('pg-boss') ? pgBoss : graphileWorker)(library)
+  const starting = (name === 'pg-boss-9' ? pgBoss9 : name.startsWith('pg-boss') ? pgBoss : graphileWorker)(library)
   if (role === 'worker') {
     return process.once('SIGTERM', async () => {
       const running = await starting
@@ -57,7 +67,7 @@ async function main () {
   const client = await starting
   for await (const line of createInterface({ input: process.stdin })) {
     const [method, ...values] = JSON.parse(line, (key, value) => key === 'runAt' ? new Date(value) : value)
-    console.log(JSON.stringify(await client[method](...values) ?? null))
+    console.log(JSON.stringify(await (client[method] ? client : library)[method](...values) ?? null))
   }
   process.exit()
 }
