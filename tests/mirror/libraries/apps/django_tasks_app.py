@@ -44,7 +44,7 @@ def enqueue(payload: dict, later: bool) -> str:
 def work() -> None:
     """Run db_worker in several processes, because each runs one task at a time."""
     command = import_module(f"{APP}.management.commands.db_worker").Command()  # once for all of them
-    options = ["--no-reload"] if "--reload" in command.create_parser("", "").format_help() else []
+    options = ["--no-reload"] if "--no-reload" in command.create_parser("", "").format_help() else []
     for _ in range(int(paying.CONCURRENCY) - 1):
         if not os.fork():
             break
