@@ -34,7 +34,6 @@ class DjangoTasks(Adapter):
     versions = ("0.13", "0.12", "0.11", "0.10", "0.7", "0.6")  # one for each schema
     next_schema = "INSERT INTO django_migrations VALUES (DEFAULT, 'django_tasks_database', '0022_next', now())"
     shop = "args_kwargs #>> '{kwargs,shop}'"
-    is_brief = False
     lacks = {
         "retrying": "the library never retries a task",
         "holding back": "a worker takes each task that is due",

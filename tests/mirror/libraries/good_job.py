@@ -67,7 +67,7 @@ class GoodJob(Adapter):
     )
     unique = {"key": "invoice"}
     title = "GoodJob"
-    tested_with = "none: only with the statements of version 4. It acts only with `--profile good_job`"
+    tested_with = "none: only with the statements of version 4"
     itself = "reruns the job of a dead worker, by default at once; deletes failed jobs after 14 days"
 
     def install(self):

@@ -9,7 +9,6 @@ class GraphileWorker(Adapter):
     name, table, versions = "graphile-worker", "graphile_worker._private_jobs", ("18", "17", "16")
     next_schema = "INSERT INTO graphile_worker.migrations (id) VALUES (999)"
     shop = "payload->>'shop'"
-    is_brief = False
     keeps_successes = False
     limits = (
         Limit(

@@ -32,7 +32,6 @@ class Oban(Adapter):
     name, table, versions = "oban", "public.oban_jobs", ("0.7",)
     next_schema = "ALTER TYPE oban_job_state ADD VALUE 'archived'"
     shop = "args->>'shop'"
-    is_brief = False
     limits = (later_job_limit("unique key", {"key": "limited"}),)
     unique = {"key": "invoice"}
     title = "Oban"

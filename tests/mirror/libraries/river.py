@@ -64,7 +64,7 @@ class River(Adapter):
     )
     unique = {"key": "invoice"}
     title = "River"
-    tested_with = "none: only with its statements, for the migrations 6 to 8. It acts only with `--profile river`"
+    tested_with = "none: only with its statements, for the migrations 6 to 8"
     itself = "reruns a job with attempts left after an hour; deletes failed jobs after 7 days"
 
     def install(self):
