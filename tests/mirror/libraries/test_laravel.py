@@ -101,6 +101,14 @@ def test_without_laravels_table_jobs_only_the_redrive_is_refused(queue: Laravel,
     assert queue.team.run("SELECT uuid FROM failed_jobs").fetchall() == [(wanted,)]
 
 
+def test_a_payload_with_spaces_in_its_json_is_read_alike(queue: Laravel, attach) -> None:
+    payload = '{"displayName": "Refund", "retryUntil": 1700000000}'
+    queue.team.run(f"INSERT INTO failed_jobs VALUES (1, 'a', 'database', 'default', '{payload}', 'Error: no')")
+    queue.enqueue(later=True)  # so the table jobs is in use
+    row = queue.row(attach(profile=queue.profile), "a")
+    assert (row.job_type, "retryUntil is over" in row.why_not["requeue"]) == ("Refund", True)
+
+
 def test_a_payload_decides_which_writes_are_refused(queue: Laravel, attach) -> None:
     """The last three have what Laravel 13 adds to the payload of a plain job, a unique one and a debounced one."""
     jobs = {name: queue.enqueue(FAILS, **{name: True}) for name in ("plain", "encrypted", "chained", "batched")}

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from fencewatch.workitems.mirror.profiles.built_in import recognise
 from fencewatch.workitems.mirror.profiles.profile_file import built_in_names, read_profile
 from fencewatch.workitems.mirror.table.profile import Description, from_stored
 from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA
@@ -22,6 +23,7 @@ pytestmark = pytest.mark.usefixtures("source_at")
 
 EXTENDS = 'extends = "procrastinate"\n'
 MIGRATE = "CREATE FUNCTION procrastinate_finish_job_v2() RETURNS int RETURN 1"
+FIRST_FIVE = ("procrastinate", "django-tasks-db", "pg-boss", "graphile-worker", "oban")
 
 
 @pytest.fixture
@@ -165,6 +167,21 @@ def test_an_earlier_library_and_a_stored_profile_win_over_oban(team: Team, tmp_p
             grant_as_printed(team, "graphile_worker")
             assert stored_by(team).source == "graphile-worker"
             assert stored_by(team, "--table", "oban_jobs") == stored_by(team, stored=oban) == oban
+
+
+@pytest.mark.parametrize("name", sorted(set(built_in_names()) - set(FIRST_FIVE)))
+def test_each_of_the_first_five_libraries_wins_over_a_later_one(team: Team, source, name: str) -> None:
+    def create(library: str, schema: str) -> None:
+        profile = read_profile(library)[0]
+        columns = ", ".join(one if " " in one else f"{one} text" for one in profile.library.columns)
+        team.run(f"CREATE SCHEMA IF NOT EXISTS {schema}; CREATE TABLE {schema}.{profile.table} ({columns})")
+
+    create(name, "public")
+    assert recognise(source).source == name
+    for earlier in FIRST_FIVE:
+        create(earlier, "off_the_path")
+        assert recognise(source).source == earlier
+        team.run("DROP SCHEMA off_the_path CASCADE")
 
 
 def test_a_stored_file_is_still_read_once_a_built_in_profile_has_its_name(team: Team, tmp_path: Path, monkeypatch):
