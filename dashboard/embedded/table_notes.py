@@ -68,7 +68,7 @@ def _on_library(source: Reads, table: Table, library: Library) -> Iterator[str]:
     if others := other_queues(source, table.name):
         yield f"The database also has {others}."
     yield "For another table, run this with --table in another folder."
-    if library.unseen:
+    if library.unseen and not library.may_keep_failures:
         yield f"This is only a part of the queue. The dashboard cannot see {library.unseen}."
     if not table.is_known:
         yield f"Warning: {table.unknown_schema}, so jobs may be shown wrongly."

@@ -65,6 +65,7 @@ class Sync:
         self._taken = self._analyzed_at = 0  # rows stored so far, and at the last ANALYZE
         self._newest = self._newest_seen_at = 0.0  # the latest updated_at of any scan, and when the last scan began
         self._is_behind = False
+        self._has_seen_failure = False
         self._moved_at: dict[int, float] = {}  # when a scan first missed a moved job's row, by item id
 
     def run(
@@ -186,6 +187,9 @@ class Sync:
         self._count_left_out(mirror, scan)
         if self._is_off_clock(scan, began_at=server.replayed_at, end=end):
             doubts.append("off_clock")
+        self._has_seen_failure |= any(group.state == DEAD for group in scan.counts)
+        if (library := table.profile.library) and library.may_keep_failures and not self._has_seen_failure:
+            doubts.append("unseen")
         mirror.take_scan(scan, end, began_at=server.read_at, is_complete=True, doubts=doubts)
         mirror.end_listing(has_postponed=self._reader.admission.has_postponed_dead)
         self._scanned = (table, end, time.monotonic())

@@ -48,7 +48,7 @@ def each_version(*, is_main: bool, states: set[str]):
         for version in adapter.versions:
             name = f"{adapter.name}-{version}"
             is_long = version != adapter.versions[0] or (adapter.is_brief and not is_main)
-            marks = [pytest.mark.xdist_group(name), *[pytest.mark.long] * is_long]
+            marks = [pytest.mark.xdist_group(name), *([pytest.mark.long] if is_long else [])]
             yield pytest.param((adapter, version), id=name, marks=marks)
 
 

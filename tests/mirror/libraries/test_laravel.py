@@ -85,12 +85,14 @@ def test_a_redrive_equals_queue_retry_and_its_item_follows_the_job_to_its_next_f
         "DROP TABLE jobs",
         "ALTER TABLE jobs RENAME TO queue_jobs; CREATE TABLE jobs (id bigserial PRIMARY KEY, title text)",
         "ALTER SEQUENCE jobs_id_seq RESTART",
+        "CREATE SCHEMA shop; ALTER TABLE failed_jobs SET SCHEMA shop; SET search_path = shop, public",
     ],
-    ids=["missing", "the team's own", "never used"],
+    ids=["missing", "the team's own", "never used", "in another schema"],
 )
 def test_without_laravels_table_jobs_only_the_redrive_is_refused(queue: Laravel, attach, change: str) -> None:
     queue.work_off(wanted := queue.enqueue(FAILS), done := queue.enqueue(FAILS))
     queue.team.run(change)
+    queue.table = queue.team.run("SELECT format('%s.failed_jobs', current_schema)").fetchone()[0]
     assert start(queue.team).table.read_only == ""
     attached = attach(profile=queue.profile)
     attached.let_settle()
@@ -99,6 +101,18 @@ def test_without_laravels_table_jobs_only_the_redrive_is_refused(queue: Laravel,
     assert NO_JOBS_TABLE in attached.text(attached.page(wanted))
     attached.act(done, "verdict", verdict="happened", evidence="it is on the statement")
     assert queue.team.run("SELECT uuid FROM failed_jobs").fetchall() == [(wanted,)]
+
+
+def test_a_failed_job_is_not_redriven_while_its_uuid_is_in_the_queue(queue: Laravel, attach) -> None:
+    queue.work_off(job := queue.enqueue(FAILS))
+    attached = attach(profile=queue.profile, may_update=False)
+    attached.let_settle()
+    attached.deny(job)
+    attached.send(attached.form(job, "redrive"))
+    # queue:retry does this, and only then deletes the failed job.
+    queue.team.run("INSERT INTO jobs SELECT 99, queue, payload, 0, NULL, 0, 0 FROM failed_jobs")
+    assert attached.agree().status_code == 422
+    assert [queue.team.run(f"TABLE {table}").rowcount for table in ("jobs", "failed_jobs")] == [1, 1]
 
 
 def test_a_payload_with_spaces_in_its_json_is_read_alike(queue: Laravel, attach) -> None:

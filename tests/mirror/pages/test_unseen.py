@@ -11,14 +11,9 @@ from fencewatch.workitems.queries.status.mirror import status
 from tests.factories.api_client import api_of
 from tests.mirror.attached import Attached
 from tests.mirror.flow_pages import by_type
+from tests.mirror.one_table_queues import ONE_TABLE_QUEUES
 from tests.mirror.team import Team
 
-TABLES = """
-CREATE TABLE jobs (id bigserial PRIMARY KEY, queue text, payload text, attempts smallint, reserved_at int,
-                   available_at int, created_at int);
-CREATE TABLE failed_jobs (id bigserial PRIMARY KEY, uuid text UNIQUE, connection text, queue text, payload text,
-                          exception text, failed_at timestamp)
-"""
 FAILED = """
 INSERT INTO failed_jobs VALUES (1, 'a', 'database', 'default', '{"displayName":"pay"}', 'RuntimeException: no',
                                 now() AT TIME ZONE 'UTC' - interval '10 minutes')
@@ -31,7 +26,7 @@ FAILED_JOBS, JOBS = 'extends = "laravel"', 'extends = "laravel-jobs"'
 
 @pytest.fixture(autouse=True)
 def _tables(team: Team) -> None:
-    team.run(TABLES)
+    team.run(ONE_TABLE_QUEUES)
 
 
 def tiles(attached: Attached) -> set[str]:
@@ -83,6 +78,27 @@ def test_an_empty_part_of_a_queue_is_not_all_clear(attach, profile: str) -> None
     assert (mirror["uncertain"], mirror["doubts"]) == (True, ["unseen"])
     (warning,) = mirror_as_lines(status(using="owner"))
     assert "Fencewatch cannot see" in warning
+
+
+@pytest.mark.parametrize(
+    ("name", "table", "failure"),
+    [
+        ("delayed_job", "delayed_jobs", "(handler, failed_at) VALUES ('', now())"),
+        ("symfony-messenger", "messenger_messages", "(body, headers, queue_name) VALUES ('', '', 'failed')"),
+    ],
+)
+def test_a_queue_that_may_drop_its_failures_is_not_all_clear_until_one_was_seen(team, attach, name, table, failure):
+    attached = attach(profile=f'extends = "{name}"')
+    overview = attached.text()
+    assert ("This may be only a part of the queue" in overview, "All clear" in overview) == (True, False)
+    assert "dead" not in tiles(attached)
+    team.run(f"INSERT INTO {table} {failure}")
+    attached.scan()
+    attached.let_settle()
+    attached.act("1", "verdict", verdict="happened", evidence="it is on the statement")
+    attached.scan()
+    overview = attached.text()
+    assert ("part of the queue" in overview, "All clear" in overview) == (False, True)
 
 
 def test_watch_gives_no_number_of_stalled_jobs_either(team: Team, watch, watch_pages) -> None:

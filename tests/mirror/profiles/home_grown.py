@@ -160,6 +160,25 @@ TABLES = {
         claims="status = 'pending' OR status = 'failed' AND retries < 5 AND last_attempt_at < now() - interval '5 minutes'",
         writes="requeue succeed",
     ),
+    "the claim limits a counter with an unusual name": HomeGrown(
+        columns="status text NOT NULL DEFAULT 'pending', times_sent int NOT NULL DEFAULT 0, run_at timestamptz NOT NULL",
+        rows=f"(1, 'pending', 0, now()), (2, 'running', 1, now()), (4, 'dead', 5, {AGO}), (5, 'done', 1, now())",
+        claims="status = 'pending' AND run_at <= now() AND times_sent < 5",
+        writes="park succeed",
+    ),
+    "an unusual counter has no default": HomeGrown(
+        columns="status text NOT NULL DEFAULT 'pending', runs int NOT NULL, run_at timestamptz NOT NULL",
+        rows=f"(1, 'pending', 0, now()), (2, 'running', 1, now()), (4, 'dead', 5, {AGO}), (5, 'done', 1, now())",
+        claims="status = 'pending' AND run_at <= now() AND runs < 5",
+        writes="park succeed",
+    ),
+    "an unusual counter runs down, and no row has died yet": HomeGrown(
+        columns="status text NOT NULL CHECK (status IN ('pending', 'running', 'dead', 'done')),"
+        " lives int NOT NULL DEFAULT 3, run_at timestamptz NOT NULL",
+        rows="(1, 'pending', 3, now()), (2, 'running', 0, now()), (5, 'done', 2, now())",
+        claims="status = 'pending' AND run_at <= now() AND lives > 0",
+        writes="park succeed",
+    ),
     "the first back-off is hours long": HomeGrown(
         columns="status text NOT NULL DEFAULT 'pending', retries int NOT NULL DEFAULT 0, last_attempt_at timestamptz",
         rows=f"(1, 'pending', 0, NULL), (5, 'sent', 0, now()), (7, 'failed', 1, {AGO})",

@@ -15,6 +15,7 @@ from fencewatch.workitems.mirror.writing.transaction import Transaction
 from tests.factories.plain_table import KEY, TABLE
 from tests.mirror.libraries.graphile_worker import GraphileWorker
 from tests.mirror.libraries.oban import ElixirOban
+from tests.mirror.one_table_queues import ONE_TABLE_QUEUES
 from tests.mirror.procrastinate_queue import Queue
 from tests.mirror.starting import given, grant_as_printed, refusal, start
 from tests.mirror.team import Team
@@ -182,6 +183,21 @@ def test_each_of_the_first_five_libraries_wins_over_a_later_one(team: Team, sour
         create(earlier, "off_the_path")
         assert recognise(source).source == earlier
         team.run("DROP SCHEMA off_the_path CASCADE")
+
+
+@pytest.mark.parametrize("name", ["laravel", "symfony-messenger"])
+def test_a_write_that_needs_its_tables_name_is_refused_for_another(team: Team, tmp_path: Path, name: str) -> None:
+    team.run(ONE_TABLE_QUEUES)
+    table = read_profile(name)[0].table
+    team.run(f"CREATE TABLE shop_{table} (LIKE {table} INCLUDING ALL)")
+    said = refusal(team, "--profile", name, "--table", f"shop_{table}")
+    assert f"write.requeue: could lose a job, because it is written for a table named {table}" in said
+    (file := tmp_path / "own.toml").write_text(f'extends = "{name}"\ntable = "shop_{table}"\nwrite.requeue = ""')
+    assert "requeue" not in start(team, "--profile", str(file)).table.profile.write
+
+
+def test_a_misspelt_built_in_profile_gets_a_suggestion(team: Team) -> None:
+    assert refusal(team, "--profile", "solid_queue").endswith("Did you mean solid-queue?")
 
 
 def test_a_stored_file_is_still_read_once_a_built_in_profile_has_its_name(team: Team, tmp_path: Path, monkeypatch):

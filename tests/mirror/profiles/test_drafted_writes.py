@@ -1,4 +1,4 @@
-"""Whoever only uncomments a draft gets no write that passes Fencewatch's check and fails the workers' own claim."""
+"""An uncommented draft has no write that passes Fencewatch's check and fails the workers' own claim."""
 
 import re
 from pathlib import Path

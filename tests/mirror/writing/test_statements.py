@@ -193,6 +193,22 @@ def test_a_list_is_undone_if_the_row_that_it_removes_is_still_there(graveyard: T
     assert names(graveyard, "live") == []
 
 
+@pytest.mark.parametrize(
+    ("requeue", "cause"),
+    [
+        ("""{ when = "ref = 'y'", sql = "INSERT INTO live (name) VALUES (t.name)" }, "DELETE FROM t\"""", "no `when`"),
+        ('"INSERT INTO live (name) VALUES (t.name)", "DELETE FROM buried WHERE name = t.name"', "only DELETE FROM t"),
+    ],
+    ids=["nothing queues it", "the removal is not declared"],
+)
+def test_a_redrive_that_would_remove_its_row_wrongly_is_refused(graveyard, attach, caplog, requeue, cause) -> None:
+    attached = attach(profile=re.sub("requeue = .*", f"requeue = [{requeue}]", GRAVEYARD_PROFILE))
+    attached.let_settle()
+    attached.deny("a")
+    assert (says(attached.send(attached.form("a", "redrive")), "table_refused"), cause in caplog.text) == (True, True)
+    assert (names(graveyard, "buried"), names(graveyard, "live")) == (["a", "b", "c"], [])
+
+
 def test_a_row_is_not_moved_if_another_has_its_operation_id(graveyard: Team, attach) -> None:
     attached = attach(profile=GRAVEYARD_PROFILE.replace("read = {", 'read = { operation_id = "ref",'))
     attached.let_settle()
@@ -248,6 +264,8 @@ def test_a_profile_that_sets_no_column_asks_for_the_privilege_to_lock_its_row(gr
             'park = ["DELETE FROM t"]',
             "statement 1 removes the row, which only the last one of requeue or succeed may do",
         ),
+        ('requeue = ["DELETE FROM t"]', "but no statement before it queues the job elsewhere"),
+        ('park = ["INSERT INTO live VALUES (1) ON CONFLICT (id) DO UPDATE SET id = 2"]', "would wait for the lock"),
         ('succeed = ["DELETE FROM t", "DELETE FROM live WHERE true"]', "statement 1 removes the row"),
         ('park = [{ if = "true", sql = "UPDATE t SET ref = 1" }]', 'statement 1 must be SQL in quotes, or { when = "'),
         ('park = [{ when = "(", sql = "UPDATE t SET ref = 1" }]', "statement 1 has a `when` that has a bracket"),

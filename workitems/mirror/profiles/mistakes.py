@@ -10,7 +10,7 @@ import psycopg
 
 from fencewatch.workitems.mirror.profiles.built_in import locate
 from fencewatch.workitems.mirror.profiles.privileges import missing_grants
-from fencewatch.workitems.mirror.profiles.profile_file import read_profile
+from fencewatch.workitems.mirror.profiles.profile_file import read_profile, writes_for_its_name_only
 from fencewatch.workitems.mirror.table import row_errors, sql_text
 from fencewatch.workitems.mirror.table.catalog import describe
 from fencewatch.workitems.mirror.table.connection import CannotWatch, Reads, cause_of, is_of_rows
@@ -88,7 +88,7 @@ def check_profile(
     ]
     if mistakes and not (of_file or grants.to_read or has_known_schema(source, table)):
         raise UnfitSchema(profile, mistakes, about_schema=with_unknown_schema(source, table).unknown_schema)
-    mistakes += _of_zones(table)
+    mistakes += [*_of_table_name(table), *_of_zones(table)]
     if mistakes or grants.to_read:
         raise BadProfile(profile, mistakes, grants.to_read | grants.to_write)
     # Store the zone, so that the ids stay the same if the server's default changes.
@@ -167,9 +167,8 @@ def _of_writes(source: Reads, table: Table) -> Iterator[Mistake]:
             if _is_guarded(profile, name, one):
                 continue
             tried += [(f"statement {number}: ", one.texts(table=table.name, key="true")[1])]
-            tried += [(f"`when` of statement {number}: ", f"SELECT FROM {table.name} t WHERE ({one.when})")] * bool(
-                one.when
-            )
+            if one.when:
+                tried += [(f"`when` of statement {number}: ", f"SELECT FROM {table.name} t WHERE ({one.when})")]
         for place, sql in () if table.is_view else tried:
             try:
                 # The server checks privileges last, so EXPLAIN finds other mistakes even without them.
@@ -190,6 +189,22 @@ def _is_guarded(profile: Profile, name: str, statement: Statement) -> bool:
     built_in = read_profile(profile.library.name)[0]
     reason = built_in.read.get(WHY_NOT[name])
     return statement in built_in.statements and reason is not None and reason == profile.read.get(WHY_NOT[name])
+
+
+def _of_table_name(table: Table) -> Iterator[Mistake]:
+    """Yield a mistake for each write that a table with another name has from its library, and that needs the name."""
+    if not (library := table.profile.library):
+        return
+    built_in = read_profile(library.name)[0]
+    if table.name == f"{table.relation.schema}.{built_in.table}":
+        return
+    for name in writes_for_its_name_only(library.name):
+        if table.profile.write.get(name) == built_in.write[name]:
+            yield Mistake(
+                f"write.{name}",
+                f"could lose a job, because it is written for a table named {built_in.table}. In a file with"
+                f' extends = "{library.name}", give your own under [write], or remove it by {name} = ""',
+            )
 
 
 def _of_zones(table: Table) -> Iterator[Mistake]:

@@ -46,6 +46,11 @@ def rank_of(name: str) -> int:
     return int(_parse(name)["library"]["rank"])
 
 
+def writes_for_its_name_only(name: str) -> list[str]:
+    """Return the writes of a built-in profile that would go wrong on a table with another name than the library's."""
+    return list(_parse(name)["library"].get("writes_for_this_name_only", ()))
+
+
 def invalid_payload_example(name: str) -> str:
     """Return an example of `read.invalid_payload` for a built-in profile's table."""
     return str(_parse(name)["library"]["invalid_payload_example"])
@@ -111,6 +116,7 @@ def _library(name: str, section: Mapping[str, Any], *, gives_late_writes: bool) 
         known_versions=section.get("known_versions", ""),
         is_worker_tested=section.get("is_worker_tested", True),
         unseen=section.get("unseen", ""),
+        may_keep_failures=section.get("may_keep_failures", False),
     )
 
 
@@ -119,7 +125,8 @@ def _parse(source: str) -> dict[str, Any]:
     try:
         return toml.parse(read_path(path, most_bytes=LIMIT_BYTES))
     except BadText as error:
-        raise CannotWatch(f"{source} {error}") from None
+        advice = "" if path.exists() else suggest(source.lower(), built_in_names())
+        raise CannotWatch(f"{source} {error} {advice}".rstrip()) from None
     except toml.BadToml as error:
         where = f"{source}, line {error.line}" if error.line else source
         raise CannotWatch(f"{where}: this is not valid TOML. {error}") from None
@@ -189,6 +196,8 @@ def _write(key: str, value: Any) -> Write:
             statements.append(statement := _statement(one))
             if statement.removes_row and (number < len(value) or key not in REMOVING):
                 raise sql_text.BadSql(f"removes the row, which only the last one of {' or '.join(REMOVING)} may do")
+            if statement.removes_row and key == "requeue" and number == 1:
+                raise sql_text.BadSql("removes the row, but no statement before it queues the job elsewhere")
         except sql_text.BadSql as error:
             raise sql_text.BadSql(f"statement {number} {error}") from None
     return tuple(statements)

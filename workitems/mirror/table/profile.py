@@ -29,7 +29,7 @@ PARKED = (DEAD, State.UNKNOWN, State.QUARANTINED, State.FAILED_TERMINAL)  # unle
 # During a rolling upgrade, a process of an earlier release cannot read a stored library that lacks these keys.
 _FORMER_KEYS = {"goes_first": False}
 # Nor one that has these, which are therefore stored under `queue`.
-_LATER_KEYS = ("version", "known_versions", "is_worker_tested", "unseen")
+_LATER_KEYS = ("version", "known_versions", "is_worker_tested", "unseen", "may_keep_failures")
 # It takes each write for a SET list. So a list of statements is stored as one that no table accepts.
 _STATEMENTS = '"a list of statements" = '
 
@@ -48,6 +48,7 @@ class Library:
     known_versions: str = ""  # in words
     is_worker_tested: bool = True  # False if only the worker's statements were, so that the user must name the profile
     unseen: str = ""  # in words, the part of the queue that is not in the profile's table
+    may_keep_failures: bool = False  # True if `unseen` is about failed jobs, and ends when a scan finds one
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -134,9 +134,12 @@ def _parts_of(text: str) -> _Parts:
     if sql_text.name_of(alias.strip()) == OWN_ROW or (is_own and (alias or command == "INSERT")):
         raise BadSql("may use t only for the profile's own row, as in UPDATE t SET … and DELETE FROM t")
     if command == "INSERT":
+        if sql_text.clauses(rest, ("update",))[1]:
+            raise BadSql("would wait for the lock of a row. Write an INSERT and an UPDATE, each with its `when`")
         return _Parts(command, table, alias, rest, "")
     first, clauses = sql_text.clauses(rest, ("set", "where", "from", "using", "returning"))
-    if first or [word for word, _ in clauses] != ["set"] * (command == "UPDATE") + ["where"] * (not is_own):
+    expected = ["set"] if command == "UPDATE" else []
+    if first or [word for word, _ in clauses] != (expected if is_own else [*expected, "where"]):
         raise BadSql(f"must have the form {_FORMS[command]}. For other tables' values, use subqueries")
     texts = dict(clauses)
     body = sql_text.set_list(texts["set"]) if "set" in texts else ""

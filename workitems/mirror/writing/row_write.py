@@ -86,6 +86,8 @@ class RowWrite:
                     f"statement {number} of write.{self.name} would change {changed} rows instead of one"
                 )
         sent.released.result()
+        if self.name == "requeue" and self.removes_row and len(replies) == 1:
+            raise TableRefused("write.requeue would remove the row, but no `when` lets a statement queue it elsewhere")
 
 
 def _require_comparison(*, is_same: bool, is_safe: bool) -> None:

@@ -140,7 +140,9 @@ class _Attempt:
         """Return the row as a write has left it, or raise TableRefused with the condition that fails."""
         if write.removes_row and not after:
             return changes.as_removed(write.name, write.row)
-        if write.removes_row or not after or after.is_shared:
+        if not after:
+            raise TableRefused(f"write.{write.name} or a trigger removes the row, which only DELETE FROM t may do")
+        if write.removes_row or after.is_shared:
             raise TableRefused(changes.UNDONE)
         changes.check(self._table, write.name, write.row, after._replace(**later), self._wanted[one].item)
         return after

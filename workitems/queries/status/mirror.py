@@ -14,7 +14,7 @@ from fencewatch.workitems.mirror.scanning.reader import NOT_LISTED
 from fencewatch.workitems.mirror.table.profile import DEAD, LATE_WRITES
 from fencewatch.workitems.mirror.table.table import UNKNOWN_SCHEMA
 from fencewatch.workitems.queries.overview.overview import Overview, Tile
-from fencewatch.workitems.queries.status.unseen import Unseen
+from fencewatch.workitems.queries.status.unseen import OF_ATTACHMENT, Unseen
 from fencewatch.workitems.states import RETRYING, State
 from fencewatch.workitems.text.access_faults import Fault
 
@@ -79,11 +79,11 @@ SELECT table_name, absent, hides_rows, has_index, index_statement, share, is_com
        names -> 'columns' ? 'due_at', has_more_job_types IS TRUE,
        names ? 'library' AND NOT names -> 'columns' ? 'invalid_payload' AND names #>> '{columns,state}' !~ 'quarantined',
        names ? 'library' AND names -> 'columns' ? 'job_type' AND has_more_job_types IS NOT TRUE,
-       names -> 'columns' ? 'payload', ARRAY[names #>> '{queue,unseen}', names #>> '{columns,state}'],
+       names -> 'columns' ? 'payload', ({unseen}),
        (SELECT ARRAY[code, detail, process] FROM fencewatch.access_fault()),
        (SELECT json_object_agg(kind, items ORDER BY kind)::text FROM fencewatch.alarm_counts())
   FROM fencewatch.attachment
-"""
+""".replace("{unseen}", OF_ATTACHMENT)
 # Row security hides other users' tenants. Unmapped states sort last, since there may be a hundred of them.
 _COUNTS = """
 SELECT state, flaw, sum(items)::bigint, min(oldest_at),

@@ -70,6 +70,8 @@ def _may_control(evidence: Evidence, lifecycle: Lifecycle, column: Column) -> bo
             return column.category == "D" and some_row(is_changed, "IS NOT NULL")
         is_of_successes = some_row(is_set, "= 'succeeded'") and not some_row(is_set, "<> 'succeeded'")
         return not (is_of_successes and "status" in evidence.fields)
+    if column.type in ("smallint", "integer", "bigint") and _may_count_runs(evidence, lifecycle, column):
+        return True
     if vocabulary.INERT_NAMES.search(name):
         return False
     if vocabulary.CONTROL_NAMES.search(name):
@@ -77,6 +79,23 @@ def _may_control(evidence: Evidence, lifecycle: Lifecycle, column: Column) -> bo
     # A column that only rows with a run have is written by workers, and may be their mark on the row.
     is_empty_when_new = some_row("true", "= 'queued'") and not some_row(is_set, "= 'queued'")
     return is_empty_when_new and some_row(is_set, "IN ('claimed', 'dead')")
+
+
+def _may_count_runs(evidence: Evidence, lifecycle: Lifecycle, column: Column) -> bool:
+    """Return whether an integer may rise or fall with each run, so that a claim can limit it."""
+    if vocabulary.NO_COUNTER_NAMES.search(plain(column.name)):
+        return False
+
+    def values_of(states: str) -> set[int]:
+        found = f"array_agg(DISTINCT coalesce({column.quoted}, 0)) FILTER (WHERE ({lifecycle.state}) {states})"
+        return set(evidence.sample.value(found) or ())
+
+    default, of_dead = evidence.default_of(column), values_of("= 'dead'")
+    if default.isdecimal():  # no enqueue need set such a column, so workers may
+        return of_dead != {int(default)}
+    of_waiting, of_run = values_of("= 'queued'"), of_dead or values_of("IN ('claimed', 'succeeded')")
+    counts_up, counts_down = 0 in of_waiting and bool(of_run - {0}), 0 in of_dead and bool(of_waiting - {0})
+    return counts_up or counts_down
 
 
 def _states_elsewhere(evidence: Evidence) -> Iterator[str]:

@@ -153,6 +153,9 @@ INERT_NAMES = re.compile(
     "result|output|response|error|reason|duration|latency|progress|log|stack|trace|backoff|interval|delay|timeout"
     "|seconds|policy|strategy"
 )
+NO_COUNTER_NAMES = re.compile(
+    "id$|priority|amount|cents|price|size|bytes|code$|version|duration|latency|progress|interval|delay|timeout|seconds|ms$"
+)
 HANDED_NAMES = re.compile("delivered|dispatched|consumed|executed")
 BROKER_NAMES = re.compile(
     "celery|sidekiq|resque|bullmq|dramatiq|temporal|inngest|qstash|broker|^(bull|a?rq|sqs|huey|queue|cloud)(job|task|message)"
