@@ -19,9 +19,9 @@ from fencewatch.workitems.management.terminal import PlainCommand
 
 class Command(PlainCommand):
     help = (
-        "Reconcile, run again and approve the work in a table that your own workers fill, until Ctrl-C. It needs only"
-        " SELECT and UPDATE, and installs nothing in that database. Its own data stays in this directory, so a later run"
-        " needs no options."
+        "Reconcile, run again and approve the work in a table that your own workers fill, until Ctrl-C. It prints"
+        " the privileges that it needs, and installs nothing in that database. Its own data stays in this directory, so a"
+        " later run needs no options."
     )
     requires_system_checks: list[str] = []
     expected_errors = (FencewatchError, ServerFailed, BadFile)

@@ -50,6 +50,9 @@ IN_PYTHON = {
     "features/cluster/moving/copy.py": "rows that another shard has",
     "features/cluster/moving/staged_rows.py": "rows that another shard has",
     "mirror/store/attachment.py": "the tenant of an empty installation",
+    "mirror/table/statements.py": "a row of the team's queue, by a profile's statement in an audited action",
+    "mirror/table/grants.py": "nothing: it finds the privileges of such a statement",
+    "mirror/profiles/profile_file.py": "nothing: a message quotes such a statement",
 }
 FUNCTIONS = """
 SELECT proname, string_agg(coalesce(pg_get_function_sqlbody(oid), prosrc), ';') FROM pg_proc
