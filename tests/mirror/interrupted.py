@@ -1,7 +1,8 @@
 """
 A program that acts on an attached table, and meets a fault at its n-th round trip to any database.
 
-Each line of its input is a JSON object: `fault`, `step`, and `user`, `item` and perhaps a `verb`, or the `place` of a batch's group.
+Each line of its input is a JSON object: `fault`, `step`, and `user`, `item` and perhaps a `verb`, or the `place` of a
+batch's group and perhaps the `seconds` for which to run the batch.
 The program forks a process for each line. It prints "met" if the fault occurred, or "done" if the work ended before it.
 """
 
@@ -97,7 +98,7 @@ def work(order: dict[str, Any]) -> None:
                     sabotage()
                 return order["place"] == 1 and saboteur.left >= 0 and bool(saboteur.connections)
 
-            tasks.carry_out(seconds=60, stop=stop)
+            tasks.carry_out(seconds=order.get("seconds", 60), stop=stop)
     finally:
         os._exit(MET if saboteur.left < 0 else DONE)
 

@@ -15,6 +15,7 @@ from tests.factories import batches
 from tests.fixtures.cluster import Database
 from tests.fixtures.processes import ROOT, wait_until
 from tests.mirror.attached import Attached
+from tests.mirror.batch_runs import started
 from tests.mirror.ledger import GRAVEYARD, GRAVEYARD_PROFILE
 from tests.mirror.own_servers import OwnServers
 from tests.mirror.queues import RUNS
@@ -174,16 +175,18 @@ def test_a_list_that_removes_its_row_moves_it_once_wherever_it_is_interrupted(te
         if size == 1:
             answer = interrupt(fault=fault, step=step, user=ada.pk, item=attached.digest(jobs[0]).hex(), verb="approve")
         else:
-            batch = attached.start_batch("approve", jobs)
-            answer = interrupt(fault=fault, step=step, place=1)
+            batch = started(attached, "approve", [attached.digest(job) for job in jobs])
+            answer = interrupt(fault=fault, step=step, place=1, seconds=0)
         settle(attached)
-        for _ in range(4 * (size - 1)):
-            if batches.standing(attached.ours, batch)[0] != "ended":
+        for _ in range(6):
+            if size > 1 and batches.standing(attached.ours, batch)[0] != "ended":
+                attached.scan()
                 attached.run_batches()
         for job in jobs:
             places = [team.run(f"SELECT FROM {table} WHERE name = '{job}'").rowcount for table in ("live", "buried")]
             applied = attached.entries(job).count(("approve", "applied"))
-            assert (places, attached.items()[job]) == ([applied, 1 - applied], "queued" if applied else "quarantined")
+            state = ("gone" if size > 1 else "queued") if applied else "quarantined"  # a batch waits for a scan
+            assert (places, attached.items()[job]) == ([applied, 1 - applied], state)
             assert applied or size == 1
         if answer.endswith("done"):
             break

@@ -197,7 +197,10 @@ def test_a_list_is_undone_if_the_row_that_it_removes_is_still_there(graveyard: T
     ("requeue", "cause"),
     [
         ("""{ when = "ref = 'y'", sql = "INSERT INTO live (name) VALUES (t.name)" }, "DELETE FROM t\"""", "no `when`"),
-        ('"INSERT INTO live (name) VALUES (t.name)", "DELETE FROM buried WHERE name = t.name"', "only DELETE FROM t"),
+        (
+            '"INSERT INTO live (name) VALUES (t.name)", "DELETE FROM buried WHERE name = t.name"',
+            "without declaring that",
+        ),
     ],
     ids=["nothing queues it", "the removal is not declared"],
 )

@@ -141,7 +141,7 @@ class _Attempt:
         if write.removes_row and not after:
             return changes.as_removed(write.name, write.row)
         if not after:
-            raise TableRefused(f"write.{write.name} or a trigger removes the row, which only DELETE FROM t may do")
+            raise TableRefused(f"write.{write.name} or a trigger removes the row without declaring that")
         if write.removes_row or after.is_shared:
             raise TableRefused(changes.UNDONE)
         changes.check(self._table, write.name, write.row, after._replace(**later), self._wanted[one].item)
