@@ -240,7 +240,9 @@ class Table:
             applies = " OR ".join(
                 f"({one.when if one.when and lack.can_test_when else 'true'})" for one, lack in lacks.items()
             )
-            reason = sql_text.literal(f"The role {self.relation.role} lacks privileges for this. It needs: {grants}")
+            reason = sql_text.literal(
+                f"The role {self.relation.role} lacks privileges for this. Run {grants} as the owner."
+            )
             reasons.append(f"CASE WHEN {applies} THEN {reason} END")
         return f"coalesce({', '.join(reasons)})"
 
