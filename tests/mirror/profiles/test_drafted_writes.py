@@ -13,6 +13,8 @@ from fencewatch.workitems.mirror.table.connection import Source
 from fencewatch.workitems.mirror.table.rows import look_up
 from tests.mirror.profiles.drafts import uncommented, with_writes
 from tests.mirror.profiles.home_grown import (
+    AGO,
+    ALL,
     FAILURE_TIME,
     LOCK_TIME,
     OWN_LEASE,
@@ -64,6 +66,40 @@ def test_an_empty_write_asks_for_the_claim_and_is_refused_if_it_is_uncommented(t
     assert start(team, "--profile", "profile.toml").table.profile.write == {}
     file.write_text(re.sub(r"(?m)^# (\w+ = )", r"\1", file.read_text()))
     assert "write.park: is empty" in refusal(team, "--profile", "profile.toml")
+
+
+def test_a_row_older_than_any_that_workers_took_is_not_redriven(team: Team, source: Source, attach) -> None:
+    queue = HomeGrown(
+        name="outbox",
+        columns="status text NOT NULL DEFAULT 'pending', sent_at timestamptz, created_at timestamptz NOT NULL",
+        rows=f"(1, 'pending', NULL, now()), (4, 'dead', NULL, {AGO}), (5, 'sent', now(), now() - interval '5 hours'),"
+        " (6, 'dead', NULL, now() - interval '3 days')",
+        claims="status = 'pending' AND created_at > now() - interval '2 days'",
+        writes=ALL,
+    )
+    queue.create(team)
+    attached = attach(profile=profile_of(source, queue))
+    attached.redrive("4")
+    attached.deny("6")
+    assert (attached.form("6", "redrive"), "some claims skip old rows" in attached.text(attached.page("6"))) == (
+        None,
+        True,
+    )
+    assert queue.claimed(team) == {1, 4}
+
+
+def test_a_waiting_row_that_a_broker_may_have_is_not_cancelled(team: Team, source: Source, attach) -> None:
+    queue = HomeGrown(
+        columns="status text NOT NULL DEFAULT 'new', run_at timestamptz NOT NULL DEFAULT now()",
+        rows="(1, 'new'), (3, 'scheduled'), (4, 'dead'), (5, 'done')",
+        more="CREATE INDEX ON jobs (run_at) WHERE status = 'new'",
+        claims="status = 'new' AND run_at <= now()",
+        writes=ALL,
+    )
+    queue.create(team)
+    attached = attach(profile=profile_of(source, queue))
+    attached.act("1", "abandon")
+    assert (attached.form("3", "abandon"), "a broker may already" in attached.text(attached.page("3"))) == (None, True)
 
 
 def test_no_page_cancels_a_failed_row_that_workers_may_retry_without_stopping_it(

@@ -80,6 +80,8 @@ class ByStatus:
             found.held = self._among(self._meant["claimed"])
         elif is_held:
             found.held = f"{self._among(waiting)} AND {is_held}"
+        if (polled := self._polled()) and (others := [one for one in self._meant["queued"] if one not in polled]):
+            found.not_polled = self._among(others)
         self._doubt_parking(found, stop, waiting)
         found.unproven |= {"requeue": self._why_not_requeue(), "succeed": self._why_not_succeed()}
         return found

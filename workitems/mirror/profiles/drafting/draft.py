@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from fencewatch.workitems.mirror.profiles.drafting.by_marks import by_marks
 from fencewatch.workitems.mirror.profiles.drafting.by_status import ByStatus
 from fencewatch.workitems.mirror.profiles.drafting.evidence import Evidence
+from fencewatch.workitems.mirror.profiles.drafting.excepted_rows import excepted_rows
 from fencewatch.workitems.mirror.profiles.drafting.fields import Field
 from fencewatch.workitems.mirror.profiles.drafting.lifecycle import Lifecycle, latest
 from fencewatch.workitems.mirror.profiles.drafting.resting import Rest, rest_of
@@ -64,6 +65,7 @@ def draft_of(source: Reads, relation: Relation, *, time_zone: str = "", no_write
     if relation.is_view and not no_writes:
         no_writes = "A view is only read. To act, name the table under it."
     write, left_empty = Proposal({}, {}) if no_writes else set_lists(evidence, lifecycle, rest)
+    read |= excepted_rows(evidence, lifecycle, write)
     _doubt_waiting(evidence)
     profile = Profile(table=relation.name, key=key, read=read, write=write, time_zone=time_zone)
     table = Table(relation=relation, profile=profile)

@@ -23,6 +23,8 @@ _ABOUT = {
     "tenant_id": "Users can be limited to tenants. This line can be added later, but not changed.",
     "fence": "A counter that each claim raises. Remove this line if a heartbeat changes it too.",
     "claim": "Tells one claim from the next. Remove this line if a heartbeat changes it too.",
+    "why_not_park": "Refuses to take or cancel these rows. See the questions at the top.",
+    "why_not_requeue": "Refuses to redrive these rows. See the questions at the top.",
 }
 
 

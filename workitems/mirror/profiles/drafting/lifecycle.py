@@ -26,6 +26,7 @@ class Lifecycle:
     failed: str = ""  # the condition for rows that are read as dead, by a mark that a retried row may have too
     parks_as_failed: bool = False  # whether a parked row is one of those
     also_failed: str = ""  # further such rows, about which the rows of `failed` tell nothing
+    not_polled: str = ""  # the condition for waiting rows that the index of the workers' claim leaves out
     unproven: dict[str, str] = field(default_factory=dict)  # why a move may not reach its target state
 
 
