@@ -91,7 +91,7 @@ def test_a_queue_that_may_drop_its_failures_is_not_all_clear_until_one_was_seen(
     attached = attach(profile=f'extends = "{name}"')
     overview = attached.text()
     assert ("This may be only a part of the queue" in overview, "All clear" in overview) == (True, False)
-    assert "dead" not in tiles(attached)
+    assert tiles(attached) == {"stalled", "without_progress", "claimed", "queued"}
     team.run(f"INSERT INTO {table} {failure}")
     attached.scan()
     attached.let_settle()
