@@ -169,6 +169,9 @@ def clear_outage(demo: Demo, page: Page) -> None:
     page.keyboard.press("Tab")
     expect(page.locator("button:focus")).to_have_text("Reconcile and run again")
     page.keyboard.press("Enter")
+    page.wait_for_url(re.compile("/batches/[0-9a-f-]{36}/"))
+    # On a busy machine the keeper finishes the preview, and without script the page does not update itself.
+    wait_until(lambda: page.goto(page.url) and page.locator("[name=reason]").count(), what="the preview is ready")
     page.locator("[name=reason]").focus()
     page.keyboard.type("The payment API works again")
     page.keyboard.press("Enter")
