@@ -20,6 +20,12 @@ class Procrastinate(Adapter):
         (file,) = VENV.glob("lib/*/site-packages/procrastinate/sql/schema.sql")
         self.team.run(file.read_text())
 
+    def let_pass(self, interval, *jobs):
+        """A job's times are in its events."""
+        super().let_pass(interval, *jobs)
+        moved = "UPDATE procrastinate_events SET at = at - %s::interval WHERE job_id = ANY (%s::bigint[])"
+        self.team.superuser.execute(moved, [interval, list(jobs)])
+
     def hold_back(self):
         self.enqueue(later=True, lock="ledger")
         return [self.enqueue(lock="ledger")]
