@@ -1,4 +1,4 @@
-"""A program for the code of data formats 4 and 5: a user rejects an item, and hangs after the team's commit."""
+"""A program for the code of data formats 4 to 6: a user rejects an item, and hangs after the team's commit."""
 
 import os
 import signal

@@ -4,7 +4,7 @@ from tests.fixtures.releases import code_of
 
 __all__ = ["FORMATS", "HARMLESS", "LAST_FORMAT", "SCHEMAS", "code_of"]
 
-FORMATS = {1: "1199ad57", 2: "41715c8e", 3: "efb2c616", 4: "9d72c073", 5: "035e50c7"}
+FORMATS = {1: "1199ad57", 2: "41715c8e", 3: "efb2c616", 4: "9d72c073", 5: "035e50c7", 6: "1da28e7c"}
 LAST_FORMAT = FORMATS[max(FORMATS)]
 # A released commit with each number of db/guards/versions.py. Add main's commit before you raise that number.
 SCHEMAS = {
@@ -41,6 +41,7 @@ SCHEMAS = {
     31: "363fe244",
     32: "707567b2",
     33: "5e4a2859",
+    34: FORMATS[6],
 }
 # Changes of the catalog that add nothing, each with the reason why no earlier release minds.
 HARMLESS = {

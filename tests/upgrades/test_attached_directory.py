@@ -1,4 +1,4 @@
-"""Today's `fencewatch attach` carries on in a directory that data format 4 or 5 left with decisions under way.
+"""Today's `fencewatch attach` carries on in a directory that data format 4, 5 or 6 left with decisions under way.
 
 Today's side is reached only by commands, pages and SQL.
 """
@@ -108,7 +108,10 @@ def half_rejected(operation: str, folder: Folder, team: Team, *, code: str) -> I
         servers.end(action, how=signal.SIGKILL)
 
 
-@pytest.mark.parametrize(("data_format", "schema"), [pytest.param(4, 19, marks=pytest.mark.long), (5, 27)])
+@pytest.mark.parametrize(
+    ("data_format", "schema"),
+    [pytest.param(4, 19, marks=pytest.mark.long), pytest.param(5, 27, marks=pytest.mark.long), (6, 34)],
+)
 def test_digests_a_verdict_a_request_an_intent_and_the_audit_log_outlast_the_upgrade(
     team: Team, folder: Folder, data_format: int, schema: int
 ) -> None:

@@ -264,7 +264,7 @@ def test_a_restore_that_is_killed_at_any_write_can_be_repeated(
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("commit", ["9d72c073", "035e50c7"], ids=["format 4", "format 5"])
+@pytest.mark.parametrize("commit", ["9d72c073", "035e50c7", "1da28e7c"], ids=["format 4", "format 5", "format 6"])
 def test_the_folder_of_an_earlier_release_is_backed_up_and_upgraded(
     server: Postgres, new_folder: NewFolder, commit: str
 ) -> None:

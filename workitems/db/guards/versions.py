@@ -11,7 +11,7 @@ from django.db import connections
 
 from fencewatch.workitems.db.statements import unpooled_cursor
 
-SCHEMA = 34  # rises with each release that changes a table or the text of an installed SQL file
+SCHEMA = 35  # rises with each release that changes a table or the text of an installed SQL file
 SERVES_FROM = 1  # the oldest code, by its SCHEMA number, that can run against this schema; never raise it
 
 # All releases parse this text, so its format never changes.
